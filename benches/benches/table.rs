@@ -28,8 +28,7 @@ fn get_batch(store: &mut Store, batch: &[[u8; 16]], access: Access) -> usize {
     match access {
         Access::Unstaged => {}
         Access::Staged => {
-            let key_at = |number: usize| (keys[number].slot, keys[number].hash);
-            store.fetch_rest(&mut Asked::default(), BATCH, key_at);
+            store.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
         }
     }
     let mut bytes = 0;

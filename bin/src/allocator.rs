@@ -103,7 +103,7 @@ unsafe impl GlobalAlloc for Sized {
 
 // SAFETY: what jemalloc takes for a layout depends on that alone; so does the size of a mapping.
 unsafe impl UsableSize for Sized {
-    #[inline]
+    #[inline(always)]
     unsafe fn usable_size(&self, _pointer: *mut u8, layout: Layout) -> usize {
         // As `Jemalloc` does: an alignment is named only beyond jemalloc's own (by its binary logarithm).
         if layout.align() <= ALIGN_OF_ALL && layout.align() <= layout.size() {

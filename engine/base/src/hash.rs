@@ -16,13 +16,14 @@ impl KeyHash {
     /// Hash of the key's bytes alone; the database is not part of it.
     #[inline]
     pub fn of(seed: HashSeed, key: &[u8]) -> Self {
-        if key.len() < 32 {
-            return Self(short(seed, key));
-        }
-        let mut hasher = MetroHash64::with_seed(seed.0);
-        hasher.write(key);
-        Self(hasher.finish())
+        Self(if key.len() < 32 { short(seed, key) } else { long(seed, key) })
     }
+}
+
+fn long(seed: HashSeed, bytes: &[u8]) -> u64 {
+    let mut hasher = MetroHash64::with_seed(seed.0);
+    hasher.write(bytes);
+    hasher.finish()
 }
 
 /// `MetroHash64` of fewer than 32 bytes, which need none of its buffers.

@@ -1,8 +1,6 @@
 //! Slots: CRC16 (XMODEM) of the key or its hash tag, modulo 16384, exactly as in Redis Cluster.
 //! Source: <https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/>
 
-use std::ops::BitOr;
-
 /// How many slots the keyspace of a cluster has.
 pub const SLOT_COUNT: usize = 16384;
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
@@ -20,7 +18,9 @@ impl Slot {
     /// The slot of a key: of its first non-empty `{hash tag}` if it has one, else of all of it.
     #[inline]
     pub fn of(key: &[u8]) -> Self {
-        Self(crc16(hash_tag(key)) & (SLOT_COUNT as u16 - 1))
+        let (crc, has_brace) = crc16(key);
+        let crc = if has_brace { crc16(hash_tag(key)).0 } else { crc };
+        Self(crc & (SLOT_COUNT as u16 - 1))
     }
 
     #[inline]
@@ -36,34 +36,12 @@ impl Slot {
 
 /// The part of the key that is hashed: what stands between the first `{` and the next `}`, unless
 /// nothing does.
-#[inline]
 fn hash_tag(key: &[u8]) -> &[u8] {
-    if !has_brace(key) {
-        return key;
-    }
     let Some(open) = key.iter().position(|&byte| byte == b'{') else { return key };
     let rest = &key[open + 1..];
     match rest.iter().position(|&byte| byte == b'}') {
         Some(length) if length > 0 => &rest[..length],
         Some(_) | None => key,
-    }
-}
-
-/// Whether there is an opening brace. Keys of 8 to 32 bytes are looked at as two halves that may overlap.
-#[inline]
-fn has_brace(key: &[u8]) -> bool {
-    let is_brace = |byte: &u8| u8::from(*byte == b'{');
-    // Without a branch for each byte, so that it becomes one comparison.
-    let is_in = |bytes: &[u8; 16]| bytes.iter().map(is_brace).fold(0, BitOr::bitor) != 0;
-    match key.len() {
-        8..16 => {
-            let (first, last) = (key.first_chunk::<8>(), key.last_chunk::<8>());
-            let [first, last] =
-                [first, last].map(|half| half.map_or(0, |it| u64::from_le_bytes(*it)));
-            is_in(&(u128::from(first) << 64 | u128::from(last)).to_le_bytes())
-        }
-        16..=32 => [key.first_chunk(), key.last_chunk()].into_iter().flatten().any(is_in),
-        _ => key.contains(&b'{'),
     }
 }
 
@@ -98,9 +76,9 @@ const fn tables() -> [[u16; 256]; 8] {
     tables
 }
 
-/// CRC16/XMODEM.
+/// CRC16/XMODEM, and whether an opening brace is among the bytes: one pass finds both.
 #[inline]
-fn crc16(bytes: &[u8]) -> u16 {
+fn crc16(bytes: &[u8]) -> (u16, bool) {
     #[cfg(target_arch = "x86_64")]
     if std::is_x86_feature_detected!("pclmulqdq") {
         // SAFETY: the processor has the instruction.
@@ -110,7 +88,7 @@ fn crc16(bytes: &[u8]) -> u16 {
 }
 
 /// Sliced by eight.
-fn by_tables(bytes: &[u8]) -> u16 {
+fn by_tables(bytes: &[u8]) -> (u16, bool) {
     let mut crc = 0u16;
     let (chunks, rest) = bytes.as_chunks::<8>();
     for chunk in chunks {
@@ -127,55 +105,84 @@ fn by_tables(bytes: &[u8]) -> u16 {
     for &byte in rest {
         crc = (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)];
     }
-    crc
+    (crc, bytes.contains(&b'{'))
 }
 
 /// By products of polynomials over GF(2): no tables, which would take an eighth of the nearest cache.
 #[cfg(target_arch = "x86_64")]
 mod by_products {
     use std::arch::x86_64::{
-        _mm_clmulepi64_si128, _mm_cvtsi64_si128, _mm_cvtsi128_si64, _mm_unpackhi_epi64,
+        __m128i, _mm_clmulepi64_si128, _mm_cmpeq_epi8, _mm_cvtsi128_si32, _mm_movemask_epi8,
+        _mm_set_epi64x, _mm_set1_epi8, _mm_unpackhi_epi64, _mm_xor_si128,
     };
 
     use super::POLYNOMIAL;
 
-    /// x^80 divided by the polynomial, without its highest term, x^64.
-    const INVERSE: u64 = inverse();
+    /// x^144 divided by the polynomial, without its highest term, x^128.
+    const INVERSE: u128 = {
+        let (mut rest, mut quotient, mut step) = (POLYNOMIAL, 0, 0);
+        while step < 128 {
+            let bit = rest >> 15;
+            quotient = quotient << 1 | bit as u128;
+            rest = rest << 1 ^ (bit * POLYNOMIAL);
+            step += 1;
+        }
+        quotient
+    };
 
-    const fn inverse() -> u64 {
-        let polynomial = 1 << 16 | POLYNOMIAL as u128;
-        let (mut rest, mut quotient, mut degree) = (1u128 << 80, 0u128, 80);
-        while degree >= 16 {
-            if rest >> degree & 1 == 1 {
-                rest ^= polynomial << (degree - 16);
-                quotient |= 1 << (degree - 16);
+    #[target_feature(enable = "pclmulqdq")]
+    pub fn crc16(bytes: &[u8]) -> (u16, bool) {
+        // Zeros before the first byte change nothing, so the odd bytes come first: 1 to 16 of them, if there are any.
+        let (odd, rest) = bytes.split_at(bytes.len() - bytes.len().saturating_sub(1) / 16 * 16);
+        let first = number(odd, bytes);
+        let (mut crc, mut brace) = (remainder(first), has_brace(first));
+        for chunk in rest.as_chunks().0 {
+            let word = u128::from_be_bytes(*chunk);
+            crc = remainder(word ^ u128::from(crc) << 112);
+            brace |= has_brace(word);
+        }
+        (crc, brace)
+    }
+
+    /// Up to 16 bytes with which `all` begins, the first one highest.
+    #[inline]
+    fn number(bytes: &[u8], all: &[u8]) -> u128 {
+        let Some(head) = all.first_chunk().map(|head| u64::from_be_bytes(*head)) else {
+            return bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)).into();
+        };
+        match bytes.last_chunk().filter(|_| bytes.len() > 8) {
+            Some(tail) => {
+                u128::from(head >> (128 - 8 * bytes.len())) << 64
+                    | u128::from(u64::from_be_bytes(*tail))
             }
-            degree -= 1;
+            None => u128::from(head >> (64 - 8 * bytes.len())),
         }
-        quotient as u64
     }
 
     #[target_feature(enable = "pclmulqdq")]
-    pub fn crc16(bytes: &[u8]) -> u16 {
-        // Zeros before the first byte change nothing, so the odd bytes come first.
-        let (odd, chunks) = bytes.as_rchunks::<8>();
-        let mut crc = 0;
-        if !odd.is_empty() {
-            crc = remainder(odd.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
-        }
-        for chunk in chunks {
-            crc = remainder(u64::from_be_bytes(*chunk) ^ u64::from(crc) << 48);
-        }
-        crc
+    fn vector(word: u128) -> __m128i {
+        _mm_set_epi64x((word >> 64) as i64, word as i64)
     }
 
-    /// What is left of the word times x^16 when it is divided by the polynomial (Barrett's reduction).
     #[target_feature(enable = "pclmulqdq")]
-    fn remainder(word: u64) -> u16 {
-        let factors = (_mm_cvtsi64_si128(word as i64), _mm_cvtsi64_si128(INVERSE as i64));
-        let product = _mm_clmulepi64_si128::<0>(factors.0, factors.1);
-        let high = _mm_cvtsi128_si64(_mm_unpackhi_epi64(product, product)) as u64;
-        let quotient = (high ^ word) as u16;
+    fn has_brace(word: u128) -> bool {
+        _mm_movemask_epi8(_mm_cmpeq_epi8(vector(word), _mm_set1_epi8(b'{' as i8))) != 0
+    }
+
+    /// What is left of the word times x^16 when it is divided by the polynomial (Barrett's reduction). The lowest bits
+    /// of the quotient suffice for that: three products, none of which waits for another.
+    #[target_feature(enable = "pclmulqdq")]
+    fn remainder(word: u128) -> u16 {
+        let (factor, inverse) = (vector(word), vector(INVERSE));
+        let middle = _mm_xor_si128(
+            _mm_clmulepi64_si128::<0x01>(factor, inverse),
+            _mm_clmulepi64_si128::<0x10>(factor, inverse),
+        );
+        let high = _mm_xor_si128(
+            _mm_clmulepi64_si128::<0x11>(factor, inverse),
+            _mm_unpackhi_epi64(middle, middle),
+        );
+        let quotient = _mm_cvtsi128_si32(high) as u16 ^ word as u16;
         // The lowest bits of the quotient times the polynomial: x^12 + x^5 + 1.
         const { assert!(POLYNOMIAL == 1 << 12 | 1 << 5 | 1) };
         quotient ^ quotient << 5 ^ quotient << 12
@@ -189,7 +196,7 @@ mod tests {
     #[test]
     fn slots_are_those_of_redis_cluster() {
         // The first is the check value of the specification; the others from `CLUSTER KEYSLOT`.
-        assert_eq!(crc16(b"123456789"), 0x31C3);
+        assert_eq!(crc16(b"123456789").0, 0x31C3);
         for (key, slot) in [
             (&b"foo"[..], 12182),
             (b"bar", 5061),
@@ -223,7 +230,7 @@ mod tests {
                 let mut key = vec![b'k'; length];
                 key[open] = b'{';
                 key[open + 2] = b'}';
-                assert_eq!(hash_tag(&key), b"k", "{}", String::from_utf8_lossy(&key));
+                assert_eq!(Slot::of(&key), Slot::of(b"k"), "{}", String::from_utf8_lossy(&key));
             }
             assert_eq!(hash_tag(&vec![b'|'; length]), vec![b'|'; length]);
         }
@@ -236,7 +243,11 @@ mod tests {
             let plain = bytes.iter().fold(0u16, |crc: u16, &byte: &u8| {
                 (crc << 8) ^ TABLES[0][usize::from((crc >> 8) as u8 ^ byte)]
             });
-            assert_eq!([crc16(&bytes), by_tables(&bytes)], [plain; 2], "length {length}");
+            assert_eq!(
+                [crc16(&bytes), by_tables(&bytes)],
+                [(plain, bytes.contains(&b'{')); 2],
+                "length {length}"
+            );
             bytes.push((length * 37 + 11) as u8);
         }
     }

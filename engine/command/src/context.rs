@@ -259,10 +259,6 @@ pub struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// Argument `index` as a key of the selected database.
-    #[allow(
-        clippy::inline_always,
-        reason = "nearly every command pays for it, and the call is half of it"
-    )]
     #[inline(always)]
     pub fn key(&self, index: usize) -> Key<'a> {
         let bytes = self.args.get(index).expect("arity was checked");
@@ -275,13 +271,12 @@ impl<'a> Context<'a> {
     }
 
     /// The same for a key that may be created: refused when it is too long to be stored.
-    #[inline]
+    #[inline(always)]
     pub fn new_key(&self, index: usize) -> Result<Key<'a>, CommandError> {
-        let key = self.key(index);
-        if key.bytes.len() > KEY_BYTES_MAX {
+        if self.args[index].len() > KEY_BYTES_MAX {
             return Err(CommandError::KeyTooLong);
         }
-        Ok(key)
+        Ok(self.key(index))
     }
 
     /// Says what the command has just done to the key, by the class and the name that Redis gives the

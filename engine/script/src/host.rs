@@ -2,15 +2,17 @@
 //! registry's, shared by all lanes; the interpreter is the lane's own, made when it is first needed.
 
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::BuildHasher;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringlane_base::{HashSeed, KeyHash, Slot};
+use foldhash::fast::RandomState;
+use ringlane_base::Slot;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::{
-    CommandError, CommandStats, Context, ErrorCodes, HandlerLimits, Reply, ScriptCommand,
-    ScriptHost, ScriptSource, parse, table,
+    CommandError, CommandStats, Context, ErrorCodes, HandlerLimits, Reply, RoutedKey,
+    ScriptCommand, ScriptHost, ScriptSource, parse, table,
 };
 use ringlane_store::{Key, Reads, Store};
 
@@ -39,6 +41,8 @@ pub struct ScriptLimits {
 /// A script that this lane has compiled.
 struct Compiled {
     script: Arc<Script>,
+    /// What errors call it: its SHA-1.
+    name: String,
     function: Function,
     flags: ScriptFlags,
     /// It can touch no key that it does not name.
@@ -49,9 +53,9 @@ struct Compiled {
 #[derive(Default)]
 pub(crate) struct Interpreter {
     pub(crate) vm: Option<Vm>,
-    by_sha1: HashMap<[u8; 40], Rc<Compiled>>,
+    by_sha1: HashMap<[u8; 40], Rc<Compiled>, RandomState>,
     /// By the hash of the text, so that EVAL needs no SHA-1.
-    by_text: HashMap<u64, Rc<Compiled>>,
+    by_text: HashMap<u64, Rc<Compiled>, RandomState>,
     /// `Registry::departures` when it was last looked at.
     departures: u64,
     pub(crate) functions: crate::functions::LaneFunctions,
@@ -293,13 +297,13 @@ impl LaneScripts {
     }
 
     /// Whether a script may touch keys that it does not name: one that is said as EVAL, EVALSHA and FCALL say it.
-    pub fn may_roam(&self, source: &[u8], seed: HashSeed) -> bool {
-        self.limits.undeclared && !self.names_all(source, seed)
+    pub fn may_roam(&self, source: &[u8]) -> bool {
+        self.limits.undeclared && !self.names_all(source)
     }
 
-    fn names_all(&self, source: &[u8], seed: HashSeed) -> bool {
+    fn names_all(&self, source: &[u8]) -> bool {
         let Interpreter { by_text, by_sha1, .. } = &*self.interpreter;
-        let by_text = by_text.get(&KeyHash::of(seed, source).0);
+        let by_text = by_text.get(&by_text.hasher().hash_one(source));
         if let Some(compiled) = by_text.filter(|it| *it.script.text == *source) {
             return compiled.names_all;
         }
@@ -558,7 +562,8 @@ impl LaneScripts {
     }
 
     /// The script in a text, compiled.
-    fn by_text(&mut self, text: &[u8], hash: u64) -> Result<Rc<Compiled>, CommandError> {
+    fn by_text(&mut self, text: &[u8]) -> Result<Rc<Compiled>, CommandError> {
+        let hash = self.interpreter.by_text.hasher().hash_one(text);
         if let Some(compiled) = self.interpreter.by_text.get(&hash)
             && *compiled.script.text == *text
         {
@@ -626,7 +631,8 @@ impl LaneScripts {
         };
         let sha1 = script.sha1;
         let names_all = names_all_keys(&script.text);
-        let compiled = Rc::new(Compiled { script, function, flags, names_all });
+        let name = String::from_utf8_lossy(&sha1).into_owned();
+        let compiled = Rc::new(Compiled { script, name, function, flags, names_all });
         self.interpreter.by_sha1.insert(sha1, Rc::clone(&compiled));
         Ok(compiled)
     }
@@ -654,17 +660,37 @@ impl LaneScripts {
     ) -> Result<(), CommandError> {
         let name = context.args.get(1).expect("arity was checked");
         let compiled = match source {
-            ScriptSource::Text => {
-                let hash = KeyHash::of(context.store.hash_seed(), name);
-                self.by_text(name, hash.0)?
-            }
+            ScriptSource::Text => self.by_text(name)?,
             ScriptSource::Sha1 => self.by_sha1(name)?,
             ScriptSource::Function => return self.call_function(context, read_only),
         };
         let (flags, names_all) = (compiled.flags, compiled.names_all);
-        let (function, sha1) = (compiled.function, compiled.script.sha1);
-        let name = std::str::from_utf8(&sha1).expect("digits are ASCII");
+        let (function, name) = (compiled.function, &compiled.name);
         self.run(context, (function, Style::Script, names_all), name, (flags, read_only))
+    }
+
+    /// Refuses a script with these flags that may not run now.
+    #[inline]
+    fn admit(
+        &self,
+        store: &mut Store,
+        flags: ScriptFlags,
+        read_only: bool,
+    ) -> Result<(), CommandError> {
+        let refuse = |text: &'static str| Err(CommandError::Fixed(text));
+        if read_only && !flags.no_writes && !flags.plain {
+            return refuse("ERR Can not execute a script with write flag using *_ro command.");
+        }
+        let no_writes = read_only || flags.no_writes;
+        if !flags.plain && !flags.allow_oom && !no_writes && (self.is_full || store.is_full()) {
+            return refuse(
+                "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
+            );
+        }
+        if self.paused_count >= PAUSED_MAX {
+            return refuse(TOO_MANY_PAUSED);
+        }
+        Ok(())
     }
 
     /// Runs a function of Lua with the command's keys and arguments.
@@ -675,29 +701,13 @@ impl LaneScripts {
         name: &str,
         (flags, read_only): (ScriptFlags, bool),
     ) -> Result<(), CommandError> {
-        let refuse = |text: &'static str| Err(CommandError::Fixed(text));
-        if read_only && !flags.no_writes && !flags.plain {
-            return refuse("ERR Can not execute a script with write flag using *_ro command.");
-        }
-        let no_writes = read_only || flags.no_writes;
-        if !flags.plain
-            && !flags.allow_oom
-            && !no_writes
-            && (self.is_full || context.store.is_full())
-        {
-            return refuse(
-                "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
-            );
-        }
-        if self.paused_count >= PAUSED_MAX {
-            return refuse(TOO_MANY_PAUSED);
-        }
+        self.admit(context.store, flags, read_only)?;
         let count = parse::integer(&context.args[2]).map_or(0, |count| count as usize);
         let (keys, arguments) = context.args.from(3).split_at(count);
-        let reach = self.reach(keys, names_all);
+        let reach = self.reach(keys, context.routed.filter(|it| it.index() == 3), names_all);
         let state = RunState {
             database: context.database,
-            read_only: no_writes,
+            read_only: read_only || flags.no_writes,
             allow_oom: flags.allow_oom,
             resp3: false,
             reach,
@@ -734,20 +744,24 @@ impl LaneScripts {
         self.runs += 1;
         let vm = self.interpreter.vm.as_mut().expect("something was compiled");
         let outcome = vm.run(function, style, (keys, arguments), &mut run);
-        let state = run.state;
-        if outcome == Outcome::Ended(Ok(())) && state.errors.is_empty() {
-            self.reads = state.read_keys.unwrap_or_default();
-            self.slow = state.slow;
+        let state = &mut run.state;
+        if matches!(outcome, Outcome::Ended(Ok(()))) && state.errors.is_empty() {
+            if let Some(reads) = state.read_keys.take() {
+                self.reads = reads;
+            }
+            std::mem::swap(&mut self.slow, &mut state.slow);
             if state.permission == Permission::Own {
                 self.ground.give_back_permit();
             }
             self.has_garbage |= vm.has_garbage();
             return vm.answer(context.reply);
         }
+        let state = run.state;
         self.stopped((name.to_owned(), style), outcome, state, context.reply)
     }
 
-    fn reach(&self, keys: &[&[u8]], names_all: bool) -> Reach {
+    /// What a script with these keys may touch. `routed` is the first of them, if it has been hashed.
+    fn reach(&self, keys: &[&[u8]], routed: Option<RoutedKey>, names_all: bool) -> Reach {
         let can_roam = self.place == StoreKind::Lane || self.on_scratch.is_some();
         let mut reach = Reach {
             place: self.place,
@@ -757,13 +771,14 @@ impl LaneScripts {
             roams: self.limits.undeclared && can_roam && !names_all,
             whole_lane: false,
         };
-        match self.place {
-            StoreKind::Lane => {
+        match (self.place, routed) {
+            (StoreKind::Lane, Some(only)) if keys.len() == 1 => reach.slots.push(only.slot),
+            (StoreKind::Lane, _) => {
                 reach.slots.extend(keys.iter().map(|key| Slot::of(key)));
                 reach.slots.sort_unstable();
                 reach.slots.dedup();
             }
-            StoreKind::Scratch => {
+            (StoreKind::Scratch, _) => {
                 reach.keys.extend(keys.iter().map(|key| Box::from(*key)));
                 reach.keys.sort_unstable();
             }

@@ -1,4 +1,4 @@
-//! Scripts and functions: Lua 5.1 by `mlua`'s bindings, in a sandbox, over one lane's store. Holds no
+//! Scripts and functions: Lua 5.1 by `mlua-sys`, in a sandbox, over one lane's store. Holds no
 //! socket, no thread, no clock: clocks and the log are arguments (`watch::Clocks`).
 //!
 //! | File | Owns |

@@ -276,7 +276,7 @@ impl Run<'_> {
                 self.store.set_passes_limit(before || goes_on);
                 let mut outcome = self.handle(spec, handler, args, routed, reply);
                 self.store.set_passes_limit(before);
-                if outcome == Err(CommandError::Offload) {
+                if matches!(outcome, Err(CommandError::Offload)) {
                     self.store.set_reads(reads);
                     if self.state.heavy.is_some() {
                         return Ok(outcome); // It runs once more when its keys are there.
@@ -539,7 +539,7 @@ const WRONG_ARITY: CommandError =
 fn find(slices: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     const UNKNOWN: CommandError =
         CommandError::Fixed("ERR Unknown Redis command called from script");
-    let mut spec = table::lookup(slices[0]).ok_or(UNKNOWN)?;
+    let Some(mut spec) = table::lookup(slices[0]) else { return Err(UNKNOWN) };
     if let (false, Some(name)) = (spec.subcommands.is_empty(), slices.get(1)) {
         spec = spec.subcommand(name).ok_or(UNKNOWN)?;
     }

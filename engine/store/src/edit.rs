@@ -8,7 +8,9 @@ use ringlane_base::{Clock, Now, Soonest};
 use crate::entry::{self, Entry, Form};
 use crate::found::Found;
 use crate::store::{Room, Store, Written, handle_at};
-use crate::types::{Body, BodyView, Collection, CollectionType, Edit, Hash, PackLimits};
+use crate::types::{
+    Body, BodyView, Collection, CollectionType, Edit, Hash, HashTable, PackLimits, Structure,
+};
 use crate::wheel::Item;
 use crate::{
     EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, Value, WrongType,
@@ -27,6 +29,12 @@ fn next_field_expiry(entry: Entry<'_>) -> Soonest {
         return Soonest::default();
     }
     crate::types::next_field_expiry(entry.collection().body)
+}
+
+/// The same of a structure.
+#[inline]
+fn next_field_expiry_in(large: &Collection) -> Soonest {
+    HashTable::of(large).map_or_else(Soonest::default, HashTable::next_expiry)
 }
 
 /// When the wheels must look at the entry: at its expiry or at that of its first fields.
@@ -171,8 +179,11 @@ impl Store {
         let empty = value.is_empty();
         // Where it is now, if that is known.
         let mut stands = before.found;
+        let mut may_be_fielded = T::TYPE == TypeName::Hash;
         match (value.into_body(), before.charged) {
-            (Body::Large(large), Some(charged)) => self.put_back(&before, large, charged),
+            (Body::Large(large), Some(charged)) => {
+                may_be_fielded = self.put_back(&before, large, charged);
+            }
             (body, charged) => {
                 if let (Some(found), Some(charged)) = (before.found, charged) {
                     // It has become small. What was taken out is still in the books.
@@ -196,9 +207,7 @@ impl Store {
             if let Some(found) = stands {
                 self.remove_found(found, Removal::Deleted);
             }
-        } else if T::TYPE == TypeName::Hash
-            && let Some(found) = stands.or_else(|| self.find(key))
-        {
+        } else if may_be_fielded && let Some(found) = stands.or_else(|| self.find(key)) {
             self.schedule_fields(key, found, before.fields);
         }
         self.sample_write(key);
@@ -206,43 +215,56 @@ impl Store {
     }
 
     /// The value to change, and what it was.
+    #[inline(always)]
     fn take_out<T: CollectionType>(&mut self, found: Option<Found>) -> (T, Before) {
-        let none = Before { found, charged: None, fields: Soonest::default() };
-        let mut bytes = std::mem::take(&mut self.spare_block);
-        bytes.clear();
-        let Some(at) = found else { return (T::from_packed(bytes), none) };
-        let entry = self.entry(at);
-        let fields = next_field_expiry(entry);
-        if let BodyView::Packed(block) = entry.collection().body {
-            bytes.extend_from_slice(block);
-            return (T::from_packed(bytes), Before { fields, ..none });
+        if let Some(at) = found
+            && let Some((large, charged)) =
+                entry::take_large(&self.slab, handle_at(&mut self.slots, at))
+        {
+            let fields = next_field_expiry_in(&large);
+            return (T::from_large(large), Before { found, charged: Some(charged), fields });
         }
-        self.spare_block = bytes;
-        let handle = handle_at(&mut self.slots, at);
-        let (large, charged) = entry::take_large(&self.slab, handle).expect("it is large");
-        (T::from_large(large), Before { charged: Some(charged), fields, ..none })
+        let (block, fields) = self.copy_block(found);
+        (T::from_packed(block), Before { found, charged: None, fields })
     }
 
-    /// Puts a structure back into its entry.
-    fn put_back(&mut self, before: &Before, large: Arc<Collection>, charged: usize) {
+    /// The packed block of an entry, or an empty one, in the spare buffer; and when its first fields are due.
+    fn copy_block(&mut self, found: Option<Found>) -> (Vec<u8>, Soonest) {
+        let mut bytes = std::mem::take(&mut self.spare_block);
+        bytes.clear();
+        let Some(entry) = found.map(|at| self.entry(at)) else {
+            return (bytes, Soonest::default());
+        };
+        let BodyView::Packed(block) = entry.collection().body else {
+            unreachable!("a structure is taken out")
+        };
+        bytes.extend_from_slice(block);
+        (bytes, next_field_expiry(entry))
+    }
+
+    /// Puts a structure back into its entry. Returns whether some field of it has an expiry.
+    fn put_back(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
         let found = before.found.expect("it was taken out of an entry");
-        let new_charge = large.bytes();
-        // A change is a use.
-        self.mark(found);
+        let (new_charge, fielded) = (large.bytes(), !next_field_expiry_in(&large).is_none());
         let handle = handle_at(&mut self.slots, found);
         entry::put_large(&self.slab, handle, large, charged);
+        let entry = Entry::of(&self.slab, handle);
+        let header = entry.header();
+        // A change is a use.
+        let clock = self.eviction.used(header.clock(), &mut self.rng);
+        entry.set_clock(clock);
         if new_charge != charged {
-            let (clock, weight) = (self.entry(found).header().clock(), self.weight(found));
-            let handle = handle_at(&mut self.slots, found);
-            entry::recharge(&self.slab, handle, new_charge);
+            let weight = self.weight(found);
+            entry::recharge(&self.slab, handle_at(&mut self.slots, found), new_charge);
             self.outside_bytes += new_charge;
             self.outside_bytes -= charged;
             self.weight_changed(found.slot(), (clock, weight), (clock, self.weight(found)));
         }
-        let entry = self.entry(found);
-        let (physical, fielded) = (entry.header().physical(), is_fielded(entry));
-        self.fields_changed(found.slot(), physical, (!before.fields.is_none(), fielded));
-        self.renew_updated(found);
+        self.fields_changed(found.slot(), header.physical(), (!before.fields.is_none(), fielded));
+        if header.has_updated() | self.dates_writes() {
+            self.renew_updated(found);
+        }
+        fielded
     }
 
     /// Puts a structure into an entry that holds a stand-in of its type.

@@ -21,6 +21,7 @@ use ringlane_base::{Due, Millis, Now, number};
 
 use crate::classes::Class;
 use crate::memory::size_class;
+use crate::same::same_bytes;
 use crate::slab::{CellPlace, Handle, Slab};
 use crate::types::{Body, BodyView, Collection};
 use crate::{BLOB_BYTES_MIN, CollectionView, Exported, NewValue, TypeName, Value};
@@ -57,6 +58,9 @@ const KEY_SHIFT: u32 = 16;
 const DATABASE_SHIFT: u32 = 40;
 const TYPE_SHIFT: u32 = 48;
 const ENCODING_SHIFT: u32 = 52;
+const TYPE_MASK: u64 = 15 << TYPE_SHIFT;
+const ENCODING_MASK: u64 = 7 << ENCODING_SHIFT;
+const VALUE_LEN_MASK: u64 = 0xFFFF;
 const HAS_EXPIRY: u64 = 1 << 55;
 const IN_WHEEL: u64 = 1 << 56;
 const CLOCK_SHIFT: u32 = 58;
@@ -137,7 +141,7 @@ impl Header {
 
     #[inline]
     fn value_len(self) -> usize {
-        self.0 as usize & 0xFFFF
+        (self.0 & VALUE_LEN_MASK) as usize
     }
 
     #[inline]
@@ -196,21 +200,26 @@ pub enum Form<'a> {
 
 impl<'a> Form<'a> {
     /// How this value is kept: integers as integers, long ones outside.
-    #[inline]
+    #[inline(always)]
     pub fn of(value: NewValue<'a>) -> Self {
         match value {
             NewValue::Integer(integer) => Self::Integer(integer),
-            NewValue::Text(text) => match number::parse_integer(text) {
-                Some(integer) => Self::Integer(integer),
-                None if text.len() < BLOB_BYTES_MIN => Self::Text(text),
-                None => Self::blob(Bytes::copy_from_slice(text)),
-            },
-            NewValue::Blob(blob) if blob.len() < BLOB_BYTES_MIN => Self::of(NewValue::Text(blob)),
+            NewValue::Text(text) => Self::text(text),
+            NewValue::Blob(blob) if blob.len() < BLOB_BYTES_MIN => Self::text(blob),
             NewValue::Blob(blob) => Self::blob(blob.clone()),
             NewValue::Collection(collection) => match &collection.body {
                 Body::Packed(block) => Self::Packed(collection.type_name, block),
                 Body::Large(large) => Self::large(Arc::clone(large)),
             },
+        }
+    }
+
+    #[inline(always)]
+    fn text(text: &'a [u8]) -> Self {
+        match number::parse_integer(text) {
+            Some(integer) => Self::Integer(integer),
+            None if text.len() < BLOB_BYTES_MIN => Self::Text(text),
+            None => Self::blob(Bytes::copy_from_slice(text)),
         }
     }
 
@@ -445,10 +454,11 @@ impl<'a> Entry<'a> {
         self.header().bytes()
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn is(self, physical: u8, key: &[u8]) -> bool {
         let header = self.header();
-        (header.0 >> KEY_SHIFT) as u32 == key_word(physical, key.len()) && self.key() == key
+        (header.0 >> KEY_SHIFT) as u32 == key_word(physical, key.len())
+            && same_bytes(self.key(), key)
     }
 
     #[inline]
@@ -484,10 +494,10 @@ impl<'a> Entry<'a> {
         self.expiry().is_some_and(|expiry| expiry.is_due(now))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn value(self) -> Value<'a> {
         let header = self.header();
-        if header.0 & 15 << TYPE_SHIFT != 0 {
+        if header.0 & TYPE_MASK != 0 {
             return Value::Collection(self.collection());
         }
         // SAFETY: the header says what is where; integers are read byte-wise.
@@ -514,6 +524,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The collection, if the header says that it is one.
+    #[inline]
     pub fn collection(self) -> CollectionView<'a> {
         let header = self.header();
         let type_name = header.type_name();
@@ -536,6 +547,16 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// The structure, if the value is a large collection.
+    #[inline]
+    pub fn large(self) -> Option<&'a Collection> {
+        // SAFETY: the header says that it is there.
+        match &self.header().is_outside().then(|| unsafe { self.outside() })?.apart {
+            Apart::Large(large) => Some(large),
+            Apart::Blob(_) => None,
+        }
+    }
+
     /// Value and times, to travel.
     pub fn to_exported(self) -> Exported {
         Exported { value: self.value().to_owned(), expiry: self.expiry(), updated: self.updated() }
@@ -545,6 +566,7 @@ impl<'a> Entry<'a> {
     ///
     /// # Safety
     /// The header says that there is one.
+    #[inline]
     unsafe fn outside(self) -> &'a Outside {
         // SAFETY: the caller's word; the cell lives for `'a`.
         unsafe { self.start.add(self.header().outside_offset()).cast::<Outside>().as_ref() }
@@ -589,11 +611,7 @@ pub fn set_expiry(slab: &Slab, handle: &mut Handle, expiry: Due) {
 pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Result<(), Draft<'d>> {
     let old = Entry::of(slab, handle).header();
     let new = draft.header();
-    if old.is_outside()
-        || new.is_outside()
-        || Class::of_entry(old.bytes()).is_none()
-        || Class::of_entry(old.bytes()) != Class::of_entry(new.bytes())
-    {
+    if old.is_outside() || new.is_outside() || !is_same_class(old.bytes(), new.bytes()) {
         return Err(draft);
     }
     // The key moves only if an expiry comes or goes. A draft's key is the caller's, never a view
@@ -602,6 +620,50 @@ pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Resu
     // SAFETY: same class, so the cell has room; nothing outside; no overlap as said above.
     unsafe { write(slab.pointer(handle), new, draft, with_key) };
     Ok(())
+}
+
+/// Writes a short string over another, if the class stays the same and no time of the last write is kept; whether it
+/// did. Key and expiry stay; `used` makes the new bits for eviction of the old ones.
+#[inline(always)]
+pub fn overwrite_string(
+    slab: &Slab,
+    handle: &mut Handle,
+    form: &Form<'_>,
+    used: impl FnOnce(u8) -> u8,
+) -> bool {
+    let digits;
+    let value = match *form {
+        Form::Text(text) => text,
+        Form::Integer(integer) => {
+            digits = integer.to_le_bytes();
+            &digits[..form.inline_len()]
+        }
+        Form::Outside(..) | Form::Packed(..) | Form::Large(..) => return false,
+    };
+    let entry = Entry::of(slab, handle);
+    let old = entry.header();
+    if old.0 & (TYPE_MASK | HAS_UPDATED) != 0 || old.is_outside() {
+        return false;
+    }
+    let offset = old.key_offset() + old.key_len();
+    if value.len() != old.value_len() && !is_same_class(old.bytes(), offset + value.len()) {
+        return false;
+    }
+    let kept = old.0 & !(ENCODING_MASK | VALUE_LEN_MASK);
+    let new = Header(kept | (form.encoding() as u64) << ENCODING_SHIFT | value.len() as u64);
+    // SAFETY: the cell has room, for as many bytes or those of its class. The handle is ours alone, so the value is no
+    // view of the cell.
+    unsafe {
+        entry.start.cast::<u64>().write(new.with_clock(used(old.clock())).0);
+        entry.start.add(offset).as_ptr().copy_from_nonoverlapping(value.as_ptr(), value.len());
+    }
+    true
+}
+
+/// Whether entries of these two lengths have cells of one class of the slab.
+#[inline]
+fn is_same_class(bytes: usize, other: usize) -> bool {
+    Class::of_entry(bytes).is_some_and(|class| Some(class) == Class::of_entry(other))
 }
 
 /// Takes the long string out of its entry, leaving an empty one there, with its charge.
@@ -614,6 +676,7 @@ pub fn take_outside(slab: &Slab, handle: &mut Handle) -> Option<(Bytes, usize)> 
 
 /// Takes the large collection out of its entry, with its charge. Something must be put back before
 /// anyone looks at the entry.
+#[inline(always)]
 pub fn take_large(slab: &Slab, handle: &mut Handle) -> Option<(Arc<Collection>, usize)> {
     let outside = outside_mut(slab, handle)?;
     if let Apart::Blob(_) = outside.apart {
@@ -633,6 +696,7 @@ pub fn put_outside(slab: &Slab, handle: &mut Handle, bytes: Bytes, charged: usiz
 }
 
 /// Puts a large collection back where it was taken.
+#[inline(always)]
 pub fn put_large(slab: &Slab, handle: &mut Handle, large: Arc<Collection>, charged: usize) {
     let outside = outside_mut(slab, handle).expect("there is a place for it");
     *outside = Outside { apart: Apart::Large(large), charged };
@@ -644,6 +708,7 @@ pub fn recharge(slab: &Slab, handle: &mut Handle, charged: usize) {
 }
 
 /// The place of what is outside, if the header says that something is.
+#[inline]
 fn outside_mut<'a>(slab: &Slab, handle: &'a mut Handle) -> Option<&'a mut Outside> {
     let entry = Entry::of(slab, handle);
     if !entry.header().is_outside() {
@@ -708,9 +773,8 @@ pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, updated: O
     let flags = if expiry.is_some() { HAS_EXPIRY | in_wheel } else { 0 }
         | if updated.is_some() { HAS_UPDATED } else { 0 };
     let new = Header(old.0 & !(HAS_EXPIRY | IN_WHEEL | HAS_UPDATED) | flags);
-    let class = Class::of_entry(old.bytes());
     let rest = old.updated_offset() - old.outside_offset();
-    let to = if class.is_some() && class == Class::of_entry(new.bytes()) {
+    let to = if is_same_class(old.bytes(), new.bytes()) {
         None
     } else {
         Some(slab.allocate(new.bytes()).expect("the system has memory for one more cell"))

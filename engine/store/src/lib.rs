@@ -27,6 +27,7 @@ mod defrag;
 mod notices;
 mod options;
 mod prefetch;
+mod same;
 mod scan;
 mod segment;
 mod shards;
@@ -56,7 +57,7 @@ pub use memory::{
 };
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};
-pub use prefetch::{Asked, Trace, follow};
+pub use prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use scan::{cursor_at, cursor_end, cursor_slot, cursor_until};
 pub use shards::{Role, ShardCounts};
 pub use stats::{Reads, Stats};

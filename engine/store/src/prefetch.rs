@@ -1,108 +1,83 @@
 //! Getting memory on its way for commands before the first of them runs: one part of it after the other, each for
 //! several keys, so that their misses overlap. Changes nothing, and finds nothing for sure. Assumes database 0.
 
-use std::ops::Range;
-
+use arrayvec::ArrayVec;
 use ringlane_base::{Database, KeyHash, Slot};
 
+use crate::Store;
 use crate::entry::Entry;
 use crate::hashing::Hashing;
 use crate::segment::prefetch;
 use crate::slot_table::{SlotTable, WayStep};
-use crate::types::{Collection, SortedTree, sorted};
-use crate::{CollectionView, Store, Value};
+use crate::types::{Collection, member_hash, sorted};
 
-/// Where a command will look for a field or member, as far as it is known yet.
+/// Where a command will look for a field or member of a large collection.
 #[derive(Clone, Copy)]
-pub struct Trace<'s>(Step<'s>);
-
-/// What has been asked for.
-#[derive(Clone, Copy)]
-enum Step<'s> {
-    /// The entry that is, as a rule, the key's. `member_hash` says where its collection has the member.
-    Entry(Entry<'s>, u64),
-    /// The head of its collection, which is a large one.
-    Head(&'s Collection, u64),
-    /// What a search in the collection's table looks at first.
-    Table(&'s Collection, u64),
-    /// What says where a leaf of a sorted set is.
-    Leaf(&'s SortedTree, sorted::Spot),
-    /// All, or it is not there.
-    Done,
+pub struct Trace<'s> {
+    collection: &'s Collection,
+    hash: u64,
+    /// The member's place in a sorted set, once its table has told.
+    spot: Option<sorted::Spot>,
 }
 
-/// How often a trace is advanced.
-const TRACE_STEPS: usize = 4;
-
-/// Traces that are advanced together: each asks for up to four lines.
-const TRACES_TOGETHER: usize = 4;
+/// Traces that go a step together. No command runs meanwhile, so they are more than keys are.
+const TRACES_TOGETHER: usize = 2 * KEYS_TOGETHER;
 
 /// Begins to load the fields and members at the end of the traces: for a few at a time, while those before them are a step
 /// further on.
 pub fn follow(traces: &mut [Trace<'_>]) {
-    let mut begun = 0;
-    while begun < traces.len() + (TRACE_STEPS - 1) * TRACES_TOGETHER {
-        for step in 0..TRACE_STEPS {
-            let Some(from) = begun.checked_sub(step * TRACES_TOGETHER) else { break };
-            traces.iter_mut().skip(from).take(TRACES_TOGETHER).for_each(Trace::advance);
+    let count = traces.len();
+    for round in 1..=count.div_ceil(TRACES_TOGETHER) + 2 {
+        let edge = |behind: usize| (round.saturating_sub(behind) * TRACES_TOGETHER).min(count);
+        ask_together(&traces[edge(1)..edge(0)], Trace::table_lines);
+        ask_together(&mut traces[edge(2)..edge(1)], Trace::member_lines);
+        for trace in &traces[edge(3)..edge(2)] {
+            if let (Some(spot), Collection::SortedSet(tree)) = (trace.spot, trace.collection) {
+                tree.prefetch_run(spot);
+            }
         }
-        begun += TRACES_TOGETHER;
     }
 }
 
 impl Trace<'_> {
-    /// Reads what has been asked for, and asks for what that leads to.
-    #[inline]
-    fn advance(&mut self) {
-        self.0 = match self.0 {
-            Step::Entry(entry, member) => match entry.value() {
-                Value::Collection(CollectionView { large: Some(large), .. }) => {
-                    prefetch(std::ptr::from_ref(&**large).cast());
-                    Step::Head(large, member)
-                }
-                Value::Collection(_) | Value::Text(_) | Value::Integer(_) | Value::Blob(_) => {
-                    Step::Done
-                }
-            },
-            Step::Head(collection, member) => {
-                let lines = match collection {
-                    Collection::Hash(table) => table.lines_of(member),
-                    Collection::Set(table) => table.lines_of(member),
-                    Collection::SortedSet(tree) => tree.lines_of(member),
-                    Collection::List(_) | Collection::Stream(_) => return self.0 = Step::Done,
-                };
-                lines.into_iter().for_each(prefetch);
-                Step::Table(collection, member)
+    /// What a search in the collection's table looks at first.
+    #[inline(always)]
+    fn table_lines(&self) -> Option<[*const u8; 4]> {
+        match self.collection {
+            Collection::Hash(table) => Some(table.lines_of(self.hash)),
+            Collection::Set(table) => Some(table.lines_of(self.hash)),
+            Collection::SortedSet(tree) => Some(tree.lines_of(self.hash)),
+            Collection::List(_) | Collection::Stream(_) => None,
+        }
+    }
+
+    /// The bytes that the table leads to. Those of a sorted set are one step further.
+    #[inline(always)]
+    fn member_lines(&mut self) -> Option<[*const u8; 2]> {
+        match self.collection {
+            Collection::Hash(table) => table.hint(self.hash)?.lines(FIELD_BYTES_LIKELY),
+            Collection::Set(table) => table.hint(self.hash)?.lines(MEMBER_BYTES_LIKELY),
+            Collection::SortedSet(tree) => {
+                self.spot = tree.hint(self.hash).copied();
+                tree.prefetch_leaf(self.spot?);
+                None
             }
-            Step::Table(collection, member) => {
-                let thin = match collection {
-                    Collection::Hash(table) => table.hint(member),
-                    Collection::Set(table) => table.hint(member),
-                    Collection::SortedSet(tree) => {
-                        return self.0 = tree.hint(member).map_or(Step::Done, |spot| {
-                            tree.prefetch_leaf(*spot);
-                            Step::Leaf(tree, *spot)
-                        });
-                    }
-                    Collection::List(_) | Collection::Stream(_) => None,
-                };
-                if let Some(thin) = thin {
-                    thin.prefetch();
-                }
-                Step::Done
-            }
-            Step::Leaf(tree, spot) => {
-                tree.prefetch_run(spot);
-                Step::Done
-            }
-            Step::Done => Step::Done,
-        };
+            Collection::List(_) | Collection::Stream(_) => None,
+        }
     }
 }
 
-/// Keys whose memory is asked for at a time, one part of it while the next keys come. Each has some four lines of a part,
-/// and a processor drops requests beyond some thirty.
-const KEYS_TOGETHER: usize = 8;
+/// Bytes that are asked for of a field with its value, and of a member.
+const FIELD_BYTES_LIKELY: usize = 48;
+const MEMBER_BYTES_LIKELY: usize = 16;
+
+/// Keys of which one step asks for each part. A key has five or six lines in all, and a processor drops requests beyond
+/// two dozen or so.
+const KEYS_TOGETHER: usize = 4;
+
+/// How many keys before its turn an entry is asked for. Any earlier, the addresses of the key's three pages have left the
+/// processor's nearest table of them again when its command runs.
+pub const KEYS_AHEAD: usize = 8;
 
 /// How many of a row of keys have had each part of their memory asked for.
 #[derive(Clone, Copy, Default)]
@@ -113,158 +88,126 @@ pub struct Asked {
     entries: usize,
 }
 
-/// Addresses whose memory is asked for by one tight loop. A request holds up what comes behind it while its address is
-/// translated; of requests that stand close together many are translated at a time.
-struct Lines {
-    addresses: [*const u8; 4 * KEYS_TOGETHER],
-    count: usize,
-}
-
-impl Lines {
-    #[inline]
-    fn new() -> Self {
-        Self { addresses: [std::ptr::null(); 4 * KEYS_TOGETHER], count: 0 }
-    }
-
-    #[inline]
-    fn add<const N: usize>(&mut self, addresses: [*const u8; N]) {
-        if self.count + N > self.addresses.len() {
-            self.ask();
+/// Begins to load the lines of `TRACES_TOGETHER` items at most, all addresses first. A request holds up what comes behind
+/// it while its address is translated; of requests that stand close together many are translated at a time.
+#[inline(always)]
+fn ask_together<T, const N: usize>(
+    items: impl IntoIterator<Item = T>,
+    lines_of: impl Fn(T) -> Option<[*const u8; N]>,
+) {
+    let mut asked = ArrayVec::<_, TRACES_TOGETHER>::new();
+    for item in items {
+        if let Some(lines) = lines_of(item) {
+            asked.push(lines);
         }
-        self.addresses[self.count..self.count + N].copy_from_slice(&addresses);
-        self.count += N;
     }
-
-    /// Begins to load them.
-    #[inline]
-    fn ask(&mut self) {
-        for address in &self.addresses[..self.count] {
-            prefetch(*address);
-        }
-        self.count = 0;
+    // One line of each page first: an item's other lines are, as a rule, on the same.
+    for lines in &asked {
+        prefetch(lines[0]);
+    }
+    for lines in &asked {
+        lines[1..].iter().copied().for_each(prefetch);
     }
 }
 
 impl Store {
-    /// Goes on to load what a search for each of `count` keys looks at, one part after the other: the slots' heads, the
-    /// places in the tables, the entries. What is asked for has time to come while the caller finds out further keys.
+    /// Goes on to load what a search for each of these keys looks at, one part after the other: the slots' heads, the
+    /// places in the tables, the entries. As far as the entries of the first `KEYS_AHEAD`, which come while the caller
+    /// adds further keys.
     #[inline]
-    pub fn fetch(
+    pub fn fetch<K>(
         &self,
         asked: &mut Asked,
-        count: usize,
-        key_at: impl Fn(usize) -> (Slot, KeyHash) + Copy,
+        keys: &[K],
+        place: impl Fn(&K) -> (Slot, KeyHash) + Copy,
     ) {
-        while count >= asked.slots + KEYS_TOGETHER {
-            self.fetch_behind(asked, asked.slots + KEYS_TOGETHER, KEYS_TOGETHER, key_at);
+        while keys.len() >= asked.slots + KEYS_TOGETHER && asked.entries < KEYS_AHEAD {
+            self.fetch_step(asked, keys, place);
         }
     }
 
-    /// The same when no further key comes.
+    /// The same when no further key comes, as far as the entries of those that `is_near` their turn.
     #[inline]
-    pub fn fetch_rest(
+    pub fn fetch_near<K>(
         &self,
         asked: &mut Asked,
-        count: usize,
-        key_at: impl Fn(usize) -> (Slot, KeyHash) + Copy,
+        keys: &[K],
+        place: impl Fn(&K) -> (Slot, KeyHash) + Copy,
+        is_near: impl Fn(&K) -> bool,
     ) {
-        self.fetch(asked, count, key_at);
-        self.fetch_behind(asked, count, 0, key_at);
+        while keys.get(asked.entries).is_some_and(&is_near) {
+            self.fetch_step(asked, keys, place);
+        }
     }
 
+    /// The same for all of them.
     #[inline]
-    fn fetch_behind(
+    pub fn fetch_rest<K>(
         &self,
         asked: &mut Asked,
-        count: usize,
-        between: usize,
-        key_at: impl Fn(usize) -> (Slot, KeyHash) + Copy,
+        keys: &[K],
+        place: impl Fn(&K) -> (Slot, KeyHash) + Copy,
     ) {
+        self.fetch_near(asked, keys, place, |_| true);
+    }
+
+    /// Asks for each part of the next few keys whose part before it was asked for by an earlier step.
+    #[inline(never)]
+    fn fetch_step<K>(&self, asked: &mut Asked, keys: &[K], place: impl Fn(&K) -> (Slot, KeyHash)) {
         let physical = self.databases.physical(Database(0));
-        let place_of = |number: usize| {
-            let (slot, hash) = key_at(number);
+        let place_of = |key: &K| {
+            let (slot, hash) = place(key);
             (&self.slots[self.slot_index(slot)], Hashing::placed(hash, physical))
         };
-        let mut end = count;
-        for number in next(&mut asked.slots, end) {
-            prefetch(std::ptr::from_ref(place_of(number).0).cast());
+        let mut ready = keys.len();
+        let mut next = |asked: &mut usize| {
+            let from = *asked;
+            *asked = std::mem::replace(&mut ready, from).clamp(from, from + KEYS_TOGETHER);
+            keys[from..*asked].iter().map(place_of)
+        };
+        for (table, _) in next(&mut asked.slots) {
+            prefetch(std::ptr::from_ref(table).cast());
         }
         // Some slot has so many keys that there is a way to go to its tables.
         if self.wide_bytes > 0 {
             let steps = [WayStep::Directory, WayStep::Index, WayStep::Segment];
             for (asked, step) in asked.ways.iter_mut().zip(steps) {
-                end = end.saturating_sub(between);
-                for number in next(asked, end) {
-                    let (table, hash) = place_of(number);
-                    table.prefetch_way(hash, step);
-                }
+                next(asked).for_each(|(table, hash)| table.prefetch_way(hash, step));
             }
         }
-        let mut lines = Lines::new();
-        end = end.saturating_sub(between);
-        for number in next(&mut asked.tables, end) {
-            let (table, hash) = place_of(number);
-            // A closed segment is empty, so any hash will do for the hardened one.
-            let (piece, hash) = table.piece(hash, || hash);
-            lines.add(table.segment(piece).lines_of(hash));
-        }
-        lines.ask();
-        end = end.saturating_sub(between);
-        for number in next(&mut asked.entries, end) {
-            let (table, hash) = place_of(number);
-            if let Some(entry) = self.likely_entry(table, hash) {
-                lines.add(entry.lines());
-            }
-        }
-        lines.ask();
+        ask_together(next(&mut asked.tables), |(table, hash)| {
+            Some(table.plain(hash).1.lines_of(hash))
+        });
+        ask_together(next(&mut asked.entries), |(table, hash)| {
+            self.likely_entry(table, hash).map(Entry::lines)
+        });
     }
 
-    /// The beginning of the way to a field or member of a key whose entry has been asked for.
+    /// The way to a field or member, if the key holds a large collection. Its entry has been asked for.
     #[inline]
-    pub fn trace(&self, slot: Slot, hash: KeyHash, member: u64) -> Option<Trace<'_>> {
+    pub fn trace(&self, slot: Slot, hash: KeyHash, member: &[u8]) -> Option<Trace<'_>> {
         let hash = Hashing::placed(hash, self.databases.physical(Database(0)));
-        let entry = self.likely_entry(&self.slots[self.slot_index(slot)], hash)?;
-        Some(Trace(Step::Entry(entry, member)))
+        let collection = self.likely_entry(&self.slots[self.slot_index(slot)], hash)?.large()?;
+        prefetch(std::ptr::from_ref(collection).cast());
+        Some(Trace { collection, hash: member_hash(member), spot: None })
     }
 
     /// The entry that is, as a rule, the key's: the first whose tag matches.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
     #[inline(always)]
     fn likely_entry<'s>(&'s self, table: &'s SlotTable, hash: u64) -> Option<Entry<'s>> {
-        let (piece, hash) = table.piece(hash, || hash);
-        let handle = table.segment(piece).table.find(hash, |_| true)?;
+        let (_, handle) = table.plain(hash).1.likely(hash)?;
         Some(Entry::of(&self.slab, handle))
     }
-}
-
-/// The numbers from where a count stands to `end`, where it stands then.
-#[inline]
-fn next(asked: &mut usize, end: usize) -> Range<usize> {
-    let from = *asked;
-    *asked = from.max(end);
-    from..end
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::tests::small_store as store;
-    use crate::types::{Hash, Set, SortedSet, member_hash};
+    use crate::types::{Hash, Set, SortedSet};
     use crate::{Expiry, Key, NewValue};
 
     const MEMBERS: u32 = 1000;
-
-    /// What the trace of a member comes to, one step after the other.
-    fn follow<'s>(store: &'s Store, key: &Key<'_>, member: &[u8]) -> Vec<Step<'s>> {
-        let mut trace = store.trace(key.slot, key.hash, member_hash(member)).expect("it is there");
-        let mut steps = Vec::new();
-        for _ in 0..TRACE_STEPS {
-            trace.advance();
-            steps.push(trace.0);
-        }
-        assert!(matches!(trace.0, Step::Done), "no step is left");
-        steps
-    }
 
     #[test]
     fn a_trace_comes_to_the_member() {
@@ -276,35 +219,42 @@ mod tests {
             store.edit::<Set, _>(&set, 1, |set| set.insert(member)).expect("it fits");
             store.edit::<SortedSet, _>(&sorted, 1, |set| set.put(member, 1.0)).expect("it fits");
         }
-        // Now and then another member has the same tag.
-        let mut found = 0;
-        for member in members.iter().map(String::as_bytes) {
-            for key in [&hash, &set] {
-                assert!(matches!(
-                    follow(&store, key, member)[1..],
-                    [Step::Table(..), Step::Done, _]
-                ));
-            }
-            if let [.., Step::Leaf(tree, spot), Step::Done] = follow(&store, &sorted, member)[..] {
-                found += u32::from(tree.holds(spot, member));
-            }
+        let traces = |key: Key<'_>| -> Vec<Trace<'_>> {
+            let trace = |member: &String| store.trace(key.slot, key.hash, member.as_bytes());
+            members.iter().map(|member| trace(member).expect("it is large")).collect()
+        };
+        for key in [hash, set] {
+            assert!(traces(key).iter_mut().all(|trace| trace.member_lines().is_some()));
         }
-        assert!(found > MEMBERS / 4 * 3, "{found} of {MEMBERS}");
+        let mut traces = traces(sorted);
+        for count in [0, 1, 7, 8, 9, 64, traces.len()] {
+            follow(&mut traces[..count]);
+            assert!(traces[..count].iter().all(|trace| trace.spot.is_some()), "{count}");
+        }
+        let Collection::SortedSet(tree) = traces[0].collection else { panic!("a sorted set") };
+        let spots = traces.iter().filter_map(|trace| trace.spot).zip(&members);
+        // Now and then another member has the same tag.
+        let found = spots.filter(|(spot, member)| tree.holds(*spot, member.as_bytes())).count();
+        assert!(found > members.len() / 4 * 3, "{found} of {MEMBERS}");
     }
 
     #[test]
-    fn all_traces_are_followed_to_their_end() {
+    fn every_part_of_every_key_is_asked_for_with_directories_and_without() {
         let mut store = store();
-        let key = store.key(Database(0), b"set");
-        for member in 0..MEMBERS {
-            let member = member.to_string();
-            store.edit::<Set, _>(&key, 1, |set| set.insert(member.as_bytes())).expect("it fits");
-        }
-        for count in [0, 1, 3, 4, 5, 64] {
-            let trace = store.trace(key.slot, key.hash, member_hash(b"1")).expect("it is there");
-            let mut traces = vec![trace; count];
-            super::follow(&mut traces);
-            assert!(traces.iter().all(|trace| matches!(trace.0, Step::Done)), "{count}");
+        for stored in [10, 5000] {
+            let names: Vec<String> = (0..stored).map(|number| format!("{{tag}}{number}")).collect();
+            let keys: Vec<_> =
+                names.iter().map(|it| store.key(Database(0), it.as_bytes())).collect();
+            for key in &keys {
+                store.set(key, NewValue::Text(b"text"), Expiry::Never).expect("it fits");
+            }
+            assert_eq!(store.wide_bytes > 0, stored > 10);
+            for count in 0..stored.min(70) {
+                let (mut asked, place) = (Asked::default(), |key: &Key<'_>| (key.slot, key.hash));
+                store.fetch(&mut asked, &keys[..count / 2], place);
+                store.fetch_rest(&mut asked, &keys[..count], place);
+                assert_eq!([asked.slots, asked.tables, asked.entries], [count; 3]);
+            }
         }
     }
 
@@ -314,9 +264,8 @@ mod tests {
         let [small, text, absent] = [b"z", b"t", b"a"].map(|name| store.key(Database(0), name));
         store.edit::<SortedSet, _>(&small, 1, |set| set.put(b"member", 1.0)).expect("it fits");
         store.set(&text, NewValue::Text(b"text"), Expiry::Never).expect("it fits");
-        for key in [small, text] {
-            assert!(matches!(follow(&store, &key, b"member")[0], Step::Done));
+        for key in [small, text, absent] {
+            assert!(store.trace(key.slot, key.hash, b"member").is_none());
         }
-        assert!(store.trace(absent.slot, absent.hash, member_hash(b"member")).is_none());
     }
 }

@@ -159,6 +159,14 @@ impl Segment {
         self.generation = self.generation.wrapping_add(1);
     }
 
+    /// The first bucket whose tag matches, with its handle.
+    #[inline(always)]
+    pub fn likely(&self, hash: u64) -> Option<(usize, &Handle)> {
+        let bucket = self.table.find_bucket_index(hash, |_| true)?;
+        // SAFETY: the bucket has just been found occupied.
+        Some((bucket, unsafe { self.table.get_bucket_unchecked(bucket) }))
+    }
+
     /// What a search for this hash looks at first.
     #[inline]
     pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {

@@ -297,6 +297,7 @@ impl Slab {
     }
 
     /// Bytes of all pages backed by memory, those backed ahead included.
+    #[inline]
     pub fn resident_bytes(&self) -> usize {
         (self.books.borrow().resident_pages + self.pages_ahead()) * PAGE_BYTES
     }
@@ -326,11 +327,13 @@ impl Slab {
     }
 
     /// Bytes of entries in the global allocator.
+    #[inline]
     pub fn large_bytes(&self) -> usize {
         self.books.borrow().large_bytes
     }
 
     /// Bytes of the slab's own books.
+    #[inline]
     pub fn books_bytes(&self) -> usize {
         let books = self.books.borrow();
         books.pages.capacity() * size_of::<Page>()

@@ -71,6 +71,24 @@ impl Rehash<'_> {
 }
 
 impl Wide {
+    #[inline(never)]
+    fn segment(&self, piece: Piece) -> &Segment {
+        match piece {
+            Piece::First => unreachable!("the layout changed"),
+            Piece::Plain(number) => self.plain.segment(number),
+            Piece::Hardened(number) => self.hardened().segment(number),
+        }
+    }
+
+    #[inline(never)]
+    fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
+        match (piece, &mut self.hardened) {
+            (Piece::Plain(number), _) => self.plain.segment_mut(number),
+            (Piece::Hardened(number), Some(hardened)) => hardened.segment_mut(number),
+            (Piece::First | Piece::Hardened(_), _) => unreachable!("the layout changed"),
+        }
+    }
+
     fn hardened(&self) -> &Directory {
         self.hardened.as_ref().expect("made when a segment closed")
     }
@@ -128,6 +146,14 @@ impl SlotTable {
         (Piece::Hardened(wide.hardened().find(hash)), hash)
     }
 
+    /// The segment for this hash outside of the hardened directory. It is empty if it is closed.
+    #[inline(always)]
+    pub fn plain(&self, hash: u64) -> (Piece, &Segment) {
+        let Some(wide) = &self.wide else { return (Piece::First, &self.first) };
+        let number = wide.plain.find(hash);
+        (Piece::Plain(number), wide.plain.segment(number))
+    }
+
     /// Begins to load what stands between the slot's head and the segment for this hash, one step after the other.
     #[inline]
     pub fn prefetch_way(&self, hash: u64, step: WayStep) {
@@ -139,26 +165,16 @@ impl SlotTable {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn segment(&self, piece: Piece) -> &Segment {
-        match (piece, &self.wide) {
-            (Piece::First, _) => &self.first,
-            (Piece::Plain(number), Some(wide)) => wide.plain.segment(number),
-            (Piece::Hardened(number), Some(wide)) => wide.hardened().segment(number),
-            (Piece::Plain(_) | Piece::Hardened(_), None) => unreachable!("the layout changed"),
-        }
+        debug_assert_eq!(piece == Piece::First, self.wide.is_none(), "the layout changed");
+        self.wide.as_ref().map_or(&self.first, |wide| wide.segment(piece))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
-        match (piece, &mut self.wide) {
-            (Piece::First, _) => &mut self.first,
-            (Piece::Plain(number), Some(wide)) => wide.plain.segment_mut(number),
-            (Piece::Hardened(number), Some(wide)) => {
-                wide.hardened.as_mut().expect("made when a segment closed").segment_mut(number)
-            }
-            (Piece::Plain(_) | Piece::Hardened(_), None) => unreachable!("the layout changed"),
-        }
+        debug_assert_eq!(piece == Piece::First, self.wide.is_none(), "the layout changed");
+        self.wide.as_mut().map_or(&mut self.first, |wide| wide.segment_mut(piece))
     }
 
     /// Makes room in a full segment. Entries that move to the hardened directory are told, with

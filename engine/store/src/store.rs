@@ -121,7 +121,7 @@ impl Room {
 }
 
 /// The handle at a place where an entry was found.
-#[inline]
+#[inline(always)]
 pub(crate) fn handle_at(slots: &mut [SlotTable], found: Found) -> &mut Handle {
     let table = &mut slots[found.slot()].segment_mut(found.piece()).table;
     table.get_bucket_mut(found.bucket()).expect("an entry was found there")
@@ -243,15 +243,11 @@ impl Store {
         Slot::new(index as u16 + self.first_slot).expect("within this lane's range")
     }
 
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
-    #[inline(always)]
     pub(crate) fn find(&self, key: &Key<'_>) -> Option<Found> {
-        self.find_with(key, |_| ())
+        self.find_entry(key).map(|(found, _)| found)
     }
 
     /// Where the key would be: its physical database, the index of its slot, the segment, and the hash that finds it there.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
-    #[inline(always)]
     fn sought(&self, key: &Key<'_>) -> (u8, usize, Piece, u64) {
         let physical = self.databases.physical(key.database);
         let slot = self.slot_index(key.slot);
@@ -261,25 +257,33 @@ impl Store {
         (physical, slot, piece, hash)
     }
 
-    /// Finds the key, and shows its entry to `look` on the way.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
+    /// The key's entry and its place, be its time past or not. Nearly always it is the first whose tag matches.
     #[inline(always)]
-    fn find_with(&self, key: &Key<'_>, mut look: impl FnMut(Entry<'_>)) -> Option<Found> {
-        let (physical, slot, piece, hash) = self.sought(key);
-        let is_it = |handle: &Handle| {
+    fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
+        let physical = self.databases.physical(key.database);
+        let (slot, hash) = (self.slot_index(key.slot), Hashing::placed(key.hash, physical));
+        let (piece, segment) = self.slots[slot].plain(hash);
+        if let Some((bucket, handle)) = segment.likely(hash) {
             let entry = Entry::of(&self.slab, handle);
-            let is_it = entry.is(physical, key.bytes);
-            if is_it {
-                look(entry);
+            if entry.is(physical, key.bytes) {
+                return Some((Found::new(slot, piece, bucket), entry));
             }
-            is_it
-        };
-        let table = &self.slots[slot].segment(piece).table;
-        let bucket = table.find_bucket_index(hash, is_it)?;
-        Some(Found::new(slot, piece, bucket))
+        } else if !segment.closed {
+            return None;
+        }
+        self.search(key)
     }
 
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
+    /// The same among all entries whose tags match, in whichever directory.
+    #[cold]
+    fn search(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
+        let (physical, slot, piece, hash) = self.sought(key);
+        let is_it = |handle: &Handle| Entry::of(&self.slab, handle).is(physical, key.bytes);
+        let bucket = self.slots[slot].segment(piece).table.find_bucket_index(hash, is_it)?;
+        let found = Found::new(slot, piece, bucket);
+        Some((found, self.entry(found)))
+    }
+
     #[inline(always)]
     pub(crate) fn entry(&self, found: Found) -> Entry<'_> {
         let table = &self.slots[found.slot()].segment(found.piece()).table;
@@ -288,12 +292,9 @@ impl Store {
     }
 
     /// Finds the key. If its time has come it goes and is not found.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
-    #[inline(always)]
     pub(crate) fn find_live(&mut self, key: &Key<'_>) -> Option<Found> {
-        let mut is_due = false;
-        let found = self.find_with(key, |entry| is_due = entry.is_due(self.now))?;
-        if is_due {
+        let (found, entry) = self.find_entry(key)?;
+        if entry.is_due(self.now) {
             self.meet_due(found);
             return None;
         }
@@ -314,28 +315,26 @@ impl Store {
     }
 
     /// Finds the key, marks that it was used, counts the hit or miss.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
     #[inline(always)]
     fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
-        let living = self.find_entry(key).filter(|entry| !entry.is_due(self.now));
-        let Some(place) = living.map(Entry::place) else {
-            self.find_live(key); // One whose time has come goes.
-            self.looked_up(key, false);
-            return None;
+        let place = match self.find_entry(key) {
+            Some((_, entry)) if !entry.is_due(self.now) => entry.place(),
+            other => {
+                self.miss(key, other.map(|(due, _)| due));
+                return None;
+            }
         };
         self.looked_up(key, true);
         // SAFETY: it has just been found there.
         Some(unsafe { if self.traces.used { self.mark_at(place) } else { Entry::again(place) } })
     }
 
-    /// The key's entry, be its time past or not.
-    #[allow(clippy::inline_always, reason = "each request goes through it")]
-    #[inline(always)]
-    fn find_entry(&self, key: &Key<'_>) -> Option<Entry<'_>> {
-        let (physical, slot, piece, hash) = self.sought(key);
-        let is_it = |handle: &Handle| Entry::of(&self.slab, handle).is(physical, key.bytes);
-        let handle = self.slots[slot].segment(piece).table.find(hash, is_it)?;
-        Some(Entry::of(&self.slab, handle))
+    /// Counts a miss. An entry of the key whose time has come goes.
+    fn miss(&mut self, key: &Key<'_>, due: Option<Found>) {
+        if let Some(found) = due {
+            self.meet_due(found);
+        }
+        self.looked_up(key, false);
     }
 
     /// Counts a hit or a miss, of a command that has asked for the key without using its value.
@@ -373,7 +372,7 @@ impl Store {
     ///
     /// # Safety
     /// An entry of this store stands there.
-    #[inline]
+    #[inline(always)]
     unsafe fn mark_at(&mut self, place: NonNull<u8>) -> Entry<'_> {
         // SAFETY: the caller's word; entries stay where they are while the store is borrowed.
         let entry = unsafe { Entry::again(place) };
@@ -428,7 +427,6 @@ impl Store {
     ///
     /// # Errors
     /// `OutOfMemory`: nothing changed, but for evictions that did not suffice.
-    #[inline]
     pub fn set(
         &mut self,
         key: &Key<'_>,
@@ -438,7 +436,7 @@ impl Store {
         self.put(key, Form::of(value), expiry)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn put(
         &mut self,
         key: &Key<'_>,
@@ -455,7 +453,7 @@ impl Store {
     }
 
     /// `put` without its effect.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write(
         &mut self,
         key: &Key<'_>,
@@ -468,8 +466,42 @@ impl Store {
     }
 
     /// `write` to where the key has just been found alive, or not at all.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write_over(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        form: Form<'_>,
+        expiry: Expiry,
+        room: Room,
+    ) -> Result<Written, OutOfMemory> {
+        if let Some(found) = found
+            && self.write_value_alone(found, &form, expiry)
+        {
+            return Ok(Written::At(found));
+        }
+        self.write_entry(key, found, form, expiry, room)
+    }
+
+    /// Writes a string over another in its cell, if nothing else about the key changes; whether it did.
+    #[inline(always)]
+    fn write_value_alone(&mut self, found: Found, form: &Form<'_>, expiry: Expiry) -> bool {
+        if self.dates_writes() {
+            return false;
+        }
+        let handle = handle_at(&mut self.slots, found);
+        let header = Entry::of(&self.slab, handle).header();
+        let expiry_stays = match expiry {
+            Expiry::Keep => header.has_expiry() == header.in_wheel(),
+            Expiry::Never => !header.has_expiry(),
+            Expiry::At(_) => false,
+        };
+        let used = |clock| self.eviction.used(clock, &mut self.rng);
+        expiry_stays && entry::overwrite_string(&self.slab, handle, form, used)
+    }
+
+    /// `write_over` of any value with any times.
+    fn write_entry(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,

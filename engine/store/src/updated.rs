@@ -55,12 +55,17 @@ impl Store {
         }
     }
 
+    /// Whether a write that is made now keeps its time even where the key has kept none.
+    #[inline]
+    pub(crate) fn dates_writes(&self) -> bool {
+        self.keeps_updated | self.traces.updated
+    }
+
     /// The time of a write that is made now, if it is to be kept. `before`: what the key has had.
     #[inline]
     pub(crate) fn date(&self, before: Option<Entry<'_>>) -> Option<Millis> {
         let is_kept = before.is_some_and(|entry| entry.header().has_updated());
-        let is_kept = is_kept | self.keeps_updated | self.traces.updated;
-        if is_kept { self.date_kept(before) } else { None }
+        if is_kept | self.dates_writes() { self.date_kept(before) } else { None }
     }
 
     #[cold]

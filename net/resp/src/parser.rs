@@ -48,8 +48,8 @@ impl Arg {
     /// The argument's bytes. `input` begins where the command's call began; `blobs` are those that
     /// this command pushed, and no others.
     #[inline]
-    pub fn resolve<'a>(self, input: &'a [u8], blobs: &'a [Bytes]) -> &'a [u8] {
-        if let Self::Range { start, end } = self {
+    pub fn resolve<'a>(&self, input: &'a [u8], blobs: &'a [Bytes]) -> &'a [u8] {
+        if let Self::Range { start, end } = *self {
             &input[start as usize..end as usize]
         } else {
             self.resolve_in_blobs(blobs)
@@ -57,8 +57,8 @@ impl Arg {
     }
 
     #[cold]
-    fn resolve_in_blobs(self, blobs: &[Bytes]) -> &[u8] {
-        match self {
+    fn resolve_in_blobs<'a>(&self, blobs: &'a [Bytes]) -> &'a [u8] {
+        match *self {
             Self::Blob(index) => &blobs[index as usize],
             Self::Kept { start, end } => {
                 let kept = blobs.last().expect("a command with Kept arguments pushed its blob");
@@ -97,6 +97,22 @@ impl Opening {
     pub fn of(args: &[Arg]) -> Option<Self> {
         let name @ Arg::Range { end, .. } = *args.first()? else { return None };
         Some(Self { count: args.len() as u32, name, end: end + 2 })
+    }
+
+    /// Parses a command with this opening, if all its arguments are small and wholly there: pushes them as
+    /// `Parser::parse` would, and returns the command's length. None: nothing has been pushed.
+    #[inline(always)]
+    pub fn parse_small(self, input: &[u8], limits: &Limits, args: &mut Vec<Arg>) -> Option<usize> {
+        let args_before = args.len();
+        let window = &input[..input.len().min(limits.command_bytes_max)];
+        args.push(self.name);
+        let behind_name = (self.length(), self.count as usize - 1);
+        let (length, remaining) = small_arguments(window, limits, behind_name, args);
+        if remaining > 0 {
+            args.truncate(args_before);
+            return None;
+        }
+        Some(length)
     }
 
     /// Bytes from the start of the command to its second argument.
@@ -258,30 +274,6 @@ impl Parser {
             }
         }
         self.go_on(input, limits, progress, Found { args, args_before, blobs })
-    }
-
-    /// As `parse`, where no command has begun and the input has this opening.
-    #[inline]
-    pub fn parse_behind(
-        &mut self,
-        opening: Opening,
-        input: &[u8],
-        limits: &Limits,
-        args: &mut Vec<Arg>,
-        blobs: &mut Vec<Bytes>,
-    ) -> Result<Step, ProtocolError> {
-        debug_assert!(self.is_idle(), "nothing has begun");
-        let args_before = args.len();
-        let window = &input[..input.len().min(limits.command_bytes_max)];
-        let Opening { count, name, end } = opening;
-        args.push(name);
-        match small_arguments(window, limits, (end as usize, count as usize - 1), args) {
-            (position, 0) => Ok(Step::Command { consumed: position }),
-            behind => {
-                let found = Found { args, args_before, blobs };
-                self.go_on(input, limits, Progress::within(behind), found)
-            }
-        }
     }
 
     /// The way of everything but small arguments that are all there.
@@ -649,7 +641,6 @@ impl Run<'_> {
 
 /// Takes arguments that are small, wholly there and plainly written; stops before any other. From and to: where the
 /// next one begins, and how many there are still to be.
-#[allow(clippy::inline_always, reason = "each request goes through it")]
 #[inline(always)]
 fn small_arguments(
     input: &[u8],
@@ -673,7 +664,7 @@ fn small_arguments(
 }
 
 /// The length of an argument, if it has one to four digits, and where its bytes begin.
-#[inline]
+#[inline(always)]
 fn short_length(input: &[u8], position: usize) -> Option<(usize, usize)> {
     // `$` and two digits, as most keys and values have.
     const FRAME: u64 = u64::from_le_bytes(*b"$\0\0\r\n\0\0\0");
@@ -694,7 +685,7 @@ fn short_length(input: &[u8], position: usize) -> Option<(usize, usize)> {
 
 /// A number of one to four digits with its CR LF, as nearly all are, and the position behind it.
 /// `None` says nothing about what is there.
-#[inline]
+#[inline(always)]
 fn short_number(input: &[u8], position: usize) -> Option<(usize, usize)> {
     const LINE_END: u32 = u16::from_le_bytes(*b"\r\n") as u32;
     // Whatever follows such a line in a whole command is longer than this.

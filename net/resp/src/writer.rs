@@ -81,9 +81,15 @@ impl<'a> Writer<'a> {
 
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        if SHORT_BYTES.contains(&bytes.len()) {
-            return self.short_bulk(bytes);
+        if SHORT_BYTES.contains(&bytes.len()) && self.out.spare_capacity_mut().len() >= SHORT_LINE {
+            self.short_bulk(bytes);
+        } else {
+            Writer::new(self.out, self.version).any_bulk(bytes);
         }
+    }
+
+    #[inline(never)]
+    fn any_bulk(mut self, bytes: &[u8]) {
         // Once for all: the writes below then find room.
         self.out.reserve(bytes.len() + 32);
         self.header(b'$', bytes.len());
@@ -100,7 +106,7 @@ impl<'a> Writer<'a> {
         let line = self.out.last_chunk_mut::<SHORT_LINE>().expect("just added");
         let head = LINES[bytes.len()];
         line[..8].copy_from_slice(&(head << 8 | u64::from(b'$')).to_le_bytes());
-        let from = 1 + (head >> 56) as usize;
+        let from = if bytes.len() < 10 { 4 } else { 5 };
         let end = from + bytes.len();
         if let (Some(head), Some(tail)) = (bytes.first_chunk::<16>(), bytes.last_chunk::<16>()) {
             line[from..from + 16].copy_from_slice(head);

@@ -31,6 +31,7 @@ pub fn decrby(context: &mut Context<'_>) -> Result<(), CommandError> {
 }
 
 /// The integer that a value is, 0 for none.
+#[inline]
 pub(crate) fn integer_of(value: Option<Value<'_>>) -> Result<i64, CommandError> {
     match value {
         None => Ok(0),
@@ -44,7 +45,10 @@ pub(crate) fn integer_of(value: Option<Value<'_>>) -> Result<i64, CommandError> 
 fn add(context: &mut Context<'_>, increment: i64) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let after = context.store.set_counted(&key, |value| {
-        integer_of(value)?.checked_add(increment).ok_or(CommandError::Overflow)
+        let Some(sum) = integer_of(value)?.checked_add(increment) else {
+            return Err(CommandError::Overflow);
+        };
+        Ok(sum)
     })??;
     context.notify(NoticeClasses::STRING, "incrby", &key);
     context.reply.integer(after);

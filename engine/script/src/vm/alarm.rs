@@ -3,7 +3,7 @@
 
 use std::ptr;
 
-use mlua::ffi::{self, lua_Debug, lua_State};
+use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
 use super::fiber::{self, Pause};
 use super::natives::raise_table;

@@ -6,7 +6,7 @@ use std::ffi::c_char;
 use std::mem::MaybeUninit;
 use std::ptr;
 
-use mlua::ffi::{self, lua_State};
+use mlua_sys::{self as ffi, lua_State};
 
 use super::stack::{bytes_at, push_bytes};
 use super::{Bridge, bridge, tables};
@@ -406,7 +406,7 @@ pub unsafe extern "C-unwind" fn random_seed(state: *mut lua_State) -> i32 {
 
 /// The library `bit`, on 32 bits: <https://bitop.luajit.org/api.html>.
 pub mod bit {
-    use mlua::ffi::{self, lua_State};
+    use mlua_sys::{self as ffi, lua_State};
 
     use crate::vm::stack::push_bytes;
 

@@ -1,16 +1,17 @@
 //! The memory of a state: counted, bounded, collected before the bound is reached, and a reason to look
 //! at the clock, since a function of C that works on large strings takes long but is one instruction.
 
-use std::alloc::{self, Layout};
 use std::ffi::c_void;
 use std::ptr;
 
-use mlua::ffi::{self, lua_State, lua_getallocf};
+use mlua_sys::{self as ffi, lua_State, lua_getallocf};
 
+use super::blocks::Blocks;
 use crate::watch::INSTRUCTIONS_PER_LOOK;
 
 /// What a state holds and may hold.
 pub struct Memory {
+    blocks: Blocks,
     pub used: usize,
     /// Bytes. 0: no limit.
     limit: usize,
@@ -34,8 +35,6 @@ const LARGE_BYTES_MIN: usize = 4096;
 const RECENT_BYTES_MAX: usize = 256 << 10;
 /// Bytes beyond what is needed that are worth a collection between scripts.
 const GARBAGE_BYTES_MIN: usize = 4 << 20;
-/// The greatest alignment that Lua's blocks need.
-const ALIGNMENT: usize = 16;
 
 impl Memory {
     /// A script begins: what others made does not slow it down.
@@ -46,6 +45,7 @@ impl Memory {
     /// Without a limit.
     pub fn new() -> Self {
         Self {
+            blocks: Blocks::new(),
             used: 0,
             limit: 0,
             collect_beyond: usize::MAX,
@@ -172,14 +172,11 @@ pub unsafe extern "C" fn allocate(
 ) -> *mut c_void {
     // SAFETY: Lua hands back what `lua_newstate` was given; nobody else uses it meanwhile.
     let memory = unsafe { &mut *memory.cast::<Memory>() };
-    let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT);
     if new == 0 {
-        if !block.is_null()
-            && let Ok(layout) = layout(old)
-        {
+        if !block.is_null() {
             memory.used -= old;
-            // SAFETY: the block was made with this layout.
-            unsafe { alloc::dealloc(block.cast(), layout) };
+            // SAFETY: the block was made with so many bytes.
+            unsafe { memory.blocks.free(block.cast(), old) };
         }
         return ptr::null_mut();
     }
@@ -189,12 +186,12 @@ pub unsafe extern "C" fn allocate(
     if grows && memory.limit > 0 && used > memory.limit {
         return ptr::null_mut();
     }
-    let Ok(wanted) = layout(new) else { return ptr::null_mut() };
-    // SAFETY: `wanted` is not of size zero; a block that there is was made with its old layout.
+    // SAFETY: `new` is not zero; a block that there is was made with `old` bytes.
     let made = unsafe {
-        match layout(old) {
-            Ok(existing) if !block.is_null() => alloc::realloc(block.cast(), existing, new),
-            Ok(_) | Err(_) => alloc::alloc(wanted),
+        if block.is_null() {
+            memory.blocks.make(new)
+        } else {
+            Blocks::resize(block.cast(), old, new)
         }
     };
     if made.is_null() {

@@ -7,6 +7,7 @@
 
 mod alarm;
 mod base;
+mod blocks;
 mod fiber;
 mod memory;
 mod natives;
@@ -18,7 +19,7 @@ mod tables;
 use std::ffi::CStr;
 use std::ptr;
 
-use mlua::ffi::{self, lua_State};
+use mlua_sys::{self as ffi, lua_State};
 use ringlane_command::{CommandError, Reply};
 
 use crate::codec::Scratch;
@@ -75,6 +76,8 @@ enum Argument {
 struct References {
     /// The table of globals of scripts, which holds KEYS and ARGV.
     globals: i32,
+    /// The texts `KEYS` and `ARGV`, which each run would otherwise have Lua hash and look up.
+    input_names: [i32; 2],
     /// What functions see as `_G`.
     function_environment: i32,
     error_handler: i32,
@@ -554,10 +557,11 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
         let handler = ffi::lua_gettop(state);
         if job.style == Style::Script {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, references.globals);
-            push_texts(state, job.keys);
-            ffi::lua_setfield(state, -2, c"KEYS".as_ptr());
-            push_texts(state, job.arguments);
-            ffi::lua_setfield(state, -2, c"ARGV".as_ptr());
+            for (name, texts) in references.input_names.into_iter().zip([job.keys, job.arguments]) {
+                ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
+                push_texts(state, texts);
+                ffi::lua_settable(state, -3);
+            }
             ffi::lua_settop(state, -2);
         }
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, job.function.0);

@@ -5,7 +5,7 @@
 use std::ffi::CStr;
 use std::ptr;
 
-use mlua::ffi::{self, lua_CFunction, lua_Debug, lua_State};
+use mlua_sys::{self as ffi, lua_CFunction, lua_Debug, lua_State};
 
 use super::alarm::{interrupt, look_soon, pause_after, raise_overdue};
 use super::base::{

@@ -4,7 +4,7 @@
 use std::ffi::CStr;
 use std::ptr;
 
-use mlua::ffi::{self, lua_CFunction, lua_State};
+use mlua_sys::{self as ffi, lua_CFunction, lua_State};
 
 use super::alarm::{self, interrupt};
 use super::{Bridge, bridge, tables};

@@ -5,8 +5,7 @@
 use std::ffi::CStr;
 use std::ptr;
 
-use mlua::ffi;
-use mlua::ffi::lua_State;
+use mlua_sys::{self as ffi, lua_State};
 
 use super::{Bridge, alarm};
 use crate::number;

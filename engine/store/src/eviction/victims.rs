@@ -142,7 +142,7 @@ impl Store {
     /// Whether more is used than the limit allows and nothing may go: then whatever may add memory is
     /// refused, though it be small. Frees what was flushed and evicts to find out; free of cost under
     /// the policies that always can.
-    #[inline]
+    #[inline(always)]
     pub fn refuses_writes(&mut self) -> bool {
         let policy = self.limits.policy;
         if (policy != Policy::NoEviction && !policy.is_volatile()) || self.passes_limit {

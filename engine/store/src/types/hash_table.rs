@@ -14,6 +14,7 @@ use super::pack::Item;
 use super::table::{Iter, Segmented, hash_bytes};
 use super::thin::Thin;
 use crate::defrag::Defragging;
+use crate::same::same_bytes;
 
 const INTEGER: usize = 1;
 const TIMED: usize = 2;
@@ -213,7 +214,8 @@ impl HashTable {
 
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<RecordParts<'_>> {
-        let record = self.table.find(hash_bytes(field), |record| record.field() == field)?;
+        let record =
+            self.table.find(hash_bytes(field), |record| same_bytes(record.field(), field))?;
         Some(record.parts())
     }
 
@@ -235,7 +237,7 @@ impl HashTable {
         let parts = RecordParts { field, value: Item::of(value), expiry: None };
         let (record, new) = self.table.find_or_insert(
             hash,
-            |record| record.field() == field,
+            |record| same_bytes(record.field(), field),
             || Record::new(parts),
             hash_of,
         );
@@ -260,7 +262,8 @@ impl HashTable {
     /// Changes the expiry of a field; false if it is not there.
     pub fn expire(&mut self, field: &[u8], expiry: Option<Due>) -> bool {
         let hash = hash_bytes(field);
-        let Some(record) = self.table.find_mut(hash, |record| record.field() == field) else {
+        let Some(record) = self.table.find_mut(hash, |record| same_bytes(record.field(), field))
+        else {
             return false;
         };
         let before = record.parts().expiry;
@@ -281,7 +284,8 @@ impl HashTable {
     /// Gives what the field was before, None if it was not there.
     pub fn remove(&mut self, field: &[u8]) -> Option<Before> {
         let hash = hash_bytes(field);
-        let record = self.table.remove(hash, |record| record.field() == field, hash_of)?;
+        let record =
+            self.table.remove(hash, |record| same_bytes(record.field(), field), hash_of)?;
         let expiry = record.parts().expiry;
         self.records_bytes -= record.heap_bytes();
         if let Some(at) = expiry {

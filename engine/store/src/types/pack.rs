@@ -165,7 +165,7 @@ pub fn put(item: Item<'_>, place: &mut [u8]) {
 ///
 /// # Panics
 /// If the block does not begin with an element; blocks are only ever written here.
-#[inline]
+#[inline(always)]
 pub fn read(block: &[u8]) -> (Item<'_>, usize) {
     let head = block[0];
     match head {
@@ -209,11 +209,10 @@ pub fn skip(block: &[u8]) -> usize {
     }
 }
 
+#[inline]
 fn signed(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|last| last & 0x80 != 0);
-    let mut word = if negative { [0xff; 8] } else { [0; 8] };
-    word[..bytes.len()].copy_from_slice(bytes);
-    i64::from_le_bytes(word)
+    bytes.iter().rfold(-i64::from(negative), |word, byte| word << 8 | i64::from(*byte))
 }
 
 fn unsigned(bytes: &[u8]) -> usize {
@@ -255,7 +254,7 @@ pub fn score_len(score: f64) -> usize {
 ///
 /// # Panics
 /// If the block does not begin with a score.
-#[inline]
+#[inline(always)]
 pub fn read_score(block: &[u8]) -> (f64, usize) {
     if block[0] == DOUBLE {
         let mut word = [0; 8];

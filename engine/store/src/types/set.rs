@@ -17,6 +17,7 @@ use super::{
     Edit, PACKED_BYTES_MAX, Packable, PackableView, Packs, SetChange, SettleCursor, Shared,
 };
 use crate::defrag::Defragging;
+use crate::same::same_bytes;
 
 /// The kind of a block of members; the other is `intset::KIND`.
 const MEMBERS: u8 = 1;
@@ -68,7 +69,7 @@ impl SetTable {
 
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
-        self.table.find(hash_bytes(member), |of| of.as_slice() == member).is_some()
+        self.table.find(hash_bytes(member), |of| same_bytes(of.as_slice(), member)).is_some()
     }
 
     /// True: it is new.
@@ -76,7 +77,7 @@ impl SetTable {
     pub fn insert(&mut self, member: &[u8]) -> bool {
         let (thin, new) = self.table.find_or_insert(
             hash_bytes(member),
-            |of| of.as_slice() == member,
+            |of| same_bytes(of.as_slice(), member),
             || Thin::new(member),
             hash_of,
         );
@@ -88,7 +89,7 @@ impl SetTable {
 
     /// True: it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        let is_it = |of: &Thin| of.as_slice() == member;
+        let is_it = |of: &Thin| same_bytes(of.as_slice(), member);
         let Some(thin) = self.table.remove(hash_bytes(member), is_it, hash_of) else {
             return false;
         };

@@ -61,14 +61,15 @@ fn layout(len: usize) -> Layout {
 }
 
 impl Thin {
-    /// Begins to load the bytes, if they are outside.
+    /// The ends of the first so many bytes of its allocation, if it has one: hints, which may point beyond it.
     #[inline]
-    pub fn prefetch(&self) {
-        if !self.is_inside() {
-            // SAFETY: as `is_inside` said.
-            let address = unsafe { self.place.outside };
-            crate::segment::prefetch(address.as_ptr());
+    pub fn lines(&self, bytes: usize) -> Option<[*const u8; 2]> {
+        if self.is_inside() {
+            return None;
         }
+        // SAFETY: as `is_inside` said.
+        let start: *const u8 = unsafe { self.place.outside }.as_ptr();
+        Some([start, start.wrapping_add(bytes - 1)])
     }
 
     /// A copy of the bytes.

@@ -454,8 +454,8 @@ fn a_known_opening_changes_nothing() {
         format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{}\r\n", 20 << 10, "x".repeat(20 << 10));
     let parse = |known: Option<Opening>, first: &[u8], whole: &[u8]| {
         let (mut parser, mut args, mut blobs) = (Parser::new(), Vec::new(), Vec::new());
-        let step = match known {
-            Some(opening) => parser.parse_behind(opening, first, &limits, &mut args, &mut blobs),
+        let step = match known.and_then(|opening| opening.parse_small(first, &limits, &mut args)) {
+            Some(consumed) => Ok(Step::Command { consumed }),
             None => parser.parse(first, &limits, &mut args, &mut blobs),
         };
         let mut rest = first;

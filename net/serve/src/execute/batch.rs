@@ -11,7 +11,7 @@ use ringlane_store::Asked;
 use crate::execute::call::Target;
 use crate::io::ring::{ConnectionId, Ring};
 
-/// Commands that are planned, and their memory fetched, before the first of them runs.
+/// Commands that are planned before the first of them runs.
 pub const BATCH_COMMANDS_MAX: usize = 64;
 /// As many at least, however long they take.
 const BATCH_COMMANDS_MIN: usize = 8;
@@ -80,17 +80,16 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// The row and the key of a plain command of this lane.
+    /// The row of a plain command that has no blobs: room is claimed for those.
     #[inline]
-    pub(super) fn plain(&self) -> Option<(&'static CommandSpec, Option<RoutedKey>)> {
-        match self.action {
-            Action::Command { spec, target: Target::Here, routed }
-                if spec.flags.contains(Flags::PLAIN) =>
-            {
-                Some((spec, routed))
-            }
-            _ => None,
-        }
+    pub(super) fn plain(&self) -> Option<&'static CommandSpec> {
+        let Action::Command { spec, .. } = self.action else { return None };
+        (spec.flags.contains(Flags::PLAIN) && !self.has_blobs()).then_some(spec)
+    }
+
+    #[inline]
+    pub(super) fn has_blobs(&self) -> bool {
+        self.blobs.0 != self.blobs.1
     }
 
     /// True for a command of very many keys, which runs in slices.
@@ -157,21 +156,22 @@ impl Batch {
         ring: &'a Ring,
         room: &'r mut ArgumentRoom<'a>,
     ) -> (&'r [&'a [u8]], &'a [Bytes]) {
-        self.arguments_in(self.input(command.source, ring), command, room)
+        let input = &self.input(command.source, ring)[command.start as usize..];
+        let blobs = &self.blobs[command.blobs.0 as usize..command.blobs.1 as usize];
+        let args = &self.args[command.args.0 as usize..command.args.1 as usize];
+        (room.hold(args, input, blobs), blobs)
     }
 
-    /// The same of a command whose source has these bytes.
-    #[inline]
-    pub(super) fn arguments_in<'a, 'r>(
+    /// The arguments of a command that has no blobs, and whose source has these bytes.
+    #[inline(always)]
+    pub(super) fn small_arguments<'a, 'r>(
         &'a self,
         input: &'a [u8],
         command: &Planned,
         room: &'r mut ArgumentRoom<'a>,
-    ) -> (&'r [&'a [u8]], &'a [Bytes]) {
-        let input = &input[command.start as usize..];
-        let blobs = &self.blobs[command.blobs.0 as usize..command.blobs.1 as usize];
+    ) -> &'r [&'a [u8]] {
         let args = &self.args[command.args.0 as usize..command.args.1 as usize];
-        (room.hold(args.iter().map(|arg| arg.resolve(input, blobs))), blobs)
+        room.hold(args, &input[command.start as usize..], &[])
     }
 
     /// The first few arguments of a command whose other arguments are not needed before it runs.
@@ -181,9 +181,9 @@ impl Batch {
         ring: &'a Ring,
         room: &'r mut ArgumentRoom<'a>,
     ) -> &'r [&'a [u8]] {
-        let count = (command.args.1 - command.args.0).min(FEW_ARGS as u32);
-        let argument = |index| self.argument(command, ring, index).expect("it has so many");
-        room.hold((0..count).map(argument))
+        let (from, to) = command.args;
+        let first = Planned { args: (from, to.min(from + FEW_ARGS as u32)), ..*command };
+        self.arguments(&first, ring, room).0
     }
 
     /// Takes the bytes of the command at `index`, the last of its source, out of the batch.
@@ -213,7 +213,7 @@ impl Batch {
     }
 
     /// One argument of a command, if it has so many.
-    #[inline]
+    #[inline(always)]
     pub(super) fn argument<'a>(
         &'a self,
         command: &Planned,
@@ -250,22 +250,21 @@ impl<'a> ArgumentRoom<'a> {
         Self { few: [&[]; FEW_ARGS], many: Vec::new() }
     }
 
-    #[inline]
-    fn hold(&mut self, arguments: impl ExactSizeIterator<Item = &'a [u8]>) -> &[&'a [u8]] {
-        if arguments.len() > FEW_ARGS {
-            return self.hold_many(arguments);
+    #[inline(always)]
+    fn hold(&mut self, args: &[Arg], input: &'a [u8], blobs: &'a [Bytes]) -> &[&'a [u8]] {
+        if args.len() > FEW_ARGS {
+            return self.hold_many(args, input, blobs);
         }
-        let places = &mut self.few[..arguments.len()];
-        for (place, argument) in places.iter_mut().zip(arguments) {
-            *place = argument;
+        for (place, arg) in self.few.iter_mut().zip(args) {
+            *place = arg.resolve(input, blobs);
         }
-        places
+        &self.few[..args.len()]
     }
 
     #[inline(never)]
-    fn hold_many(&mut self, arguments: impl Iterator<Item = &'a [u8]>) -> &[&'a [u8]] {
+    fn hold_many(&mut self, args: &[Arg], input: &'a [u8], blobs: &'a [Bytes]) -> &[&'a [u8]] {
         self.many.clear();
-        self.many.extend(arguments);
+        self.many.extend(args.iter().map(|arg| arg.resolve(input, blobs)));
         &self.many
     }
 }

@@ -46,6 +46,7 @@ impl LaneState {
                 self.end_run();
                 return course.taken();
             }
+            course.fetch_ahead(&self.store, next);
             self.run_any(&mut course, next);
             next += 1;
         }
@@ -556,7 +557,7 @@ impl LaneState {
         let routed = parcel.requests.iter().filter_map(|request| request.routed);
         let keys: SmallVec<[_; PARCEL_REQUESTS_MAX]> =
             routed.map(|it| (it.slot, it.hash)).collect();
-        self.store.fetch_rest(&mut Asked::default(), keys.len(), |number| keys[number]);
+        self.store.fetch_rest(&mut Asked::default(), &keys, |place| *place);
         self.run_requests(from, parcel, 0);
     }
 

@@ -1,21 +1,27 @@
-//! Plain commands (`Flags::PLAIN`) of this lane's keys, from clients about which there is nothing to look at: nearly
-//! all there are. What those of one client have in common is found out once. `dispatch` would do the same with
-//! each, and does whatever else a batch holds.
+//! Plain commands (`Flags::PLAIN`) from clients about which there is nothing to look at: nearly all there are. They
+//! run here, or go into the parcel for their key's lane. What those of one client have in common is found out once.
+//! `dispatch` would do the same with each, and does whatever else a batch holds.
 
+use ringlane_base::LaneId;
 use ringlane_cluster_copies::Level;
-use ringlane_command::{Args, CommandSpec, Flags};
-use ringlane_store::Traces;
+use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
+use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
 
 use crate::clients::connection::{Connection, Phase};
-use crate::execute::batch::{ArgumentRoom, Batch, Planned};
+use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
+use crate::execute::call::Target;
 use crate::execute::dispatch::options_of;
 use crate::execute::run::run_here;
 use crate::io::clock;
 use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::ReplyMode;
+use crate::io::session::{Door, ReplyMode};
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
+use crate::message::outbox::Outbox;
+use crate::message::parcel::{Request, ReturnTo};
+use crate::metrics::stats::LaneStats;
+use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
 /// a tenth of a GET.
@@ -33,6 +39,7 @@ pub(super) struct Course<'a> {
     pub batch: &'a Batch,
     pub ring: &'a Ring,
     looked: Option<Looked>,
+    asked: Asked,
     /// When the batch began to run, ...
     begun: u64,
     /// ... and when its last command ended.
@@ -42,7 +49,14 @@ pub(super) struct Course<'a> {
 impl<'a> Course<'a> {
     pub fn new(batch: &'a Batch, ring: &'a Ring) -> Self {
         let now = clock::ticks();
-        Self { batch, ring, looked: None, begun: now, ended: now }
+        Self { batch, ring, looked: None, asked: batch.asked, begun: now, ended: now }
+    }
+
+    /// Asks for the memory of the commands that follow this position closely.
+    #[inline]
+    pub fn fetch_ahead(&mut self, store: &Store, at: usize) {
+        let is_near = |named: &Named| (named.command as usize) < at + KEYS_AHEAD;
+        store.fetch_near(&mut self.asked, &self.batch.keys, Named::place, is_near);
     }
 
     /// A command has ended now. Returns the ticks since the one before.
@@ -75,11 +89,21 @@ enum End {
     Interrupted,
 }
 
+/// What has become of commands of one row that follow each other.
+struct Alike {
+    /// How many have run or are forwarded.
+    done: usize,
+    /// How many of them have run.
+    here: u64,
+    end: End,
+}
+
 /// Why a client's commands are interrupted behind one of them.
 struct Interrupted<'a> {
     command: &'a Planned,
     spec: &'static CommandSpec,
-    ticks: u64,
+    /// What it took here, if that is long enough to be looked at.
+    slow_ticks: Option<u64>,
 }
 
 impl LaneState {
@@ -124,6 +148,7 @@ impl LaneState {
     }
 
     /// Runs plain commands of the client of the one at `from`. Returns how many: none if the first needs more.
+    #[inline(never)]
     fn run_plain_of_one(
         &mut self,
         course: &mut Course<'_>,
@@ -132,16 +157,15 @@ impl LaneState {
     ) -> usize {
         let Course { batch, ring, .. } = *course;
         let first = &batch.commands[from];
-        let input = batch.input(first.source, ring);
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
         let keeps_latency = self.live.latency_tracking;
-        let Self { store, connections, client_memory, stats, dirty, key_watchers, .. } = self;
+        let Self { store, connections, client_memory, stats, dirty, key_watchers, outbox, .. } =
+            self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
         if connection.phase != Phase::Open || connection.thrifty {
             return 0;
         }
-        // Beyond this the output is counted.
         let longest = if client_memory.is_bounded() {
             (connection.counted.total() + SMALL_BYTES).saturating_sub(connection.flight.waiting())
         } else {
@@ -149,68 +173,63 @@ impl LaneState {
         };
         // Whatever takes longer than a batch may, the machine has held up: it need not be known which command that was.
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
-        let commands = &batch.commands[from..];
-        let alike = |at: usize| {
-            commands.get(at).filter(|it| it.source == first.source).and_then(Planned::plain)
-        };
         store.set_traces(options.traces);
-        let (mut room, mut ran, mut interrupted) = (ArgumentRoom::new(), 0, None);
-        while let Some((spec, _)) = alike(ran) {
-            let begun = ran;
-            let end = loop {
-                let next = alike(ran).filter(|(it, _)| it.id == spec.id && ran - begun < together);
-                let Some((_, routed)) = next else { break End::OfAlike };
-                let (slices, blobs) = batch.arguments_in(input, &commands[ran], &mut room);
-                // Room is claimed for long values.
-                let is_long = !blobs.is_empty();
-                if is_long || spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
-                    break End::NeedsMore;
-                }
-                let args = Args::new(slices, blobs);
-                let out = connection.replies.reply_target();
-                let mark = out.mark();
-                match run_here(store, spec, args, routed, options, None, out) {
-                    Outcome::Fine => {}
-                    Outcome::Failed => stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
-                    Outcome::Offload => break End::NeedsMore,
-                }
-                connection.replies.reply_written(mark);
-                ran += 1;
-                if connection.replies.len() >= longest || key_watchers.is_touched(store) {
-                    break End::Interrupted;
-                }
-            };
-            if ran > begun {
-                let ticks = course.end_command();
-                stats.count(spec, (ran - begun) as u64, ticks, keeps_latency);
-                connection.session.last_command = Some(spec.id);
-                let is_slow = ticks >= watch_ticks || course.taken() > batch_ticks;
-                if is_slow || end == End::Interrupted {
-                    interrupted = Some(Interrupted { command: &commands[ran - 1], spec, ticks });
-                    break;
-                }
+        let (source, mut room) = (first.source, ArgumentRoom::new());
+        let input = batch.input(source, ring);
+        let mut client = Client {
+            store,
+            connection,
+            stats,
+            outbox,
+            key_watchers,
+            options,
+            batch,
+            source,
+            input,
+            longest,
+        };
+        let (mut next, mut interrupted) = (from, None);
+        while let rest @ [command, ..] = &batch.commands[next..]
+            && command.source == source
+            && let Some(spec) = command.plain()
+        {
+            course.fetch_ahead(client.store, next);
+            let Alike { done, here, end } =
+                client.run_alike(spec, &rest[..rest.len().min(together)], &mut room);
+            if done == 0 {
+                break;
+            }
+            next += done;
+            let ticks = course.end_command();
+            client.connection.session.last_command = Some(spec.id);
+            // A command that is forwarded is counted where it runs.
+            if here > 0 {
+                client.stats.count(spec, here, ticks, keeps_latency);
+                Self::mark_dirty(dirty, client.connection);
+            }
+            let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
+            if slow_ticks.is_some() || course.taken() > batch_ticks || end == End::Interrupted {
+                interrupted = Some(Interrupted { command: &rest[done - 1], spec, slow_ticks });
+                break;
             }
             if end == End::NeedsMore {
                 break;
             }
         }
         store.set_traces(Traces::default());
-        if ran > 0 {
-            connection.session.commands += ran as u64;
-            Self::mark_dirty(dirty, connection);
-        }
+        connection.session.commands += (next - from) as u64;
         if let Some(interrupted) = interrupted {
             self.go_on_behind(course, &interrupted);
         }
-        ran
+        next - from
     }
 
     /// Does what a command brings with it beside its reply.
     #[cold]
     fn go_on_behind(&mut self, course: &Course<'_>, interrupted: &Interrupted<'_>) {
-        let Interrupted { command, spec, ticks } = *interrupted;
+        let Interrupted { command, spec, slow_ticks } = *interrupted;
         self.hand_out_changes();
-        if ticks >= self.watch_ticks {
+        if let Some(ticks) = slow_ticks {
             let mut room = ArgumentRoom::new();
             let (slices, _) = course.batch.arguments(command, course.ring, &mut room);
             self.look_at(command.connection, spec, ticks, slices);
@@ -219,6 +238,89 @@ impl LaneState {
             self.cut_for_time(command);
         }
     }
+}
+
+/// One client, with the parts of the lane that its plain commands need.
+struct Client<'a> {
+    store: &'a mut Store,
+    connection: &'a mut Connection,
+    stats: &'a mut LaneStats,
+    outbox: &'a mut Outbox,
+    key_watchers: &'a KeyWatchers,
+    options: &'a ExecOptions,
+    batch: &'a Batch,
+    /// Its source in the batch, and the bytes of that.
+    source: u32,
+    input: &'a [u8],
+    /// Bytes of output from which on it is counted.
+    longest: usize,
+}
+
+impl<'a> Client<'a> {
+    /// Runs or forwards these commands for as long as they are the client's, and of this row.
+    #[inline(always)]
+    fn run_alike(
+        &mut self,
+        spec: &'static CommandSpec,
+        commands: &[Planned],
+        room: &mut ArgumentRoom<'a>,
+    ) -> Alike {
+        let Self { store, connection, options, .. } = self;
+        let mut here = 0;
+        for (done, command) in commands.iter().enumerate() {
+            let before_it = |end| Alike { done, here, end };
+            // By reference: copied in other pieces than they were written in, they would hold the processor up.
+            let Action::Command { spec: its, target, routed } = &command.action else {
+                return before_it(End::OfAlike);
+            };
+            if !std::ptr::eq(*its, spec) || command.source != self.source || command.has_blobs() {
+                return before_it(End::OfAlike);
+            }
+            let words = self.batch.small_arguments(self.input, command, room);
+            match *target {
+                Target::Here => {}
+                Target::Lane(lane) if connection.session.door != Door::Lane => {
+                    forward(self.outbox, connection, lane, (spec, *routed), options, words);
+                    continue;
+                }
+                Target::Lane(_) | Target::Several | Target::Slices => {
+                    return before_it(End::NeedsMore);
+                }
+            }
+            if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
+                return before_it(End::NeedsMore);
+            }
+            let out = connection.replies.reply_target();
+            let mark = out.mark();
+            match run_here(store, spec, Args::new(words, &[]), *routed, options, None, out) {
+                Outcome::Fine => {}
+                Outcome::Failed => self.stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
+                Outcome::Offload => return before_it(End::NeedsMore),
+            }
+            connection.replies.reply_written(mark);
+            here += 1;
+            if connection.replies.len() >= self.longest || self.key_watchers.is_touched(store) {
+                return Alike { done: done + 1, here, end: End::Interrupted };
+            }
+        }
+        Alike { done: commands.len(), here, end: End::OfAlike }
+    }
+}
+
+/// Puts a command into the parcel for a lane, and reserves a place for its reply.
+#[inline(never)]
+fn forward(
+    outbox: &mut Outbox,
+    connection: &mut Connection,
+    lane: LaneId,
+    (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
+    options: &ExecOptions,
+    words: &[&[u8]],
+) {
+    let sequence = connection.replies.reserve_place();
+    let return_to = ReturnTo::Place { connection: connection.id, sequence };
+    let request = Request::new(return_to, spec, routed, *options).named(words[0]);
+    outbox.request(lane, request, &words[1..], &[]);
 }
 
 /// Whether there is nothing about a client that concerns its plain commands.

@@ -1,21 +1,21 @@
-//! From bytes to commands: parses the input of a turn, finds rows, slots and hashes, and prefetches
-//! memory before anything is executed.
+//! From bytes to commands: parses the input of a turn, finds rows, slots and hashes, and begins
+//! to prefetch memory before anything is executed.
 
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
 use ringlane_resp::{Arg, Limits, Parser, Step, Version, Writer};
-use ringlane_store::types::member_hash;
-use ringlane_store::{Trace, follow};
+use ringlane_store::{Asked, Trace, follow};
 use smallvec::SmallVec;
 
 use crate::clients::connection::Phase;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::batch::{
-    Action, ArgumentRoom, BATCH_COMMANDS_MAX, Batch, Cut, InputBytes, Named, Naming, Planned,
+    Action, ArgumentRoom, BATCH_COMMANDS_MAX, Batch, Cut, InputBytes, Named, Naming, Planned, Room,
     Source, is_full,
 };
 use crate::execute::call::Target;
+use crate::execute::openings::Known;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::Door;
 use crate::lane::state::LaneState;
@@ -24,6 +24,16 @@ use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
 /// Longer fields and members are not fetched ahead: hashing them takes longer than waiting for
 /// their memory.
 const MEMBER_FETCHED_BYTES_MAX: usize = 1024;
+
+/// Where plain commands begin in a source of a batch.
+#[derive(Clone, Copy)]
+struct PlainRun<'a> {
+    connection: ConnectionId,
+    source: u32,
+    input: &'a [u8],
+    from: usize,
+    room: Room,
+}
 
 impl LaneState {
     /// Parses a source from where it stands until its input ends, the batch is full, or a command
@@ -49,13 +59,18 @@ impl LaneState {
             let (first_arg, first_blob) = (args.len(), blobs.len());
             let begins = authenticated && parser.is_idle();
             let known = if begins { self.openings.find(rest) } else { None };
-            let (known, step) = match known {
-                Some(known) => {
-                    let step = parser.parse_behind(known.opening, rest, &limits, args, blobs);
-                    (Some(known.spec), step)
+            if !one_by_one && known.is_some_and(|known| known.spec.flags.contains(Flags::PLAIN)) {
+                let run = PlainRun { connection: id, source, input, from, room: *room };
+                from = self.plan_plain(run, commands, args, keys, asked);
+                if from > run.from {
+                    continue;
                 }
-                None => (None, parser.parse(rest, &limits, args, blobs)),
+            }
+            let step = match known.and_then(|it| it.opening.parse_small(rest, &limits, args)) {
+                Some(consumed) => Ok(Step::Command { consumed }),
+                None => parser.parse(rest, &limits, args, blobs),
             };
+            let known = known.map(|known| known.spec);
             let start = from as u32;
             let action = match step {
                 Ok(Step::Incomplete { consumed }) => {
@@ -83,7 +98,7 @@ impl LaneState {
                 blobs: (first_blob as u32, blobs.len() as u32),
                 action,
             });
-            self.store.fetch(asked, keys.len(), |number| keys[number].place());
+            self.store.fetch(asked, keys, Named::place);
             if one_by_one || self.holds_up(id, &action, blobs.len() > first_blob) {
                 break;
             }
@@ -93,6 +108,41 @@ impl LaneState {
         if let Some(connection) = self.connections.get(id) {
             connection.input.parser = parser;
         }
+    }
+
+    /// Plans plain commands for as long as their openings are known and their arguments small: nearly all there are,
+    /// with nothing to look at but their key. Returns where the input goes on.
+    #[inline(never)]
+    fn plan_plain(
+        &self,
+        run: PlainRun<'_>,
+        commands: &mut Vec<Planned>,
+        args: &mut Vec<Arg>,
+        keys: &mut Vec<Named>,
+        asked: &mut Asked,
+    ) -> usize {
+        let PlainRun { connection, source, input, mut from, room } = run;
+        while !is_full(room, commands, args)
+            && let (rest, first_arg) = (&input[from..], args.len())
+            && let Some(&Known { opening, spec, .. }) = self.openings.find(rest)
+            && spec.flags.contains(Flags::PLAIN)
+            && let Some(length) = opening.parse_small(rest, &self.limits, args)
+        {
+            let key = args[first_arg + 1].resolve(rest, &[]);
+            let mut naming = Naming { keys, command: commands.len() as u32, member: spec.member };
+            let (target, routed) = self.locate(1, key, &mut naming);
+            commands.push(Planned {
+                connection,
+                source,
+                start: from as u32,
+                args: (first_arg as u32, args.len() as u32),
+                blobs: (0, 0),
+                action: Action::Command { spec, target, routed },
+            });
+            self.store.fetch(asked, keys, Named::place);
+            from += length;
+        }
+        from
     }
 
     /// The row of a command that may have so many arguments. One that `begins` where its input does is remembered.
@@ -130,11 +180,7 @@ impl LaneState {
         }
         naming.member = spec.member;
         let argument = |index: usize| args[index].resolve(input, blobs);
-        let (target, routed) = if spec.flags.contains(Flags::PLAIN) {
-            self.locate(1, argument(1), &mut naming)
-        } else {
-            self.aim(spec, args.len(), argument, &mut naming)
-        };
+        let (target, routed) = self.aim(spec, args.len(), argument, &mut naming);
         Action::Command { spec, target, routed }
     }
 
@@ -176,33 +222,21 @@ impl LaneState {
         self.aim(spec, words.len(), |index| words[index], &mut naming)
     }
 
-    /// Hashes a key. If this lane owns it, it is added to `naming`. Two registers return it: through memory each request
-    /// would wait for it.
-    #[inline]
-    fn route(&self, index: usize, key: &[u8], naming: &mut Naming<'_>) -> RoutedKey {
-        let hash = KeyHash::of(self.shared.hash_seed, key);
-        let routed = RoutedKey::new(index, Slot::of(key), hash);
-        if self.owners.lane_of(routed.slot) == self.lane {
-            naming.add(routed);
-        }
-        routed
-    }
-
-    #[inline]
-    fn target_of(&self, routed: RoutedKey) -> Target {
-        let lane = self.owners.lane_of(routed.slot);
-        if lane == self.lane { Target::Here } else { Target::Lane(lane) }
-    }
-
-    #[inline]
+    /// Hashes a key and finds its lane. If that is this one, the key is added to `naming`.
+    #[inline(always)]
     fn locate(
         &self,
         index: usize,
         key: &[u8],
         naming: &mut Naming<'_>,
     ) -> (Target, Option<RoutedKey>) {
-        let routed = self.route(index, key, naming);
-        (self.target_of(routed), Some(routed))
+        let routed = RoutedKey::new(index, Slot::of(key), KeyHash::of(self.store.hash_seed(), key));
+        let lane = self.owners.lane_of(routed.slot);
+        if lane != self.lane {
+            return (Target::Lane(lane), Some(routed));
+        }
+        naming.add(routed);
+        (Target::Here, Some(routed))
     }
 
     /// The lane that owns all these keys, if one does, with the first key.
@@ -213,14 +247,13 @@ impl LaneState {
     ) -> (Target, Option<RoutedKey>) {
         let before = naming.keys.len();
         let Some((index, key)) = named.next() else { return (Target::Here, None) };
-        let first = self.route(index, key, naming);
-        let target = self.target_of(first);
-        if !named.all(|(index, key)| self.target_of(self.route(index, key, naming)) == target) {
+        let (target, first) = self.locate(index, key, naming);
+        if !named.all(|(index, key)| self.locate(index, key, naming).0 == target) {
             // Keys of this lane are fetched where the command's parts run.
             naming.keys.truncate(before);
             return (Target::Several, None);
         }
-        (target, Some(first))
+        (target, first)
     }
 
     /// Where a command runs that names keys by patterns as well. `target` follows from its
@@ -241,24 +274,28 @@ impl LaneState {
         }
     }
 
-    /// Gets the memory of a planned batch on its way, as far as `plan` has not: that of its keys, then the fields and
-    /// members that commands name within large hashes, sets and sorted sets.
+    /// Gets the fields and members on their way that a planned batch names within large hashes, sets and sorted sets.
+    /// The memory of keys alone is asked for while the batch runs (`Course::fetch_ahead`).
     #[inline]
     pub fn prefetch(&self, batch: &mut Batch, ring: &Ring) {
         let Batch { keys, asked, .. } = batch;
         if keys.len() < 2 {
-            return; // There is nothing to overlap with.
+            return keys.clear(); // There is nothing to overlap with.
         }
-        self.store.fetch_rest(asked, keys.len(), |number| keys[number].place());
         if keys.iter().any(|named| named.member.is_some()) {
+            self.store.fetch_rest(asked, keys, Named::place);
             self.prefetch_members(batch, ring);
         }
     }
 
     #[inline(never)]
     fn prefetch_members(&self, batch: &Batch, ring: &Ring) {
-        let mut traces: SmallVec<[Trace<'_>; BATCH_COMMANDS_MAX]> =
-            batch.keys.iter().filter_map(|named| self.trace(batch, named, ring)).collect();
+        let mut traces = SmallVec::<[Trace<'_>; BATCH_COMMANDS_MAX]>::new();
+        for named in &batch.keys {
+            if let Some(trace) = self.trace(batch, named, ring) {
+                traces.push(trace);
+            }
+        }
         follow(&mut traces);
     }
 
@@ -269,8 +306,7 @@ impl LaneState {
         let command = &batch.commands[named.command as usize];
         let member = batch.argument(command, ring, position)?;
         let (slot, hash) = named.place();
-        (member.len() <= MEMBER_FETCHED_BYTES_MAX)
-            .then(|| self.store.trace(slot, hash, member_hash(member)))?
+        (member.len() <= MEMBER_FETCHED_BYTES_MAX).then(|| self.store.trace(slot, hash, member))?
     }
 
     /// Cuts the batch behind a command that its connection must wait for, though later ones were

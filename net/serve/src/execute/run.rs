@@ -8,11 +8,11 @@ use ringlane_command::{
 use ringlane_store::Store;
 
 use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
+use crate::io::reply_buffer::{Mark, ReplyBuffer};
 use crate::message::exec_options::{ExecOptions, Outcome};
 
 /// Calls a command's handler as `merge` says, and writes its reply.
-#[inline]
+#[inline(always)]
 fn call(
     store: &mut Store,
     (merge, run): (Merge, Run),
@@ -40,15 +40,24 @@ fn call(
     };
     match merge::run(merge, handler, &mut context) {
         Ok(()) => Outcome::Fine,
-        Err(error) => {
-            out.truncate(before);
-            if error == CommandError::Offload {
-                return Outcome::Offload;
-            }
-            RespReply::new(out, options.version).error_line(&error);
-            Outcome::Failed
-        }
+        Err(error) => take_back(out, before, &error, options),
     }
+}
+
+/// Puts a handler's refusal in the place of what it has written.
+#[cold]
+fn take_back(
+    out: &mut ReplyBuffer,
+    from: Mark,
+    error: &CommandError,
+    options: &ExecOptions,
+) -> Outcome {
+    out.truncate(from);
+    if *error == CommandError::Offload {
+        return Outcome::Offload;
+    }
+    RespReply::new(out, options.version).error_line(error);
+    Outcome::Failed
 }
 
 /// Runs one part of a command whose answer is merged with others (`Merged`).
@@ -106,7 +115,7 @@ pub fn run_looking_up(
 }
 
 /// Runs a command whose keys are all in this store.
-#[inline]
+#[inline(always)]
 pub fn run_here(
     store: &mut Store,
     spec: &CommandSpec,

@@ -102,9 +102,18 @@ impl ReplyBuffer {
     }
 
     /// Appends a stretch of another buffer; large values are shared.
+    #[inline]
     pub fn append(&mut self, other: &Self, stretch: Stretch) {
         let base = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes[stretch.from.bytes..stretch.to.bytes]);
+        if stretch.from.blobs != stretch.to.blobs {
+            self.append_blobs(other, stretch, base);
+        }
+    }
+
+    /// The large values of a stretch whose bytes have been appended at `base`.
+    #[inline(never)]
+    fn append_blobs(&mut self, other: &Self, stretch: Stretch, base: usize) {
         for (offset, blob) in &other.blobs[stretch.from.blobs..stretch.to.blobs] {
             self.blob_bytes += blob.len();
             self.blobs.push((base + offset - stretch.from.bytes, blob.clone()));

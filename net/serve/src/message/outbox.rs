@@ -102,6 +102,7 @@ impl Outbox {
     }
 
     /// Adds a request for another lane to this turn's parcel.
+    #[inline]
     pub fn request(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
         debug_assert_ne!(to, self.me, "a lane does not post to itself");
         let pending = &mut self.pending[to.index()];

@@ -168,6 +168,7 @@ impl Parcel {
 
     /// Adds a request; `args` without the name. An argument that is one of `blobs` is shared, not
     /// copied.
+    #[inline]
     pub fn push(&mut self, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
         let first = self.args.len() as u32;
         for arg in args {

@@ -41,10 +41,7 @@ pub(super) fn clear(store: &mut Store) {
 impl LaneState {
     /// Whether the script of this command may touch keys that it does not name.
     pub fn may_roam(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        spec.runs_script()
-            && args
-                .get(1)
-                .is_some_and(|source| self.scripts.may_roam(source, self.shared.hash_seed))
+        spec.runs_script() && args.get(1).is_some_and(|source| self.scripts.may_roam(source))
     }
 
     /// True if a script of any of these commands may touch keys that it does not name.
@@ -55,7 +52,7 @@ impl LaneState {
     pub fn request_may_roam(&self, commands: &Parcel, request: &Request) -> bool {
         request.spec.runs_script()
             && request.arguments() > 0
-            && self.scripts.may_roam(commands.argument(request, 0), self.shared.hash_seed)
+            && self.scripts.may_roam(commands.argument(request, 0))
     }
 
     /// Moves an offloaded script, which needs more than this lane has, to a scratch store. It goes
