@@ -2,7 +2,6 @@
 //! time over the operations. Owns the requests; the servers are the caller's.
 
 use std::{
-    io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
     sync::{
         Arc,
@@ -12,13 +11,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use rustix::event::{Timespec, epoll};
 use serde::Serialize;
 
 use crate::{
     client::{Client, Reply},
     cpu::{CpuMeter, cpu_per_operation_ns},
     protocol::push_command,
+    sockets,
     zipf::Random,
 };
 
@@ -42,6 +41,8 @@ const TRANSACTION_COMMANDS: usize = 10;
 const VALUE: &[u8; 32] = b"0123456789abcdef0123456789abcdef";
 const SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 const CHANNEL: &[u8] = b"channel";
+/// How long a wait for bytes lasts before the clock is looked at.
+const LOOK_UP: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A kind of request.
@@ -235,8 +236,15 @@ pub fn prepare(address: SocketAddr, row: Row) -> Result<()> {
     row.prepare(&mut client).with_context(|| format!("filling for {}", row.title()))
 }
 
-/// Loads a server for so many seconds from this thread.
-pub fn run(address: SocketAddr, meter: CpuMeter, row: Row, seconds: f64) -> Result<Measured> {
+/// Loads a server for so many seconds from this thread. Each round has requests of its own: an earlier one would have
+/// left nothing for them to change.
+pub fn run(
+    address: SocketAddr,
+    meter: CpuMeter,
+    row: Row,
+    round: u64,
+    seconds: f64,
+) -> Result<Measured> {
     match row {
         Row::Publish => publish(address, meter, seconds),
         Row::List
@@ -245,49 +253,32 @@ pub fn run(address: SocketAddr, meter: CpuMeter, row: Row, seconds: f64) -> Resu
         | Row::Sorted
         | Row::Counter
         | Row::Script
-        | Row::Transaction => closed_loop(address, meter, row, seconds),
+        | Row::Transaction => closed_loop(address, meter, row, round, seconds),
     }
 }
 
 /// One connection: counts the replies that come.
+#[derive(Clone, Default)]
 struct Pipe {
-    stream: TcpStream,
     input: Vec<u8>,
+    /// Replies that are still to come.
+    missing: usize,
 }
 
 impl Pipe {
-    fn connect(address: SocketAddr) -> Result<Self> {
-        let stream = TcpStream::connect(address)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { stream, input: Vec::new() })
-    }
-
-    /// Reads so many whole replies.
-    fn read(&mut self, replies: usize) -> Result<()> {
-        let mut missing = replies;
-        let mut chunk = vec![0; 64 << 10];
-        loop {
-            let mut used = 0;
-            while missing > 0 {
-                let rest = &self.input[used..];
-                let Some(length) = reply_length(rest)? else { break };
-                if rest[0] == b'-' {
-                    bail!("error reply: {}", String::from_utf8_lossy(&rest[..length.min(200)]));
-                }
-                used += length;
-                missing -= 1;
+    fn receive(&mut self, bytes: &[u8]) -> Result<()> {
+        self.input.extend_from_slice(bytes);
+        let mut used = 0;
+        while let Some(length) = reply_length(&self.input[used..])? {
+            let reply = &self.input[used..][..length];
+            if reply[0] == b'-' {
+                bail!("error reply: {}", String::from_utf8_lossy(&reply[..length.min(200)]));
             }
-            self.input.drain(..used);
-            if missing == 0 {
-                return Ok(());
-            }
-            let count = self.stream.read(&mut chunk)?;
-            if count == 0 {
-                bail!("the server closed the connection");
-            }
-            self.input.extend_from_slice(&chunk[..count]);
+            self.missing = self.missing.checked_sub(1).context("a reply that nobody asked for")?;
+            used += length;
         }
+        self.input.drain(..used);
+        Ok(())
     }
 }
 
@@ -316,12 +307,20 @@ fn reply_length(input: &[u8]) -> Result<Option<usize>> {
     }
 }
 
-fn closed_loop(address: SocketAddr, meter: CpuMeter, row: Row, seconds: f64) -> Result<Measured> {
-    let mut pipes = (0..CONNECTIONS).map(|_| Pipe::connect(address)).collect::<Result<Vec<_>>>()?;
+fn closed_loop(
+    address: SocketAddr,
+    meter: CpuMeter,
+    row: Row,
+    round: u64,
+    seconds: f64,
+) -> Result<Measured> {
+    let connect = |_| Client::connect(address, PATIENCE).map(Client::into_stream);
+    let mut sockets = sockets::open((0..CONNECTIONS).map(connect).collect::<Result<_>>()?)?;
+    let mut pipes = vec![Pipe::default(); CONNECTIONS];
     // Made beforehand: the server, not the load, is to be what is waited for.
     let batches: Vec<Vec<u8>> = (0..VARIANTS)
         .flat_map(|variant| {
-            let mut random = Random::new(7);
+            let mut random = Random::new(round);
             (0..BATCHES).map(move |_| {
                 let mut requests = Vec::new();
                 let turns = 0..DEPTH as u64;
@@ -331,24 +330,33 @@ fn closed_loop(address: SocketAddr, meter: CpuMeter, row: Row, seconds: f64) -> 
         })
         .collect();
     let mut next = batches.iter().cycle();
-    let mut round = |pipes: &mut [Pipe]| -> Result<u64> {
-        for pipe in pipes.iter_mut() {
-            pipe.stream.write_all(next.next().expect("they go round"))?;
+    // Each connection gets a batch as soon as its last one is answered; in the end all of them are.
+    let mut load = |seconds: f64| -> Result<u64> {
+        let (end, mut operations) = (Instant::now() + Duration::try_from_secs_f64(seconds)?, 0);
+        let mut idle: Vec<usize> = (0..CONNECTIONS).collect();
+        loop {
+            let now = Instant::now();
+            if now < end {
+                for index in idle.drain(..) {
+                    sockets.send(index, next.next().expect("they go round"))?;
+                    pipes[index].missing = DEPTH * row.replies();
+                    operations += DEPTH as u64;
+                }
+            } else if idle.len() == CONNECTIONS {
+                return Ok(operations);
+            } else if now > end + PATIENCE {
+                bail!("no answer for {} s", PATIENCE.as_secs());
+            }
+            sockets.exchange(LOOK_UP, &mut |index, bytes| {
+                pipes[index].receive(bytes)?;
+                idle.extend((pipes[index].missing == 0).then_some(index));
+                Ok(())
+            })?;
         }
-        for pipe in pipes.iter_mut() {
-            pipe.read(DEPTH * row.replies())?;
-        }
-        Ok((pipes.len() * DEPTH) as u64)
     };
-    let warm = Instant::now();
-    while warm.elapsed().as_secs_f64() < seconds / 8.0 {
-        round(&mut pipes)?;
-    }
+    load(seconds / 8.0)?;
     let (begun, cpu) = (Instant::now(), meter.read()?);
-    let mut operations = 0;
-    while begun.elapsed().as_secs_f64() < seconds {
-        operations += round(&mut pipes)?;
-    }
+    let operations = load(seconds)?;
     measured(operations, begun.elapsed(), meter.read()?.saturating_sub(cpu))
 }
 
@@ -370,7 +378,7 @@ fn publish(address: SocketAddr, meter: CpuMeter, seconds: f64) -> Result<Measure
     let stop = Arc::new(AtomicBool::new(false));
     let reader = {
         let (bytes, stop) = (Arc::clone(&bytes), Arc::clone(&stop));
-        std::thread::spawn(move || drain(&mut subscribers, &bytes, &stop))
+        std::thread::spawn(move || drain(subscribers, &bytes, &stop))
     };
     // `*3 $7 message $7 channel $32 value`, with their line ends.
     let message = 4 + 13 + 4 + CHANNEL.len() + 2 + 5 + VALUE.len() + 2;
@@ -412,33 +420,13 @@ fn publish(address: SocketAddr, meter: CpuMeter, seconds: f64) -> Result<Measure
 }
 
 /// Reads everything that comes to the subscribers until told to stop.
-fn drain(subscribers: &mut [TcpStream], bytes: &AtomicU64, stop: &AtomicBool) -> Result<()> {
-    let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    for (index, stream) in subscribers.iter().enumerate() {
-        stream.set_nonblocking(true)?;
-        let data = epoll::EventData::new_u64(index as u64);
-        epoll::add(&epoll, stream, data, epoll::EventFlags::IN)?;
-    }
-    let mut events: Vec<epoll::Event> = Vec::with_capacity(SUBSCRIBERS);
-    let mut chunk = vec![0; 64 << 10];
+fn drain(subscribers: Vec<TcpStream>, bytes: &AtomicU64, stop: &AtomicBool) -> Result<()> {
+    let mut sockets = sockets::open(subscribers)?;
     while !stop.load(Ordering::Relaxed) {
-        events.clear();
-        let timeout = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
-        match epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), Some(&timeout)) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error).context("epoll"),
-        }
-        for event in &events {
-            let stream = &mut subscribers[event.data.u64() as usize];
-            match stream.read(&mut chunk) {
-                Ok(0) => bail!("a subscriber was closed"),
-                Ok(count) => {
-                    bytes.fetch_add(count as u64, Ordering::Relaxed);
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        sockets.exchange(LOOK_UP, &mut |_, input| {
+            bytes.fetch_add(input.len() as u64, Ordering::Relaxed);
+            Ok(())
+        })?;
     }
     Ok(())
 }

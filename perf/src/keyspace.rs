@@ -123,8 +123,9 @@ impl Values {
     /// Whether `value` is what this key of this shape must hold: its size and its tag.
     #[inline]
     pub fn is_right(&self, shape: &Shape, number: u64, value: &[u8]) -> bool {
-        let tagged = value.len().min(TAG_BYTES);
-        value.len() == shape.value_size(number) && value[..tagged] == tag(number)[..tagged]
+        let tag = tag(number);
+        value.len() == shape.value_size(number)
+            && value.first_chunk().map_or_else(|| tag.starts_with(value), |first| *first == tag)
     }
 }
 

@@ -7,6 +7,7 @@ pub mod zipf;
 pub mod client;
 pub mod cluster;
 pub mod protocol;
+pub mod sockets;
 
 pub mod collections;
 pub mod commands;

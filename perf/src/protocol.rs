@@ -166,7 +166,7 @@ fn parse_number(digits: &[u8]) -> Option<usize> {
 }
 
 /// The bytes after a header of `start` bytes that says `size`, with CRLF and `tail` after them.
-#[inline]
+#[inline(always)]
 fn body<'a>(input: &'a [u8], start: usize, size: usize, tail: &[u8]) -> Scan<'a> {
     let length = start + size + tail.len();
     if input.len() < length {

@@ -542,7 +542,7 @@ fn measure_row(
             eprintln!("{row:?} round {round} of {}, {}", options.rounds, contender.name);
             let server = &contender.server;
             let meter = server.meter()?;
-            let load = || commands::run(server.address, meter, row, options.seconds);
+            let load = || commands::run(server.address, meter, row, round as u64, options.seconds);
             let one = while_pinned(&cores.0, load)?;
             cpu.entry(contender.name.clone()).or_default().push(one.server_cpu_ns);
             per_second.entry(contender.name.clone()).or_default().push(one.per_second);

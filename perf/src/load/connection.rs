@@ -1,9 +1,7 @@
-//! One non-blocking connection: what is still to be written, what has arrived in part, what is in
-//! flight.
+//! One connection of a load: the requests that are in flight, and the answer that has arrived in part.
 
 use std::{
     collections::VecDeque,
-    io::{ErrorKind, Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
@@ -17,8 +15,6 @@ use crate::{
     protocol::{Answer, Protocol, Scan},
 };
 
-/// What one read brings at most, and the input that all connections of a thread share.
-pub const READ_BYTES: usize = 256 * 1024;
 /// A reply is at most a value and its frame.
 const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024;
 
@@ -32,12 +28,10 @@ pub struct InFlight {
 }
 
 pub struct Connection {
-    stream: TcpStream,
     pub endpoint: usize,
     pub in_flight: VecDeque<InFlight>,
-    /// Requests to write, from `written` on.
+    /// Requests that are about to be sent.
     pub out: Vec<u8>,
-    written: usize,
     /// The beginning of an answer whose rest has not arrived.
     partial: Vec<u8>,
     /// How long that answer is, where known.
@@ -45,13 +39,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, logs in, chooses the protocol; non-blocking from then on.
+    /// Connects, logs in, chooses the protocol.
     pub fn open(
         target: &Target,
         address: SocketAddr,
         endpoint: usize,
         patience: Duration,
-    ) -> Result<Self> {
+    ) -> Result<(Self, TcpStream)> {
         let mut client = Client::connect(address, patience)?;
         match (target.protocol, &target.password) {
             (Protocol::Resp3, Some(password)) => {
@@ -65,94 +59,29 @@ impl Connection {
             }
             (Protocol::Resp2 | Protocol::Memcached, _) => {}
         }
-        let stream = client.into_stream();
-        stream.set_nonblocking(true)?;
-        Ok(Self {
-            stream,
-            endpoint,
-            in_flight: VecDeque::new(),
-            out: Vec::new(),
-            written: 0,
-            partial: Vec::new(),
-            needed: 0,
-        })
+        let (in_flight, out, partial) = Default::default();
+        Ok((Self { endpoint, in_flight, out, partial, needed: 0 }, client.into_stream()))
     }
 
-    pub fn stream(&self) -> &TcpStream {
-        &self.stream
-    }
-
-    /// Writes what the socket takes. Returns whether all of it went.
-    pub fn flush(&mut self) -> Result<bool> {
-        while self.written < self.out.len() {
-            match self.stream.write(&self.out[self.written..]) {
-                Ok(0) => bail!("the server takes no more"),
-                Ok(count) => self.written += count,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error).context("writing to the server"),
-            }
-        }
-        self.out.clear();
-        self.written = 0;
-        Ok(true)
-    }
-
-    /// Reads once and gives each whole answer to `visit` with its request. `input` is scratch of
-    /// `READ_BYTES`, shared by all connections of the thread so that it stays in the cache.
+    /// Takes bytes that have come, and gives each whole answer to `visit` with its request.
     pub fn receive(
         &mut self,
         protocol: Protocol,
-        input: &mut [u8],
+        input: &[u8],
         mut visit: impl FnMut(InFlight, Answer<'_>),
     ) -> Result<()> {
-        // A long answer gathers in `partial` itself: copying it back and forth would be quadratic.
-        let start = self.partial.len();
-        let long = self.needed > input.len() / 2;
-        let count = if long {
-            self.partial.resize(self.needed, 0);
-            let read = self.read_into_partial(start);
-            self.partial.truncate(start + read.as_ref().map_or(0, |count| count.unwrap_or(0)));
-            read?
-        } else {
-            input[..start].copy_from_slice(&self.partial);
-            read(&mut self.stream, &mut input[start..])?
-        };
-        let Some(count) = count else { return Ok(()) };
         let Self { in_flight, partial, needed, .. } = self;
-        if long {
-            if partial.len() < *needed {
-                return Ok(());
-            }
-            let gathered = std::mem::take(partial);
-            *needed = 0;
-            let used = answers(protocol, &gathered, in_flight, needed, &mut visit)?;
-            *partial = gathered[used..].to_vec();
-        } else {
-            *needed = 0;
-            let gathered = &input[..start + count];
-            let used = answers(protocol, gathered, in_flight, needed, &mut visit)?;
-            partial.clear();
-            partial.extend_from_slice(&gathered[used..]);
+        if partial.is_empty() {
+            let used = answers(protocol, input, in_flight, needed, &mut visit)?;
+            partial.extend_from_slice(&input[used..]);
+            return Ok(());
+        }
+        partial.extend_from_slice(input);
+        if partial.len() >= *needed {
+            let used = answers(protocol, partial, in_flight, needed, &mut visit)?;
+            partial.drain(..used);
         }
         Ok(())
-    }
-
-    fn read_into_partial(&mut self, start: usize) -> Result<Option<usize>> {
-        read(&mut self.stream, &mut self.partial[start..])
-    }
-}
-
-/// None: nothing there now.
-fn read(stream: &mut TcpStream, into: &mut [u8]) -> Result<Option<usize>> {
-    loop {
-        match stream.read(into) {
-            Ok(0) => bail!("the server closed the connection"),
-            Ok(count) => return Ok(Some(count)),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error).context("reading from the server"),
-        }
     }
 }
 

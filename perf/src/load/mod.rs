@@ -1,4 +1,4 @@
-//! The load generator: pinned threads, each with its own connections, epoll and histograms; nothing
+//! The load generator: pinned threads, each with its own connections and histograms; nothing
 //! is shared between them but a counter. The calling thread keeps the time, reads the server's CPU
 //! clock at both ends of the measured window, and shows progress.
 

@@ -1,19 +1,16 @@
 //! One thread of the generator.
 
 use std::{
+    net::TcpStream,
     sync::{Arc, atomic::Ordering, mpsc::Sender},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
-use rustix::{
-    event::{Timespec, epoll},
-    fd::OwnedFd,
-};
 
 use super::{
     Limit, PATIENCE, Pace, Plan, Shared, Work,
-    connection::{Connection, InFlight, READ_BYTES},
+    connection::{Connection, InFlight},
     source::Source,
     tally::{Expected, Tally},
 };
@@ -21,21 +18,21 @@ use crate::{
     cluster::Owners,
     cpu::pin,
     keyspace::{Values, mix},
+    sockets::{self, Sockets},
     zipf::Random,
 };
 
-const EVENTS_MAX: usize = 1024;
 /// How long a thread that waits for answers sleeps before it looks at the clock and the stop flag.
 const LOOK_UP: Duration = Duration::from_millis(20);
-/// Closer than this to the next due operation an open loop does not sleep: epoll's timeout is
-/// counted in milliseconds.
+/// Closer than this to the next due operation an open loop does not sleep: it might wake too late.
 const SPIN_BEFORE: Duration = Duration::from_millis(3);
 
 pub struct Worker {
     plan: Plan,
     owners: Arc<Owners>,
     thread: usize,
-    epoll: OwnedFd,
+    /// Of the connections, until the thread makes its sockets of them.
+    streams: Vec<TcpStream>,
     connections: Vec<Connection>,
     source: Source,
     values: Values,
@@ -65,17 +62,14 @@ impl Worker {
     /// Opens this thread's share of the connections, in turn over the endpoints.
     pub fn connect(plan: &Plan, owners: Arc<Owners>, thread: usize) -> Result<Self> {
         let threads = plan.threads();
-        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).context("epoll")?;
-        let mut connections = Vec::new();
+        let (mut connections, mut streams) = (Vec::new(), Vec::new());
         for index in 0..share(plan.connections as u64, threads, thread) as usize {
             crate::signals::check()?;
             let endpoint = index % owners.endpoints.len();
             let address = owners.endpoints[endpoint];
-            let connection = Connection::open(&plan.target, address, endpoint, PATIENCE)
+            let (connection, stream) = Connection::open(&plan.target, address, endpoint, PATIENCE)
                 .with_context(|| format!("connection {} to {address}", index + 1))?;
-            let data = epoll::EventData::new_u64(index as u64);
-            epoll::add(&epoll, connection.stream(), data, epoll::EventFlags::IN)
-                .context("epoll")?;
+            streams.push(stream);
             connections.push(connection);
         }
         let source = match plan.work {
@@ -91,7 +85,7 @@ impl Worker {
         Ok(Self {
             owners,
             thread,
-            epoll,
+            streams,
             connections,
             source,
             values: Values::new(&plan.shape),
@@ -109,8 +103,9 @@ impl Worker {
             Some(&core) => pin(&[core]),
             None => Ok(()),
         };
+        let opened = pinned.and_then(|()| sockets::open(std::mem::take(&mut self.streams)));
         shared.start.wait();
-        let result = pinned.and_then(|()| self.turns(shared, tallies));
+        let result = opened.and_then(|mut sockets| self.turns(&mut *sockets, shared, tallies));
         if result.is_err() {
             shared.stop.store(true, Ordering::Relaxed);
         }
@@ -118,14 +113,18 @@ impl Worker {
         result
     }
 
-    fn turns(&mut self, shared: &Shared, tallies: &Sender<Tally>) -> Result<()> {
+    fn turns(
+        &mut self,
+        sockets: &mut dyn Sockets,
+        shared: &Shared,
+        tallies: &Sender<Tally>,
+    ) -> Result<()> {
         let start = Instant::now();
-        let mut input = vec![0; READ_BYTES];
-        let mut events: Vec<epoll::Event> = Vec::with_capacity(EVENTS_MAX);
+        let mut idle = Vec::new();
         let mut silent_since = start;
         if self.plan.pace == Pace::Closed {
             for index in 0..self.connections.len() {
-                self.send_batch(index, start)?;
+                self.send_batch(sockets, index, start)?;
             }
         }
         loop {
@@ -134,24 +133,19 @@ impl Worker {
             if shared.stop.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            self.send_due(start)?;
+            self.send_due(sockets, start)?;
             if self.is_done(now_ns) {
                 return Ok(());
             }
-            events.clear();
-            let timeout = self.timeout(now_ns);
-            match epoll::wait(
-                &self.epoll,
-                rustix::buffer::spare_capacity(&mut events),
-                Some(&timeout),
-            ) {
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error).context("epoll"),
-            }
-            let answered: u64 = events
-                .iter()
-                .map(|event| self.serve(event.data.u64() as usize, event.flags, start, &mut input))
-                .sum::<Result<u64>>()?;
+            let mut answered = 0;
+            sockets.exchange(self.timeout(now_ns), &mut |index, input| {
+                answered += self.receive(index, input, start)?;
+                if self.plan.pace == Pace::Closed && self.connections[index].in_flight.is_empty() {
+                    idle.push(index);
+                }
+                Ok(())
+            })?;
+            idle.drain(..).try_for_each(|index| self.send_batch(sockets, index, start))?;
             if answered > 0 {
                 shared.completed[self.thread].0.fetch_add(answered, Ordering::Relaxed);
                 silent_since = Instant::now();
@@ -166,55 +160,37 @@ impl Worker {
         }
     }
 
-    /// One connection's event. Returns how many answers it brought.
-    fn serve(
-        &mut self,
-        index: usize,
-        flags: epoll::EventFlags,
-        start: Instant,
-        input: &mut [u8],
-    ) -> Result<u64> {
+    /// Bytes have come on a connection. Returns how many answers they brought.
+    fn receive(&mut self, index: usize, input: &[u8], start: Instant) -> Result<u64> {
         let Self { connections, plan, tally, values, schedule, .. } = self;
-        let connection = &mut connections[index];
-        let mut answered = 0;
-        if flags.intersects(epoll::EventFlags::IN | epoll::EventFlags::HUP | epoll::EventFlags::ERR)
-        {
-            let mut now_ns = None;
-            connection.receive(plan.target.protocol, input, |request, answer| {
-                let now_ns = *now_ns.get_or_insert_with(|| start.elapsed().as_nanos() as u64);
-                let measured = request.since_ns >= schedule.opens_ns;
-                let latency_ns = measured.then(|| now_ns.saturating_sub(request.since_ns));
-                tally.count(request, answer, Expected { plan, values }, latency_ns);
-                answered += 1;
-            })?;
-        }
-        if flags.contains(epoll::EventFlags::OUT) && self.connections[index].flush()? {
-            self.watch(index, epoll::EventFlags::IN)?;
-        }
-        if self.plan.pace == Pace::Closed && self.connections[index].in_flight.is_empty() {
-            self.send_batch(index, start)?;
-        }
+        let (mut answered, now_ns) = (0, start.elapsed().as_nanos() as u64);
+        connections[index].receive(plan.target.protocol, input, |request, answer| {
+            let measured = request.since_ns >= schedule.opens_ns;
+            let latency_ns = measured.then(|| now_ns.saturating_sub(request.since_ns));
+            tally.count(request, answer, Expected { plan, values }, latency_ns);
+            answered += 1;
+        })?;
         Ok(answered)
     }
 
-    fn watch(&self, index: usize, flags: epoll::EventFlags) -> Result<()> {
-        let data = epoll::EventData::new_u64(index as u64);
-        epoll::modify(&self.epoll, self.connections[index].stream(), data, flags).context("epoll")
-    }
-
     /// Closed loop: a batch of `depth` requests on one connection.
-    fn send_batch(&mut self, index: usize, start: Instant) -> Result<()> {
+    fn send_batch(
+        &mut self,
+        sockets: &mut dyn Sockets,
+        index: usize,
+        start: Instant,
+    ) -> Result<()> {
         let now_ns = start.elapsed().as_nanos() as u64;
         for _ in 0..self.plan.depth {
             if !self.schedule.may_issue(now_ns) || !self.push_request(index, now_ns) {
                 break;
             }
         }
-        self.flush(index)
+        self.flush(sockets, index)
     }
 
     /// Open loop: every operation that is due, on the next connections that have room.
-    fn send_due(&mut self, start: Instant) -> Result<()> {
+    fn send_due(&mut self, sockets: &mut dyn Sockets, start: Instant) -> Result<()> {
         if self.plan.pace == Pace::Closed {
             return Ok(());
         }
@@ -244,13 +220,13 @@ impl Worker {
                 touched.push(index);
             }
         }
-        touched.into_iter().try_for_each(|index| self.flush(index))
+        touched.into_iter().try_for_each(|index| self.flush(sockets, index))
     }
 
-    fn flush(&mut self, index: usize) -> Result<()> {
-        if !self.connections[index].flush()? {
-            self.watch(index, epoll::EventFlags::IN | epoll::EventFlags::OUT)?;
-        }
+    fn flush(&mut self, sockets: &mut dyn Sockets, index: usize) -> Result<()> {
+        let out = &mut self.connections[index].out;
+        sockets.send(index, out)?;
+        out.clear();
         Ok(())
     }
 
@@ -299,17 +275,15 @@ impl Worker {
         over && !self.is_waiting()
     }
 
-    fn timeout(&self, now_ns: u64) -> Timespec {
-        let wait = match self.plan.pace {
+    fn timeout(&self, now_ns: u64) -> Duration {
+        match self.plan.pace {
             Pace::Closed => LOOK_UP,
             Pace::Open { .. } => {
                 let ahead =
                     Duration::from_nanos((self.schedule.next_due_ns as u64).saturating_sub(now_ns));
                 ahead.saturating_sub(SPIN_BEFORE).min(LOOK_UP)
             }
-        };
-        // Whole milliseconds, rounded down: waking early is harmless, late is not.
-        Timespec { tv_sec: 0, tv_nsec: (wait.as_millis() as i64) * 1_000_000 }
+        }
     }
 }
 
