@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
-use redis::{Client, Connection, ErrorKind, ServerErrorKind, Value};
+use ringlane_resp::Value;
 
+use crate::client::{Address, Connection, Error, Pipeline, accepted, bytes, elements, number};
 use crate::signals::Signals;
 
 /// Batches that have been read and not yet written.
@@ -96,9 +97,8 @@ impl Import {
         let mut progress = self.load()?;
         let chosen = self.chosen_databases()?;
         for database in &chosen {
-            redis::cmd("SELECT")
-                .arg(database)
-                .exec(&mut source)
+            source
+                .select(*database)
                 .map_err(|error| format!("database {database} of {}", told(&self.from, &error)))?;
         }
         let sizes = sizes(&mut source).map_err(|error| told(&self.from, &error))?;
@@ -107,7 +107,7 @@ impl Import {
         };
         let databases: Vec<i64> = sizes.keys().copied().filter(wanted).collect();
         for database in &databases {
-            redis::cmd("SELECT").arg(database).exec(&mut target).map_err(|error| {
+            target.select(*database).map_err(|error| {
                 format!(
                     "database {database} cannot be copied: {}. --database names those that are to be",
                     told(&self.to, &error)
@@ -133,7 +133,7 @@ impl Import {
 
     /// The databases that the arguments and the addresses name; none: all.
     fn chosen_databases(&self) -> Result<Vec<i64>, String> {
-        let chosen = match named_database(&self.from)? {
+        let chosen = match address(&self.from)?.database {
             None => self.databases.clone(),
             Some(named) if self.databases.iter().all(|database| *database == named) => vec![named],
             Some(named) => {
@@ -143,7 +143,7 @@ impl Import {
                 ));
             }
         };
-        match named_database(&self.to)? {
+        match address(&self.to)?.database {
             Some(named) if chosen != [named] => Err(format!(
                 "--to {} names a database: keys go to the database of the number that they come \
                  from, so leave it out",
@@ -188,15 +188,10 @@ impl Import {
     ) -> Result<(), String> {
         let told = |error| told(&self.from, &error);
         for &database in databases {
-            redis::cmd("SELECT").arg(database).exec(source).map_err(told)?;
+            source.select(database).map_err(told)?;
             let mut cursor = cursors.get(&database).copied().unwrap_or(0);
             loop {
-                let mut scan = redis::cmd("SCAN");
-                scan.arg(cursor).arg("COUNT").arg(self.batch);
-                if let Some(pattern) = &self.pattern {
-                    scan.arg("MATCH").arg(pattern);
-                }
-                let (next, keys): (u64, Vec<Vec<u8>>) = scan.query(source).map_err(told)?;
+                let (next, keys) = self.scan(source, cursor).map_err(told)?;
                 let items = dump(source, &keys).map_err(told)?;
                 let batch = Batch { database, cursor: next, seen: keys.len() as u64, items };
                 // The writer has given up, and says why.
@@ -212,6 +207,19 @@ impl Import {
         Ok(())
     }
 
+    /// Where SCAN goes on behind this cursor, and the keys up to there.
+    fn scan(&self, source: &mut Connection, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Error> {
+        let (cursor, count) = (cursor.to_string(), self.batch.to_string());
+        let mut words = vec![b"SCAN", cursor.as_bytes(), b"COUNT", count.as_bytes()];
+        if let Some(pattern) = &self.pattern {
+            words.extend([b"MATCH", pattern.as_bytes()]);
+        }
+        let Ok([next, keys]) = <[Value; 2]>::try_from(elements(source.ask(&words)?)?) else {
+            return Err(Error::Unexpected);
+        };
+        Ok((number(next)?, elements(keys)?.into_iter().map(bytes).collect::<Result<_, _>>()?))
+    }
+
     /// Writes what is read, and keeps how far it has come.
     fn write(
         &self,
@@ -225,7 +233,7 @@ impl Import {
         let mut selected = None;
         for batch in batches {
             if selected != Some(batch.database) {
-                redis::cmd("SELECT").arg(batch.database).exec(target).map_err(told)?;
+                target.select(batch.database).map_err(told)?;
                 selected = Some(batch.database);
             }
             tally.gone += batch.seen - batch.items.len() as u64;
@@ -274,18 +282,17 @@ impl Import {
 
 impl Tally {
     fn count(&mut self, key: &[u8], answer: Value) {
-        let Value::ServerError(error) = answer else {
+        let Err(error) = accepted(answer) else {
             self.copied += 1;
             return;
         };
-        if error.code() == "BUSYKEY" {
+        if error.code() == Some("BUSYKEY") {
             self.kept += 1;
             return;
         }
         self.refused += 1;
         if self.refusals.len() < REFUSALS_TOLD {
-            let details = error.details().unwrap_or_default();
-            self.refusals.push(format!("{}: {} {details}", key.escape_ascii(), error.code()));
+            self.refusals.push(format!("{}: {error}", key.escape_ascii()));
         }
     }
 
@@ -348,44 +355,32 @@ impl Progress {
     }
 }
 
-fn connect(url: &str) -> Result<Connection, String> {
-    let client = Client::open(url)
-        .map_err(|error| format!("'{}' is no redis:// address: {error}", without_password(url)))?;
-    client.get_connection().map_err(|error| told(url, &error))
+fn address(url: &str) -> Result<Address, String> {
+    Address::parse(url).map_err(|fault| format!("'{}' {fault}", without_password(url)))
 }
 
-/// The database that an address names: `redis://host:port/3`.
-fn named_database(url: &str) -> Result<Option<i64>, String> {
-    let parsed = redis::parse_redis_url(url)
-        .ok_or_else(|| format!("'{}' is no redis:// address", without_password(url)))?;
-    if parsed.scheme().contains("unix") {
-        return Ok(None); // The path is the socket's.
-    }
-    match parsed.path().trim_matches('/') {
-        "" => Ok(None),
-        number => number
-            .parse()
-            .map(Some)
-            .map_err(|_| format!("'{}' names a database that is no number", without_password(url))),
-    }
+fn connect(url: &str) -> Result<Connection, String> {
+    let Address { door, login, .. } = address(url)?;
+    // A large value takes its time, and Ctrl-C ends the wait.
+    Connection::open(&door, login.as_ref(), None).map_err(|error| told(url, &error))
 }
 
 /// Whether both are one server, under whichever names: every start of one draws an id of its own.
 fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
     let run_id = |server: &mut Connection| -> Option<String> {
         // Who may not ask for it is told so where it matters.
-        let info: String = redis::cmd("INFO").arg("server").query(server).ok()?;
+        let info = server.info("server").ok()?;
         info.lines().find_map(|line| Some(line.trim().strip_prefix("run_id:")?.to_owned()))
     };
     run_id(source).is_some_and(|id| run_id(target) == Some(id))
 }
 
 /// An error with the server it came from.
-fn told(url: &str, error: &redis::RedisError) -> String {
-    let hint = match error.kind() {
-        ErrorKind::Io => " (is it running, and is the address right?)",
-        ErrorKind::Server(ServerErrorKind::NoPerm) => " (this user may not do that)",
-        _ => "",
+fn told(url: &str, error: &Error) -> String {
+    let hint = match error {
+        Error::Io(_) => " (is it running, and is the address right?)",
+        Error::Refused(_) if error.code() == Some("NOPERM") => " (this user may not do that)",
+        Error::Refused(_) | Error::Unexpected | Error::Malformed => "",
     };
     format!("{}: {error}{hint}", without_password(url))
 }
@@ -399,8 +394,8 @@ fn without_password(url: &str) -> String {
 }
 
 /// How many keys each database has that has any.
-fn sizes(source: &mut Connection) -> redis::RedisResult<BTreeMap<i64, u64>> {
-    let info: String = redis::cmd("INFO").arg("keyspace").query(source)?;
+fn sizes(source: &mut Connection) -> Result<BTreeMap<i64, u64>, Error> {
+    let info = source.info("keyspace")?;
     let size = |line: &str| {
         let (database, fields) = line.trim().strip_prefix("db")?.split_once(':')?;
         let keys = fields.split(',').find_map(|field| field.strip_prefix("keys="))?;
@@ -410,22 +405,21 @@ fn sizes(source: &mut Connection) -> redis::RedisResult<BTreeMap<i64, u64>> {
 }
 
 /// The keys with what they hold and how long they live; those that have gone are left out.
-fn dump(source: &mut Connection, keys: &[Vec<u8>]) -> redis::RedisResult<Vec<Item>> {
-    // SCAN may find none, above all with a pattern; a pipeline of nothing is refused.
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut pipeline = redis::pipe();
+fn dump(source: &mut Connection, keys: &[Vec<u8>]) -> Result<Vec<Item>, Error> {
+    let mut pipeline = Pipeline::default();
     for key in keys {
-        pipeline.cmd("PTTL").arg(key).cmd("DUMP").arg(key);
+        pipeline.push(&[b"PTTL", key]);
+        pipeline.push(&[b"DUMP", key]);
     }
-    let answers: Vec<Value> = pipeline.query(source)?;
+    let mut answers = source.ask_all(&pipeline)?.into_iter();
+    let mut next = || answers.next().ok_or(Error::Unexpected).and_then(accepted);
     let mut items = Vec::with_capacity(keys.len());
-    for (key, pair) in keys.iter().zip(answers.chunks_exact(2)) {
-        let ttl_ms: i64 = redis::from_redis_value(pair[0].clone())?;
-        let payload: Option<Vec<u8>> = redis::from_redis_value(pair[1].clone())?;
-        if let (Some(payload), Some(ttl_ms)) = (payload, restored_ttl(ttl_ms)) {
-            items.push(Item { key: key.clone(), ttl_ms, payload });
+    for key in keys {
+        let (ttl_ms, payload) = (restored_ttl(number(next()?)?), next()?);
+        if let Some(ttl_ms) = ttl_ms
+            && payload != Value::Null
+        {
+            items.push(Item { key: key.clone(), ttl_ms, payload: bytes(payload)? });
         }
     }
     Ok(items)
@@ -447,21 +441,17 @@ fn restore(
     target: &mut Connection,
     items: &[Item],
     keep_existing: bool,
-) -> redis::RedisResult<Vec<Value>> {
-    // All may have gone meanwhile; a pipeline of nothing is refused.
-    if items.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut pipeline = redis::pipe();
+) -> Result<Vec<Value>, Error> {
+    let mut pipeline = Pipeline::default();
     for item in items {
-        let restore = pipeline.cmd("RESTORE");
-        restore.arg(&item.key).arg(item.ttl_ms).arg(&item.payload);
+        let ttl_ms = item.ttl_ms.to_string();
+        let mut words = vec![&b"RESTORE"[..], &item.key, ttl_ms.as_bytes(), &item.payload];
         if !keep_existing {
-            restore.arg("REPLACE");
+            words.push(b"REPLACE");
         }
+        pipeline.push(&words);
     }
-    pipeline.ignore_errors();
-    pipeline.query(target)
+    target.ask_all(&pipeline)
 }
 
 fn style() -> ProgressStyle {

@@ -4,11 +4,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use redis::{ConnectionAddr, ErrorKind, RedisConnectionInfo};
 use ringlane_serve::metrics::readiness;
 use ringlane_settings::{BindAddress, Settings, StartSettings};
 
-use crate::client::connect;
+use crate::client::{Connection, Door, Error, Login};
 
 /// For the connection, and again for each answer. A lane that takes so long is not well.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
@@ -29,58 +28,45 @@ impl Ping {
     /// One line that says what is not.
     pub fn run(&self, settings: &Settings) -> Result<String, String> {
         let door = door(&settings.start(), self.host.as_deref())?;
-        let password = settings.live().requirepass.clone();
-        // Nothing is said before there is a limit to the time of the answer.
-        let silent = RedisConnectionInfo::default().set_skip_set_lib_name();
-        let connection = connect(door.clone(), silent, ANSWER_TIME_MAX);
-        let answer = connection.and_then(|mut connection| {
-            if let Some(password) = password {
-                redis::cmd("AUTH").arg(password.reveal()).exec(&mut connection)?;
-            }
-            // Every lane has a part in the answer.
-            redis::cmd("INFO").arg("server").query::<String>(&mut connection)
-        });
+        let login = settings.live().requirepass.as_ref().map(|it| Login::by(it.reveal().as_ref()));
+        // Every lane has a part in the answer.
+        let answer = Connection::open(&door, login.as_ref(), Some(ANSWER_TIME_MAX))
+            .and_then(|mut connection| connection.info("server"));
         match answer {
             Ok(_) if !self.ready => Ok(format!("{door} answers\n")),
             Ok(answer) => match readiness::read(&answer) {
                 Ok(()) => Ok(format!("{door} is ready\n")),
                 Err(why_not) => Err(format!("{door} is not ready: {why_not}")),
             },
-            Err(error) => match error.code() {
-                Some(code) => {
-                    let told = format!("{code} {}", error.detail().unwrap_or_default());
-                    // Restarting a server whose password has changed would cost its data.
-                    if self.ready {
-                        Err(format!("{door} does not tell whether it is ready: {told}"))
-                    } else {
-                        Ok(format!("{door} answers: {told}\n"))
-                    }
-                }
-                None if error.is_timeout() => {
-                    Err(format!("{door} has not answered within {} s", ANSWER_TIME_MAX.as_secs()))
-                }
-                None if error.kind() == ErrorKind::Parse => {
-                    Err(format!("{door} does not speak Redis's protocol: is it the port for HTTP?"))
-                }
-                None => Err(format!("{door}: {error}")),
-            },
+            Err(Error::Refused(told)) if self.ready => {
+                Err(format!("{door} does not tell whether it is ready: {told}"))
+            }
+            // Restarting a server whose password has changed would cost its data.
+            Err(Error::Refused(told)) => Ok(format!("{door} answers: {told}\n")),
+            Err(Error::Malformed) => {
+                Err(format!("{door} does not speak Redis's protocol: is it the port for HTTP?"))
+            }
+            Err(error) if error.is_timeout() => {
+                Err(format!("{door} has not answered within {} s", ANSWER_TIME_MAX.as_secs()))
+            }
+            Err(error @ (Error::Io(_) | Error::Unexpected)) => Err(format!("{door}: {error}")),
         }
     }
 }
 
 /// The way to the server: its front door, or its Unix socket if that is the only one.
-fn door(start: &StartSettings, host: Option<&str>) -> Result<ConnectionAddr, String> {
+fn door(start: &StartSettings, host: Option<&str>) -> Result<Door, String> {
     let host = match (host, &start.unix_socket) {
         (Some(host), _) => host.to_owned(),
         (None, Some(socket)) if start.bind.is_empty() => {
-            return Ok(ConnectionAddr::Unix(socket.path.clone()));
+            return Ok(Door::Unix(socket.path.clone()));
         }
         (None, _) => nearest(&start.bind).to_string(),
     };
     if start.port == 0 {
         return Err("the system has chosen the server's port: name it with --port".to_owned());
     }
-    Ok(ConnectionAddr::Tcp(host, start.port))
+    Ok(Door::Tcp(host, start.port))
 }
 
 /// The address at which a server on this machine is reached that listens on these.

@@ -31,7 +31,7 @@ const ALLOWED: [(&str, &[&str]); 16] = [
     ("cluster/copies", &["base", "store", "cluster-core"]),
     ("cluster/control", &["base", "cluster-core"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
-    ("bin", &["base", "store", "settings", "serve", "http", "cluster-control"]),
+    ("bin", &["base", "store", "resp", "settings", "serve", "http", "cluster-control"]),
     ("benches", &["base", "store", "command", "resp"]),
     ("perf", &["base", "store", "cluster-sim"]),
     ("tests/support", &["resp"]),

@@ -5,11 +5,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use console::Term;
-use redis::{Connection, ErrorKind, RedisConnectionInfo, RedisError, Value};
+use ringlane_resp::Value;
 
 use super::info::Info;
 use super::screen::{Page, Slow, Step};
-use crate::client::connect;
+use crate::client::{Connection, Door, Error, Login, bytes, elements, number};
 
 /// How long the server may take to accept and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -70,34 +70,30 @@ impl Top {
     }
 
     fn connect(&self) -> Result<Connection, String> {
-        let mut settings = RedisConnectionInfo::default();
-        if !self.password.is_empty() {
-            settings = settings.set_password(&self.password);
-        }
-        let connection = connect((self.host.clone(), self.port), settings, ANSWER_MAX);
-        connection.map_err(|error| self.told(&error))
+        let login = (!self.password.is_empty()).then(|| Login::by(self.password.as_bytes()));
+        let door = Door::Tcp(self.host.clone(), self.port);
+        Connection::open(&door, login.as_ref(), Some(ANSWER_MAX)).map_err(|error| self.told(&error))
     }
 
-    fn told(&self, error: &RedisError) -> String {
+    fn told(&self, error: &Error) -> String {
         let Self { host, port, .. } = self;
-        let wants_password =
-            error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH");
+        let wants_password = matches!(error.code(), Some("NOAUTH" | "WRONGPASS"));
         let hint = if wants_password { "; say it with --pass or REDISCLI_AUTH" } else { "" };
         format!("{host}:{port}: {error}{hint}")
     }
 
     /// Takes down how the server is now.
     fn look(&self, connection: &mut Connection, page: &mut Page) -> Result<(), String> {
-        let text: String = redis::cmd("INFO")
-            .arg("everything")
-            .query(connection)
-            .map_err(|error| self.told(&error))?;
+        let text = connection.info("everything").map_err(|error| self.told(&error))?;
         page.add(Info::read(&text, Instant::now()));
-        // A server that has not these has a shorter page.
-        let slow = redis::cmd("SLOWLOG").arg("GET").arg(SLOW_MAX).query(connection);
-        page.slow = slow.map_or_else(|_| Vec::new(), |entries: Vec<Value>| slow_commands(entries));
-        let estimate = redis::cmd("MRC").query(connection);
-        page.steps = estimate.map_or_else(|_| Vec::new(), |estimate: Vec<Value>| steps(estimate));
+        let mut listed = |words: &[&[u8]]| match connection.ask(words).and_then(elements) {
+            // A server that has not this command has a shorter page.
+            Err(Error::Refused(_) | Error::Unexpected) => Ok(Vec::new()),
+            answer => answer.map_err(|error| self.told(&error)),
+        };
+        let slow = listed(&[b"SLOWLOG", b"GET", SLOW_MAX.to_string().as_bytes()])?;
+        page.slow = slow.into_iter().filter_map(slow_command).collect();
+        page.steps = steps(listed(&[b"MRC"])?);
         Ok(())
     }
 }
@@ -105,30 +101,25 @@ impl Top {
 /// Slow commands that are shown.
 const SLOW_MAX: usize = 5;
 
-fn slow_commands(entries: Vec<Value>) -> Vec<Slow> {
-    let read = |entry: Value| {
-        let (_, _, took_us, words): (u64, u64, u64, Vec<Vec<u8>>) = match entry {
-            Value::Array(parts) => {
-                redis::from_redis_value(Value::Array(parts.into_iter().take(4).collect())).ok()?
-            }
-            _ => return None,
-        };
-        let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
-        Some(Slow { took_us, command: words.join(" ") })
-    };
-    entries.into_iter().filter_map(read).collect()
+/// An entry of SLOWLOG: its number, when it ran, what it took, and its words.
+fn slow_command(entry: Value) -> Option<Slow> {
+    let mut parts = elements(entry).ok()?.into_iter();
+    let took_us = number(parts.nth(2)?).ok()?;
+    let words = elements(parts.next()?).ok()?.into_iter().map(bytes);
+    let words = words.collect::<Result<Vec<_>, _>>().ok()?;
+    Some(Slow { took_us, command: String::from_utf8_lossy(&words.join(&b' ')).into_owned() })
 }
 
 /// What MRC estimates: names and values, of which `curve` holds a factor, bytes and a hit ratio each.
 fn steps(estimate: Vec<Value>) -> Vec<Step> {
     let mut values = estimate
         .into_iter()
-        .skip_while(|value| !matches!(value, Value::BulkString(name) if name == b"curve"));
-    let curve: Vec<Vec<f64>> =
-        values.nth(1).and_then(|curve| redis::from_redis_value(curve).ok()).unwrap_or_default();
-    let step = |point: Vec<f64>| match point[..] {
-        [factor, bytes, hit_ratio] => Some(Step { factor, bytes, hit_ratio }),
-        _ => None,
+        .skip_while(|value| !matches!(value, Value::Bulk(name) if name == b"curve"));
+    let curve = values.nth(1).and_then(|curve| elements(curve).ok()).unwrap_or_default();
+    let step = |point: Value| {
+        let point: [Value; 3] = elements(point).ok()?.try_into().ok()?;
+        let [factor, bytes, hit_ratio] = point.map(|value| number(value).ok());
+        Some(Step { factor: factor?, bytes: bytes?, hit_ratio: hit_ratio? })
     };
     curve.into_iter().filter_map(step).collect()
 }

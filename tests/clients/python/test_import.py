@@ -217,6 +217,29 @@ def test_a_copy_that_is_interrupted_says_how_to_go_on(tmp_path, state, expected)
         assert expected in told, told
 
 
+def test_addresses_name_users_passwords_and_sockets(tmp_path):
+    path = tmp_path / "old.sock"
+    with source(tmp_path, "--unixsocket", str(path)) as client, Server(requirepass="p@ss/word") as server:
+        client.set("key", "value")
+        client.execute_command("ACL SETUSER ada on >se:cret ~* +@all")
+        client.execute_command("ACL SETUSER bob on >secret ~* +@all -dump")
+        host, to = f"127.0.0.1:{port_of(client)}", f"redis://:p%40ss%2Fword@127.0.0.1:{server.port}"
+        for address, code, expected in [
+            (f"redis://ada:se%3Acret@{host}", 0, "1 keys copied"),
+            (f"unix://{path}?user=ada&pass=se:cret", 0, "1 keys copied"),
+            (f"redis://ada:wrong@{host}", 1, f"redis://{host}: WRONGPASS"),
+            (f"redis://bob:secret@{host}", 1, "(this user may not do that)"),
+            (f"rediss://{host}", 1, "needs TLS"),
+        ]:
+            done = subprocess.run(
+                [BINARY, "import", "--from", address, "--to", to],
+                capture_output=True, text=True, timeout=PATIENCE_SECONDS,
+            )  # fmt: skip
+            assert (done.returncode, expected in done.stdout + done.stderr) == (code, True), done
+        with redis.Redis(port=server.port, password="p@ss/word") as target:
+            assert target.get("key") == b"value"
+
+
 def test_a_server_is_not_copied_into_itself():
     with Server() as server:
         for host in ("127.0.0.1", "localhost"):
