@@ -18,10 +18,10 @@ type Told = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
 pub type ClusterStatus = Arc<dyn Fn() -> Told + Send + Sync>;
 
 /// `GET /api/v1/cluster`
-#[utoipa::path(get, path = "/api/v1/cluster", tag = "server", responses(
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/cluster", tag = "server", responses(
     (status = 200, description = "Nodes, who leads, copies, and what moves", content_type = "application/json"),
     (status = 404, description = "This server is no node of a cluster", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
-))]
+)))]
 pub async fn status(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     let Some(cluster) = &state.cluster else {
         let text = "this server is no node of a cluster: --join makes it one";

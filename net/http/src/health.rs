@@ -25,10 +25,10 @@ fn well() -> Response {
 }
 
 /// `GET /health`: whether every lane answers. If not, the server is to be restarted.
-#[utoipa::path(get, path = "/health", tag = "server", security(()), responses(
+#[cfg_attr(test, utoipa::path(get, path = "/health", tag = "server", security(()), responses(
     (status = 200, description = "Every lane answers", body = Status),
     (status = 503, description = "A lane does not", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
-))]
+)))]
 pub async fn health(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     for lane in 0..state.lanes.count() {
         // An error is an answer, too.
@@ -39,10 +39,10 @@ pub async fn health(With(state): With<Arc<State>>) -> Result<Response, Problem> 
 
 /// `GET /ready`: whether clients are served, and in a cluster, whether all shards are. If not, they are to be sent to
 /// others.
-#[utoipa::path(get, path = "/ready", tag = "server", security(()), responses(
+#[cfg_attr(test, utoipa::path(get, path = "/ready", tag = "server", security(()), responses(
     (status = 200, description = "Clients are served", body = Status),
     (status = 503, description = "They are not", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
-))]
+)))]
 pub async fn ready(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     // Every lane has a part in the answer.
     let answer = ask(&state, LaneId(0), &[b"INFO", b"server"]).await?;
@@ -54,6 +54,7 @@ pub async fn ready(With(state): With<Arc<State>>) -> Result<Response, Problem> {
 }
 
 /// That all is well.
+#[cfg(test)]
 #[derive(utoipa::ToSchema)]
 pub struct Status {
     /// Always `ok`.

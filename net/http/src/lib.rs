@@ -35,6 +35,7 @@ mod lines;
 mod listen;
 mod memory;
 mod observe;
+#[cfg(test)]
 mod openapi;
 mod problem;
 mod routes;

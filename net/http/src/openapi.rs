@@ -1,9 +1,6 @@
-//! `/openapi.json`: the paths for machines. It is written from the functions that serve them.
+//! Writes `net/http/openapi.json`, the paths for machines, from the functions that serve them, and holds the file to
+//! that. The server has the file built in, so a release is built without what describes paths.
 
-use std::sync::OnceLock;
-
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
 use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{ContentBuilder, Ref, RefOr, ResponseBuilder, Schema};
@@ -73,9 +70,15 @@ fn only_one_of_each(document: &mut utoipa::openapi::OpenApi) {
     }
 }
 
-/// `GET /openapi.json`.
-pub async fn page() -> Response {
-    static PAGE: OnceLock<String> = OnceLock::new();
-    let page = PAGE.get_or_init(|| Document::openapi().to_json().expect("it is plain data"));
-    ([(CONTENT_TYPE, "application/json")], page.as_str()).into_response()
+#[test]
+fn the_description_is_of_the_paths() {
+    let page = Document::openapi().to_pretty_json().expect("it is plain data") + "\n";
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/openapi.json");
+    if std::env::var_os("RINGLANE_WRITE").is_some() {
+        std::fs::write(path, &page).expect("the file can be written");
+    }
+    assert!(
+        std::fs::read_to_string(path).is_ok_and(|written| written == page),
+        "net/http/openapi.json is stale: RINGLANE_WRITE=1 cargo test -p ringlane-http --lib openapi writes it anew"
+    );
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use axum::middleware::from_fn_with_state;
-use axum::response::Redirect;
+use axum::response::{IntoResponse, Redirect};
 use axum::routing::{any, get, post};
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
@@ -14,13 +15,18 @@ use crate::body::read_small;
 use crate::guard::guard;
 use crate::problem::Problem;
 use crate::state::State;
-use crate::{cache, cluster, command, console, events, health, observe, openapi};
+use crate::{cache, cluster, command, console, events, health, observe};
 
 /// Shorter answers are sent as they are: packing them costs more than it saves.
 const PACKED_BYTES_MIN: u16 = 1024;
 
 async fn wrong_method() -> Problem {
     Problem::new(StatusCode::METHOD_NOT_ALLOWED, "this path takes other methods: see Allow")
+}
+
+/// The paths for machines, as `openapi.rs` has written them.
+async fn description() -> impl IntoResponse {
+    ([(CONTENT_TYPE, "application/json")], include_str!("../openapi.json"))
 }
 
 /// Pages that are found with a slash behind their name, too: otherwise it would be a command.
@@ -38,7 +44,7 @@ pub fn router(state: &Arc<State>) -> Router {
         .route("/psubscribe/{*patterns}", any(events::listen))
         .route("/ssubscribe/{*channels}", any(events::listen))
         .route("/monitor", any(events::listen))
-        .route("/openapi.json", get(openapi::page))
+        .route("/openapi.json", get(description))
         .route("/alerts", get(observe::alerts))
         .route("/metrics", get(observe::metrics::page))
         .route("/api/v1/history", get(observe::page))

@@ -7,7 +7,6 @@ use axum::extract::State as With;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::body;
 use crate::cache::conditions::Condition;
@@ -25,7 +24,8 @@ use crate::state::State;
 const OPERATIONS_MAX: usize = 10_000;
 
 /// One operation.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 enum Each {
     Get(Key),
@@ -34,28 +34,30 @@ enum Each {
     Increment(Growing),
 }
 
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `key`")]
 struct Key {
     key: String,
     #[serde(default)]
-    #[schema(inline, default = "async")]
+    #[cfg_attr(test, schema(inline, default = "async"))]
     consistency_level: Level,
 }
 
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `key`, and `by` if it is not 1")]
 struct Growing {
     key: String,
     #[serde(default = "one", deserialize_with = "step")]
-    #[schema(default = 1, minimum = -9_007_199_254_740_991_i64, maximum = 9_007_199_254_740_991_i64)]
+    #[cfg_attr(test, schema(default = 1, minimum = -9_007_199_254_740_991_i64, maximum = 9_007_199_254_740_991_i64))]
     by: i64,
     /// Seconds that the key stays, if it is new.
     #[serde(default)]
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64)]
+    #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64))]
     ttl: Option<Ttl>,
     #[serde(default)]
-    #[schema(inline, default = "async")]
+    #[cfg_attr(test, schema(inline, default = "async"))]
     consistency_level: Level,
 }
 
@@ -64,7 +66,8 @@ fn one() -> i64 {
 }
 
 /// What has become of an operation.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(untagged)]
 enum Outcome {
     Entry(Document),
@@ -130,9 +133,9 @@ impl Each {
 /// Many operations at once
 ///
 /// They run in their order, and each tells what has become of it.
-#[utoipa::path(post, path = "/api/v1/batch", tag = "entries", request_body = Vec<Each>, responses(
+#[cfg_attr(test, utoipa::path(post, path = "/api/v1/batch", tag = "entries", request_body = Vec<Each>, responses(
     (status = 200, description = "The outcome of each, in their order", body = Vec<Outcome>),
-))]
+)))]
 pub async fn batch(
     With(state): With<Arc<State>>,
     head: HeaderMap,

@@ -16,8 +16,11 @@ use axum::routing::{any, get, post};
 use crate::problem::Problem;
 use crate::state::State;
 
+#[cfg(test)]
 pub use batch::__path_batch;
+#[cfg(test)]
 pub use value::{__path_delete, __path_get, __path_increment, __path_put};
+#[cfg(test)]
 pub use versioned::{__path_read, __path_write};
 
 async fn no_key() -> Problem {

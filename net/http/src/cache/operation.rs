@@ -7,7 +7,6 @@ use axum::http::uri::Uri;
 use ringlane_resp::Value;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use twox_hash::XxHash3_64;
-use utoipa::{IntoParams, ToSchema};
 
 use crate::cache::conditions::Condition;
 use crate::command::decode;
@@ -19,7 +18,8 @@ use crate::state::State;
 const TTL_SECONDS_MAX: u64 = 3_155_760_000;
 
 /// How many copies must have a write, or have confirmed a read, before it is answered: as by WITH.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// The node that leads the key's shard. `eventual` means the same.
@@ -99,16 +99,17 @@ pub fn step<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error>
 }
 
 /// What the address of a request may say.
-#[derive(Clone, Copy, Debug, Default, serde::Deserialize, IntoParams)]
+#[derive(Clone, Copy, Debug, Default, serde::Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
 #[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
 pub struct Options {
     /// Seconds that the key stays from now on. A read that names them keeps it alive: a sliding expiry.
     #[serde(default, deserialize_with = "ttl_of_address")]
-    #[param(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64)]
+    #[cfg_attr(test, param(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64))]
     pub ttl: Option<Ttl>,
     #[serde(default)]
-    #[param(value_type = Option<Level>, inline)]
+    #[cfg_attr(test, param(value_type = Option<Level>, inline))]
     pub consistency_level: Level,
 }
 

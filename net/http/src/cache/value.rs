@@ -8,7 +8,6 @@ use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, X_CONTENT_TYP
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 use crate::body::{self, Held};
 use crate::cache::conditions::{Condition, is_known, is_wanted};
@@ -69,10 +68,10 @@ pub fn unless_known(head: &HeaderMap, tag: &str) -> Result<Option<Response>, Pro
 /// The value of a key
 ///
 /// As bytes, as text, or as JSON: a value that is no JSON is then a string.
-#[utoipa::path(get, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
+#[cfg_attr(test, utoipa::path(get, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
     (status = 200, description = "The value", headers(("ETag" = String, description = "Names this version of the value")), content(
         (Vec<u8> = "application/octet-stream"), (serde_json::Value = "application/json"), (String = "text/plain"))),
-))]
+)))]
 pub async fn get(
     With(state): With<Arc<State>>,
     uri: Uri,
@@ -92,12 +91,12 @@ pub async fn get(
 /// Store the body
 ///
 /// It is kept as it comes. One that says that it is JSON has to be.
-#[utoipa::path(put, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options),
+#[cfg_attr(test, utoipa::path(put, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options),
     request_body(content((Vec<u8> = "application/octet-stream"), (serde_json::Value = "application/json"), (String = "text/plain"))),
     responses(
         (status = 201, description = "The key is new", headers(("ETag" = String))),
         (status = 204, description = "The key had another value", headers(("ETag" = String))),
-))]
+)))]
 pub async fn put(
     With(state): With<Arc<State>>,
     uri: Uri,
@@ -118,9 +117,9 @@ pub async fn put(
 }
 
 /// Delete a key
-#[utoipa::path(delete, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
+#[cfg_attr(test, utoipa::path(delete, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
     (status = 204, description = "It is gone"),
-))]
+)))]
 pub async fn delete(
     With(state): With<Arc<State>>,
     uri: Uri,
@@ -133,12 +132,13 @@ pub async fn delete(
 }
 
 /// How much a number grows.
-#[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = "an object such as {\"by\": 5}")]
 pub struct Step {
     /// May be negative.
     #[serde(default = "one", deserialize_with = "step")]
-    #[schema(default = 1, minimum = -9_007_199_254_740_991_i64, maximum = 9_007_199_254_740_991_i64)]
+    #[cfg_attr(test, schema(default = 1, minimum = -9_007_199_254_740_991_i64, maximum = 9_007_199_254_740_991_i64))]
     by: i64,
 }
 
@@ -147,11 +147,12 @@ fn one() -> i64 {
 }
 
 /// A number after it has grown.
-#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Number {
     value: i64,
     /// Seconds that the key stays; null: for good.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     ttl: Option<u64>,
 }
 
@@ -163,9 +164,9 @@ pub fn seconds(ttl_ms: Option<u64>) -> Option<u64> {
 /// Add to a number
 ///
 /// A key that is new begins at 0, and stays for `ttl`; one that has an expiry keeps it.
-#[utoipa::path(post, path = "/cache/{key}/increment", tag = "values", params(("key" = String, Path, min_length = 1), Options),
+#[cfg_attr(test, utoipa::path(post, path = "/cache/{key}/increment", tag = "values", params(("key" = String, Path, min_length = 1), Options),
     request_body(content = Option<Step>, description = "Without a body it is 1"),
-    responses((status = 200, description = "The number that it is now", body = Number)))]
+    responses((status = 200, description = "The number that it is now", body = Number))))]
 pub async fn increment(
     With(state): With<Arc<State>>,
     request: Request,

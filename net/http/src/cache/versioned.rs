@@ -14,7 +14,6 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
 
 use crate::body;
 use crate::cache::conditions::Condition;
@@ -30,7 +29,8 @@ use crate::state::State;
 const PREFIX: &str = "/api/v1/cache/";
 
 /// How the bytes of a value stand in a document.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub enum Encoding {
     #[serde(rename = "utf-8")]
     Text,
@@ -39,20 +39,21 @@ pub enum Encoding {
 }
 
 /// An entry to store.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, expecting = "an object with `key` and `value`")]
 pub struct Entry {
     pub key: String,
     /// A string is stored as it is, any other JSON as its text. What is no text comes by PUT.
     #[serde(deserialize_with = "value")]
-    #[schema(value_type = serde_json::Value)]
+    #[cfg_attr(test, schema(value_type = serde_json::Value))]
     pub value: Vec<u8>,
     /// Seconds that the key stays. Without it, it stays for good.
     #[serde(default)]
-    #[schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64)]
+    #[cfg_attr(test, schema(value_type = Option<u64>, minimum = 1, maximum = 3_155_760_000_u64))]
     pub ttl: Option<Ttl>,
     #[serde(default)]
-    #[schema(inline, default = "async")]
+    #[cfg_attr(test, schema(inline, default = "async"))]
     pub consistency_level: Level,
 }
 
@@ -75,27 +76,29 @@ impl Entry {
 }
 
 /// What is stored at a key.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Document {
     pub key: String,
     pub value: String,
-    #[schema(inline)]
+    #[cfg_attr(test, schema(inline))]
     pub encoding: Encoding,
     /// Seconds that it stays; null: for good.
-    #[schema(required)]
+    #[cfg_attr(test, schema(required))]
     pub ttl: Option<u64>,
     /// When it was last written; null where that is not kept.
-    #[schema(required, format = DateTime)]
+    #[cfg_attr(test, schema(required, format = DateTime))]
     pub last_updated: Option<String>,
     /// When it goes; null: never.
-    #[schema(required, format = DateTime)]
+    #[cfg_attr(test, schema(required, format = DateTime))]
     pub expires_at: Option<String>,
-    #[schema(inline)]
+    #[cfg_attr(test, schema(inline))]
     pub status: Status,
 }
 
 /// What has become of the request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
     Found,
@@ -143,9 +146,9 @@ fn with_tag(mut response: Response, tag: &str) -> Response {
 }
 
 /// Read an entry
-#[utoipa::path(get, path = "/api/v1/cache/{key}", tag = "entries", params(("key" = String, Path, min_length = 1), Options), responses(
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/cache/{key}", tag = "entries", params(("key" = String, Path, min_length = 1), Options), responses(
     (status = 200, description = "The entry", body = Document, headers(("ETag" = String, description = "Names this version of the value"))),
-))]
+)))]
 pub async fn read(
     With(state): With<Arc<State>>,
     uri: Uri,
@@ -162,10 +165,10 @@ pub async fn read(
 }
 
 /// Store an entry
-#[utoipa::path(post, path = "/api/v1/cache", tag = "entries", request_body = Entry, responses(
+#[cfg_attr(test, utoipa::path(post, path = "/api/v1/cache", tag = "entries", request_body = Entry, responses(
     (status = 200, description = "The key had another value", body = Document, headers(("ETag" = String))),
     (status = 201, description = "The key is new", body = Document, headers(("ETag" = String))),
-))]
+)))]
 pub async fn write(
     With(state): With<Arc<State>>,
     head: HeaderMap,

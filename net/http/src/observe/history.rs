@@ -68,8 +68,9 @@ impl History {
 }
 
 /// The last hour, or as much of it as the server has run
-#[derive(Debug, Serialize, utoipa::ToSchema)]
-#[schema(as = History)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+#[cfg_attr(test, schema(as = History))]
 pub struct Page {
     /// Time from one value to the next.
     interval_ms: u64,

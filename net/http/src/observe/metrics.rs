@@ -12,9 +12,9 @@ use crate::problem::Problem;
 use crate::state::State;
 
 /// `GET /metrics`: all numbers of this node, in the text format of Prometheus.
-#[utoipa::path(get, path = "/metrics", tag = "server", responses(
+#[cfg_attr(test, utoipa::path(get, path = "/metrics", tag = "server", responses(
     (status = 200, description = "All numbers of this node", body = String, content_type = prometheus::CONTENT),
-))]
+)))]
 pub async fn page(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     let reports = reports(&state).await?;
     let live = state.live();

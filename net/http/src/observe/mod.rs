@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::problem::Problem;
 use crate::state::State;
-use history::{History, Page};
+use history::History;
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -55,9 +55,9 @@ pub async fn reports(state: &State) -> Result<Vec<LaneReport>, Problem> {
 }
 
 /// `GET /api/v1/history`: the last hour of this node in numbers.
-#[utoipa::path(get, path = "/api/v1/history", tag = "server", responses(
-    (status = 200, description = "The last hour of this node", body = Page),
-))]
+#[cfg_attr(test, utoipa::path(get, path = "/api/v1/history", tag = "server", responses(
+    (status = 200, description = "The last hour of this node", body = history::Page),
+)))]
 pub async fn page(With(state): With<Arc<State>>) -> Response {
     let page = state.observed.lock().page();
     let page = serde_json::to_string(&page).expect("names and numbers");
@@ -65,7 +65,8 @@ pub async fn page(With(state): With<Arc<State>>) -> Response {
 }
 
 /// An alert and its state
-#[derive(Serialize, utoipa::ToSchema)]
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Alert {
     name: &'static str,
     /// `ok`, `pending` or `firing`.
@@ -81,9 +82,9 @@ pub struct Alert {
 }
 
 /// `GET /alerts`: what is out of the ordinary, and what is not.
-#[utoipa::path(get, path = "/alerts", tag = "server", responses(
+#[cfg_attr(test, utoipa::path(get, path = "/alerts", tag = "server", responses(
     (status = 200, description = "All alerts", body = [Alert]),
-))]
+)))]
 pub async fn alerts(With(state): With<Arc<State>>) -> Response {
     let alert = |it: &AlertState| Alert {
         name: it.name,
