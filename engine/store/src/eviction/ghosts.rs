@@ -33,7 +33,7 @@ pub enum Origin {
 /// The fingerprints of one lane.
 pub struct Ghosts {
     blocks: Vec<Box<[Bucket]>>,
-    /// Buckets of the first block, while it is the only one: a power of two.
+    /// Buckets of each block: a power of two, and `BLOCK_BUCKETS` unless there is but one.
     small: usize,
     /// Ghosts that came since the last block did.
     since_block: usize,
@@ -44,8 +44,10 @@ impl Ghosts {
         Self { blocks: Vec::new(), small: 0, since_block: 0 }
     }
 
+    /// Takes constant time: every write asks for it.
+    #[inline]
     pub fn bytes(&self) -> usize {
-        let buckets: usize = self.blocks.iter().map(|block| block.len()).sum();
+        let buckets = self.blocks.len() * self.small;
         buckets * size_of::<Bucket>() + self.blocks.capacity() * size_of::<Box<[Bucket]>>()
     }
 
@@ -166,6 +168,21 @@ mod tests {
         assert_eq!(ghosts.take(77), Some(Origin::Main));
         assert_eq!(ghosts.take(77), None);
         assert_eq!(ghosts.take(78), Some(Origin::Probation));
+    }
+
+    #[test]
+    fn bytes_are_those_of_all_blocks_as_they_come_and_go() {
+        let mut ghosts = Ghosts::new();
+        let mut most = 0;
+        for entries in (0..100_000).chain((0..100_000).rev()) {
+            ghosts.fit(entries);
+            ghosts.put(entries as u64, Origin::Main);
+            let blocks: usize = ghosts.blocks.iter().map(|block| size_of_val(&**block)).sum();
+            let list = ghosts.blocks.capacity() * size_of::<Box<[Bucket]>>();
+            assert_eq!(ghosts.bytes(), blocks + list, "{entries}");
+            most = most.max(ghosts.blocks.len());
+        }
+        assert!(most > 2 && ghosts.blocks.len() < most, "{most}");
     }
 
     #[test]
