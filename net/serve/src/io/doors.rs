@@ -37,6 +37,11 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
     }
     // Every accepted socket inherits it, which saves a call each.
     socket.set_tcp_nodelay(true)?;
+    if is_loopback(address.ip()) {
+        // No network to congest, so the cheapest control: BBR would model one with each answer. Refused, the system's
+        // stays.
+        let _ = socket.set_tcp_congestion(b"reno");
+    }
     socket.bind(&address.into())?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
     Ok(socket)
@@ -189,4 +194,20 @@ pub fn keep_alive(socket: &impl AsRawFd, seconds: u32) {
 /// Whether an address is of this machine itself.
 pub fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn clients_of_a_loopback_door_have_the_cheapest_congestion_control() {
+        let door = listen((Ipv4Addr::LOCALHOST, 0).into(), 1).expect("a free port");
+        let address = door.local_addr().expect("it is bound").as_socket().expect("of IP");
+        let _client = TcpStream::connect(address).expect("it listens");
+        let (accepted, _) = door.accept().expect("a client has come");
+        assert!(accepted.tcp_congestion().expect("of TCP").starts_with(b"reno"));
+    }
 }
