@@ -55,7 +55,7 @@ need_build_tools() {
 build_server() {
     need_build_tools
     if [ ! -x "$target/release/ringlane" ]; then
-        say "building the server with all optimisations; the first time takes some minutes"
+        say "building the server; the first time takes some minutes"
     fi
     cargo build --quiet --release --locked --manifest-path "$root/Cargo.toml" -p ringlane ||
         fail "the server could not be built; the lines above say why"

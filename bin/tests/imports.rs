@@ -290,7 +290,7 @@ fn the_parts_of_a_lane_keep_their_fields_to_their_rooms() {
     let texts = files.map(|file| fs::read_to_string(file).expect("readable"));
     let texts: Vec<String> = texts.collect();
     let body = |text: &str, name: &str| {
-        let begin = text.split_once(&format!("pub struct {name} {{\n"))?.1;
+        let begin = text.split_once(&format!(" struct {name} {{\n"))?.1;
         begin.split_once("\n}").map(|(body, _)| body.to_owned())
     };
     let core = texts.iter().find_map(|text| body(text, "LaneState")).expect("the lane's state");

@@ -156,12 +156,14 @@ struct ThreadBytes {
 /// Bytes that this thread has allocated less those that it has freed, by usable size, as far as a
 /// `CountingAllocator` is the global one. What one thread allocates and another frees counts for
 /// the first and against the second, so only the sum over all threads is what the process holds.
+#[inline]
 pub fn thread_bytes() -> isize {
     THREAD.with(|thread| thread.held.get()) as isize
 }
 
 /// Bytes that this thread has ever allocated, by usable size, as far as a `CountingAllocator` is the
 /// global one; wraps. Between two looks at a process this is the most by which it may have grown.
+#[inline]
 pub fn thread_taken() -> usize {
     THREAD.with(|thread| thread.taken.get())
 }

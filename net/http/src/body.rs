@@ -3,15 +3,12 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, HttpBody};
-use axum::extract::{Request, State as With};
+use axum::extract::Request;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{HeaderMap, StatusCode};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -27,18 +24,18 @@ const PIECE_BYTES: usize = 64 << 10;
 /// Bodies of so many bytes are read before anything is answered.
 const SMALL_BYTES: u64 = 64 << 10;
 
-/// Reads small bodies first: who is still sending one would lose an answer that comes before it, together with the
-/// connection.
-pub async fn read_small(With(state): With<Arc<State>>, request: Request, next: Next) -> Response {
+/// Reads a small body first: who is still sending one would lose an answer that comes before it, together with the
+/// connection. The hold is of its memory.
+pub async fn read_small(
+    state: &State,
+    request: Request,
+) -> Result<(Request, Option<Hold>), Problem> {
+    if !request.body().size_hint().exact().is_some_and(|it| (1..=SMALL_BYTES).contains(&it)) {
+        return Ok((request, None));
+    }
     let (head, body) = request.into_parts();
-    let is_small = body.size_hint().exact().is_some_and(|it| (1..=SMALL_BYTES).contains(&it));
-    if !is_small {
-        return next.run(Request::from_parts(head, body)).await;
-    }
-    match read(&state, &head.headers, body).await {
-        Ok((bytes, _hold)) => next.run(Request::from_parts(head, Body::from(bytes))).await,
-        Err(problem) => problem.into_response(),
-    }
+    let (bytes, hold) = read(state, &head.headers, body).await?;
+    Ok((Request::from_parts(head, Body::from(bytes)), Some(hold)))
 }
 
 /// The whole body of a request.

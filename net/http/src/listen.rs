@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -18,7 +19,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
-use tower::ServiceExt;
 
 use crate::cluster::ClusterStatus;
 use crate::lines::CLIENT;
@@ -137,7 +137,7 @@ impl Door {
 }
 
 fn listen(address: SocketAddr, backlog: u32) -> io::Result<(TcpListener, SocketAddr)> {
-    let listener = TcpListener::from(ringlane_serve::io::doors::listen(address, backlog)?);
+    let listener = TcpListener::from(ringlane_serve::listen(address, backlog)?);
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     Ok((listener, address))
@@ -250,9 +250,11 @@ impl Front {
             .max_concurrent_streams(REQUESTS_OF_ONE_MAX)
             .keep_alive_interval(time)
             .keep_alive_timeout(PING_TIME);
-        let (router, mut ends) = (self.router.clone(), self.ends.clone());
+        let (state, router) = (Arc::clone(&self.state), self.router.clone());
+        let mut ends = self.ends.clone();
         let service = tower::service_fn(move |request: Request<_>| {
-            CLIENT.scope(peer, router.clone().oneshot(request))
+            let request = request.map(Body::new);
+            CLIENT.scope(peer, routes::answer(Arc::clone(&state), router.clone(), request))
         });
         async move {
             let stream = TokioIo::new(Watched::new(stream, time));

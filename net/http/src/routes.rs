@@ -1,13 +1,16 @@
 //! Which path is whose. What is none of these is a command: `/get/key`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Redirect};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
+use tower::ServiceExt;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
 
@@ -31,6 +34,18 @@ async fn description() -> impl IntoResponse {
 
 /// Pages that are found with a slash behind their name, too: otherwise it would be a command.
 const PAGES: [&str; 6] = ["/health", "/ready", "/metrics", "/alerts", "/console", "/openapi.json"];
+
+/// Answers a request. Its body is not read by a layer of the router: each costs a request several allocations.
+pub async fn answer(
+    state: Arc<State>,
+    router: Router,
+    request: Request,
+) -> Result<Response, Infallible> {
+    match read_small(&state, request).await {
+        Ok((request, _hold)) => router.oneshot(request).await,
+        Err(problem) => Ok(problem.into_response()),
+    }
+}
 
 pub fn router(state: &Arc<State>) -> Router {
     let packed = SizeAbove::new(PACKED_BYTES_MIN)
@@ -63,7 +78,6 @@ pub fn router(state: &Arc<State>) -> Router {
         .route("/ready", get(health::ready))
         .merge(console::routes())
         .merge(guarded)
-        .layer(from_fn_with_state(Arc::clone(state), read_small))
         .layer(CompressionLayer::new().compress_when(packed))
         .with_state(Arc::clone(state))
 }

@@ -227,6 +227,7 @@ impl Parser {
     }
 
     /// Bytes of memory held for an unfinished command, beside the parser itself.
+    #[inline]
     pub fn pending_bytes(&self) -> usize {
         let spilled = self.spill.as_ref().map_or(0, |spill| {
             size_of::<Spill>()

@@ -56,10 +56,12 @@ impl<'a> Writer<'a> {
     #[inline]
     pub fn simple(&mut self, text: &'static str) {
         debug_assert!(!text.contains(['\r', '\n']), "a simple string is one line");
-        self.out.reserve(text.len() + 3);
-        self.out.push(b'+');
-        self.out.extend_from_slice(text.as_bytes());
-        self.line_end();
+        // Nearly always one of these, and copying a text of unknown length is a call.
+        match text {
+            "OK" => self.out.extend_from_slice(b"+OK\r\n"),
+            "QUEUED" => self.out.extend_from_slice(b"+QUEUED\r\n"),
+            _ => self.long_line(b'+', text),
+        }
     }
 
     /// `-CODE message`; the text brings its code. Line breaks become spaces.
@@ -75,7 +77,7 @@ impl<'a> Writer<'a> {
     pub fn integer(&mut self, value: i64) {
         match usize::try_from(value) {
             Ok(small) => self.header(b':', small),
-            Err(_) => self.long_number(b':', itoa::Buffer::new().format(value)),
+            Err(_) => self.long_line(b':', itoa::Buffer::new().format(value)),
         }
     }
 
@@ -278,14 +280,14 @@ impl<'a> Writer<'a> {
                 self.out.extend_from_slice(&(line << 8 | u64::from(kind)).to_le_bytes());
                 self.out.truncate(end);
             }
-            None => self.long_number(kind, itoa::Buffer::new().format(number)),
+            None => self.long_line(kind, itoa::Buffer::new().format(number)),
         }
     }
 
-    fn long_number(&mut self, kind: u8, digits: &str) {
-        self.out.reserve(digits.len() + 3);
+    fn long_line(&mut self, kind: u8, text: &str) {
+        self.out.reserve(text.len() + 3);
         self.out.push(kind);
-        self.out.extend_from_slice(digits.as_bytes());
+        self.out.extend_from_slice(text.as_bytes());
         self.out.extend_from_slice(b"\r\n");
     }
 

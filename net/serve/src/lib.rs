@@ -19,11 +19,11 @@
 //! | `lanes.rs` | the door to the lanes for other threads of the process |
 //! | `server.rs` | starts and stops it all |
 
-pub mod admin;
-pub mod clients;
+mod admin;
+mod clients;
 mod execute;
-pub mod io;
-pub mod lane;
+mod io;
+mod lane;
 mod lanes;
 mod memory;
 mod message;
@@ -31,12 +31,13 @@ pub mod metrics;
 mod multi;
 mod nodes;
 mod offload;
-pub mod pubsub;
+mod pubsub;
 mod server;
 mod tracking;
 mod wait;
 
 pub use io::address::SpeaksFor;
+pub use io::doors::listen;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};

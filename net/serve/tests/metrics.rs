@@ -4,7 +4,7 @@ mod support;
 
 use ringlane_serve::metrics::reference;
 use ringlane_serve::metrics::rows::SECTIONS;
-use ringlane_serve::metrics::table::{Each, Shown, Source};
+use ringlane_serve::metrics::table::{Each, Shown};
 use support::Running;
 
 /// `RINGLANE_WRITE=1 cargo test -p ringlane-serve --test metrics` writes the page anew.
@@ -50,8 +50,7 @@ fn info_shows_every_row_in_its_place() {
             };
             fields.retain(|field| !field.is_empty() && !field.ends_with("_human"));
             // A node that serves alone has nothing to say of a cluster: `nodes.rs` asks one that has.
-            let of_cluster = |source| matches!(source, Source::Cluster(_) | Source::Followers(_));
-            let rows = section.metrics.iter().filter(|metric| !of_cluster(metric.source));
+            let rows = section.metrics.iter().filter(|metric| !metric.is_of_cluster());
             let rows: Vec<&str> = rows.map(|metric| metric.name).collect();
             if section.each == Each::Duration {
                 assert!(fields.iter().all(|field| field.starts_with(rows[0])), "{fields:?}");

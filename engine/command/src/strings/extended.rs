@@ -7,7 +7,7 @@
 
 use std::cmp::Ordering;
 
-use bigdecimal::num_bigint::{BigInt, BigUint, Sign};
+use num_bigint::{BigInt, BigUint, Sign};
 
 /// The longest text that is read as a number, as in Redis (`MAX_LONG_DOUBLE_CHARS`).
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;

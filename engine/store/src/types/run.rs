@@ -20,10 +20,7 @@ impl Edge<'_> {
     /// Whether a member stands before the edge. `member` is asked only if the score leaves it open.
     #[inline]
     pub(super) fn is_behind<'m>(&self, score: f64, member: impl FnOnce() -> Item<'m>) -> bool {
-        let by_member = |bytes: &[u8], behind: bool| {
-            let order = member().cmp_bytes(bytes);
-            order.is_lt() || behind && order.is_eq()
-        };
+        let by_member = |bytes, behind| is_before(member, bytes, behind);
         match *self {
             Self::Score { score: edge, behind } => score < edge || behind && score <= edge,
             Self::Lex { member: edge, behind } => by_member(edge, behind),
@@ -32,6 +29,14 @@ impl Edge<'_> {
             }
         }
     }
+}
+
+/// Whether a member stands before these bytes, or before what comes right `behind` them. Not inlined, so that a search
+/// by scores stays a short loop.
+#[inline(never)]
+fn is_before<'m>(member: impl FnOnce() -> Item<'m>, bytes: &[u8], behind: bool) -> bool {
+    let order = member().cmp_bytes(bytes);
+    order.is_lt() || behind && order.is_eq()
 }
 
 /// An entry of a run, and how many bytes it takes.

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use foldhash::SharedSeed;
 use foldhash::quality::FoldHasher;
 use hashbrown::HashTable;
-use hashbrown::hash_table::{Entry, Iter as SegmentIter};
+use hashbrown::hash_table::Iter as SegmentIter;
 
 use super::heap_bytes;
 use crate::located::{self, Located};
@@ -83,6 +83,19 @@ struct Segment<T> {
 }
 
 impl<T> Segment<T> {
+    /// The bucket of the element that `eq` accepts. Nearly always that is the first whose tag matches, which is compared
+    /// here: hashbrown would call `eq` by a pointer.
+    #[inline(always)]
+    fn bucket_of(&self, hash: u64, mut eq: impl FnMut(&T) -> bool) -> Option<usize> {
+        let likely = self.table.find_bucket_index(inner(hash), |_| true)?;
+        if eq(self.table.get_bucket(likely)?) { Some(likely) } else { self.search(hash, eq) }
+    }
+
+    #[cold]
+    fn search(&self, hash: u64, eq: impl FnMut(&T) -> bool) -> Option<usize> {
+        self.table.find_bucket_index(inner(hash), eq)
+    }
+
     /// The first place behind it.
     fn end(&self) -> u32 {
         self.start + (1 << (DEPTH_MAX - self.depth))
@@ -238,7 +251,8 @@ impl<T> Segmented<T> {
 
     #[inline]
     pub fn find(&self, hash: u64, eq: impl FnMut(&T) -> bool) -> Option<&T> {
-        self.segments.at(self.number(hash)).table.find(inner(hash), eq)
+        let segment = self.segments.at(self.number(hash));
+        segment.table.get_bucket(segment.bucket_of(hash, eq)?)
     }
 
     /// What a search for this hash looks at first.
@@ -257,8 +271,8 @@ impl<T> Segmented<T> {
 
     #[inline]
     pub fn find_mut(&mut self, hash: u64, eq: impl FnMut(&T) -> bool) -> Option<&mut T> {
-        let number = self.number(hash);
-        self.segments.at_mut(number).table.find_mut(inner(hash), eq)
+        let segment = self.segments.at_mut(self.number(hash));
+        segment.table.get_bucket_mut(segment.bucket_of(hash, eq)?)
     }
 
     /// The element that `eq` accepts, or a new one; and whether it is new.
@@ -270,28 +284,24 @@ impl<T> Segmented<T> {
         make: impl FnOnce() -> T,
         hash_of: impl Fn(&T) -> u64,
     ) -> (&mut T, bool) {
+        let number = self.number(hash);
+        let Some(bucket) = self.segments.at(number).bucket_of(hash, eq) else {
+            return (self.insert(hash, make(), hash_of), true);
+        };
+        let element = self.segments.at_mut(number).table.get_bucket_mut(bucket);
+        (element.expect("it has just been found there"), false)
+    }
+
+    /// Puts an element in that is not there yet.
+    pub fn insert(&mut self, hash: u64, element: T, hash_of: impl Fn(&T) -> u64) -> &mut T {
         let mut number = self.number(hash);
         if self.segments.at(number).is_full() {
             self.make_room(number, &hash_of);
             number = self.number(hash);
         }
-        match self
-            .segments
-            .at_mut(number)
-            .table
-            .entry(inner(hash), eq, |_| unreachable!("there is room"))
-        {
-            Entry::Occupied(entry) => (entry.into_mut(), false),
-            Entry::Vacant(entry) => {
-                self.len += 1;
-                (entry.insert(make()).into_mut(), true)
-            }
-        }
-    }
-
-    /// Puts an element in that is not there yet.
-    pub fn insert(&mut self, hash: u64, element: T, hash_of: impl Fn(&T) -> u64) {
-        self.find_or_insert(hash, |_| false, || element, hash_of);
+        self.len += 1;
+        let table = &mut self.segments.at_mut(number).table;
+        table.insert_unique(inner(hash), element, |_| unreachable!("there is room")).into_mut()
     }
 
     /// Takes the element out that `eq` accepts.

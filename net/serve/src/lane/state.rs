@@ -66,7 +66,8 @@ fn log_of_script(level: u8, words: &[u8]) {
 }
 
 /// Everything a lane owns but its ring.
-pub struct LaneState {
+// Not `pub`, or all its functions would be exported: compiled even where they are inlined, and inlined less.
+pub(crate) struct LaneState {
     pub lane: LaneId,
     pub shared: Arc<Shared>,
     /// Who owns which slots. Changes only between two turns.

@@ -196,7 +196,8 @@ impl Parcel {
 
     /// Appends a request's words to `slices`, its name first.
     pub fn slices<'a>(&'a self, request: &Request, slices: &mut impl Extend<&'a [u8]>) {
-        slices.extend(self.words(request));
+        // One by one: a `SmallVec` takes twice as long to extend itself by a chain.
+        self.words(request).for_each(|word| slices.extend([word]));
     }
 
     /// The first arguments, as many as the slow log shows.

@@ -15,7 +15,7 @@ const CONNECTIONS_LOOKED_AT: usize = 1024;
 
 impl LaneReport {
     /// The report of this lane's numbers. With `histograms`, the latencies of commands come along.
-    pub fn of(state: &LaneState, histograms: bool) -> Self {
+    pub(crate) fn of(state: &LaneState, histograms: bool) -> Self {
         let counted = &state.stats;
         // Errors that scripts have caught, and no client was told of.
         let mut error_codes = counted.error_codes.clone();

@@ -2,20 +2,20 @@
 //! `slowlog`, `latency_events`) and reports to the lane that asks (`collect`, `report`). A table of
 //! metrics (`table`, `rows`) says what each is called and how the lanes' numbers make one.
 
-pub mod collect;
-pub mod hotkeys;
-pub mod latency_events;
-pub mod names;
-pub mod observe;
-pub mod process;
+pub(crate) mod collect;
+pub(crate) mod hotkeys;
+pub(crate) mod latency_events;
+pub(crate) mod names;
+pub(crate) mod observe;
+pub(crate) mod process;
 pub mod prometheus;
-pub mod rates;
+pub(crate) mod rates;
 pub mod readiness;
 pub mod reference;
 pub mod report;
 pub mod rows;
-pub mod sampling;
-pub mod slowlog;
-pub mod stats;
+pub(crate) mod sampling;
+pub(crate) mod slowlog;
+pub(crate) mod stats;
 pub mod table;
 pub mod value;

@@ -55,7 +55,7 @@ pub enum Unit {
 
 /// Where a metric's value comes from, and how the lanes' values make one.
 #[derive(Clone, Copy)]
-pub enum Source {
+pub(crate) enum Source {
     /// The lanes' numbers are added up.
     Sum(fn(&LaneState) -> u64),
     /// The greatest of the lanes' numbers: for a number that all lanes know, or that cannot be
@@ -117,7 +117,7 @@ impl Source {
 }
 
 /// This lane's value for each row of the table.
-pub fn values_of(state: &LaneState) -> Vec<Value> {
+pub(crate) fn values_of(state: &LaneState) -> Vec<Value> {
     let rows = SECTIONS.iter().flat_map(|section| section.metrics);
     rows.map(|metric| metric.source.of_lane(state)).collect()
 }
@@ -128,12 +128,19 @@ pub struct Metric {
     pub name: &'static str,
     pub kind: Kind,
     pub unit: Unit,
-    pub source: Source,
+    pub(crate) source: Source,
     /// Its meaning, in one sentence.
     pub help: &'static str,
     /// The names that its row gives it at `/metrics`. Without an inner slice they follow from the row
     /// (`prometheus::families`).
     pub named: &'static [&'static [Named]],
+}
+
+impl Metric {
+    /// Whether only a node of a cluster has it.
+    pub fn is_of_cluster(&self) -> bool {
+        matches!(self.source, Source::Cluster(_) | Source::Followers(_))
+    }
 }
 
 /// A name at `/metrics`.

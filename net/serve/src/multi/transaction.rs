@@ -262,8 +262,8 @@ impl LaneState {
     /// Runs the commands until one needs more time than is left. Returns the position of that one.
     fn run_some_in_place(&mut self, id: ConnectionId, commands: &Parcel) -> Option<usize> {
         let (slice_begun, slice_ticks) = (clock::ticks(), self.slice_ticks());
+        let mut begun = slice_begun;
         for (position, request) in commands.requests.iter().enumerate() {
-            let begun = clock::ticks();
             if begun.wrapping_sub(slice_begun) > slice_ticks {
                 return Some(position);
             }
@@ -279,7 +279,9 @@ impl LaneState {
                 self.show_command(id, spec, args);
                 self.show_called();
             }
-            self.observe(id, spec, clock::ticks().wrapping_sub(begun), &slices);
+            let ended = clock::ticks();
+            self.observe(id, spec, ended.wrapping_sub(begun), &slices);
+            begun = ended;
         }
         None
     }

@@ -19,7 +19,7 @@ impl Lane {
     /// A connection to a lane of another node is there.
     pub(super) fn linked(&mut self, link: Link) {
         // Without it each small frame waits for the answer to the one before; a socket that refuses works.
-        let _ = rustix::net::sockopt::set_tcp_nodelay(&link.socket, true);
+        let _ = socket2::SockRef::from(&link.socket).set_tcp_nodelay(true);
         let descriptor = link.socket.as_raw_fd();
         let Some((id, before)) = self.state.add_link(link) else { return };
         if let Some(before) = before {
