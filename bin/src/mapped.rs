@@ -111,6 +111,7 @@ unsafe fn header_of(pointer: *mut u8) -> NonNull<Header> {
 }
 
 /// Zeroed memory for a layout that `is_mapped`; null if the system has none.
+#[cold]
 pub fn allocate(layout: Layout) -> *mut u8 {
     debug_assert!(is_mapped(layout));
     let bytes = mapping_bytes(layout.size());
@@ -140,6 +141,7 @@ pub fn allocate(layout: Layout) -> *mut u8 {
 ///
 /// # Safety
 /// `pointer` came from `allocate` or `resize` and is not used again.
+#[cold]
 pub unsafe fn free(pointer: *mut u8) {
     // SAFETY: the caller's word.
     let header = unsafe { header_of(pointer) };
@@ -178,6 +180,7 @@ pub unsafe fn free(pointer: *mut u8) {
 ///
 /// # Safety
 /// `pointer` came from `allocate` or `resize`; `bytes` is at least `MAPPED_BYTES_MIN`.
+#[cold]
 pub unsafe fn resize(pointer: *mut u8, bytes: usize) -> *mut u8 {
     let wanted = mapping_bytes(bytes);
     // SAFETY: the caller's word; the header was written when the mapping was made.
