@@ -178,6 +178,7 @@ pub fn select(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served
 }
 
 /// `QUIT`: answers OK, and runs none of the following commands.
+#[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
 pub fn quit(state: &mut LaneState, id: ConnectionId) -> Served {
     state.reply(id, |reply| reply.simple("OK"));
     state.drain(id);

@@ -19,6 +19,7 @@ use crate::metrics::table::{Each, Facts, Line, Section, Shown, Unit};
 use crate::metrics::value::Value;
 
 /// `INFO [section …]`; unknown sections are left out, as in Redis.
+#[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
 pub fn info(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let advertise = state.live.advertise;
     let session = session(state, id);

@@ -801,28 +801,13 @@ impl LaneState {
 
     /// The first slot that is closed to requests, among those that the command may touch.
     pub fn held_slot_of(&self, spec: &CommandSpec, words: &[&[u8]]) -> Option<Slot> {
-        if self.reaches_all_slots(spec, words) {
+        // By its patterns. Scripts do not count: they find out as they run.
+        if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
             return self.locks.first_held();
         }
         spec.key_positions(words.len(), |index| words[index])
             .map(|index| Slot::of(words[index]))
             .find(|slot| self.locks.is_closed(*slot))
-    }
-
-    /// Whether the command's patterns may form keys of any slot. Scripts do not count: they find
-    /// out as they run.
-    pub fn reaches_all_slots(&self, spec: &CommandSpec, words: &[&[u8]]) -> bool {
-        spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any
-    }
-
-    /// `reaches_all_slots` for a request of a parcel.
-    pub fn request_reaches_all_slots(&self, commands: &Parcel, request: &Request) -> bool {
-        if request.spec.formed_keys.is_none() {
-            return self.reaches_all_slots(request.spec, &[]);
-        }
-        let mut slices = Slices::new();
-        commands.slices(request, &mut slices);
-        self.reaches_all_slots(request.spec, &slices)
     }
 }
 

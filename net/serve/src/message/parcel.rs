@@ -196,7 +196,7 @@ impl Parcel {
 
     /// Appends a request's words to `slices`, its name first.
     pub fn slices<'a>(&'a self, request: &Request, slices: &mut impl Extend<&'a [u8]>) {
-        // One by one: a `SmallVec` takes twice as long to extend itself by a chain.
+        // One by one: a `SmallVec` is slow to extend itself by a chain.
         self.words(request).for_each(|word| slices.extend([word]));
     }
 

@@ -108,6 +108,6 @@ mod tests {
         assert_eq!((entry.seconds, entry.microseconds), (7, 12));
         assert_eq!((&entry.client[..], &entry.name[..]), ("127.0.0.1:5", &b"me"[..]));
         push(&mut one, &[b"d"], 0);
-        assert!(one.is_empty());
+        assert_eq!(one.len(), 0);
     }
 }

@@ -173,7 +173,7 @@ impl LaneState {
             return Progress::Ended;
         }
         if let Some(number) = coordinator.number.filter(|_| coordinator.steps_back()) {
-            coordinator.wait = Some(self.wait_as_before(number, coordinator.needs_keys));
+            coordinator.wait = Some(Box::new(self.wait_as_before(number, coordinator.needs_keys)));
             self.put_back(coordinator);
             return Progress::Blocked;
         }

@@ -5,7 +5,7 @@
 //! Lent values come back whole.
 
 use ringlane_base::{LaneId, Now};
-use ringlane_command::{Args, CommandError, Flags, Lookups, Run};
+use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
 use ringlane_script::{Needs, PausedScript};
 
 use crate::clients::waits::WaitsFor;
@@ -50,7 +50,7 @@ impl LaneState {
         let mut offload = Box::new(offload);
         offload.script = self.scripts.take_paused().map(ScriptOffload::new);
         let commands = &offload.commands;
-        let all = commands.requests.iter().any(|it| self.request_reaches_all_slots(commands, it));
+        let all = commands.requests.iter().any(|it| commands.formed_keys(it) == FormedKeys::Any);
         offload.slots = if all {
             self.owners.slots_of(self.lane).collect()
         } else {

@@ -97,6 +97,7 @@ pub fn subscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args
 }
 
 /// `UNSUBSCRIBE [channel …]`, `PUNSUBSCRIBE [pattern …]`, `SUNSUBSCRIBE [shardchannel …]`.
+#[allow(clippy::unnecessary_wraps, reason = "the form of commands")]
 pub fn unsubscribe(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     state.publish_notices(); // It still listens to those of changes and scripts before.
     let word = match kind {

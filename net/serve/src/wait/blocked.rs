@@ -284,11 +284,11 @@ impl LaneState {
 
     /// The wait of a command over several lanes that lets an older one try first: the same as
     /// before.
-    pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Box<Wait> {
+    pub fn wait_as_before(&self, number: Number, needs_keys: bool) -> Wait {
         let times =
             self.blocked.leaders.get(&number).map(|leader| leader.times).unwrap_or_default();
         let Times { until, again } = times;
-        Box::new(Wait { until, again, needs_keys, arguments: None })
+        Wait { until, again, needs_keys, arguments: None }
     }
 
     /// A lane says that a key of a command over several lanes has changed: runs the command again.

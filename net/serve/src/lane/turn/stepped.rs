@@ -29,6 +29,7 @@ use crate::clients::connection::Footprint;
 use crate::message::shared::Shared;
 
 pub use inputs::{change, random};
+#[cfg(fuzzing)]
 pub use neighbour::hear;
 
 const CLIENTS: usize = 4;

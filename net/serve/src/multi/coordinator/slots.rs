@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use ringlane_base::{LaneId, Slot};
+use ringlane_command::FormedKeys;
 use ringlane_store::Exported;
 
 use crate::lane::state::LaneState;
@@ -232,7 +233,7 @@ impl LaneState {
             if request.only_slot().is_some_and(|slot| !self.locks.is_closed(slot)) {
                 continue;
             }
-            if self.request_reaches_all_slots(commands, request) {
+            if commands.formed_keys(request) == FormedKeys::Any {
                 return self.locks.first_held();
             }
             let mut held = None;
