@@ -7,15 +7,20 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use ringlane_resp::Value;
 
-use crate::client::{Address, Connection, Error, Pipeline, accepted, bytes, elements, number};
+use crate::client::{
+    Address, Connection, Error, Pipeline, accepted, bytes, elements, number, without_password,
+};
 use crate::signals::Signals;
 
 /// Batches that have been read and not yet written.
 const BATCHES_AHEAD: usize = 4;
+/// How long a server may say nothing. It may be making the DUMP of a very large value.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Refusals that are told with their keys; the others are counted.
 const REFUSALS_TOLD: usize = 10;
 /// How the process ends when a signal ended the copy: what a shell makes of SIGINT.
@@ -108,6 +113,9 @@ impl Import {
         let databases: Vec<i64> = sizes.keys().copied().filter(wanted).collect();
         for database in &databases {
             target.select(*database).map_err(|error| {
+                if error.code() != Some("ERR") {
+                    return told(&self.to, &error);
+                }
                 format!(
                     "database {database} cannot be copied: {}. --database names those that are to be",
                     told(&self.to, &error)
@@ -339,7 +347,8 @@ impl Progress {
     fn parse(text: &str, from: &str) -> Option<Self> {
         let mut progress = Self::default();
         let mut lines = text.lines();
-        if lines.next()? != format!("from {}", without_password(from)) {
+        // Earlier versions kept the password of a socket's address.
+        if without_password(lines.next()?.strip_prefix("from ")?) != without_password(from) {
             return None;
         }
         for line in lines {
@@ -361,8 +370,7 @@ fn address(url: &str) -> Result<Address, String> {
 
 fn connect(url: &str) -> Result<Connection, String> {
     let Address { door, login, .. } = address(url)?;
-    // A large value takes its time, and Ctrl-C ends the wait.
-    Connection::open(&door, login.as_ref(), None).map_err(|error| told(url, &error))
+    Connection::open(&door, login.as_ref(), SILENCE_MAX).map_err(|error| told(url, &error))
 }
 
 /// Whether both are one server, under whichever names: every start of one draws an id of its own.
@@ -379,18 +387,11 @@ fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
 fn told(url: &str, error: &Error) -> String {
     let hint = match error {
         Error::Io(_) => " (is it running, and is the address right?)",
+        Error::Refused(_) if error.code() == Some("NOAUTH") => " (redis://:password@host says it)",
         Error::Refused(_) if error.code() == Some("NOPERM") => " (this user may not do that)",
         Error::Refused(_) | Error::Unexpected | Error::Malformed => "",
     };
     format!("{}: {error}{hint}", without_password(url))
-}
-
-/// The address as it may be shown and kept.
-fn without_password(url: &str) -> String {
-    match (url.split_once("://"), url.rsplit_once('@')) {
-        (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
-        _ => url.to_owned(),
-    }
 }
 
 /// How many keys each database has that has any.
@@ -479,6 +480,10 @@ mod tests {
         assert_eq!(Progress::parse(&text, from), Some(progress));
         assert_eq!(Progress::parse(&text, "redis://other:6379"), None);
         assert_eq!(Progress::parse("from redis://host:6379\n0 x\n", from), None);
+        let socket = "unix:///r.sock?pass=secret";
+        let earlier =
+            Progress::parse(&format!("from {socket}\n0 done\n"), socket).expect("it opens");
+        assert_eq!(earlier.to_text(socket), "from unix:///r.sock\n0 done\n");
     }
 
     #[test]

@@ -30,7 +30,7 @@ impl Ping {
         let door = door(&settings.start(), self.host.as_deref())?;
         let login = settings.live().requirepass.as_ref().map(|it| Login::by(it.reveal().as_ref()));
         // Every lane has a part in the answer.
-        let answer = Connection::open(&door, login.as_ref(), Some(ANSWER_TIME_MAX))
+        let answer = Connection::open(&door, login.as_ref(), ANSWER_TIME_MAX)
             .and_then(|mut connection| connection.info("server"));
         match answer {
             Ok(_) if !self.ready => Ok(format!("{door} answers\n")),

@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::str::FromStr;
 use std::time::Duration;
 
-pub use address::{Address, Door, Login};
+pub use address::{Address, Door, Login, without_password};
 use ringlane_resp::{MalformedReply, ReplyEnd, Value, Version, Writer};
 
 /// Bytes that one read takes at most.
@@ -45,7 +45,8 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(text) => formatter.write_str(text),
+            // Callers go on with the sentence.
+            Self::Refused(text) => formatter.write_str(text.trim_end_matches('.')),
             Self::Unexpected => formatter.write_str("it answers otherwise than Redis does"),
             Self::Malformed => formatter.write_str("it does not speak Redis's protocol"),
             Self::Io(_) if self.is_timeout() => formatter.write_str("it has not answered in time"),
@@ -97,11 +98,7 @@ pub struct Connection {
 
 impl Connection {
     /// Connects, and says the password if there is one. `wait_max` bounds that, and each read and write from then on.
-    pub fn open(
-        door: &Door,
-        login: Option<&Login>,
-        wait_max: Option<Duration>,
-    ) -> Result<Self, Error> {
+    pub fn open(door: &Door, login: Option<&Login>, wait_max: Duration) -> Result<Self, Error> {
         let mut connection = Self { stream: dial(door, wait_max)?, input: Vec::new(), start: 0 };
         if let Some(login) = login {
             connection.log_in(login)?;
@@ -197,27 +194,28 @@ pub fn number<T: FromStr>(answer: Value) -> Result<T, Error> {
     text.parse().map_err(|_| Error::Unexpected)
 }
 
-fn dial(door: &Door, wait_max: Option<Duration>) -> io::Result<Box<dyn Stream>> {
+fn dial(door: &Door, wait_max: Duration) -> io::Result<Box<dyn Stream>> {
     match door {
         Door::Tcp(host, port) => {
             let stream = dial_host(host, *port, wait_max)?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(wait_max)?;
-            stream.set_write_timeout(wait_max)?;
+            stream.set_read_timeout(Some(wait_max))?;
+            stream.set_write_timeout(Some(wait_max))?;
             Ok(Box::new(stream))
         }
         Door::Unix(path) => {
             let stream = UnixStream::connect(path)?;
-            stream.set_read_timeout(wait_max)?;
-            stream.set_write_timeout(wait_max)?;
+            stream.set_read_timeout(Some(wait_max))?;
+            stream.set_write_timeout(Some(wait_max))?;
             Ok(Box::new(stream))
         }
     }
 }
 
 /// Connects to the first of a host's addresses that accepts.
-fn dial_host(host: &str, port: u16, wait_max: Option<Duration>) -> io::Result<TcpStream> {
-    let Some(wait_max) = wait_max else { return TcpStream::connect((host, port)) };
+fn dial_host(host: &str, port: u16, wait_max: Duration) -> io::Result<TcpStream> {
+    // As in URLs, an address of IPv6 may stand in brackets.
+    let host = host.trim_start_matches('[').trim_end_matches(']');
     let mut last = io::Error::other("the name has no address");
     for address in (host, port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, wait_max) {

@@ -72,7 +72,7 @@ impl Top {
     fn connect(&self) -> Result<Connection, String> {
         let login = (!self.password.is_empty()).then(|| Login::by(self.password.as_bytes()));
         let door = Door::Tcp(self.host.clone(), self.port);
-        Connection::open(&door, login.as_ref(), Some(ANSWER_MAX)).map_err(|error| self.told(&error))
+        Connection::open(&door, login.as_ref(), ANSWER_MAX).map_err(|error| self.told(&error))
     }
 
     fn told(&self, error: &Error) -> String {

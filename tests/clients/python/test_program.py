@@ -165,7 +165,8 @@ def test_top_prints_a_page_where_there_is_no_terminal():
         assert (done.returncode, done.stderr) == (0, "")
         for part in (f"at 127.0.0.1:{server.port}", "of 256.0 MB", "longest turn", "hit ratio"):
             assert part in done.stdout
-        assert "Password authentication failed" in fails(*asking, "--pass", "wrong")
+        told = fails(*asking, "--pass", "wrong")
+        assert "WRONGPASS" in told and "say it with --pass" in told, told
 
 
 def test_limits_of_an_ordinary_user():
