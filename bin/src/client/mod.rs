@@ -11,7 +11,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use address::{Address, Door, Login, without_password};
-use ringlane_resp::{MalformedReply, ReplyEnd, Value, Version, Writer};
+use ringlane_resp::{MalformedReply, ReplyEnd, Value, write_command};
 
 /// Bytes that one read takes at most.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -76,11 +76,7 @@ pub struct Pipeline {
 
 impl Pipeline {
     pub fn push(&mut self, words: &[&[u8]]) {
-        let mut writer = Writer::new(&mut self.bytes, Version::Resp2);
-        writer.array(words.len());
-        for word in words {
-            writer.bulk(word);
-        }
+        write_command(&mut self.bytes, words);
         self.commands += 1;
     }
 }

@@ -179,8 +179,7 @@ impl<A: UsableSize> CountingAllocator<A> {
         if !pointer.is_null() {
             // SAFETY: the caller's word.
             let bytes = unsafe { self.0.usable_size(pointer, layout) };
-            // Never fails, and unlike `with` it is inlined into every part of a crate.
-            let _ = THREAD.try_with(|thread| {
+            THREAD.with(|thread| {
                 thread.held.set(thread.held.get().wrapping_add(bytes));
                 thread.taken.set(thread.taken.get().wrapping_add(bytes));
             });
@@ -193,7 +192,7 @@ impl<A: UsableSize> CountingAllocator<A> {
     unsafe fn goes(&self, pointer: *mut u8, layout: Layout) {
         // SAFETY: the caller's word.
         let bytes = unsafe { self.0.usable_size(pointer, layout) };
-        let _ = THREAD.try_with(|thread| thread.held.set(thread.held.get().wrapping_sub(bytes)));
+        THREAD.with(|thread| thread.held.set(thread.held.get().wrapping_sub(bytes)));
     }
 }
 

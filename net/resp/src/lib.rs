@@ -14,4 +14,4 @@ pub use error::ProtocolError;
 pub use limits::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES, Limits};
 pub use parser::{Arg, Opening, Parser, Step};
 pub use reply::{MalformedReply, ReplyEnd, Value, skip};
-pub use writer::{Version, Writer, write_double};
+pub use writer::{Version, Writer, write_command, write_double};

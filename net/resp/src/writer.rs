@@ -319,6 +319,15 @@ fn is_whole(value: f64) -> bool {
     (value as u64) as f64 == value
 }
 
+/// Appends a command as clients send it.
+pub fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
+    let mut writer = Writer::new(out, Version::Resp2);
+    writer.array(words.len());
+    for word in words {
+        writer.bulk(word);
+    }
+}
+
 /// Appends the shortest spelling that reads back the same, laid out as Redis 8 does (fpconv, but for integers,
 /// which are written in full): `3`, `0.1`, `100000000000000000`, `1e+21`, `inf`, `-inf`, `nan`.
 pub fn write_double(out: &mut Vec<u8>, value: f64) {

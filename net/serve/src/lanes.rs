@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_cluster_core::interface::{self, Link, Published, Report};
 use ringlane_command::table;
-use ringlane_resp::{Version, Writer};
+use ringlane_resp::write_command;
 use ringlane_settings::{LiveSettings, Settings};
 
 use crate::admin::cluster;
@@ -192,11 +192,7 @@ impl Lanes {
         words: &[&[u8]],
     ) -> Result<Pending, Refused> {
         let mut input = Vec::new();
-        let mut writer = Writer::new(&mut input, Version::Resp2);
-        writer.array(words.len());
-        for word in words {
-            writer.bulk(word);
-        }
+        write_command(&mut input, words);
         let (answer, pending) = flume::bounded(1);
         let call = Box::new(Call { door, caller, input, answer });
         self.0.post(lane, Message::Run(call)).map_err(|_| Refused)?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ringlane_command::{Access, Flags, Run, ServeCommand, table};
 use ringlane_resp::limits::ARGS_MAX;
-use ringlane_resp::{Version, Writer};
+use ringlane_resp::write_command;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -32,11 +32,7 @@ impl Batch {
     }
 
     pub fn push(&mut self, words: &[&[u8]]) {
-        let mut writer = Writer::new(&mut self.bytes, Version::Resp2);
-        writer.array(words.len());
-        for word in words {
-            writer.bulk(word);
-        }
+        write_command(&mut self.bytes, words);
         self.commands += 1;
         // What is no command changes nothing.
         let Ok(spec) = table::resolve(words) else { return };

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
-use ringlane_resp::{Arg, Limits, Parser, Step, Version, Writer};
+use ringlane_resp::{Arg, Limits, Parser, Step, write_command};
 use ringlane_store::{Asked, Trace, follow};
 use smallvec::SmallVec;
 
@@ -322,11 +322,10 @@ impl LaneState {
         let mut room = ArgumentRoom::new();
         let (words, blobs) = batch.arguments(command, ring, &mut room);
         // Long arguments were taken from the input as they came.
-        let (from, again) = if blobs.is_empty() {
-            (Some(command.start), Vec::new())
-        } else {
-            (None, in_frames(words))
-        };
+        let (from, mut again) = (blobs.is_empty().then_some(command.start), Vec::new());
+        if from.is_none() {
+            write_command(&mut again, words);
+        }
         self.cuts.push(Cut { source: command.source, from, again });
     }
 
@@ -446,17 +445,6 @@ impl LaneState {
         }
         batch.clear();
     }
-}
-
-/// A command as clients send it.
-fn in_frames(words: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut writer = Writer::new(&mut bytes, Version::Resp2);
-    writer.array(words.len());
-    for word in words {
-        writer.bulk(word);
-    }
-    bytes
 }
 
 fn is_store(spec: &CommandSpec) -> bool {
