@@ -724,3 +724,45 @@ fn a_heavy_call_waits_for_its_answer() {
     assert_eq!(called, ["smembers", "sunion"]);
     assert_eq!(answer, "*[:3000 :3000 \"ERR no\"]");
 }
+
+#[test]
+fn a_script_finds_nothing_of_what_the_last_one_did_to_keys_and_argv() {
+    const ALL: &str = "local all = {} \
+        for _, input in ipairs({KEYS, ARGV}) do \
+            all[#all + 1] = #input .. ' ' .. tostring(getmetatable(input)) \
+            for name, value in pairs(input) do all[#all + 1] = name .. '=' .. value end \
+        end \
+        return table.concat(all, ' ')";
+    let (mut lane, texts) = (Lane::new(), ["a", "b", "c", "d"]);
+    for change in [
+        "",
+        "t[1] = 'other'",
+        "t[1] = nil",
+        "t[#t + 1] = 'more'",
+        "t.name = 'value'",
+        "t[0] = 'before'",
+        "table.remove(t)",
+        "for i = 1, #t do t[i] = nil end t.x, t.y, t.z = 1, 2, 3",
+        "for i = 1, 1000 do t[i] = i end for i = 1, 1000 do t[i] = nil end",
+        "setmetatable(t, {})",
+        "t.name = 'value' error('it fails')",
+    ] {
+        for (before, now) in [(0, 0), (0, 1), (1, 1), (1, 2), (2, 1), (4, 4), (3, 4), (4, 0)] {
+            let changes = format!("for _, t in ipairs({{KEYS, ARGV}}) do {change} end");
+            lane.eval(&changes, &["old"; 4][..before], &["older"; 4][..before]);
+            let found = lane.eval(ALL, &texts[..now], &texts[4 - now..]);
+            let expected = Lane::new().eval(ALL, &texts[..now], &texts[4 - now..]);
+            assert!(expected.contains(&format!("{now} nil")), "{expected}");
+            assert_eq!(found, expected, "after {change}, with {before} each");
+        }
+    }
+}
+
+#[test]
+fn scripts_that_leave_keys_and_argv_as_they_are_share_them() {
+    const PLACES: &str = "return tostring(KEYS) .. tostring(ARGV)";
+    let mut lane = Lane::new();
+    let first = lane.eval(PLACES, &["a"], &["b", "c"]);
+    assert!(first.contains("table: "), "{first}");
+    assert_eq!(lane.eval(PLACES, &["d"], &["e", "f"]), first);
+}

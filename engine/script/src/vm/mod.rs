@@ -9,6 +9,7 @@ mod alarm;
 mod base;
 mod blocks;
 mod fiber;
+mod inputs;
 mod memory;
 mod natives;
 mod patterns;
@@ -27,6 +28,7 @@ use crate::run::Run;
 use crate::tape::{Item, Tape};
 use crate::watch::{TimeLimits, Watch};
 use fiber::{Fibers, Leave, Stop};
+use inputs::{Inputs, push_texts};
 pub use memory::GARBAGE_KIBIBYTES;
 use memory::{Collection, Memory};
 use stack::{ITEMS_MAX, OF_COMMAND, Shape};
@@ -74,10 +76,7 @@ enum Argument {
 /// Values kept in Lua's registry.
 #[derive(Clone, Copy, Default)]
 struct References {
-    /// The table of globals of scripts, which holds KEYS and ARGV.
-    globals: i32,
-    /// The texts `KEYS` and `ARGV`, which each run would otherwise have Lua hash and look up.
-    input_names: [i32; 2],
+    inputs: Inputs,
     /// What functions see as `_G`.
     function_environment: i32,
     error_handler: i32,
@@ -556,13 +555,7 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, references.error_handler);
         let handler = ffi::lua_gettop(state);
         if job.style == Style::Script {
-            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, references.globals);
-            for (name, texts) in references.input_names.into_iter().zip([job.keys, job.arguments]) {
-                ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
-                push_texts(state, texts);
-                ffi::lua_settable(state, -3);
-            }
-            ffi::lua_settop(state, -2);
+            references.inputs.set(state, [job.keys, job.arguments]);
         }
         ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, job.function.0);
         let mut count = 0;
@@ -581,19 +574,6 @@ unsafe extern "C-unwind" fn runner(state: *mut lua_State) -> i32 {
         }
     }
     0
-}
-
-/// # Safety
-/// In a protected call, with room for two values.
-unsafe fn push_texts(state: *mut lua_State, texts: &[&[u8]]) {
-    // SAFETY: the table is below the text that goes into it.
-    unsafe {
-        ffi::lua_createtable(state, texts.len() as i32, 0);
-        for (index, text) in texts.iter().enumerate() {
-            stack::push_bytes(state, text);
-            ffi::lua_rawseti_(state, -2, index as i32 + 1);
-        }
-    }
 }
 
 /// Reads the value on top as a reply.

@@ -7,7 +7,7 @@ use std::ffi::CStr;
 use mlua_sys::{self as ffi, lua_CFunction, lua_State};
 use ringlane_command::REDIS_VERSION;
 
-use super::{Bridge, alarm, base, compiler, natives, patterns, runner, tables};
+use super::{Bridge, Inputs, alarm, base, compiler, natives, patterns, runner, tables};
 
 /// Globals of Lua that scripts do not get, as in Redis.
 const DENIED: [&CStr; 12] = [
@@ -95,9 +95,7 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
         push_redis(state, bridge, false);
         share_redis(state, 1);
         seal_globals(state, 1, bridge);
-        ffi::lua_pushvalue(state, 1);
-        (*bridge).references.globals = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
-        (*bridge).references.input_names = [keep_text(state, b"KEYS"), keep_text(state, b"ARGV")];
+        (*bridge).references.inputs = Inputs::new(state, 1);
         ffi::lua_replace(state, ffi::LUA_GLOBALSINDEX);
 
         for (function, reference) in [
@@ -113,18 +111,6 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
         ffi::lua_settop(state, 0);
     }
     0
-}
-
-/// Puts a text into the registry; its reference.
-///
-/// # Safety
-/// In a protected call, with room for a value.
-unsafe fn keep_text(state: *mut lua_State, text: &[u8]) -> i32 {
-    // SAFETY: the caller's word.
-    unsafe {
-        super::stack::push_bytes(state, text);
-        ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX)
-    }
 }
 
 /// Puts functions into the table at `table`, each with the bridge as its upvalue 1 and its own
