@@ -240,7 +240,7 @@ pub fn prepare(address: SocketAddr, row: Row) -> Result<()> {
 /// left nothing for them to change.
 pub fn run(
     address: SocketAddr,
-    meter: CpuMeter,
+    meter: &CpuMeter,
     row: Row,
     round: u64,
     seconds: f64,
@@ -309,7 +309,7 @@ fn reply_length(input: &[u8]) -> Result<Option<usize>> {
 
 fn closed_loop(
     address: SocketAddr,
-    meter: CpuMeter,
+    meter: &CpuMeter,
     row: Row,
     round: u64,
     seconds: f64,
@@ -367,7 +367,7 @@ fn measured(operations: u64, time: Duration, cpu: Duration) -> Result<Measured> 
 }
 
 /// Messages to 1,000 subscribers, which a thread of their own reads.
-fn publish(address: SocketAddr, meter: CpuMeter, seconds: f64) -> Result<Measured> {
+fn publish(address: SocketAddr, meter: &CpuMeter, seconds: f64) -> Result<Measured> {
     let mut subscribers = Vec::with_capacity(SUBSCRIBERS);
     for _ in 0..SUBSCRIBERS {
         let mut client = Client::connect(address, PATIENCE)?;

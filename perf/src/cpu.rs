@@ -1,14 +1,17 @@
 //! What a process costs: CPU time to the nanosecond, resident bytes, threads; and pinning.
 
-use std::{fs, io, time::Duration};
+use std::{cell::RefCell, fs, io, time::Duration};
 
 use anyhow::{Context, Result, bail};
+use perf_event::{Builder, Counter, events::Software};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// Reads the CPU time of one process: user and system, all threads, those that ended included.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct CpuMeter {
     clock: libc::clockid_t,
+    /// One for each thread, with those that it starts. None: `clock` counts.
+    task_clocks: Option<RefCell<Vec<Counter>>>,
 }
 
 impl CpuMeter {
@@ -21,7 +24,25 @@ impl CpuMeter {
         if error != 0 {
             bail!("no CPU clock of process {pid}: {}", io::Error::from_raw_os_error(error));
         }
-        Ok(Self { clock })
+        Ok(Self { clock, task_clocks: None })
+    }
+
+    /// For a process that shares a core with whoever wakes it: counts from the moment at which a thread gets the core
+    /// (`task-clock` of `perf_event_open(2)`). The scheduler's sum counts from the moment at which it is woken, so the
+    /// rest of the waker's system call is in it, be that dozens of sends.
+    pub fn of_shared_core(pid: u32) -> Result<Self> {
+        let mut counters = Vec::new();
+        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+            let id = thread?.file_name().to_string_lossy().parse()?;
+            let mut builder = Builder::new().kind(Software::TASK_CLOCK).observe_pid(id);
+            builder.enabled(true).inherit(true);
+            match builder.build() {
+                Ok(counter) => counters.push(counter),
+                Err(error) if error.raw_os_error() == Some(libc::ESRCH) => {} // It has ended.
+                Err(error) => return Err(error).context("perf_event_open"),
+            }
+        }
+        Ok(Self { task_clocks: Some(RefCell::new(counters)), ..Self::new(pid)? })
     }
 
     /// CPU time so far. Fails when the process has ended.
@@ -31,7 +52,11 @@ impl CpuMeter {
         if unsafe { libc::clock_gettime(self.clock, &raw mut time) } != 0 {
             return Err(io::Error::last_os_error()).context("the measured process has ended");
         }
-        Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+        let Some(counters) = &self.task_clocks else {
+            return Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32));
+        };
+        let sum = counters.borrow_mut().iter_mut().map(Counter::read).sum::<io::Result<u64>>();
+        Ok(Duration::from_nanos(sum?))
     }
 }
 
@@ -151,6 +176,8 @@ mod tests {
     fn the_meter_sees_work_of_all_threads_and_of_threads_that_ended() {
         let meter = CpuMeter::new(std::process::id()).unwrap();
         let before = meter.read().unwrap();
+        // Containers and some distributions forbid it.
+        let shared = CpuMeter::of_shared_core(std::process::id()).ok();
         let spent = std::thread::spawn(|| {
             // Work, not waiting: until this thread's own clock says 20 ms.
             let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
@@ -165,6 +192,8 @@ mod tests {
         .join()
         .unwrap();
         assert!(meter.read().unwrap() >= before + spent);
+        // The two clocks differ at each switch of threads.
+        assert!(shared.is_none_or(|meter| meter.read().unwrap() >= spent / 2));
     }
 
     #[test]

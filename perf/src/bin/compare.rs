@@ -1,12 +1,12 @@
 //! `perf/compare`: Ringlane beside other servers, interleaved in one run.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, sync::Once};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use ringlane_perf::{
     commands::{self, Row},
-    cpu::{Cores, allowed_cores, while_pinned},
+    cpu::{Cores, CpuMeter, allowed_cores, while_pinned},
     keyspace::Shape,
     latency::human_us,
     load::{self, Lifetimes, Limit, Outcome, Pace, Plan, Target, Traffic, Work},
@@ -426,7 +426,7 @@ fn measure(
                 options.rounds,
                 contender.name
             );
-            let outcome = load::run(&plan, Some(contender.server.meter()?), Some(&title))
+            let outcome = load::run(&plan, Some(meter_of(contender, scenario)?), Some(&title))
                 .and_then(|outcome| outcome.check().map(|()| outcome))
                 .with_context(|| {
                     format!("{title}; its log ends:\n{}", contender.server.log_tail())
@@ -452,6 +452,23 @@ fn measure(
         goal: if base == BEFORE { BEFORE_GOAL } else { scenario.goal(options.keys) },
         series,
     }))
+}
+
+/// With two lanes one of them may share its core with the load. Both sides of that ratio are taken by the same clock.
+fn meter_of(contender: &Contender, scenario: Scenario) -> Result<CpuMeter> {
+    static WARNED: Once = Once::new();
+    if !scenario.is_about_lanes() {
+        return contender.server.meter();
+    }
+    CpuMeter::of_shared_core(contender.server.pid()).or_else(|error| {
+        WARNED.call_once(|| {
+            eprintln!(
+                "warning: {error:#}: a lane on the load's core is charged with a part of the load's time \
+                 (sysctl kernel.perf_event_paranoid=2 helps)"
+            );
+        });
+        contender.server.meter()
+    })
 }
 
 fn describe(result: &ScenarioResult) -> String {
@@ -542,7 +559,7 @@ fn measure_row(
             eprintln!("{row:?} round {round} of {}, {}", options.rounds, contender.name);
             let server = &contender.server;
             let meter = server.meter()?;
-            let load = || commands::run(server.address, meter, row, round as u64, options.seconds);
+            let load = || commands::run(server.address, &meter, row, round as u64, options.seconds);
             let one = while_pinned(&cores.0, load)?;
             cpu.entry(contender.name.clone()).or_default().push(one.server_cpu_ns);
             per_second.entry(contender.name.clone()).or_default().push(one.per_second);

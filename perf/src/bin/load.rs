@@ -112,7 +112,7 @@ fn run() -> Result<()> {
     signals::catch()?;
     let plan = plan(&options)?;
     plan.check()?;
-    let meter = options.pid.map(CpuMeter::new).transpose()?;
+    let meter = || options.pid.map(CpuMeter::new).transpose();
     let title = |text| (!options.quiet).then_some(text);
     if !options.no_preload {
         let preload = Plan {
@@ -121,14 +121,14 @@ fn run() -> Result<()> {
             depth: plan.depth.max(64),
             ..plan.clone()
         };
-        let outcome = load::run(&preload, meter, title("loading"))?;
+        let outcome = load::run(&preload, meter()?, title("loading"))?;
         outcome.check()?;
         println!("loaded {} keys, {:.0}/s", outcome.operations, outcome.per_second);
         if options.only_preload {
             return save(&options, &preload, &outcome);
         }
     }
-    let outcome = load::run(&plan, meter, title("measuring"))?;
+    let outcome = load::run(&plan, meter()?, title("measuring"))?;
     show(&outcome);
     save(&options, &plan, &outcome)?;
     outcome.check()

@@ -382,7 +382,7 @@ impl<'a> Keeper<'a> {
     fn mark(&self, shared: &Shared) -> Result<Mark> {
         Ok(Mark {
             operations: shared.completed(),
-            server: self.meter.map(|meter| meter.read()).transpose()?,
+            server: self.meter.as_ref().map(CpuMeter::read).transpose()?,
             load: self.own.read()?,
             at: Instant::now(),
         })
