@@ -4,6 +4,7 @@ FROM docker.io/library/rust:1-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends git make
 WORKDIR /source
 COPY . .
+ENV CARGO_PROFILE_RELEASE_LTO=fat
 RUN cargo build --release --locked -p ringlane && packaging/root target/release/ringlane /root-of-image
 
 # From here on this is read by image.py, too, which writes the same image without a daemon.

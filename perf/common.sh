@@ -2,15 +2,12 @@
 # PERF_PROFILE chooses the cargo profile (release unless set; `test-server` builds quicker and is
 # good for trying a tool out, not for figures).
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+# shellcheck source=scripts/common.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../scripts/common.sh"
 profile=${PERF_PROFILE:-release}
-target=${CARGO_TARGET_DIR:-$root/target}
 
 build() { # package binary
-    if ! cargo build --quiet --manifest-path "$root/Cargo.toml" --profile "$profile" -p "$1" --bin "$2"; then
-        echo "building $2 failed" >&2
-        exit 1
-    fi
+    cargo_at_root build --quiet --profile "$profile" -p "$1" --bin "$2" || fail "building $2 failed"
 }
 
 wants_help() { # arguments

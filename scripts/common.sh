@@ -1,7 +1,7 @@
-# Sourced by run, cluster and test: where things are, and system packages when they are missing.
+# Sourced by the scripts here and in perf/: where things are, and system packages when they are missing.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+target=$(realpath -ms "${CARGO_TARGET_DIR:-$root/target}")
 tools=$root/.tools
 
 say() { printf '%s\n' "$*" >&2; }
@@ -51,12 +51,15 @@ need_build_tools() {
     need_cargo
 }
 
+# Runs cargo in the clone, wherever the script was called: it looks for .cargo/config.toml from there.
+cargo_at_root() { (cd "$root" && CARGO_TARGET_DIR=$target cargo "$@"); }
+
 # Builds the server as users run it: target/release/ringlane.
 build_server() {
     need_build_tools
     if [ ! -x "$target/release/ringlane" ]; then
-        say "building the server; the first time takes some minutes"
+        say "building the server; the first time takes about three minutes on two cores"
     fi
-    cargo build --quiet --release --locked --manifest-path "$root/Cargo.toml" -p ringlane ||
+    cargo_at_root build --quiet --release --locked -p ringlane ||
         fail "the server could not be built; the lines above say why"
 }

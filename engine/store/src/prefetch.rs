@@ -25,6 +25,7 @@ const TRACES_TOGETHER: usize = 2 * KEYS_TOGETHER;
 
 /// Begins to load the fields and members at the end of the traces: for a few at a time, while those before them are a step
 /// further on.
+#[inline]
 pub fn follow(traces: &mut [Trace<'_>]) {
     let count = traces.len();
     for round in 1..=count.div_ceil(TRACES_TOGETHER) + 2 {

@@ -73,7 +73,7 @@ impl<'a> Writer<'a> {
         self.finish_line(start);
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn integer(&mut self, value: i64) {
         match usize::try_from(value) {
             Ok(small) => self.header(b':', small),
