@@ -15,6 +15,8 @@ fn values_are_stored_read_and_deleted() {
         ("PUT /cache/k", "", "one", 201, ""),
         ("PUT /cache/k?ttl=60", "", "two", 204, ""),
         ("GET /cache/k", "", "", 200, "two"),
+        ("GET /cache/k?consistency_level=eventual", "", "", 200, "two"),
+        ("GET /cache/k?consistency_level=quorum&ttl=60", "", "", 409, "NOREPLICAS"),
         ("HEAD /cache/k", "", "", 200, ""),
         ("GET /cache/k", "Accept: application/json\r\n", "", 200, "\"two\""),
         ("GET /cache/k", "Accept: image/png\r\n", "", 406, "application/json"),

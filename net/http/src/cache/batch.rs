@@ -90,7 +90,7 @@ impl Each {
         match self {
             Self::Get(Key { consistency_level, .. }) => {
                 let options = Options { ttl: None, consistency_level: *consistency_level };
-                Operation::read(key, options, Told::Entry)
+                Operation::read(key, options)
             }
             Self::Set(entry) => {
                 let condition = Condition::None;

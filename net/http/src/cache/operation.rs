@@ -162,12 +162,40 @@ fn telling(told: Told, level: Level, key: &[u8], commands: [&[&[u8]]; 2]) -> Ope
     }
 }
 
-/// The commands between MULTI and EXEC, `level` before them.
-fn together(level: Level, commands: &[&[&[u8]]]) -> Operation {
+/// Makes something of the command that reads a key, and renews its expiry if the options say so.
+fn with_get<T>(key: &[u8], options: Options, make: impl FnOnce(&[&[u8]]) -> T) -> T {
+    match options.ttl {
+        Some(Ttl(seconds)) => make(&[b"GETEX", key, b"EX", seconds.to_string().as_bytes()]),
+        None => make(&[b"GET", key]),
+    }
+}
+
+/// The value of a key and nothing about it: one command, which needs no transaction.
+///
+/// # Errors
+/// There is no such key, or the command was refused.
+pub async fn read_value(state: &State, key: &[u8], options: Options) -> Result<Vec<u8>, Problem> {
+    let mut batch = at_level(options.consistency_level);
+    with_get(key, options, |get| batch.push(get));
+    match state.lines.ask(&batch).await?.success(batch.commands())? {
+        Value::Bulk(value) => Ok(value),
+        Value::Null => Err(missing()),
+        _ => Err(unexpected()),
+    }
+}
+
+/// A batch whose further commands run at this level.
+fn at_level(level: Level) -> Batch {
     let mut batch = Batch::default();
     if level != Level::Async {
         batch.push(&[b"CLIENT", b"CONSISTENCY", level.name()]);
     }
+    batch
+}
+
+/// The commands between MULTI and EXEC, `level` before them.
+fn together(level: Level, commands: &[&[&[u8]]]) -> Operation {
+    let mut batch = at_level(level);
     batch.push(&[b"MULTI"]);
     for command in commands {
         batch.push(command);
@@ -177,13 +205,11 @@ fn together(level: Level, commands: &[&[&[u8]]]) -> Operation {
 }
 
 impl Operation {
-    pub fn read(key: &[u8], options: Options, told: Told) -> Self {
-        let ttl = options.ttl.map(|Ttl(seconds)| seconds.to_string());
-        let get: Vec<&[u8]> = match &ttl {
-            Some(seconds) => vec![b"GETEX", key, b"EX", seconds.as_bytes()],
-            None => vec![b"GET", key],
-        };
-        telling(told, options.consistency_level, key, [&get, &[b"PEXPIRETIME", key]])
+    pub fn read(key: &[u8], options: Options) -> Self {
+        let level = options.consistency_level;
+        with_get(key, options, |get| {
+            telling(Told::Entry, level, key, [get, &[b"PEXPIRETIME", key]])
+        })
     }
 
     pub fn write(

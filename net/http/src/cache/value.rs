@@ -13,7 +13,7 @@ use crate::body::{self, Held};
 use crate::cache::conditions::{Condition, is_known, is_wanted};
 use crate::cache::media::{Form, is_json};
 use crate::cache::operation::{
-    Operation, Options, Told, deleted, found, incremented, key_of, step, tag_of, written,
+    Operation, Options, Told, deleted, incremented, key_of, read_value, step, tag_of, written,
 };
 use crate::command::parse;
 use crate::memory::Hold;
@@ -46,13 +46,12 @@ fn key(uri: &Uri) -> Result<Vec<u8>, Problem> {
 /// An answer that may be kept by who asks each time whether it still holds.
 pub fn tagged(tag: String, content_type: &'static str, body: Body) -> Response {
     let head = [
-        (ETAG, tag),
-        (CONTENT_TYPE, content_type.to_owned()),
-        (CACHE_CONTROL, "no-cache".to_owned()),
+        (CONTENT_TYPE, HeaderValue::from_static(content_type)),
+        (CACHE_CONTROL, HeaderValue::from_static("no-cache")),
         // A value that looks like a page is none.
-        (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+        (X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
     ];
-    (head, body).into_response()
+    ([(ETAG, tag)], head, body).into_response()
 }
 
 /// The version that a reader asks for, or that it has already.
@@ -78,13 +77,12 @@ pub async fn get(
     head: HeaderMap,
 ) -> Result<Response, Problem> {
     let form = Form::wanted(&head)?;
-    let read = Operation::read(&key(&uri)?, options(&uri)?, Told::Value);
-    let found = found(read.run(&state).await?)?;
-    let tag = tag_of(&found.value);
+    let value = read_value(&state, &key(&uri)?, options(&uri)?).await?;
+    let tag = tag_of(&value);
     if let Some(response) = unless_known(&head, &tag)? {
         return Ok(response);
     }
-    let body = Held::body(form.write(found.value)?, Hold::nothing(&state.memory))?;
+    let body = Held::body(form.write(value)?, Hold::nothing(&state.memory))?;
     Ok(tagged(tag, form.content_type(), body))
 }
 

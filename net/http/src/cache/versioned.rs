@@ -155,7 +155,7 @@ pub async fn read(
     head: HeaderMap,
 ) -> Result<Response, Problem> {
     let key = key_of(&uri, PREFIX)?;
-    let found = found(Operation::read(&key, options(&uri)?, Told::Entry).run(&state).await?)?;
+    let found = found(Operation::read(&key, options(&uri)?).run(&state).await?)?;
     let tag = tag_of(&found.value);
     if let Some(response) = unless_known(&head, &tag)? {
         return Ok(response);

@@ -12,6 +12,8 @@ use crate::problem::Problem;
 
 /// Commands of one request.
 const COMMANDS_MAX: usize = 1 << 16;
+/// Bytes of a command for which there is room at once: else the first few words would each move all before them.
+const USUAL_BYTES: usize = 128;
 
 /// Commands as RESP has them.
 #[derive(Debug, Default)]
@@ -32,6 +34,7 @@ impl Batch {
     }
 
     pub fn push(&mut self, words: &[&[u8]]) {
+        self.bytes.reserve(USUAL_BYTES);
         write_command(&mut self.bytes, words);
         self.commands += 1;
         // What is no command changes nothing.
