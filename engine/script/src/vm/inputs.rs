@@ -64,14 +64,15 @@ impl Inputs {
     /// # Safety
     /// In a protected call of the state that this was made for, with room for four values.
     pub unsafe fn set(&self, state: *mut lua_State, inputs: [&[&[u8]]; 2]) {
-        // SAFETY: the caller's word. Scripts cannot set globals, so each of the two is a table, or nil at first.
+        // SAFETY: the caller's word. The address that Lua tells of a table is that of its `Table`.
         unsafe {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.globals);
             for (name, texts) in self.names.into_iter().zip(inputs) {
                 ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
                 ffi::lua_rawget_(state, -2);
-                let last = ffi::lua_topointer(state, -1).cast::<Table>().as_ref();
-                if last.is_some_and(|table| self.is_array(table, texts.len())) {
+                if ffi::lua_type(state, -1) == ffi::LUA_TTABLE
+                    && self.is_array(&*ffi::lua_topointer(state, -1).cast(), texts.len())
+                {
                     fill(state, texts);
                 } else {
                     ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
