@@ -11,7 +11,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
 use tower::ServiceExt;
-use tower_http::compression::Compression;
+use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{NotForContentType, Predicate, SizeAbove};
 
 use crate::body::read_small;
@@ -35,25 +35,22 @@ async fn description() -> impl IntoResponse {
 /// Pages that are found with a slash behind their name, too: otherwise it would be a command.
 const PAGES: [&str; 6] = ["/health", "/ready", "/metrics", "/alerts", "/console", "/openapi.json"];
 
-/// Answers a request. Layers of the router do not read its body or pack the answer: each would cost several allocations.
+/// Answers a request. Its body is not read by a layer of the router: each costs a request several allocations.
 pub async fn answer(
     state: Arc<State>,
     router: Router,
     request: Request,
 ) -> Result<Response, Infallible> {
-    let packed = SizeAbove::new(PACKED_BYTES_MIN)
-        .and(NotForContentType::SSE)
-        .and(NotForContentType::const_new("application/octet-stream"));
     match read_small(&state, request).await {
-        Ok((request, _hold)) => {
-            let packing = Compression::new(router).compress_when(packed);
-            packing.oneshot(request).await.map(IntoResponse::into_response)
-        }
+        Ok((request, _hold)) => router.oneshot(request).await,
         Err(problem) => Ok(problem.into_response()),
     }
 }
 
 pub fn router(state: &Arc<State>) -> Router {
+    let packed = SizeAbove::new(PACKED_BYTES_MIN)
+        .and(NotForContentType::SSE)
+        .and(NotForContentType::const_new("application/octet-stream"));
     let guarded = Router::new()
         .route("/", post(command::one))
         .route("/pipeline", post(command::pipeline))
@@ -81,5 +78,6 @@ pub fn router(state: &Arc<State>) -> Router {
         .route("/ready", get(health::ready))
         .merge(console::routes())
         .merge(guarded)
+        .layer(CompressionLayer::new().compress_when(packed))
         .with_state(Arc::clone(state))
 }
