@@ -766,3 +766,12 @@ fn scripts_that_leave_keys_and_argv_as_they_are_share_them() {
     assert!(first.contains("table: "), "{first}");
     assert_eq!(lane.eval(PLACES, &["d"], &["e", "f"]), first);
 }
+
+#[test]
+fn scripts_are_flushed_at_the_limit_of_memory() {
+    let mut lane = Lane::new();
+    let answer = lane.eval("for i = 1, 1e8 do ARGV[1] = {ARGV[1]} end", &[], &["a"]);
+    assert!(answer.contains("script-memory-limit"), "{answer}");
+    assert_eq!(lane.say("SCRIPT FLUSH"), "+OK");
+    assert!(lane.eval("return 1", &[], &[]).starts_with([':', '-']));
+}

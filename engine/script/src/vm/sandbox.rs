@@ -53,6 +53,9 @@ pub unsafe extern "C-unwind" fn build(state: *mut lua_State) -> i32 {
             ffi::lua_call(state, 0, 0);
         }
         alarm::remember(state, bridge);
+        // The head of the list of free references, which `Vm::release` could not make at the limit of memory.
+        ffi::lua_pushnumber(state, 0.0);
+        ffi::lua_rawseti_(state, ffi::LUA_REGISTRYINDEX, 0);
         let mut references = super::References::default();
         ffi::lua_createtable(state, 0, 16);
         references.protected = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
