@@ -4,6 +4,7 @@ mod support;
 
 use ringlane_base::Database;
 use ringlane_command::{Args, HandlerLimits};
+use ringlane_script::ScriptLimits;
 use ringlane_store::Value;
 use support::Lane;
 
@@ -773,5 +774,47 @@ fn scripts_are_flushed_at_the_limit_of_memory() {
     let answer = lane.eval("for i = 1, 1e8 do ARGV[1] = {ARGV[1]} end", &[], &["a"]);
     assert!(answer.contains("script-memory-limit"), "{answer}");
     assert_eq!(lane.say("SCRIPT FLUSH"), "+OK");
-    assert!(lane.eval("return 1", &[], &[]).starts_with([':', '-']));
+    lane.check("return 1", ":1");
+}
+
+#[test]
+fn what_a_script_has_put_into_its_arguments_leaves_room_for_the_next() {
+    let mut lane = Lane::new();
+    for table in ["KEYS", "ARGV"] {
+        let endless = format!("for i = 1, 1e8 do {table}[1] = {{{table}[1]}} end");
+        let answer = lane.eval(&endless, &["k"], &["a"]);
+        assert!(answer.contains("script-memory-limit"), "{answer}");
+        lane.check(&format!("return #{table}"), ":0");
+    }
+}
+
+#[test]
+fn arguments_of_more_than_half_of_the_memory_follow_each_other_and_then_go() {
+    let (mut lane, bytes) = (Lane::new(), support::limits().memory_bytes_max * 6 / 10);
+    let library = "#!lua name=l\nredis.register_function('f', function(_, a) return #a[1] end)";
+    assert_eq!(lane.run(&["FUNCTION", "LOAD", library].map(str::as_bytes)), "\"l\"");
+    for (command, what) in [("EVAL", "return #ARGV[1]"), ("FCALL", "f")] {
+        for byte in *b"abc" {
+            let answer = lane.run(&[command.as_bytes(), what.as_bytes(), b"0", &vec![byte; bytes]]);
+            assert_eq!(answer, format!(":{bytes}"), "{command}");
+        }
+        while lane.scripts.has_garbage() {
+            lane.scripts.collect_some();
+        }
+        assert!(lane.scripts.memory_bytes() < 2 << 20, "{}", lane.scripts.memory_bytes());
+    }
+}
+
+#[test]
+fn garbage_goes_under_a_limit_that_was_lowered() {
+    for between_scripts in [false, true] {
+        let mut lane = Lane::new();
+        lane.check("local t = {} for i = 1, 3e5 do t[i] = 's' .. i end return #t", ":300000");
+        lane.scripts.set_limits(ScriptLimits { memory_bytes_max: 1 << 20, ..support::limits() });
+        lane.eval("return {1}", &[], &[]);
+        while between_scripts && lane.scripts.has_garbage() {
+            lane.scripts.collect_some();
+        }
+        lane.check("return {2}", "*[:2]");
+    }
 }

@@ -85,6 +85,30 @@ impl Inputs {
         }
     }
 
+    /// Lets go of the two tables, and so of whatever the last script has put there. That needs no memory.
+    ///
+    /// # Safety
+    /// The state that this was made for, with room for three values.
+    #[cold]
+    pub unsafe fn forget(&self, state: *mut lua_State) {
+        // SAFETY: the caller's word. Only fields that exist are written.
+        unsafe {
+            ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.globals);
+            for name in self.names {
+                ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
+                ffi::lua_rawget_(state, -2);
+                let exists = ffi::lua_type(state, -1) != ffi::LUA_TNIL;
+                ffi::lua_settop(state, -2);
+                if exists {
+                    ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
+                    ffi::lua_pushnil(state);
+                    ffi::lua_rawset(state, -3);
+                }
+            }
+            ffi::lua_settop(state, -2);
+        }
+    }
+
     /// Whether a table has so many places for values, and nothing else.
     fn is_array(&self, table: &Table, length: usize) -> bool {
         table.metatable.is_null()

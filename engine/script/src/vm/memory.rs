@@ -19,7 +19,7 @@ pub struct Memory {
     /// that it takes from how often memory is asked for, not from how much: with large strings what is
     /// garbage would reach the limit long before.
     collect_beyond: usize,
-    /// Bytes in use when the last collection had ended.
+    /// Bytes in use when the last collection between scripts had ended.
     kept: usize,
     /// Bytes of large blocks since the clock was last looked at.
     recent: usize,
@@ -72,9 +72,22 @@ impl Memory {
         self.used > 2 * self.kept + GARBAGE_BYTES_MIN
     }
 
-    /// What is in use is needed: the next collection comes when half of what is left is used.
-    fn collected(&mut self) {
-        self.kept = self.used;
+    /// Whether so little is in use that no script would miss it.
+    pub fn is_small(&self) -> bool {
+        self.used <= GARBAGE_BYTES_MIN.min(self.collect_beyond / 4)
+    }
+
+    /// Whether the limit allows so many bytes more.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        self.limit == 0 || self.used + bytes <= self.limit
+    }
+
+    /// What is in use is needed, if only by the script that runs: the next collection comes when half of what is
+    /// left is used.
+    fn collected(&mut self, between_scripts: bool) {
+        if between_scripts || self.used < self.kept {
+            self.kept = self.used;
+        }
         if self.limit > 0 {
             let left = self.limit.saturating_sub(self.used);
             self.collect_beyond = (self.used + left / 2).max(self.limit / 2);
@@ -97,7 +110,7 @@ pub struct Collection {
 }
 
 impl Collection {
-    /// One that leaves no garbage.
+    /// One that leaves no garbage, while no script runs.
     pub fn thorough() -> Self {
         Self { is_thorough: true, ..Self::default() }
     }
@@ -107,18 +120,23 @@ impl Collection {
     /// # Safety
     /// Between two instructions of this live state, made with `allocate`.
     pub unsafe fn step(&mut self, state: *mut lua_State) -> bool {
-        // SAFETY: the caller vouches for the state; scripts have no finalizers that could raise errors.
+        // SAFETY: the caller vouches for the state. Nothing raises an error, which outside of a protected call would
+        // end the process: scripts have no finalizers, and the limit is lifted, since the collector makes a smaller
+        // table of strings before it frees the old one.
         unsafe {
-            if ffi::lua_gc(state, ffi::LUA_GCSTEP, GARBAGE_KIBIBYTES) == 0 {
+            let memory = memory_of(state);
+            let limit = std::mem::take(&mut (*memory).limit);
+            let has_ended_cycle = ffi::lua_gc(state, ffi::LUA_GCSTEP, GARBAGE_KIBIBYTES) != 0;
+            (*memory).limit = limit;
+            if !has_ended_cycle {
                 return false;
             }
             self.cycles += 1;
-            let memory = memory_of(state);
             let wants_more = self.is_thorough || (*memory).used > (*memory).collect_beyond;
             if self.cycles < CYCLES && wants_more {
                 return false;
             }
-            (*memory).collected();
+            (*memory).collected(self.is_thorough);
         }
         true
     }

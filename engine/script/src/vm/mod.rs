@@ -332,12 +332,16 @@ impl Vm {
     ) -> Outcome {
         self.bridge.result.clear();
         self.bridge.ended_with_error_of_command = false;
+        if !self.memory.is_small() {
+            self.make_room_for(keys.iter().chain(arguments).map(|text| text.len()).sum());
+        }
         self.begin_watch(true);
         let (state, runner) = (self.state, self.bridge.references.runner);
+        let memory = &raw const *self.memory;
         let bridge = ptr::from_mut(&mut *self.bridge);
         self.bridge.run = ptr::from_mut(run).cast::<Run<'static>>();
-        // SAFETY: the state and the bridge outlive the stack, and what else is captured is moved there: this
-        // frame is gone when a script goes on that was paused. Keys and arguments are read before the
+        // SAFETY: the state, its account and the bridge outlive the stack, and what else is captured is moved there:
+        // this frame is gone when a script goes on that was paused. Keys and arguments are read before the
         // function begins, so before it can be paused. The frames between here and Lua own nothing while
         // it runs: a failure is noted when it has ended.
         let stop = unsafe {
@@ -346,6 +350,9 @@ impl Vm {
                 let mut job =
                     Job { function, style, keys, arguments, failure: None, chunk: &[], name: c"" };
                 protected(state, runner, &mut job);
+                if !(*memory).is_small() {
+                    (*bridge).references.inputs.forget(state);
+                }
                 if job.failure.as_ref().is_some_and(|failure| failure.text == NO_MEMORY) {
                     make_room(state, bridge);
                 }
@@ -355,6 +362,18 @@ impl Vm {
         };
         let no_stack = || Stop::Ended(Some(Failure::of("ERR there is no memory for a stack")));
         self.stopped(stop.unwrap_or_else(no_stack))
+    }
+
+    /// Lets go of all garbage if keys and arguments of so many bytes would not fit beside it. That cannot be paused:
+    /// they are lent for this call alone.
+    #[cold]
+    fn make_room_for(&mut self, bytes: usize) {
+        if !self.memory.has_room_for(bytes) {
+            self.collection = Some(Collection::thorough());
+            while self.collection.is_some() {
+                self.collect_some();
+            }
+        }
     }
 
     /// Goes on with the function that was paused. If that was for a command, `answer` is what it has
