@@ -2,6 +2,7 @@
 //! send what they ask for from the user's own machine, with the password that it remembers. Nor may a page whose own
 //! name leads here (DNS rebinding), which a browser takes for a page of this server.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -89,7 +90,7 @@ async fn admit(
         if live.protected_mode && !client.is_ok_and(|client| client.is_loopback()) {
             return Err(Problem::new(StatusCode::FORBIDDEN, PROTECTED));
         }
-        check_host(&live.http, host(head, uri))?;
+        check_host(&live.http, host(head, uri).as_deref())?;
         return Ok(Pass::Given);
     };
     let given = credentials(head);
@@ -117,15 +118,17 @@ fn credentials(head: &HeaderMap) -> Option<(Pass, Vec<u8>, Vec<u8>)> {
 }
 
 /// The name or address by which the client has reached the server, with the port; in lower case.
-fn host(head: &HeaderMap, uri: &Uri) -> Option<String> {
-    let of_head =
-        || head.get(HOST).map(|host| String::from_utf8_lossy(host.as_bytes()).into_owned());
-    let host = uri.authority().map(|authority| authority.as_str().to_owned()).or_else(of_head)?;
-    Some(host.to_ascii_lowercase())
+fn host<'a>(head: &'a HeaderMap, uri: &'a Uri) -> Option<Cow<'a, str>> {
+    let of_head = || head.get(HOST).map(|host| String::from_utf8_lossy(host.as_bytes()));
+    let mut host = uri.authority().map(|authority| authority.as_str().into()).or_else(of_head)?;
+    if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        host.to_mut().make_ascii_lowercase();
+    }
+    Some(host)
 }
 
 /// Refuses names that are not ours. Programs may leave the name out; browsers never do.
-fn check_host(http: &HttpSettings, host: Option<String>) -> Result<(), Problem> {
+fn check_host(http: &HttpSettings, host: Option<&str>) -> Result<(), Problem> {
     let Some(host) = host else { return Ok(()) };
     let port =
         host.rfind(':').filter(|colon| host[colon + 1..].bytes().all(|it| it.is_ascii_digit()));
@@ -204,7 +207,7 @@ mod tests {
             ("", false),
             (":", false),
         ] {
-            assert_eq!(check_host(&http, Some(host.to_owned())).is_ok(), is_ours, "{host}");
+            assert_eq!(check_host(&http, Some(host)).is_ok(), is_ours, "{host}");
         }
         assert!(check_host(&http, None).is_ok());
     }
@@ -214,13 +217,14 @@ mod tests {
         let (closed, open) = (http(&[], &["https://app.example"]), http(&[], &["*"]));
         let header = |name: &'static str, text: &str| {
             let mut head = HeaderMap::new();
-            head.insert(HOST, HeaderValue::from_static("cache:8379"));
+            head.insert(HOST, HeaderValue::from_static("Cache:8379"));
             head.insert(name, text.parse().unwrap());
             head
         };
         // Whether it is let in, and whether it is told so.
         for (name, text, at_closed, at_open) in [
             ("origin", "http://cache:8379", (true, false), (true, false)),
+            ("origin", "http://CACHE:8379", (true, false), (true, false)),
             ("origin", "https://app.example", (true, true), (true, true)),
             ("origin", "https://evil.example", (false, false), (true, true)),
             ("origin", "null", (false, false), (true, true)),

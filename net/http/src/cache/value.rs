@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::{Request, State as With};
 use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
@@ -95,12 +96,8 @@ pub async fn get(
         (status = 201, description = "The key is new", headers(("ETag" = String))),
         (status = 204, description = "The key had another value", headers(("ETag" = String))),
 )))]
-pub async fn put(
-    With(state): With<Arc<State>>,
-    uri: Uri,
-    head: HeaderMap,
-    body: Body,
-) -> Result<Response, Problem> {
+pub async fn put(With(state): With<Arc<State>>, request: Request) -> Result<Response, Problem> {
+    let (Parts { uri, headers: head, .. }, body) = request.into_parts();
     let (key, options, condition) = (key(&uri)?, options(&uri)?, Condition::of(&head)?);
     let (value, _hold) = body::read(&state, &head, body).await?;
     let told = head.get(CONTENT_TYPE).and_then(|told| told.to_str().ok()).unwrap_or_default();

@@ -18,7 +18,9 @@ use crate::lines::{Answers, Batch, CLIENT};
 use crate::memory::{Hold, Memory};
 use crate::problem::Problem;
 
-/// Bytes for which room is made when a connection is read.
+/// Bytes for which room is made when a connection is read: for the beginning of the answers, which most often is all
+/// of them, and for the rest.
+const FIRST_READ_BYTES: usize = 2 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// What CLIENT LIST calls these connections.
 const NAME: &[u8] = b"http";
@@ -131,7 +133,7 @@ async fn read(
             end = ReplyEnd::new();
             continue;
         }
-        input.reserve(READ_BYTES);
+        input.reserve(if input.is_empty() { FIRST_READ_BYTES } else { READ_BYTES });
         hold.grow_to(input.capacity())?;
         match reader.read_buf(input).await {
             Ok(0) | Err(_) if ends.is_empty() => return Err(broken()),
