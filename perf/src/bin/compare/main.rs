@@ -1,0 +1,287 @@
+//! `perf/compare`: Ringlane beside other servers, interleaved in one run.
+
+mod ratios;
+mod rows;
+mod scenarios;
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use anyhow::{Context, Result, bail};
+use clap::Parser;
+use ringlane_perf::{
+    commands::Row,
+    cpu::{Cores, allowed_cores},
+    keyspace::Shape,
+    load::Traffic,
+    machine::{Machine, Saved},
+    servers::{Choice, Kind, Server, Setup},
+    signals,
+};
+use serde::Serialize;
+
+use rows::RowResult;
+use scenarios::{Scenario, ScenarioResult};
+
+/// Compares Ringlane with redis-server, valkey-server, memcached and dragonfly, whichever are found.
+///
+/// All servers run at once, each on the same core; the load comes from another. They are loaded in
+/// turn, round after round (A B C A B C ...), so that drift of the machine touches all alike. Figures
+/// are medians over the rounds; a ratio is the median of each round's own ratio to valkey-server, or
+/// to redis-server if that is not there.
+/// CPU per operation is the server process's CPU time, all threads, over the operations answered.
+///
+/// Scenarios: c50 (50 connections, no pipeline), c200, p16 (50 connections, 16 deep),
+/// p64 (20 connections, 64 deep), c1 (one connection), front2 (Ringlane with two lanes, front door,
+/// 50 x 16, against one lane), doors2 (two lanes, lane doors and a cluster client, against one lane).
+#[derive(Parser)]
+#[command(name = "perf/compare", version, verbatim_doc_comment)]
+struct Options {
+    #[command(flatten)]
+    choice: Choice,
+    /// Only these scenarios
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES")]
+    scenario: Vec<Scenario>,
+    /// Rows of single commands, 16 deep, or `none` [default: all, unless --scenario is given]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    commands: Vec<String>,
+    /// Rounds for each start of the servers
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Start the servers so many times, every second time in the opposite order: two starts of one program differ
+    #[arg(long, default_value_t = 1)]
+    starts: usize,
+    /// Seconds to measure per server, scenario and round
+    #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
+    seconds: f64,
+    /// Operations to measure, instead of seconds
+    #[arg(long)]
+    operations: Option<u64>,
+    /// Number of different keys
+    #[arg(long, default_value_t = 2_000_000)]
+    keys: u64,
+    #[command(flatten)]
+    traffic: Traffic,
+    /// Core of the servers with one lane [default: the first]
+    #[arg(long)]
+    server_cores: Option<Cores>,
+    /// Cores of the load, one thread each [default: the last]
+    #[arg(long)]
+    load_cores: Option<Cores>,
+    /// An earlier build of Ringlane, to which the ratios are then: what has a change cost?
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
+    /// Measure two lanes by the process clock, not by the task clock
+    #[arg(long)]
+    process_clock: bool,
+    /// 3 short rounds over fewer keys: to see that it works, not to quote
+    #[arg(long)]
+    quick: bool,
+    /// Write the result as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+}
+
+impl Options {
+    fn shape(&self) -> Shape {
+        Shape {
+            keys: self.keys,
+            key_bytes: self.traffic.key_size,
+            value_bytes: self.traffic.value_size,
+        }
+    }
+}
+
+/// The names of the earlier build, and of Ringlane with two lanes.
+const BEFORE: &str = "ringlane, before";
+const TWO_LANES: &str = "ringlane, 2 lanes";
+
+/// A server in one arrangement.
+struct Contender {
+    name: String,
+    server: Server,
+    lanes: usize,
+}
+
+#[derive(Serialize)]
+struct Results {
+    starts: usize,
+    rounds: usize,
+    shape: Shape,
+    read_share: f64,
+    server_cores: Cores,
+    load_cores: Cores,
+    quick: bool,
+    versions: BTreeMap<String, String>,
+    scenarios: Vec<ScenarioResult>,
+    commands: Vec<RowResult>,
+}
+
+impl Results {
+    /// Adds the rounds of one start of the servers. After the last one it prints each table as soon as it is whole.
+    fn measure(
+        &mut self,
+        options: &Options,
+        contenders: &[Contender],
+        is_last: bool,
+    ) -> Result<()> {
+        for contender in contenders {
+            self.versions.insert(contender.name.clone(), contender.server.version.clone());
+            if !self.scenarios.is_empty() {
+                scenarios::preload(options, contender, &self.load_cores)?;
+            }
+        }
+        for result in &mut self.scenarios {
+            result.measure(options, contenders, &self.load_cores)?;
+            if is_last && !result.is_empty() {
+                println!("{}", result.describe());
+            }
+        }
+        for result in &mut self.commands {
+            result.measure(options, contenders, &self.load_cores)?;
+            if is_last && !result.is_empty() {
+                println!("{}", result.describe());
+            }
+        }
+        self.scenarios.retain(|result| !result.is_empty());
+        self.commands.retain(|result| !result.is_empty());
+        if self.scenarios.is_empty() && self.commands.is_empty() {
+            bail!("none of the scenarios could be run with these servers");
+        }
+        Ok(())
+    }
+
+    fn markdown(&self) -> String {
+        let scenarios = self.scenarios.iter().map(ScenarioResult::describe);
+        let tables: Vec<String> =
+            scenarios.chain(self.commands.iter().map(RowResult::describe)).collect();
+        let versions: Vec<String> =
+            self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
+        format!(
+            "{}; {}{} rounds, {} keys{}\n\n{}",
+            versions.join(", "),
+            if self.starts > 1 { format!("{} starts of ", self.starts) } else { String::new() },
+            self.rounds,
+            self.shape.keys,
+            if self.quick { "; a quick run, not to be quoted" } else { "" },
+            tables.join("\n")
+        )
+    }
+}
+
+fn main() -> std::process::ExitCode {
+    ringlane_perf::finish(run())
+}
+
+fn run() -> Result<()> {
+    let options = options()?;
+    signals::catch()?;
+    let scenarios = if options.scenario.is_empty() && options.commands.is_empty() {
+        Scenario::ALL.to_vec()
+    } else {
+        options.scenario.clone()
+    };
+    let allowed = allowed_cores()?;
+    if allowed.len() < 2 {
+        eprintln!(
+            "warning: one core for server and load alike: latencies and throughput mean little"
+        );
+    }
+    let first = *allowed.first().context("no core")?;
+    let last = *allowed.last().context("no core")?;
+    let server_cores = options.server_cores.clone().unwrap_or(Cores(vec![first]));
+    let load_cores = options.load_cores.clone().unwrap_or(Cores(vec![last]));
+
+    let mut results = Results {
+        starts: options.starts,
+        rounds: options.rounds,
+        shape: options.shape(),
+        read_share: options.traffic.reads,
+        versions: BTreeMap::new(),
+        server_cores,
+        load_cores,
+        quick: options.quick,
+        scenarios: scenarios.iter().map(|&one| ScenarioResult::new(&options, one)).collect(),
+        commands: rows(&options)?.into_iter().map(RowResult::new).collect(),
+    };
+    eprintln!("{}", Machine::here().line());
+    for number in 1..=options.starts {
+        let mut contenders = start(&options, &scenarios, &results.server_cores, &allowed)?;
+        if number % 2 == 0 {
+            contenders.reverse();
+        }
+        results.measure(&options, &contenders, number == options.starts)?;
+    }
+    match &options.json {
+        Some(path) => Saved::new("compare", results.markdown(), &results)?.write(path),
+        None => Ok(()),
+    }
+}
+
+/// What was asked for; less of it for a quick run.
+fn options() -> Result<Options> {
+    let mut options = Options::parse();
+    if options.quick {
+        options.rounds = options.rounds.min(3);
+        options.seconds = options.seconds.min(1.0);
+        options.keys = options.keys.min(200_000);
+    }
+    for (name, count) in [("--rounds", options.rounds), ("--starts", options.starts)] {
+        if !(1..=1000).contains(&count) {
+            bail!("{name}: 1 to 1000");
+        }
+    }
+    Ok(options)
+}
+
+/// Starts every server that a scenario needs; Ringlane with two lanes as one of its own.
+fn start(
+    options: &Options,
+    scenarios: &[Scenario],
+    cores: &Cores,
+    allowed: &[usize],
+) -> Result<Vec<Contender>> {
+    let about_lanes = scenarios.iter().any(|scenario| scenario.is_about_lanes());
+    let about_servers =
+        scenarios.iter().any(|scenario| !scenario.is_about_lanes()) || !options.commands.is_empty();
+    let mut contenders = Vec::new();
+    if let Some(binary) = options.before.as_ref().filter(|_| about_servers) {
+        let setup = Setup::new(Kind::Ringlane, binary.clone(), &cores.0);
+        let server = Server::start(&setup)?;
+        contenders.push(Contender { name: BEFORE.into(), server, lanes: 1 });
+    }
+    for (kind, binary) in options.choice.found()? {
+        if kind != Kind::Ringlane && !about_servers {
+            continue;
+        }
+        let setup = Setup::new(kind, binary, &cores.0);
+        if kind == Kind::Ringlane && about_lanes {
+            // A core for each lane, from the front; the load shares the last when there are but two.
+            let two: Vec<usize> = allowed.iter().copied().take(2).collect();
+            let setup = Setup { lanes: 2, cores: two, ..setup.clone() };
+            contenders.push(Contender {
+                name: TWO_LANES.into(),
+                server: Server::start(&setup)?,
+                lanes: 2,
+            });
+        }
+        contenders.push(Contender {
+            name: kind.name().into(),
+            server: Server::start(&setup)?,
+            lanes: 1,
+        });
+    }
+    Ok(contenders)
+}
+
+fn rows(options: &Options) -> Result<Vec<Row>> {
+    match options.commands.as_slice() {
+        [] if options.scenario.is_empty() => Ok(Row::ALL.to_vec()),
+        [] => Ok(Vec::new()),
+        [only] if only == "none" => Ok(Vec::new()),
+        [only] if only == "all" => Ok(Row::ALL.to_vec()),
+        names => names
+            .iter()
+            .map(|name| <Row as clap::ValueEnum>::from_str(name, true).map_err(anyhow::Error::msg))
+            .collect(),
+    }
+}
