@@ -52,13 +52,16 @@ need_build_tools() {
 }
 
 # Runs cargo in the clone, wherever the script was called: it looks for .cargo/config.toml from there.
-cargo_at_root() { (cd "$root" && CARGO_TARGET_DIR=$target cargo "$@"); }
+# rustc is a little faster with huge pages, which its allocator is told to ask for.
+cargo_at_root() {
+    (cd "$root" && MALLOC_CONF=thp:always,metadata_thp:always CARGO_TARGET_DIR=$target cargo "$@")
+}
 
 # Builds the server as users run it: target/release/ringlane.
 build_server() {
     need_build_tools
     if [ ! -x "$target/release/ringlane" ]; then
-        say "building the server; the first time takes about three minutes on two cores"
+        say "building the server; the first time takes a few minutes"
     fi
     cargo_at_root build --quiet --release --locked -p ringlane ||
         fail "the server could not be built; the lines above say why"
