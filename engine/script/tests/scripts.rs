@@ -806,15 +806,23 @@ fn arguments_of_more_than_half_of_the_memory_follow_each_other_and_then_go() {
 }
 
 #[test]
-fn garbage_goes_under_a_limit_that_was_lowered() {
-    for between_scripts in [false, true] {
-        let mut lane = Lane::new();
-        lane.check("local t = {} for i = 1, 3e5 do t[i] = 's' .. i end return #t", ":300000");
-        lane.scripts.set_limits(ScriptLimits { memory_bytes_max: 1 << 20, ..support::limits() });
-        lane.eval("return {1}", &[], &[]);
-        while between_scripts && lane.scripts.has_garbage() {
-            lane.scripts.collect_some();
+fn what_scripts_have_left_goes_under_a_limit_that_was_lowered() {
+    let many_strings = "local t = {} for i = 1, 2e5 do t[i] = 's' .. i end return 1";
+    let long = "a".repeat(2 << 20);
+    for (first, argument) in [(many_strings, ""), ("return 1", long.as_str())] {
+        for (next, collects_first) in
+            [("return {2}", false), ("return {2}", true), ("return {3}", false)]
+        {
+            let mut lane = Lane::new();
+            lane.check("return {3}", "*[:3]");
+            assert_eq!(lane.eval(first, &[], &[argument]), ":1");
+            lane.scripts
+                .set_limits(ScriptLimits { memory_bytes_max: 1 << 20, ..support::limits() });
+            while collects_first && lane.scripts.has_garbage() {
+                lane.scripts.collect_some();
+            }
+            let answer = lane.eval(next, &[], &[]);
+            assert!(answer.starts_with("*[:"), "{next} after {first}: {answer}");
         }
-        lane.check("return {2}", "*[:2]");
     }
 }

@@ -307,6 +307,7 @@ impl Vm {
             chunk,
             name,
         };
+        self.make_room_for(chunk.len());
         self.begin_watch(false);
         self.protected(self.bridge.references.compiler, &mut job);
         match job.failure {
@@ -364,11 +365,13 @@ impl Vm {
         self.stopped(stop.unwrap_or_else(no_stack))
     }
 
-    /// Lets go of all garbage if keys and arguments of so many bytes would not fit beside it. That cannot be paused:
-    /// they are lent for this call alone.
+    /// Lets go of all that earlier scripts have left, if so many bytes for the next would not fit beside it. That cannot
+    /// be paused: they are lent for this call alone.
     #[cold]
     fn make_room_for(&mut self, bytes: usize) {
         if !self.memory.has_room_for(bytes) {
+            // SAFETY: the state lives and nothing runs on it.
+            unsafe { self.bridge.references.inputs.forget(self.state) };
             self.collection = Some(Collection::thorough());
             while self.collection.is_some() {
                 self.collect_some();
@@ -512,6 +515,7 @@ unsafe fn protected(state: *mut lua_State, reference: i32, job: &mut Job<'_>) {
 unsafe fn make_room(state: *mut lua_State, bridge: *mut Bridge) {
     // SAFETY: the caller vouches for the place.
     unsafe {
+        (*bridge).references.inputs.forget(state);
         // Whatever has stopped the script does not stop this.
         (*bridge).watch.begin((*bridge).watch.is_pausable());
         alarm::collect(state, bridge);
