@@ -4,10 +4,16 @@ mod ratios;
 mod rows;
 mod scenarios;
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, bail};
-use clap::Parser;
+use clap::{
+    Parser, ValueEnum,
+    builder::{PossibleValue, PossibleValuesParser},
+};
 use ringlane_perf::{
     commands::Row,
     cpu::{Cores, allowed_cores},
@@ -41,8 +47,8 @@ struct Options {
     /// Only these scenarios
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES")]
     scenario: Vec<Scenario>,
-    /// Rows of single commands, 16 deep, or `none` [default: all, unless --scenario is given]
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    /// Only these rows of single commands, 16 deep [default: all scenarios and all rows]
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", ignore_case = true, value_parser = row_names())]
     commands: Vec<String>,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5)]
@@ -67,7 +73,7 @@ struct Options {
     /// Cores of the load, one thread each [default: the last]
     #[arg(long)]
     load_cores: Option<Cores>,
-    /// An earlier build of Ringlane, to which the ratios are then: what has a change cost?
+    /// An earlier build of Ringlane, to which the ratios are then, with the goal 1.02: what has a change cost?
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
     /// Measure two lanes by the process clock, not by the task clock
@@ -158,7 +164,7 @@ impl Results {
             self.versions.iter().map(|(name, version)| format!("{name} {version}")).collect();
         format!(
             "{}; {}{} rounds, {} keys{}\n\n{}",
-            versions.join(", "),
+            versions.join("; "),
             if self.starts > 1 { format!("{} starts of ", self.starts) } else { String::new() },
             self.rounds,
             self.shape.keys,
@@ -201,7 +207,7 @@ fn run() -> Result<()> {
         load_cores,
         quick: options.quick,
         scenarios: scenarios.iter().map(|&one| ScenarioResult::new(&options, one)).collect(),
-        commands: rows(&options)?.into_iter().map(RowResult::new).collect(),
+        commands: rows(&options).into_iter().map(RowResult::new).collect(),
     };
     eprintln!("{}", Machine::here().line());
     for number in 1..=options.starts {
@@ -229,6 +235,12 @@ fn options() -> Result<Options> {
         if !(1..=1000).contains(&count) {
             bail!("{name}: 1 to 1000");
         }
+    }
+    // Said now, not after all the rounds.
+    if let Some(folder) = options.json.as_deref().and_then(Path::parent)
+        && !Path::new(".").join(folder).is_dir()
+    {
+        bail!("--json: there is no folder {}", folder.display());
     }
     Ok(options)
 }
@@ -273,15 +285,17 @@ fn start(
     Ok(contenders)
 }
 
-fn rows(options: &Options) -> Result<Vec<Row>> {
-    match options.commands.as_slice() {
-        [] if options.scenario.is_empty() => Ok(Row::ALL.to_vec()),
-        [] => Ok(Vec::new()),
-        [only] if only == "none" => Ok(Vec::new()),
-        [only] if only == "all" => Ok(Row::ALL.to_vec()),
-        names => names
-            .iter()
-            .map(|name| <Row as clap::ValueEnum>::from_str(name, true).map_err(anyhow::Error::msg))
-            .collect(),
+/// What `--commands` takes.
+fn row_names() -> PossibleValuesParser {
+    let rows = Row::ALL.iter().filter_map(Row::to_possible_value);
+    rows.chain(["all", "none"].map(PossibleValue::new)).into()
+}
+
+fn rows(options: &Options) -> Vec<Row> {
+    let names = &options.commands;
+    let by_default = names.is_empty() && options.scenario.is_empty();
+    if by_default || names.iter().any(|name| name.eq_ignore_ascii_case("all")) {
+        return Row::ALL.to_vec();
     }
+    names.iter().filter_map(|name| Row::from_str(name, true).ok()).collect()
 }

@@ -58,6 +58,9 @@ impl Ratios {
         let Some(&ratio) = self.cpu_ratio.get(name) else {
             return format!("goal {goal:.2}: {name} took no part");
         };
+        if name == self.base {
+            return format!("goal {goal:.2}: no server to compare with took part");
+        }
         let verdict =
             format!("goal {goal:.2}: {}", if ratio <= goal { "reached" } else { "missed" });
         let starts = &self.cpu_ratio_by_start[name];
@@ -81,6 +84,8 @@ mod tests {
         let verdict = |rounds, goal| Ratios::new(&cpu_ns, rounds, goal).verdict("ringlane");
         assert_eq!(verdict(3, 0.5), "goal 0.50: missed; single starts gave 0.400 to 0.600");
         assert_eq!(verdict(6, 0.6), "goal 0.60: reached");
+        let alone = Ratios::new(&BTreeMap::from([("ringlane", own)]), 6, 0.5);
+        assert_eq!(alone.verdict("ringlane"), "goal 0.50: no server to compare with took part");
     }
 
     #[test]
