@@ -806,6 +806,15 @@ fn arguments_of_more_than_half_of_the_memory_follow_each_other_and_then_go() {
 }
 
 #[test]
+fn an_argument_of_nearly_all_the_memory_follows_a_small_one() {
+    let mut lane = Lane::new();
+    for bytes in [3 << 20, support::limits().memory_bytes_max - (1 << 20)] {
+        let answer = lane.eval("return #ARGV[1]", &[], &[&"a".repeat(bytes)]);
+        assert_eq!(answer, format!(":{bytes}"));
+    }
+}
+
+#[test]
 fn what_scripts_have_left_goes_under_a_limit_that_was_lowered() {
     let many_strings = "local t = {} for i = 1, 2e5 do t[i] = 's' .. i end return 1";
     let long = "a".repeat(2 << 20);

@@ -77,9 +77,9 @@ impl Memory {
         self.used <= GARBAGE_BYTES_MIN.min(self.collect_beyond / 4)
     }
 
-    /// Whether the limit allows so many bytes more.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.limit == 0 || self.used + bytes <= self.limit
+    /// Whether so many bytes would fit the limit, but not beside those in use.
+    pub fn is_in_the_way_of(&self, bytes: usize) -> bool {
+        bytes < self.limit && self.used + bytes > self.limit
     }
 
     /// What is in use is needed, if only by the script that runs: the next collection comes when half of what is

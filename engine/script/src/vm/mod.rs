@@ -333,9 +333,7 @@ impl Vm {
     ) -> Outcome {
         self.bridge.result.clear();
         self.bridge.ended_with_error_of_command = false;
-        if !self.memory.is_small() {
-            self.make_room_for(keys.iter().chain(arguments).map(|text| text.len()).sum());
-        }
+        self.make_room_for(keys.iter().chain(arguments).map(|text| text.len()).sum());
         self.begin_watch(true);
         let (state, runner) = (self.state, self.bridge.references.runner);
         let memory = &raw const *self.memory;
@@ -367,9 +365,8 @@ impl Vm {
 
     /// Lets go of all that earlier scripts have left, if so many bytes for the next would not fit beside it. That cannot
     /// be paused: they are lent for this call alone.
-    #[cold]
     fn make_room_for(&mut self, bytes: usize) {
-        if !self.memory.has_room_for(bytes) {
+        if self.memory.is_in_the_way_of(bytes) {
             // SAFETY: the state lives and nothing runs on it.
             unsafe { self.bridge.references.inputs.forget(self.state) };
             self.collection = Some(Collection::thorough());
