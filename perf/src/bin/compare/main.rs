@@ -73,7 +73,7 @@ struct Options {
     /// Cores of the load, one thread each [default: the last]
     #[arg(long)]
     load_cores: Option<Cores>,
-    /// An earlier build of Ringlane, to which the ratios are then, with the goal 1.02: what has a change cost?
+    /// An earlier build of Ringlane, to which the ratios are then, with a goal of their own: what has a change cost?
     #[arg(long, value_name = "PATH")]
     before: Option<PathBuf>,
     /// Measure two lanes by the process clock, not by the task clock
