@@ -1,8 +1,9 @@
-"""The first real use, to its end: a real access trace through the server at a tenth of its footprint."""
+"""The first real use, to its end: an access trace through the server at a tenth of its footprint."""
 
 import json
 import os
 import pathlib
+import random
 import subprocess
 
 import pytest
@@ -10,7 +11,9 @@ import redis
 
 from server import ROOT, TARGET, Server
 
+# The recorded trace has a licence of its own and is not part of the repository.
 TRACES = pathlib.Path(os.environ.get("RINGLANE_TRACES", ROOT.parent / "shared" / "traces"))
+RECORDED = TRACES / "web07.csv.zst"
 REPLAY = TARGET / "test-server" / "ringlane-replay"
 
 # A product page with its pictures. With it a tenth of the footprint is 66 MB, several times what the process
@@ -18,14 +21,26 @@ REPLAY = TARGET / "test-server" / "ringlane-replay"
 OBJECT_BYTES = "32768"
 
 
-@pytest.mark.skipif(not TRACES.is_dir(), reason="no traces: set RINGLANE_TRACES to their folder")
+def generate_trace(path):
+    """Writes Zipf-distributed reads, with about as many requests and distinct keys as the recorded trace has."""
+    pages = range(40_000)
+    requests = random.Random(7).choices(pages, [(rank + 1) ** -0.86 for rank in pages], k=76_000)
+    # Keys are numbered in the order of their first use.
+    numbers = {page: number for number, page in enumerate(dict.fromkeys(requests))}
+    path.write_text("op,key,size,ttl\n" + "".join(f"g,{numbers[page]},0,0\n" for page in requests))
+    return path
+
+
+# The generated trace runs everywhere, so that it is known to work where it is the only one.
+@pytest.mark.parametrize("origin", ["generated", "recorded"] if RECORDED.is_file() else ["generated"])
 @pytest.mark.skipif(not REPLAY.exists(), reason="perf/replay is not built: scripts/test build")
-def test_a_trace_as_a_read_through_cache(tmp_path):
+def test_a_trace_as_a_read_through_cache(tmp_path, origin):
+    trace = RECORDED if origin == "recorded" else generate_trace(tmp_path / "zipf.csv")
     result = tmp_path / "result.json"
     with Server(maxmemory="64mb") as server, redis.Redis(port=server.port) as client:
         done = subprocess.run(
             [
-                REPLAY, TRACES / "web07.csv.zst", "--server", f"127.0.0.1:{server.port}",
+                REPLAY, trace, "--server", f"127.0.0.1:{server.port}",
                 "--object-size", OBJECT_BYTES, "--maxmemory", "10%", "--json", result,
             ],
             capture_output=True,
