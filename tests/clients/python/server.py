@@ -16,9 +16,9 @@ PATIENCE_SECONDS = 60
 class Server:
     """Starts with the given settings (underscores for dashes); use it in a `with`."""
 
-    def __init__(self, *arguments, environment=None, **settings):
+    def __init__(self, *arguments, binary=BINARY, environment=None, **settings):
         settings = {"port": 0, "lanes": 2, "maxmemory": "256mb"} | settings
-        self.command = [BINARY, *arguments]
+        self.command = [binary, *arguments]
         for name, value in settings.items():
             self.command += [f"--{name.replace('_', '-')}", str(value)]
         # The tests go both ways: by io_uring, and with this variable by epoll.
@@ -47,6 +47,7 @@ class Server:
         if not match:
             self.process.wait(PATIENCE_SECONDS)
             raise AssertionError(f"{self.command} did not start: {line!r} {self.logged()}")
+        self.ready_line = line
         self.port = int(match[1])
         self.lane_ports = [int(port) for port in match[2].split(",") if port]
         self.url = f"http://127.0.0.1:{match[3]}"

@@ -1,11 +1,8 @@
 """Several nodes as one cache: cluster clients find the lanes of all of them, and go on when a node is lost."""
 
 import contextlib
-import random
 import signal
-import socket
 import subprocess
-import time
 import urllib.error
 import urllib.request
 
@@ -13,31 +10,11 @@ import pytest
 import redis
 from redis.cluster import ClusterNode, RedisCluster
 
+from cluster import free_port, until
 from server import Server
 
 NODES = 3
 LANES = 2
-# Only what never comes takes so long, however busy the machine is.
-PATIENCE_SECONDS = 180
-
-
-def free_port():
-    """A port that is free, as is the one on which a node at it talks to others."""
-    while True:
-        # Below those that the system gives away by itself.
-        port = random.randrange(10000, 22000)
-        with contextlib.suppress(OSError), socket.socket() as door, socket.socket() as node_door:
-            door.bind(("127.0.0.1", port))
-            node_door.bind(("127.0.0.1", port + 10000))
-            return port
-
-
-def until(is_so):
-    """Waits for something that is bound to come about."""
-    end = time.monotonic() + PATIENCE_SECONDS
-    while not is_so():
-        assert time.monotonic() < end, "it did not come about"
-        time.sleep(0.05)
 
 
 def is_whole(server):

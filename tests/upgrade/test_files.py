@@ -1,0 +1,69 @@
+"""What a released version wrote is read by this one: settings files, DUMP payloads, and the state of an import."""
+
+import re
+import subprocess
+
+import pytest
+import redis
+
+from samples import content, fill
+from server import BINARY, PATIENCE_SECONDS, Server
+
+CHANGES = {
+    "maxmemory-policy": "allkeys-lfu",
+    "maxclients": "77",
+    "timeout": "300",
+    "slowlog-max-len": "17",
+    "notify-keyspace-events": "xE",
+}
+
+
+@pytest.mark.parametrize(
+    ("name", "text"), [("ringlane.toml", "databases = 4\n"), ("redis.conf", "databases 4\n")]
+)
+def test_a_rewritten_settings_file_is_read(released, tmp_path, name, text):
+    file = tmp_path / name
+    file.write_text(text)
+    with Server(file, binary=released, bind="127.0.0.1") as old, redis.Redis(port=old.port) as client:
+        for setting, value in CHANGES.items():
+            client.config_set(setting, value)
+        client.config_rewrite()
+    with Server(file, bind="127.0.0.1") as new, redis.Redis(port=new.port, decode_responses=True) as client:
+        assert client.config_get("databases", *CHANGES) == CHANGES | {"databases": "4"}
+
+
+def test_dumped_values_are_restored(released):
+    with (
+        Server(binary=released) as old,
+        Server() as new,
+        redis.Redis(port=old.port) as source,
+        redis.Redis(port=new.port) as target,
+    ):
+        count = fill(source)
+        for key in source.keys():
+            target.restore(key, 0, source.dump(key))
+        assert target.dbsize() == count
+        assert content(target) == content(source)
+
+
+def test_an_interrupted_import_is_resumed(released, tmp_path):
+    count, state = 50_000, tmp_path / "state"
+    with (
+        Server(binary=released) as old,
+        Server() as new,
+        redis.Redis(port=old.port) as source,
+        redis.Redis(port=new.port) as target,
+    ):
+        values = {f"key:{number}": b"%d" % number for number in range(count)}
+        source.mset(values)
+        addresses = ["--from", f"redis://127.0.0.1:{old.port}", "--to", f"redis://127.0.0.1:{new.port}"]
+        arguments = ["import", *addresses, "--state", state, "--batch", "10"]
+        with subprocess.Popen([released, *arguments], stdout=subprocess.DEVNULL) as process:
+            while target.dbsize() < 500:
+                assert process.poll() is None, "the import ended before it could be interrupted"
+            process.kill()
+        assert state.exists()
+
+        said = subprocess.check_output([BINARY, *arguments], text=True, timeout=PATIENCE_SECONDS)
+        assert 0 < int(re.match(r"(\d+) keys copied", said)[1]) < count, "the import started over"
+        assert target.mget(list(values)) == list(values.values())
