@@ -102,7 +102,8 @@ class Layout:
 
 
 def path_of(descriptor: dict[str, Any]) -> str:
-    return "blobs/" + descriptor["digest"].replace(":", "/")
+    digest: str = descriptor["digest"]
+    return "blobs/" + digest.replace(":", "/")
 
 
 def write(root: pathlib.Path, file: pathlib.Path, version: str) -> None:

@@ -1,12 +1,13 @@
 # Sourced by the entry points of perf/: builds what they start, quietly, and starts it.
 # PERF_PROFILE chooses the cargo profile (release unless set; `test-server` builds quicker and is
-# good for trying a tool out, not for figures).
+# good for trying a tool out, not for figures). With PERF_NO_BUILD set, the programs that are already built are used.
 
 # shellcheck source=scripts/common.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../scripts/common.sh"
 profile=${PERF_PROFILE:-release}
 
 build() { # package binary
+    [ -z "${PERF_NO_BUILD:-}" ] || return 0
     cargo_at_root build --quiet --profile "$profile" -p "$1" --bin "$2" || fail "building $2 failed"
 }
 

@@ -2,6 +2,7 @@
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 target=$(realpath -ms "${CARGO_TARGET_DIR:-$root/target}")
+# shellcheck disable=SC2034 # Not every script uses it.
 tools=$root/.tools
 
 say() { printf '%s\n' "$*" >&2; }

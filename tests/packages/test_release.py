@@ -1,4 +1,4 @@
-"""`scripts/release` in a clone, with packages that are quickly made."""
+"""`scripts/release` in a clone, with stand-ins for the scripts that test and package."""
 
 from __future__ import annotations
 
@@ -14,6 +14,12 @@ PERSON = {
     f"GIT_{who}_{what}": "tests@localhost" for who in ["AUTHOR", "COMMITTER"] for what in ["NAME", "EMAIL"]
 }
 PACKAGE = '#!/bin/sh\nmkdir -p "$CARGO_TARGET_DIR/packages"\n'
+# Prints the summary that a variable holds for its tier, and fails as that says.
+TEST = """#!/bin/sh
+[ "$1" = long ] && summary=$LONG || summary=$USUAL
+echo "$summary" && echo "$summary" | grep -q ' 0 failed'
+"""
+PASSED = "9 passed, 0 failed, 0 skipped"
 
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="these sources are no clone")
@@ -21,11 +27,11 @@ def test_a_version_is_made_by_one_command(tmp_path: pathlib.Path) -> None:
     clone, target = tmp_path / "clone", tmp_path / "target"
     run("git", "clone", "--quiet", ROOT, clone)
 
-    def release(version: str) -> tuple[int, str]:
+    def release(version: str, usual: str = PASSED, long: str = PASSED) -> tuple[int, str]:
         done = subprocess.run(
             ["scripts/release", version],
             cwd=clone,
-            env=os.environ | PERSON | {"CARGO_TARGET_DIR": str(target)},
+            env=os.environ | PERSON | {"CARGO_TARGET_DIR": str(target), "USUAL": usual, "LONG": long},
             capture_output=True,
             text=True,
             timeout=4 * PATIENCE_SECONDS,
@@ -37,10 +43,19 @@ def test_a_version_is_made_by_one_command(tmp_path: pathlib.Path) -> None:
     code, said = release("99.0.0")
     assert (code, "commit or undo" in said) == (1, True), said
     (clone / "scripts/package").write_text(PACKAGE)
+    (clone / "scripts/test").write_text(TEST)
     subprocess.run(["git", "-C", clone, "commit", "-qam", "Prepare"], env=os.environ | PERSON, check=True)
     for version, expected in [("", "which version?"), ("0.0.1", "0.0.1 does not follow")]:
         code, said = release(version)
         assert (code, expected in said) == (1, True), said
+    for summaries, expected in [
+        ({"usual": "8 passed, 1 failed, 0 skipped"}, "scripts/test failed"),
+        ({"long": "8 passed, 1 failed, 0 skipped"}, "scripts/test long failed"),
+        ({"long": "8 passed, 0 failed, 1 skipped"}, "scripts/test long skipped tests"),
+    ]:
+        code, said = release("99.0.0", **summaries)
+        assert (code, expected in said) == (1, True), said
+        assert run("git", "-C", clone, "status", "--porcelain") == ""
 
     code, said = release("99.0.0")
     assert (code, "git push origin HEAD v99.0.0" in said) == (0, True), said

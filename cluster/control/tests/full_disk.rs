@@ -1,8 +1,10 @@
 //! A disk without room, on which a node waits. A limit on the size of files stands in for it, which is
-//! this process's own: hence a file of its own.
+//! the whole process's. It is a program of its own, because `cargo test` runs the tests of a program in one process.
 
 #![allow(clippy::unwrap_used)] // Here a panic is a failed test.
 
+#[allow(dead_code, unused_imports, reason = "this program uses a part of it")]
+#[path = "all/support/mod.rs"]
 mod support;
 
 use ringlane_cluster_control::Question;

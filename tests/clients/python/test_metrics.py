@@ -131,7 +131,7 @@ def test_alerts_need_no_http():
         assert alerts["alert_latency"]["threshold"] == 10_000
 
 
-@pytest.mark.skipif(not shutil.which("promtool"), reason="Prometheus is not installed")
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool of Prometheus is not installed")
 def test_prometheus_takes_metrics_and_rules():
     with Server() as server:
         with urllib.request.urlopen(f"{server.url}/metrics") as answer:

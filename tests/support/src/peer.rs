@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::Client;
+use crate::skips::skip;
 
 /// How many ports are tried: another process may take one before the server does.
 const PORTS_TRIED_MAX: usize = 20;
@@ -38,14 +39,11 @@ impl Origin {
         }
     }
 
-    /// Whether there is such a program, and new enough; says so if not.
+    /// Whether there is such a program, and new enough. If not, the running test counts as skipped.
     fn is_installed(self) -> bool {
-        let program = self.program();
-        let Ok(output) = Command::new(program).arg("--version").output() else {
-            println!("skipped: there is no {program}, which scripts/test installs");
-            return false;
-        };
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let output = Command::new(self.program()).arg("--version").output();
+        let output = output.map(|output| output.stdout).unwrap_or_default();
+        let text = String::from_utf8_lossy(&output);
         let version = text.split_whitespace().find_map(|word| word.strip_prefix("v="));
         let mut numbers = version.into_iter().flat_map(|it| it.split('.')).map(str::parse::<u32>);
         // A redis-server may be Valkey under another name.
@@ -56,10 +54,7 @@ impl Origin {
             );
         if !wanted {
             let (major, minor) = self.oldest();
-            println!(
-                "skipped: {program} is not {self:?} {major}.{minor} or newer, which scripts/test installs: {}",
-                text.trim()
-            );
+            skip(&format!("{self:?} {major}.{minor} or newer is not installed"));
         }
         wanted
     }

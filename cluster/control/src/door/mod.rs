@@ -202,4 +202,9 @@ mod tests {
             read_all(&sample[..at]);
         }
     }
+
+    #[test]
+    fn fuzz_seeds_of_door_pass() {
+        ringlane_testing::replay_fuzz_seeds("door", read_all);
+    }
 }

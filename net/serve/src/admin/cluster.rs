@@ -4,7 +4,7 @@
 //! With `advertise auto` the front door is both a cluster and a single server, depending on a
 //! client's questions. Clients that were told to expect a cluster ask for CLUSTER SLOTS, or for
 //! CLUSTER NODES first of all, and are answered. Clients that find out by themselves ask HELLO,
-//! INFO, CLUSTER INFO or CLUSTER SHARDS, and find a single server. `tests/handshakes.rs` lists the
+//! INFO, CLUSTER INFO or CLUSTER SHARDS, and find a single server. `tests/all/handshakes.rs` lists the
 //! questions of each client.
 
 use ringlane_base::{LaneId, Slot};

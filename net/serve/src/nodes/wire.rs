@@ -654,4 +654,9 @@ mod tests {
             assert_eq!(read_whole(&bytes_of(&line)), Ok(line));
         }
     }
+
+    #[test]
+    fn fuzz_seeds_of_frame_pass() {
+        ringlane_testing::replay_fuzz_seeds("frame", read_frame);
+    }
 }

@@ -447,6 +447,13 @@ mod tests {
     }
 
     #[test]
+    fn fuzz_seeds_of_session_pass() {
+        ringlane_testing::replay_fuzz_seeds("session", |input| {
+            play(input);
+        });
+    }
+
+    #[test]
     fn a_connection_that_ends_does_not_wait_for_the_clock() {
         for line in [&b"0QUIT"[..], b"8get 'a", b"8QUIT"] {
             let mut bench = Bench::new(0);

@@ -1,7 +1,7 @@
 //! Every command of the table at a node of a cluster, and at a server alone: random arguments, the same answers and
 //! the same data, or a refusal that is known here, behind which nothing has changed.
 
-#[path = "../../../../tests/differential/answer.rs"]
+#[path = "../../../../tests/all/differential/answer.rs"]
 #[allow(dead_code, reason = "each user of it takes its own part")]
 mod answer;
 

@@ -1,10 +1,10 @@
 //! Random inputs, and changes to inputs: commands after the table's own description of them, so
 //! that a new command is tried without a word here.
 
-#[path = "../../../../tests/differential/grammar.rs"]
+#[path = "../../../../tests/all/differential/grammar.rs"]
 #[allow(dead_code, reason = "each user of it takes its own part")]
 pub mod grammar;
-#[path = "../../../../tests/differential/words.rs"]
+#[path = "../../../../tests/all/differential/words.rs"]
 #[allow(dead_code, reason = "each user of it takes its own part")]
 pub mod words;
 

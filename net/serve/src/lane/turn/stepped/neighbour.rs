@@ -294,6 +294,11 @@ mod tests {
     }
 
     #[test]
+    fn fuzz_seeds_of_neighbour_pass() {
+        ringlane_testing::replay_fuzz_seeds("neighbour", hear);
+    }
+
+    #[test]
     fn whatever_another_node_says_no_lane_ends() {
         let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
         let seeds = match number("RINGLANE_SEED") {

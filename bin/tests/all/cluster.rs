@@ -1,0 +1,270 @@
+//! Several nodes as one cache, as people start them, look at them and end them.
+
+use std::fs;
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Output};
+
+use rustix::process::Signal;
+
+use crate::support::nodes::{Net, Node, wait};
+
+/// Runs a start that fails; its last line, which says what to change.
+fn refusal(command: &mut Command) -> String {
+    let Output { status, stdout, stderr } = command.output().expect("the program was built");
+    let text = String::from_utf8(stderr).expect("text");
+    assert_eq!(status.code(), Some(1), "{text}");
+    assert!(stdout.is_empty(), "nothing is ready");
+    let lines = text.lines().filter(|line| line.starts_with("ringlane: "));
+    let [line] = lines.collect::<Vec<_>>()[..] else { panic!("one line, not {text}") };
+    line.to_owned()
+}
+
+#[test]
+fn nodes_that_others_would_not_find_are_refused_with_what_to_change() {
+    let net = Net::claim();
+    let socket = net.folder(1).join("socket");
+    let socket = socket.to_str().expect("text");
+    for (arguments, expected) in [
+        (&["--port", "0"][..], "choose a --port instead of 0"),
+        (
+            &["--port", "0", "--unixsocket", socket],
+            "a Unix socket alone is no door for other nodes",
+        ),
+        (&["--port", "60000"], "60000 + 10000 is above 65535"),
+        (&["--join", ","], "join names nobody"),
+        (&["--join", "cache1:x"], "join: cache1:x is no host or host:port"),
+    ] {
+        let arguments = [&["--join", "cache1,cache2"], arguments].concat();
+        let line = refusal(&mut net.command(1, &arguments));
+        assert!(line.contains(expected), "{arguments:?}: {line}");
+    }
+    let mut open = Command::new(env!("CARGO_BIN_EXE_ringlane"));
+    open.args(["--bind", "*", "--port", &(net.port + 1).to_string(), "--lanes", "1"]);
+    let line = refusal(open.args(["--join", "cache1,cache2"]));
+    assert!(line.contains("nodes on other machines need a password: set requirepass"), "{line}");
+    let taken = TcpListener::bind((net.host(1), net.port + 10_000)).expect("nobody has it");
+    let line = refusal(&mut net.command(1, &["--join", "cache1,cache2"]));
+    let address = taken.local_addr().expect("it is bound");
+    assert!(line.contains(&format!("cannot listen on {address}")), "{line}");
+    assert!(line.contains("choose another with node-port"), "{line}");
+}
+
+#[test]
+fn nodes_find_each_other_and_go_on_when_one_is_killed() {
+    let net = Net::claim();
+    let mut nodes = net.cluster(3, &[]);
+    assert_eq!(nodes[0].command("SET greeting hello"), "+OK");
+    assert_eq!(nodes[2].command("STRLEN greeting"), ":5", "any node takes any key");
+    nodes.push(net.start(4, &["--join", &net.join(4)]));
+    let status = nodes[3].wait_until_whole();
+    for node in &nodes {
+        assert!(status.contains(&format!(" {}  serves ", node.address())), "{status}");
+    }
+    let mut killed = nodes.remove(1);
+    let address = killed.address();
+    killed.child.kill().expect("it runs");
+    wait("the others say that it is away", || {
+        nodes[0].line_of(&address).filter(|line| line.contains(" away "))
+    });
+    wait("others lead what it led", || (nodes[2].command("STRLEN greeting") == ":5").then_some(()));
+    let line = nodes[0].refusal(&["remove", "nobody.invalid"]);
+    assert!(line.contains("there is no node nobody.invalid, only "), "{line}");
+    let status = nodes[0].ask_until(&["remove", &address], &[]);
+    assert!(!status.contains(&format!(" {address}  serves ")), "{status}");
+    nodes[0].wait_until_whole();
+    let line = nodes[0].refusal(&["remove", &nodes[1].address()]);
+    assert!(line.contains(&format!("ringlane cluster drain {}", nodes[1].address())), "{line}");
+}
+
+#[test]
+fn one_node_after_the_other_is_restarted_and_nothing_is_lost() {
+    const KEYS: u32 = 200;
+    let net = Net::claim();
+    let mut nodes = net.cluster(3, &[]);
+    for key in 0..KEYS {
+        assert_eq!(nodes[0].command(&format!("SET key:{key} {key}")), "+OK");
+    }
+    for node in 1..=3 {
+        let mut old = nodes.remove(0);
+        old.signal(Signal::TERM);
+        assert!(old.child.wait().expect("it ends").success());
+        nodes.push(net.start(node, &["--join", &net.join(3)]));
+        nodes[2].wait_until_whole();
+    }
+    assert_eq!(nodes[0].command("DBSIZE"), format!(":{KEYS}"));
+}
+
+#[test]
+fn people_say_who_takes_how_much() {
+    let net = Net::claim();
+    let nodes = net.cluster(2, &[]);
+    let (one, other) = (nodes[0].address(), nodes[1].address());
+    let weights = ["weights", &format!("{one}=3gb"), &format!("{other}=1gb")];
+    nodes[1].ask_until(&weights, &[" 75% ", " 25% "]);
+    nodes[0].ask_until(&["drain", &nodes[1].host], &[]);
+    let line = nodes[0].refusal(&["drain", &one]);
+    assert!(line.contains("no other node is there"), "{line}");
+    let json = nodes[0].ask(&["status", "--json"]);
+    assert!(json.starts_with('{') && json.lines().count() == 1, "{json}");
+}
+
+#[test]
+fn who_is_drained_is_told_what_stays_and_ends_without_waiting_for_nobody() {
+    let net = Net::claim();
+    let mut nodes = net.cluster(3, &[]);
+    assert_eq!(nodes[0].command("SET greeting hello"), "+OK");
+    let leads =
+        |node: &Node| node.line_of(&node.address()).is_some_and(|line| line.contains(" leads "));
+    // Who leads the log is the first to go.
+    nodes.sort_by_key(|node| !leads(node));
+    let addresses: Vec<String> = nodes.iter().map(Node::address).collect();
+    let empty = format!("\n{} is empty; stopping it loses nothing", addresses[0]);
+    nodes[2].ask_until(&["drain", &addresses[0]], &[&empty]);
+    let keeps = format!("\n{} keeps copies of 1024 shards: each is to have two", addresses[1]);
+    nodes[2].ask_until(&["drain", &addresses[1]], &[&keeps, "loses no data, but leaves"]);
+    for (address, state) in [(&addresses[0], " drained "), (&addresses[1], " waits ")] {
+        wait("it is shown", || {
+            let line = nodes[2].line_of(address)?;
+            (line.contains(state) && line.contains(" reads ")).then_some(())
+        });
+    }
+    // Nothing is about to change, though a copy is to go.
+    nodes[2].wait_until_whole();
+    for mut node in nodes.drain(..2) {
+        // Nobody waits for so long: it would fail by the patience of whoever runs it.
+        assert_eq!(node.command("CONFIG SET shutdown-timeout 1000000"), "+OK");
+        node.signal(Signal::TERM);
+        assert!(node.child.wait().expect("it ends").success());
+    }
+    assert_eq!(nodes[0].command("APPEND greeting !"), ":6", "the last one goes on alone");
+}
+
+#[test]
+fn shutdown_hands_over_as_a_signal_does_and_who_is_left_alone_is_named() {
+    let net = Net::claim();
+    let mut nodes = net.cluster(3, &[]);
+    assert_eq!(nodes[0].command("SET greeting hello"), "+OK");
+    let mut last = nodes.pop().expect("there are three");
+    assert_eq!(last.command("SHUTDOWN"), "", "its connection ends, and says no more");
+    assert!(last.child.wait().expect("it ends").success());
+    let log = fs::read_to_string(net.folder(3).join("log")).expect("it has one");
+    assert!(log.contains("other nodes take over"), "{log}");
+    // Who has no data must not take over from those who have some.
+    let addresses: Vec<String> = nodes.iter().map(Node::address).collect();
+    let mut second = nodes.pop().expect("there are two");
+    assert_eq!(second.command("SHUTDOWN NOW"), "");
+    assert!(second.child.wait().expect("it ends").success());
+    let only = format!("! {} has the only copy that is there of 1024 shards", addresses[0]);
+    wait("it is named", || nodes[0].ask(&["status"]).contains(&only).then_some(()));
+}
+
+#[test]
+fn a_node_that_nobody_can_relieve_ends_in_time_or_at_a_second_signal() {
+    let net = Net::claim();
+    for (setting, signals, code) in [
+        ("CONFIG SET shutdown-timeout 1", &[Signal::TERM][..], 0),
+        ("CONFIG SET shutdown-timeout 3600", &[Signal::TERM, Signal::INT], 1),
+    ] {
+        let mut nodes = net.cluster(2, &[]);
+        nodes.truncate(1);
+        assert_eq!(nodes[0].command(setting), "+OK");
+        for signal in signals {
+            nodes[0].signal(*signal);
+        }
+        assert_eq!(nodes[0].child.wait().expect("it ends").code(), Some(code));
+    }
+}
+
+#[test]
+fn a_shutdown_that_waits_for_others_is_neither_hurried_nor_called_off() {
+    let net = Net::claim();
+    let mut nodes = net.cluster(2, &[]);
+    nodes.truncate(1);
+    assert_eq!(nodes[0].command("CONFIG SET shutdown-timeout 3600"), "+OK");
+    let address = nodes[0].address();
+    let ask = || {
+        let mut client = TcpStream::connect(&address).expect("it accepts");
+        client.write_all(b"SHUTDOWN\r\n").expect("it reads");
+        client
+    };
+    let first = ask();
+    let goes_on = "-ERR The shutdown goes on: the other nodes take over already.";
+    wait("it hands over", || (nodes[0].command("SHUTDOWN ABORT") == goes_on).then_some(()));
+    let second = ask();
+    assert_eq!(nodes[0].command("PING"), "+PONG");
+    nodes[0].signal(Signal::TERM);
+    assert_eq!(
+        nodes[0].child.wait().expect("it ends").code(),
+        Some(1),
+        "a second signal hurries it"
+    );
+    drop((first, second));
+}
+
+#[test]
+fn a_name_without_an_address_is_said_and_the_others_are_used() {
+    let net = Net::claim();
+    let join = format!("nobody.invalid,{}", net.join(2));
+    let nodes = [1, 2].map(|node| net.start(node, &["--join", &join]));
+    let line = "--join names nobody.invalid, which has no address now: ";
+    wait("it is said", || nodes[0].ask(&["status"]).contains(line).then_some(()));
+    nodes[0].ask(&["found"]);
+    nodes[1].wait_until_whole();
+    let log = fs::read_to_string(net.folder(2).join("log")).expect("it has one");
+    assert_eq!(log.matches(line).count(), 1, "{log}");
+}
+
+#[test]
+fn a_password_is_asked_of_nodes_and_of_people() {
+    let net = Net::claim();
+    let join = net.join(3);
+    let start = |node, password| net.start(node, &["--join", &join, "--requirepass", password]);
+    let nodes = [start(1, "secret"), start(2, "secret"), start(3, "guessed")];
+    for (node, password) in [(&nodes[0], "secret"), (&nodes[2], "guessed")] {
+        wait("both sides say what is wrong", || {
+            let status = node.ask(&["status", "-a", password]);
+            status.contains("it has another password: give all nodes the same").then_some(())
+        });
+    }
+    let line = nodes[2].refusal(&["found", "-a", "guessed"]);
+    assert!(line.contains("nodes of --join have another password"), "{line}");
+    let line = nodes[0].refusal(&["status", "-a", "guessed"]);
+    assert!(line.ends_with("has another password: say it with --pass or REDISCLI_AUTH"), "{line}");
+}
+
+#[test]
+fn a_node_with_the_folder_of_another_ends_and_harms_nobody() {
+    let net = Net::claim();
+    let nodes = net.cluster(3, &[]);
+    let name = format!("cluster-{}", net.port);
+    let (from, to) = (net.folder(1).join(&name), net.folder(4).join(&name));
+    fs::create_dir_all(&to).expect("there is room");
+    for file in fs::read_dir(&from).expect("it is there") {
+        let file = file.expect("it is read");
+        fs::copy(file.path(), to.join(file.file_name())).expect("there is room");
+    }
+    let mut copy = net.start(4, &["--join", &net.join(3)]);
+    assert_eq!(copy.child.wait().expect("it ends").code(), Some(1));
+    let log = fs::read_to_string(net.folder(4).join("log")).expect("it has one");
+    assert!(log.contains("is a copy of the folder of the node at"), "{log}");
+    let status = nodes[0].wait_until_whole();
+    assert_eq!(status.matches("  serves ").count(), 3, "{status}");
+}
+
+#[test]
+fn a_node_that_cannot_go_on_ends_with_its_reason() {
+    let net = Net::claim();
+    let mut node = net.start(1, &["--join", &net.join(2)]);
+    let folder = net.folder(1).join(format!("cluster-{}", net.port));
+    fs::remove_dir_all(&folder).expect("it is there");
+    // It founds a cluster, and cannot keep that.
+    node.cluster_command(&["found"]);
+    assert_eq!(node.child.wait().expect("it ends").code(), Some(1));
+    let log = fs::read_to_string(net.folder(1).join("log")).expect("it has one");
+    let last = log.lines().last().expect("it says why");
+    assert!(
+        last.starts_with("ringlane: ") && last.contains(folder.to_str().expect("text")),
+        "{log}"
+    );
+}

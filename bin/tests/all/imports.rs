@@ -1,0 +1,350 @@
+//! Holds the crates' dependencies on each other to the drawing in ARCHITECTURE.md, the rooms of the server to
+//! their order, and the engine to its promise of holding no socket, thread, clock or async.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// Which crates of ours each imports, tests apart.
+const ALLOWED: [(&str, &[&str]); 17] = [
+    ("engine/base", &[]),
+    ("engine/store", &["base"]),
+    ("engine/command", &["base", "store"]),
+    ("engine/script", &["base", "store", "command", "resp"]),
+    ("net/resp", &[]),
+    ("net/settings", &["base", "store"]),
+    (
+        "net/serve",
+        &[
+            "base",
+            "store",
+            "command",
+            "script",
+            "resp",
+            "settings",
+            "cluster-core",
+            "cluster-copies",
+        ],
+    ),
+    ("net/http", &["base", "command", "resp", "serve", "settings"]),
+    ("cluster/core", &["base"]),
+    ("cluster/copies", &["base", "store", "cluster-core"]),
+    ("cluster/control", &["base", "cluster-core"]),
+    ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
+    ("bin", &["base", "store", "resp", "settings", "serve", "http", "cluster-control"]),
+    ("benches", &["base", "store", "command", "resp"]),
+    ("perf", &["base", "store", "cluster-sim"]),
+    ("tests/fuzz", &["base", "store", "command", "resp", "cluster-core", "cluster-copies"]),
+    ("tests/support", &["resp"]),
+];
+
+/// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
+const PURE: [&str; 7] = [
+    "engine/base",
+    "engine/store",
+    "engine/command",
+    "engine/script",
+    "net/resp",
+    "cluster/core",
+    "cluster/copies",
+];
+const IMPURE: [&str; 10] = [
+    "std::net",
+    "std::thread",
+    "std::time::Instant",
+    "std::time::SystemTime",
+    "SystemTime::now",
+    "Instant::now",
+    "async fn",
+    "glommio",
+    "tokio",
+    "io_uring",
+];
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("bin is in the root").to_owned()
+}
+
+fn manifest(path: &Path) -> toml_edit::DocumentMut {
+    let text = fs::read_to_string(path).expect("the manifest is readable");
+    text.parse().expect("the manifest is TOML")
+}
+
+#[test]
+fn crates_import_whom_the_drawing_says() {
+    for (folder, allowed) in ALLOWED {
+        let manifest = manifest(&root().join(folder).join("Cargo.toml"));
+        let ours: BTreeSet<&str> = manifest["dependencies"]
+            .as_table_like()
+            .map(|table| {
+                table.iter().filter_map(|(name, _)| name.strip_prefix("ringlane-")).collect()
+            })
+            .unwrap_or_default();
+        let allowed: BTreeSet<&str> = allowed.iter().copied().collect();
+        let surplus: Vec<&&str> = ours.difference(&allowed).collect();
+        assert!(surplus.is_empty(), "{folder} may not import {surplus:?}");
+        let unused: Vec<&&str> = allowed.difference(&ours).collect();
+        assert!(unused.is_empty(), "{folder} no longer imports {unused:?}: mend the drawing");
+    }
+}
+
+#[test]
+fn every_file_that_the_map_names_is_there() {
+    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("readable");
+    let folders = ALLOWED.iter().map(|(folder, _)| root().join(folder));
+    let files: Vec<PathBuf> = folders.flat_map(|folder| sources(&folder)).collect();
+    // Between two backquotes: every second piece.
+    let named = text.split('`').skip(1).step_by(2).map(Path::new);
+    let named: Vec<&Path> = named.filter(|name| is_rust(name)).collect();
+    assert!(named.len() > 40, "{named:?}");
+    for name in named {
+        assert!(files.iter().any(|file| file.ends_with(name)), "there is no {}", name.display());
+    }
+}
+
+#[test]
+fn every_crate_of_the_workspace_is_in_the_drawing() {
+    let manifest = manifest(&root().join("Cargo.toml"));
+    let members = manifest["workspace"]["members"].as_array().expect("a list of folders");
+    let members: BTreeSet<&str> = members.iter().filter_map(|member| member.as_str()).collect();
+    let drawn: BTreeSet<&str> = ALLOWED.iter().map(|(folder, _)| *folder).collect();
+    assert_eq!(members, drawn);
+}
+
+#[test]
+fn the_engine_has_no_socket_thread_or_clock() {
+    for folder in PURE {
+        for file in sources(&root().join(folder).join("src")) {
+            let text = fs::read_to_string(&file).expect("readable");
+            let before_tests = text.split("#[cfg(test)]").next().unwrap_or_default();
+            for (number, line) in before_tests.lines().enumerate() {
+                let code = line.split("//").next().unwrap_or_default();
+                for word in IMPURE {
+                    let place = format!("{}:{}", file.display(), number + 1);
+                    assert!(!code.contains(word), "{place} uses {word}; make it an argument");
+                }
+            }
+        }
+    }
+}
+
+/// Every Rust file below a folder, of which there is at least one.
+fn sources(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    collect(folder, &mut found);
+    assert!(!found.is_empty(), "{} holds no Rust", folder.display());
+    found
+}
+
+fn is_rust(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "rs")
+}
+
+/// Folders without Rust below it are fine: results of a measurement, say.
+fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("readable").path();
+        if path.is_dir() {
+            collect(&path, found);
+        } else if is_rust(&path) {
+            found.push(path);
+        }
+    }
+}
+
+#[test]
+fn nothing_is_left_unfinished() {
+    // Put together here, so that this file is not found by its own search.
+    let unfinished = [["TO", "DO"], ["FIX", "ME"], ["unimple", "mented!"], ["#[ig", "nore"]];
+    let unfinished = unfinished.map(|parts| parts.concat());
+    for (folder, _) in ALLOWED {
+        for file in sources(&root().join(folder)) {
+            let text = fs::read_to_string(&file).expect("readable");
+            for word in &unfinished {
+                assert!(!text.contains(word.as_str()), "{} holds {word}", file.display());
+            }
+        }
+    }
+}
+
+#[test]
+fn every_test_file_is_compiled() {
+    for (folder, _) in ALLOWED {
+        let directory = root().join(folder).join("tests/all");
+        let Ok(main) = fs::read_to_string(directory.join("main.rs")) else { continue };
+        for entry in fs::read_dir(&directory).expect("a directory") {
+            let path = entry.expect("readable").path();
+            let name = path.file_stem().expect("a name").to_string_lossy();
+            let is_declared = name == "main" || main.contains(&format!("mod {name};"));
+            assert!(is_declared, "{folder}/tests/all/main.rs lacks `mod {name};`");
+        }
+    }
+    // The unit tests of a program with `test = false` would never run.
+    let manifest = manifest(&root().join("perf/Cargo.toml"));
+    let programs = manifest["bin"].as_array_of_tables().expect("a list of programs");
+    for program in programs.iter().filter(|program| program.contains_key("test")) {
+        let path = root().join("perf").join(program["path"].as_str().expect("a path"));
+        let directory = path.parent().filter(|_| path.ends_with("main.rs"));
+        for file in directory.map_or_else(|| vec![path.clone()], sources) {
+            let text = fs::read_to_string(&file).expect("readable");
+            assert!(
+                !text.contains("#[test]"),
+                "{} has tests: remove `test = false`",
+                file.display()
+            );
+        }
+    }
+}
+
+#[test]
+fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
+    let files = ALLOWED.iter().flat_map(|(folder, _)| sources(&root().join(folder)));
+    let texts: Vec<String> =
+        files.map(|file| fs::read_to_string(file).expect("readable")).collect();
+    for target in sources(&root().join("fuzz/fuzz_targets")) {
+        let name = target.file_stem().expect("a file").to_string_lossy();
+        let call = format!("replay_fuzz_seeds(\"{name}\"");
+        assert!(texts.iter().any(|text| text.contains(&call)), "no test has {call}, ...)");
+    }
+}
+
+/// The rooms of the server, lowest first: a file imports from its own room and from those before it. Each room
+/// has two floors. Files of the lower one hold a part of a lane's state, or what is said of it, and know no lane;
+/// `LANE_STATE` puts those parts together; files of the upper floor work on it.
+const STATE_ROOMS: [&str; 13] = [
+    "io", "metrics", "message", "nodes", "execute", "pubsub", "tracking", "wait", "offload",
+    "multi", "clients", "memory", "lane",
+];
+const LANE_STATE: &str = "lane/state";
+const WORK_ROOMS: [&str; 11] = [
+    "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub", "tracking",
+    "admin", "lane",
+];
+
+/// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.
+const CIRCLE_FILES_MAX: usize = 4;
+
+/// The files of the server, each by its path from `src` without `.rs`, and the files that it imports.
+fn imports_of_server() -> BTreeMap<String, BTreeSet<String>> {
+    let folder = root().join("net/serve/src");
+    let mut texts = BTreeMap::new();
+    for file in sources(&folder) {
+        let name = file.strip_prefix(&folder).expect("below it").with_extension("");
+        let name = name.to_str().expect("ASCII");
+        let text = fs::read_to_string(&file).expect("readable");
+        let before_tests = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        texts.insert(name.trim_end_matches("/mod").to_owned(), before_tests.to_owned());
+    }
+    let is_file = |path: &[&str]| {
+        let lengths = (1..=path.len()).rev();
+        lengths.map(|length| path[..length].join("/")).find(|name| texts.contains_key(name))
+    };
+    let imports = texts.iter().map(|(name, text)| {
+        let room: Vec<&str> = name.split('/').collect();
+        let found = paths(text).into_iter().filter_map(|path| {
+            let rest = path.iter().skip_while(|part| ["crate", "self", "super"].contains(part));
+            let ups = path.iter().filter(|part| **part == "super").count();
+            let from = if path[0] == "crate" { 0 } else { room.len().saturating_sub(ups) };
+            let whole: Vec<&str> = room[..from].iter().chain(rest).copied().collect();
+            is_file(&whole).filter(|file| file != name)
+        });
+        (name.clone(), found.collect())
+    });
+    imports.collect()
+}
+
+/// Every path in a text that begins in its own crate; of a group in braces the path of each member.
+fn paths(text: &str) -> Vec<Vec<&str>> {
+    let mut found = Vec::new();
+    for begin in ["crate::", "self::", "super::"] {
+        for (at, _) in text.match_indices(begin) {
+            let before = text[..at].chars().next_back();
+            if before.is_some_and(|it| it.is_alphanumeric() || it == '_' || it == ':' || it == '$')
+            {
+                continue;
+            }
+            let end = |it: char| !(it.is_alphanumeric() || it == '_' || it == ':');
+            let plain = text[at..].split(end).next().unwrap_or_default();
+            let head: Vec<&str> = plain.split("::").filter(|part| !part.is_empty()).collect();
+            let group = text[at + plain.len()..].strip_prefix('{').unwrap_or_default();
+            let group = group.split('}').next().unwrap_or_default();
+            let members =
+                group.split(',').map(|it| it.trim().split("::").next().unwrap_or_default());
+            found.extend(members.map(|member| [&head[..], &[member]].concat()));
+        }
+    }
+    found
+}
+
+/// Whom a file reaches by its imports and theirs.
+fn reached<'a>(
+    imports: &'a BTreeMap<String, BTreeSet<String>>,
+    from: &str,
+) -> BTreeSet<&'a String> {
+    let mut found = BTreeSet::new();
+    let mut next: Vec<&String> = imports[from].iter().collect();
+    while let Some(file) = next.pop() {
+        if found.insert(file) {
+            next.extend(&imports[file]);
+        }
+    }
+    found
+}
+
+#[test]
+fn no_file_of_the_server_imports_upwards() {
+    let imports = imports_of_server();
+    let lane = LANE_STATE.to_owned();
+    let works = |file: &str| reached(&imports, file).contains(&lane);
+    let mut crossed = 0;
+    for (file, others) in &imports {
+        for other in others.iter().filter(|other| **other != lane) {
+            if works(file) != works(other) {
+                assert!(works(file), "{file} holds state and imports {other}, which works on it");
+                continue;
+            }
+            let rooms = if works(file) { &WORK_ROOMS[..] } else { &STATE_ROOMS };
+            let place = |file: &str| rooms.iter().position(|it| file.split('/').next() == Some(it));
+            if let (Some(from), Some(to)) = (place(file), place(other)) {
+                assert!(to <= from, "{file} imports {other}, whose room is above its own");
+                crossed += usize::from(to < from);
+            }
+        }
+    }
+    assert!(crossed > 50, "hardly an import was found: {crossed}");
+}
+
+#[test]
+fn few_files_of_the_server_import_each_other_in_a_circle() {
+    let imports = imports_of_server();
+    for file in imports.keys() {
+        let others = reached(&imports, file).into_iter();
+        let circle: Vec<_> = others.filter(|it| reached(&imports, it).contains(file)).collect();
+        assert!(circle.len() <= CIRCLE_FILES_MAX, "{circle:?}");
+    }
+}
+
+#[test]
+fn the_parts_of_a_lane_keep_their_fields_to_their_rooms() {
+    let folder = root().join("net/serve/src");
+    // What is in `io` is no part of a lane: buffers, clocks and addresses, whosever they are.
+    let files = sources(&folder).into_iter().filter(|file| !file.starts_with(folder.join("io")));
+    let texts = files.map(|file| fs::read_to_string(file).expect("readable"));
+    let texts: Vec<String> = texts.collect();
+    let body = |text: &str, name: &str| {
+        let begin = text.split_once(&format!(" struct {name} {{\n"))?.1;
+        begin.split_once("\n}").map(|(body, _)| body.to_owned())
+    };
+    let core = texts.iter().find_map(|text| body(text, "LaneState")).expect("the lane's state");
+    let fields = core.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let mut parts = 0;
+    for (_, of) in fields.filter_map(|line| line.split_once(": ")) {
+        let of = of.trim_start_matches("Option<").split(['<', '>', ',']).next().unwrap_or_default();
+        let name = of.rsplit("::").next().unwrap_or_default();
+        let Some(body) = texts.iter().find_map(|text| body(text, name)) else { continue };
+        let open: Vec<&str> = body.lines().filter(|line| line.starts_with("    pub ")).collect();
+        assert!(open.is_empty(), "{name} shows {open:?} to other rooms");
+        parts += 1;
+    }
+    assert!(parts > 12, "hardly a part was found: {parts}");
+}

@@ -1,0 +1,11 @@
+//! The program as a process of its own, and the rules about the source tree.
+
+mod support;
+
+mod cluster;
+mod configuration;
+mod connections;
+mod imports;
+mod memory;
+mod ping;
+mod start;

@@ -1,0 +1,211 @@
+//! Clusters of three and five nodes, with real sockets and disks: what happens when nodes fail and come
+//! back, and what people can do about it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::thread;
+
+use ringlane_cluster_control::{Question, StandingStatus, Status};
+use ringlane_cluster_core::Shard;
+
+use crate::support::{Cluster, now, wait};
+
+/// They wait most of the time, so all of them run at once.
+#[test]
+fn clusters_go_on_whatever_happens() {
+    let scenarios: [(&str, fn()); 7] = [
+        ("a killed leader", a_killed_leader_is_replaced_and_comes_back),
+        ("a lost folder", who_comes_back_without_its_folder_is_somebody_new),
+        ("a cut-off leader", a_leader_that_is_cut_off_stops_before_others_take_over),
+        ("five nodes", five_nodes_go_on_without_two),
+        ("a takeover", who_was_away_while_the_cluster_was_taken_over_joins_anew),
+        ("an end in good order", who_is_about_to_end_leads_nothing_and_keeps_its_copies),
+        ("people", people_change_weights_and_drain_nodes),
+    ];
+    thread::scope(|scope| {
+        for (name, run) in scenarios {
+            thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, run).unwrap();
+        }
+    });
+}
+
+fn a_killed_leader_is_replaced_and_comes_back() {
+    let mut cluster = Cluster::whole(3);
+    cluster.wait_for_voters(3);
+    let first = cluster.leader();
+    let leader = wait("another leads when the first steps down", || {
+        cluster.nodes[first].handle.as_ref().unwrap().leadership().step_down();
+        Some(cluster.leader()).filter(|leader| *leader != first)
+    });
+    let name = cluster.nodes[leader].lanes.name().unwrap();
+    cluster.nodes[leader].kill();
+    let before = wait("the others lead all shards", || {
+        let status = cluster.status().filter(|status| status.shards.led == 1024)?;
+        let gone = status.nodes.iter().find(|node| node.node == name)?;
+        (status.leader.as_ref() != Some(&name) && gone.leads == 0).then_some(status)
+    });
+    // With its folder it is the same node, and has to copy everything.
+    cluster.nodes[leader].start().unwrap();
+    let status = cluster.wait_until_whole(3);
+    let node = status.nodes.iter().find(|node| node.node == name).unwrap();
+    assert_eq!((node.starts, node.copies, status.nodes.len()), (2, 1024, 3));
+    assert_eq!(status.cluster, before.cluster);
+}
+
+fn who_comes_back_without_its_folder_is_somebody_new() {
+    let mut cluster = Cluster::whole(3);
+    let follower = (cluster.leader() + 1) % 3;
+    let old = cluster.nodes[follower].lanes.name().unwrap();
+    cluster.nodes[follower].kill();
+    for node in [(follower + 1) % 3, (follower + 2) % 3] {
+        // Its lease lasts on, but nobody is told that all is well.
+        let status = cluster.nodes[node].ask(Question::Status);
+        assert!(!status.as_ref().is_ok_and(Status::is_whole), "{status:?}");
+    }
+    fs::remove_dir_all(cluster.nodes[follower].folder()).unwrap();
+    cluster.nodes[follower].start().unwrap();
+    let new = wait("it joins", || {
+        let name = cluster.nodes[follower].lanes.name()?;
+        let status = cluster.status()?;
+        let node = status.nodes.iter().find(|node| node.node == name)?;
+        (node.lives == Some(true)).then_some(name)
+    });
+    assert_ne!(old, new);
+    // Nobody else says that the old one will never come back.
+    wait("the old one is removed", || {
+        let status = cluster.status()?;
+        let gone = status.nodes.iter().find(|node| node.node == old)?;
+        if gone.standing != StandingStatus::Removed {
+            // On a busy machine there may be no answer in time, and then it is asked again.
+            let _ = cluster.nodes[follower].ask(Question::Remove { node: old.clone() });
+        }
+        ((gone.standing, gone.copies) == (StandingStatus::Removed, 0)).then_some(())
+    });
+    cluster.wait_until_whole(3);
+    // The new one votes in its place.
+    cluster.wait_for_voters(3);
+}
+
+/// Which node takes writes of each shard at one moment, as their lanes go by it.
+fn who_writes(cluster: &Cluster) -> BTreeMap<Shard, usize> {
+    let versions = || -> Vec<Option<u64>> {
+        cluster.nodes.iter().map(|node| node.lanes.table().map(|table| table.version)).collect()
+    };
+    loop {
+        let (before, now) = (versions(), now());
+        let shards: Vec<Vec<Shard>> =
+            cluster.nodes.iter().map(|node| node.lanes.takes_writes_of(now)).collect();
+        if versions() != before {
+            continue; // What one of them said may have been over before the next was asked.
+        }
+        let mut writers = BTreeMap::new();
+        for (at, shards) in shards.into_iter().enumerate() {
+            for shard in shards {
+                let other = writers.insert(shard, at);
+                assert_eq!(other, None, "{shard:?} has two writers, {at} is one");
+            }
+        }
+        return writers;
+    }
+}
+
+fn a_leader_that_is_cut_off_stops_before_others_take_over() {
+    let cluster = Cluster::whole(3);
+    let leader = cluster.leader();
+    wait("all shards take writes", || (who_writes(&cluster).len() == 1024).then_some(()));
+    cluster.switchboard.cut_off(leader);
+    wait("the others take all writes", || {
+        let writers = who_writes(&cluster);
+        (writers.len() == 1024 && !writers.values().any(|at| *at == leader)).then_some(())
+    });
+    wait("it knows that it leads no more", || {
+        cluster.nodes[leader].status()?.leader.is_none().then_some(())
+    });
+    cluster.switchboard.heal();
+    cluster.wait_until_whole(3);
+    wait("all shards take writes", || (who_writes(&cluster).len() == 1024).then_some(()));
+}
+
+fn five_nodes_go_on_without_two() {
+    let mut cluster = Cluster::whole(5);
+    cluster.wait_for_voters(5);
+    let leader = cluster.leader();
+    for node in [leader, (leader + 1) % 5] {
+        cluster.nodes[node].kill();
+    }
+    // Each shard has three copies, so each has one left, and all of them are led by who lives.
+    wait("the others take all writes", || (who_writes(&cluster).len() == 1024).then_some(()));
+}
+
+fn who_was_away_while_the_cluster_was_taken_over_joins_anew() {
+    let mut cluster = Cluster::whole(3);
+    let before = cluster.wait_until_whole(3);
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    wait("a single one of three decides nothing", || {
+        (cluster.nodes[0].status()?.leader.is_none()
+            && cluster.nodes[0].lanes.writes_until() < now())
+        .then_some(())
+    });
+    let version = cluster.nodes[0].lanes.table().unwrap().version;
+    let done = "nothing to take over";
+    wait("it takes over", || match cluster.nodes[0].ask(Question::Takeover) {
+        Ok(_) => Some(()),
+        // An answer may have come too late.
+        Err(error) => error.contains(done).then_some(()),
+    });
+    let after = wait("it leads", || cluster.status());
+    assert_eq!(after.cluster, before.cluster);
+    assert!(after.generation > before.generation);
+    cluster.nodes[0].is_refused(&Question::Takeover, done);
+    assert!(cluster.nodes[0].lanes.table().unwrap().version > version);
+    for node in 1..3 {
+        cluster.nodes[node].start().unwrap();
+    }
+    let status = cluster.wait_until_whole(3);
+    assert_eq!((status.generation, status.nodes.len()), (after.generation, 3));
+}
+
+fn who_is_about_to_end_leads_nothing_and_keeps_its_copies() {
+    let cluster = Cluster::whole(3);
+    let name = cluster.nodes[0].lanes.name();
+    cluster.nodes[0].lanes.resign();
+    let status = wait("others lead, and nobody gives anything back", || {
+        let status = cluster.status().filter(Status::is_whole)?;
+        let node = status.nodes.iter().find(|node| Some(&node.node) == name.as_ref())?;
+        (node.leads == 0).then_some(status)
+    });
+    assert!(status.nodes.iter().all(|node| node.copies == 1024), "{status:?}");
+}
+
+fn people_change_weights_and_drain_nodes() {
+    let cluster = Cluster::whole(3);
+    let address = |node: usize| {
+        let address = &cluster.nodes[node].options.address;
+        format!("{}:{}", address.host, address.port)
+    };
+    let nobody = Question::Drain { node: "cache9".to_owned() };
+    cluster.nodes[0].is_refused(&nobody, "there is no node cache9");
+    // Any node may be asked.
+    let weights = vec![(address(0), 3), (address(1), 1)];
+    let status = cluster.nodes[2].insist(&Question::Weights { weights });
+    let weight = |status: &Status, node: usize| {
+        status.nodes.iter().find(|found| found.address == address(node)).unwrap().weight
+    };
+    assert_eq!((weight(&status, 0), weight(&status, 1), weight(&status, 2)), (3, 1, 1));
+    let heavy = |status: &Status| {
+        status.nodes.iter().any(|node| node.address == address(0) && node.leads > 600)
+    };
+    wait("the heavy one leads most", || cluster.status().filter(heavy));
+    let version = cluster.nodes[2].insist(&Question::Drain { node: address(1) }).version;
+    wait("who watches sees it go on", || {
+        let watched = cluster.nodes[0].ask(Question::Watch { version }).ok()?;
+        (watched.version > version).then_some(())
+    });
+    let drained = |status: &Status| {
+        let node = status.nodes.iter().find(|node| node.address == address(1));
+        node.is_some_and(|node| node.copies == 0 && node.standing == StandingStatus::Drains)
+    };
+    let status = wait("it has given all away", || cluster.status().filter(drained));
+    assert_eq!(status.shards.led, 1024);
+}

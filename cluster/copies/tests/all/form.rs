@@ -1,0 +1,168 @@
+//! What lanes of different nodes say to each other, as bytes: nodes of other versions read and write the same, and
+//! no bytes do harm.
+
+use ringlane_base::{HashSeed, LaneId, Millis, SLOT_COUNT, Shard};
+use ringlane_cluster_copies::{Copies, Group, Wishes};
+use ringlane_cluster_core::bundle::{self, Bundle, Part, Saying};
+use ringlane_cluster_core::replication::{
+    Beat, Body, CopyNumber, GroupId, Have, History, Message, Slice, Stage,
+};
+use ringlane_cluster_core::topology::{Address, Entry, NodeFacts, RowChange, Standing, Topology};
+use ringlane_cluster_core::wire::{Malformed, Wire};
+use ringlane_cluster_core::{Epoch, Member, NodeId, Start, Step, Version};
+use ringlane_store::{Options, Store};
+
+/// The bundle of `sayings` in form 1.
+const FORM_1: &str = "\
+    01881300000000000000e803000000000000018403000000000000020700030000000000000002000000000000000009\
+    000000000000000100000000000000040000000000000002000300000000000000050000000000000005000000000000\
+    000a0000000105000000000000000c0300000000000000060000000000000005000000000000000a0000000105000000\
+    000000000c02070003000000000000000200000000000000010100000000000000030000000000000006000000000000\
+    000100000000000000000200010000000000000004000000000000000300000000000000060000000000000000000500\
+    0000000000000a0000000105000000000000000c02070003000000000000000200000000000000010100000001000000\
+    0300000000000000060000000000000000010105000000000000000a0000000105000000000000000c02070003000000\
+    000000000200000000000000020900000000000000010000000001000000030000000000000006000000000000000207\
+    000300000000000000020000000000000002090000000000000001000000010300000000000000060000000000000002\
+    070003000000000000000200000000000000020900000000000000010000000203000000000000000600000000000000\
+    020700030000000000000002000000000000000209000000000000000100000003030000000000000006000000000000\
+    000308000000000000000400000070617274040800000007000300000000000000020000000000000000090000000000\
+    00000100000000000000040000000000000001000300000000000000050000000000000005000000000000000a000000\
+    0105000000000000000c";
+
+const SHARD: u16 = 7;
+
+fn shard() -> Shard {
+    Shard::new(SHARD).unwrap()
+}
+
+fn member(node: u64) -> Member {
+    Member { node: NodeId(node), start: Start(1), lane: LaneId(0) }
+}
+
+fn place(epoch: u64, number: u64) -> GroupId {
+    GroupId { epoch: Epoch(epoch), number }
+}
+
+/// Each thing that is said, once.
+fn sayings() -> Vec<Saying<Group>> {
+    let message = |body| Message { epoch: Epoch(3), seat: Version(2), body };
+    let say = |body| Saying::Shard { shard: shard(), message: message(body) };
+    let payload = || Group::new(&[1, 5, 0, 0, 0, 0, 0, 0, 0, 12], Millis(5));
+    let group = |number| ringlane_cluster_core::replication::Group {
+        place: place(3, number),
+        payload: payload(),
+    };
+    let mut history = History::default();
+    history.push(place(1, 4));
+    history.push(place(3, 6));
+    let slice = |index, history, is_last| Slice {
+        copy: CopyNumber(1),
+        index,
+        after: place(3, 6),
+        history,
+        beside: index > 0,
+        is_last,
+        payload: payload(),
+    };
+    let have = |stage| {
+        let (beat, copy) = (Beat(9), CopyNumber(1));
+        say(Body::Have(Have { beat, copy, stage, last: place(3, 6) }))
+    };
+    let frame = |groups| Body::Frame { beat: Beat(9), after: place(1, 4), groups };
+    vec![
+        Saying::Ask(1_000),
+        Saying::Answer(900),
+        say(frame(vec![group(5), group(6)])),
+        say(Body::Slice(Box::new(slice(0, Some(history), false)))),
+        say(Body::Slice(Box::new(slice(1, None, true)))),
+        have(Stage::Slices(1)),
+        have(Stage::Whole),
+        have(Stage::Lost),
+        have(Stage::Ends),
+        Saying::Part(Part { number: 8, offset: 0, bytes: b"part".to_vec() }),
+        Saying::Rest { number: 8, shard: shard(), message: message(frame(vec![group(5)])) },
+    ]
+}
+
+fn bundle_of(sayings: &[Saying<Group>]) -> Vec<u8> {
+    let mut bundle = bundle::begin(Millis(5_000));
+    for saying in sayings {
+        saying.write(&mut bundle);
+    }
+    bundle
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from_digit(digit.into(), 16).unwrap()).collect()
+}
+
+fn from_hex(text: &str) -> Vec<u8> {
+    let pairs = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16));
+    pairs.collect::<Result<_, _>>().unwrap()
+}
+
+#[test]
+fn a_bundle_of_this_form_is_written_and_read_as_ever() {
+    assert_eq!(hex(&bundle_of(&sayings())), FORM_1);
+    let bytes = from_hex(FORM_1);
+    let mut bundle = Bundle::open(&bytes).unwrap();
+    assert_eq!(bundle.steady, Millis(5_000));
+    let read: Result<Vec<Saying<Group>>, Malformed> =
+        std::iter::from_fn(|| bundle.take()).collect();
+    assert_eq!(read.as_deref(), Ok(&sayings()[..]));
+    assert!(matches!(Bundle::open(&[2]), Err(Malformed::OtherForm(2))), "a form of the future");
+}
+
+/// A lane that leads a shard, and one that follows it.
+fn lanes() -> [(Copies, Store); 2] {
+    let mut table = Topology::default();
+    for node in 1..=2 {
+        let facts = NodeFacts {
+            start: Start(1),
+            lanes: 1,
+            weight: 1,
+            standing: Standing::Serves,
+            address: Address::default(),
+        };
+        table.apply(&Entry::Node { node: NodeId(node), facts });
+    }
+    for (version, step) in (0..).zip([Step::Begin(member(1)), Step::Add(member(2))]) {
+        let (shard, version) = (shard(), Version(version));
+        assert_eq!(table.apply(&Entry::Rows(vec![RowChange { shard, version, step }])), []);
+    }
+    [1, 2].map(|node| {
+        let slots = 0..SLOT_COUNT as u16;
+        let options = Options { hash_seed: HashSeed(7), random_seed: 7, databases: 1, slots };
+        let mut store = Store::new(options);
+        let mut copies = Copies::new(member(node), 1 << 20, &mut store);
+        copies.read_table(&table, &mut store, Millis(0), &mut Wishes::default());
+        (copies, store)
+    })
+}
+
+#[test]
+fn no_bytes_do_harm() {
+    let mut random = fastrand::Rng::with_seed(7);
+    let whole = from_hex(FORM_1);
+    let mut lanes = lanes();
+    let mut now = 0;
+    let mut refused = 0;
+    for _ in 0..20_000 {
+        let mut bytes = whole.clone();
+        bytes.truncate(random.usize(..=bytes.len()));
+        for _ in 0..random.usize(..4) {
+            if let Some(byte) = random.choice(&mut bytes) {
+                *byte = random.u8(..);
+            }
+        }
+        now += random.u64(..100);
+        for (from, (copies, store)) in [2, 1].into_iter().zip(&mut lanes) {
+            let (now, mut wishes) = (Millis(now), Wishes::default());
+            let heard = copies.hear(member(from), &bytes, store, now, &mut wishes);
+            refused += usize::from(heard.is_err());
+            copies.turn(store, now, &mut wishes);
+        }
+    }
+    assert!(refused > 10_000, "{refused}");
+}

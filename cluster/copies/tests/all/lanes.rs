@@ -1,0 +1,111 @@
+//! Lanes of several nodes with their stores: what one writes, the others have.
+
+use ringlane_base::Slot;
+use ringlane_cluster_core::Step;
+use ringlane_store::{Effect, Removal, Role};
+
+use crate::world::{DATABASE, World, shard_of};
+
+#[test]
+fn a_shard_is_copied_and_followed_and_led_by_another() {
+    let mut world = World::new(3);
+    let shard = shard_of("key");
+    world.change(shard, Step::Begin(world.member(0)));
+    world.settle();
+    assert!(world.nodes[0].copies.takes_writes(shard));
+    world.nodes[0].lane.check("SET key before", "+OK");
+    world.change(shard, Step::Add(world.member(1)));
+    world.change(shard, Step::Add(world.member(2)));
+    world.settle();
+    assert_eq!(world.table.row(shard).unwrap().in_sync().count(), 3, "{:?}", world.table);
+    world.nodes[0].lane.check("APPEND key -after", ":12");
+    world.settle();
+    let replica = world.nodes[0].copies.replica(shard).unwrap();
+    assert_eq!(replica.strong(), replica.last().unwrap().number);
+    assert_eq!(world.compare(&["key"]), 2);
+    // Handed over: the first primary follows.
+    world.change(shard, Step::Prefer(world.member(1)));
+    world.settle();
+    assert_eq!(world.table.row(shard).unwrap().primary, Some(world.member(1)));
+    assert!(world.nodes[1].copies.takes_writes(shard));
+    assert_eq!(world.nodes[0].lane.store.role(shard), Role::Followed);
+    world.nodes[1].lane.check("GET key", "\"before-after\"");
+    world.nodes[1].lane.check("SET key 7", "+OK");
+    world.settle();
+    assert_eq!(world.compare(&["key"]), 2);
+    world.change(shard, Step::Leave(world.member(0)));
+    world.settle();
+    assert_eq!(world.nodes[0].lane.store.role(shard), Role::Absent);
+    assert_eq!(world.nodes[0].lane.store.shard_counts(shard).keys, 0);
+}
+
+/// The rest of the shard is empty and has been gone through when the key comes.
+#[test]
+fn a_key_that_is_written_while_a_copy_waits_is_not_lost() {
+    let mut world = World::new(2);
+    let shard = shard_of("key");
+    world.change(shard, Step::Begin(world.member(0)));
+    world.settle();
+    let at_work = shard.slots().find(|slot| *slot != Slot::of(b"key")).unwrap();
+    world.nodes[0].lane.store.pin(at_work);
+    world.change(shard, Step::Add(world.member(1)));
+    world.settle();
+    world.nodes[0].lane.check("SET key value", "+OK");
+    world.settle();
+    assert_eq!(world.row(shard).in_sync().count(), 1);
+    world.nodes[0].lane.store.unpin(at_work);
+    world.settle();
+    assert_eq!(world.compare(&["key"]), 1);
+}
+
+/// A copy that lacks something: what is changed there does not fit.
+#[test]
+fn a_copy_that_differs_is_taken_anew() {
+    for nodes in [2, 3] {
+        let mut world = World::new(nodes);
+        let shard = shard_of("key");
+        world.change(shard, Step::Begin(world.member(0)));
+        for other in 1..nodes as usize {
+            world.change(shard, Step::Add(world.member(other)));
+        }
+        world.settle();
+        world.nodes[0].lane.check("RPUSH key one two", ":2");
+        world.settle();
+        assert_eq!(world.compare(&["key"]), nodes as usize - 1);
+        let store = &mut world.nodes[1].lane.store;
+        let key = store.key(DATABASE, b"key").into();
+        store.apply(&Effect::Remove { key, cause: Removal::Deleted }).unwrap();
+        world.nodes[0].lane.check("LSET key 1 other", "+OK");
+        world.misfits = 1;
+        world.settle();
+        assert_eq!(world.nodes[1].copies.stats().misfits, 1);
+        assert_eq!(world.compare(&["key"]), nodes as usize - 1);
+        assert_eq!(world.row(shard).in_sync().count(), nodes as usize);
+    }
+}
+
+/// It is the only one that is left, and better than none. Others are copied anew from it.
+#[test]
+fn a_copy_that_differs_leads_if_there_is_no_other() {
+    let mut world = World::new(3);
+    let shard = shard_of("key");
+    world.change(shard, Step::Begin(world.member(0)));
+    world.change(shard, Step::Add(world.member(1)));
+    world.settle();
+    world.nodes[0].lane.check("RPUSH key one two", ":2");
+    world.nodes[0].lane.check("SET {key}2 text", "+OK");
+    world.settle();
+    let store = &mut world.nodes[1].lane.store;
+    let key = store.key(DATABASE, b"key").into();
+    store.apply(&Effect::Remove { key, cause: Removal::Deleted }).unwrap();
+    world.nodes[0].lane.check("LSET key 1 other", "+OK");
+    world.misfits = 1;
+    world.turns(1);
+    world.restart(0);
+    world.settle();
+    assert_eq!(world.row(shard).primary, Some(world.member(1)));
+    world.change(shard, Step::Add(world.member(2)));
+    world.settle();
+    world.nodes[1].lane.check("GET {key}2", "\"text\"");
+    assert_eq!(world.compare(&["key", "{key}2"]), 1);
+}

@@ -1,0 +1,266 @@
+//! Nodes whose shards are written with random commands of every type, while keys expire and are evicted, values
+//! are at work elsewhere, links break, primaries change and nodes start anew: whenever a member has all that the
+//! primary has, both hold the same.
+
+use ringlane_base::{HashSeed, SLOT_COUNT, Slot};
+use ringlane_cluster_core::{Member, Step};
+use ringlane_command::HandlerLimits;
+use ringlane_store::{Detail, Limits, Listener, Options, Policy, Store, Traces};
+
+use crate::support::Lane;
+use crate::support::lines::{random_line, stream_line};
+use crate::world::{Ahead, DATABASE, World, shard_of};
+
+/// The names of a tag are of one slot, each of another shard.
+const TAGS: [&str; 3] = ["a", "b", "c"];
+const NAMES_PER_TAG: usize = 6;
+const STEPS: usize = 3_000;
+
+struct Run {
+    world: World,
+    random: fastrand::Rng,
+    names: Vec<Vec<String>>,
+    lent: Option<Lent>,
+    /// How often somebody was found to have all.
+    equal: usize,
+    late: usize,
+}
+
+/// Keys of a tag that are at work on a store of their own.
+struct Lent {
+    at: usize,
+    by: Member,
+    tag: usize,
+    elsewhere: Lane,
+}
+
+impl Run {
+    fn new(seed: u64, nodes: usize) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut clock = |by: i64| random.i64(-by..by);
+        let ahead: Vec<Ahead> = (0..nodes)
+            .map(|_| Ahead {
+                wall_ms: clock(5_000),
+                steady_ms: clock(1_000_000),
+                boot_ms: clock(1_000_000_000),
+            })
+            .collect();
+        let name = |tag: &&str| (0..NAMES_PER_TAG).map(|n| format!("{{{tag}}}{n}")).collect();
+        let names = TAGS.iter().map(name).collect();
+        let world = World::with_clocks(&ahead);
+        Self { world, random, names, lent: None, equal: 0, late: 0 }
+    }
+
+    fn names(&self, tag: usize) -> Vec<String> {
+        self.names[tag].clone()
+    }
+
+    fn step(&mut self) {
+        if self.random.u8(..100) == 0 {
+            self.world.lost = [0, 0, 10][self.random.usize(..3)];
+        }
+        for _ in 0..self.random.usize(..6) {
+            self.command();
+        }
+        match self.random.u16(..400) {
+            0..6 => self.change_seats(),
+            6..10 => self.fail_over(),
+            10..14 => {
+                let nodes = self.world.nodes.len();
+                let (a, b) = (self.random.usize(..nodes), self.random.usize(..nodes));
+                self.world.cut(a, b, self.random.u64(..2_000));
+            }
+            14 => {
+                let at = self.random.usize(..self.world.nodes.len());
+                self.lent.take_if(|lent| lent.at == at);
+                self.world.restart(at);
+            }
+            15..20 => self.limit(),
+            20..60 if self.lent.is_none() => self.lend(),
+            60..75 => self.give_back(),
+            _ => {}
+        }
+        let after_ms = if self.random.u8(..50) == 0 { 700 } else { self.random.u64(..20) };
+        self.world.turns(after_ms);
+        for tag in 0..TAGS.len() {
+            if self.lent.as_ref().is_none_or(|lent| lent.tag != tag) {
+                let names = self.names(tag);
+                let names: Vec<&str> = names.iter().map(String::as_str).collect();
+                self.equal += self.world.compare(&names);
+            }
+        }
+    }
+
+    /// Somebody who takes writes runs a command.
+    fn command(&mut self) {
+        let (at, tag) =
+            (self.random.usize(..self.world.nodes.len()), self.random.usize(..TAGS.len()));
+        let names = self.names(tag);
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let line = line(&mut self.random, &names);
+        // Some clients have it kept when they write.
+        let traces = Traces { updated: self.random.u8(..6) == 0, ..Traces::default() };
+        if let Some(lent) = self.lent.as_mut().filter(|lent| lent.at == at && lent.tag == tag) {
+            lent.elsewhere.store.set_traces(traces);
+            lent.elsewhere.say(&line);
+            return;
+        }
+        let node = &mut self.world.nodes[at];
+        if node.copies.takes_writes(shard_of(TAGS[tag])) {
+            if self.random.u16(..300) == 0 && self.lent.is_none() {
+                node.lane.say("FLUSHALL");
+            }
+            node.lane.store.set_traces(traces);
+            node.lane.say(&line);
+            if self.random.bool() {
+                node.lane.store.end_group();
+            }
+        }
+    }
+
+    fn try_step(&mut self, tag: usize, step: Step) {
+        self.world.try_change(shard_of(TAGS[tag]), step);
+    }
+
+    fn change_seats(&mut self) {
+        let tag = self.random.usize(..TAGS.len());
+        let member = self.world.member(self.random.usize(..self.world.nodes.len()));
+        let step = match self.random.u8(..8) {
+            0 => Step::Leave(member),
+            1..4 => Step::Prefer(member),
+            _ => Step::Add(member),
+        };
+        self.try_step(tag, step);
+        if self.world.row(shard_of(TAGS[tag])).epoch.0 == 0 {
+            self.try_step(tag, Step::Begin(member));
+        }
+    }
+
+    /// Somebody who lives is taken for dead.
+    fn fail_over(&mut self) {
+        let lent = self.lent.as_ref().map(|lent| lent.tag).filter(|_| self.random.bool());
+        let tag = lent.unwrap_or_else(|| self.random.usize(..TAGS.len()));
+        self.try_step(tag, Step::Fence);
+    }
+
+    fn limit(&mut self) {
+        let policy = Policy::ALL[self.random.usize(..Policy::ALL.len())];
+        let at = self.random.usize(..self.world.nodes.len());
+        let store = &mut self.world.nodes[at].lane.store;
+        let bytes_max = self
+            .random
+            .bool()
+            .then(|| store.memory().total().saturating_sub(self.random.usize(..1 << 20)));
+        store.set_limits(Limits { bytes_max, entries_max: None, policy });
+    }
+
+    fn lend(&mut self) {
+        let tag = self.random.usize(..TAGS.len());
+        let Some(at) = self.world.primary(shard_of(TAGS[tag])) else { return };
+        let by = self.world.member(at);
+        let store = &mut self.world.nodes[at].lane.store;
+        let options = Options {
+            hash_seed: HashSeed(7),
+            random_seed: 7,
+            databases: 1,
+            slots: 0..SLOT_COUNT as u16,
+        };
+        let limits = HandlerLimits { databases: 1, ..HandlerLimits::default() };
+        let mut elsewhere = Lane { store: Store::new(options), limits, ..Lane::default() };
+        elsewhere.store.begin_turn(store.now());
+        store.pin(Slot::of(TAGS[tag].as_bytes()));
+        for name in &self.names[tag] {
+            let key = store.key(DATABASE, name.as_bytes());
+            elsewhere.store.give_back(&key, store.lend(&key));
+        }
+        elsewhere.store.listen(Listener::Followers, store.listening());
+        self.lent = Some(Lent { at, by, tag, elsewhere });
+    }
+
+    fn give_back(&mut self) {
+        let Some(Lent { at, by, tag, mut elsewhere }) = self.lent.take() else { return };
+        let node = &mut self.world.nodes[at];
+        assert_eq!(node.me, by);
+        self.late += usize::from(!node.copies.takes_writes(shard_of(TAGS[tag])));
+        let store = &mut node.lane.store;
+        let effects = elsewhere.store.take_effects();
+        elsewhere.store.listen(Listener::Followers, Detail::Nothing);
+        for name in &self.names[tag] {
+            let key = store.key(DATABASE, name.as_bytes());
+            elsewhere.store.pin(key.slot);
+            store.give_back(&key, elsewhere.store.lend(&key));
+        }
+        store.tell(&effects);
+        store.end_group();
+        store.unpin(Slot::of(TAGS[tag].as_bytes()));
+    }
+
+    /// Nothing fails any more: all have all. Gives how many copies have taken the place of others.
+    fn heal(mut self) -> u64 {
+        self.give_back();
+        self.world.lost = 0;
+        for node in &mut self.world.nodes {
+            node.lane.store.set_limits(Limits::default());
+        }
+        for _ in 0..5 {
+            for tag in 0..TAGS.len() {
+                for at in 0..self.world.nodes.len() {
+                    self.try_step(tag, Step::Add(self.world.member(at)));
+                }
+            }
+            self.world.settle();
+        }
+        for tag in 0..TAGS.len() {
+            let names = self.names(tag);
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            let row = self.world.row(shard_of(names[0])).clone();
+            assert_eq!(self.world.compare(&names), self.world.nodes.len() - 1, "{row:?}");
+        }
+        self.world.nodes.iter().map(|node| node.copies.stats().replaced).sum()
+    }
+}
+
+/// A command about some of these keys.
+fn line(random: &mut fastrand::Rng, names: &[&str]) -> String {
+    let mut name = || names[random.usize(..names.len())];
+    let (one, other) = (name(), name());
+    match random.u8(..60) {
+        // Too long to go at once.
+        0 => format!("SET {one} {}", "v".repeat(random.usize(200_000..500_000))),
+        1..8 => format!("RPUSH {one} {}", "v".repeat(random.usize(10_000..60_000))),
+        8..16 => stream_line(random, [one, other]),
+        _ => loop {
+            let line = random_line(random, names);
+            if !line.starts_with("SELECT") && !line.starts_with("FLUSH") {
+                return line;
+            }
+        },
+    }
+}
+
+/// Runs seeds, in which all must have happened that is looked for.
+fn check(seeds: std::ops::Range<u64>, nodes: usize) {
+    let (mut equal, mut late, mut replaced) = (0, 0, 0);
+    for seed in seeds {
+        println!("seed {seed}, {nodes} nodes");
+        let mut run = Run::new(seed, nodes);
+        for _ in 0..STEPS {
+            run.step();
+        }
+        (equal, late) = (equal + run.equal, late + run.late);
+        replaced += run.heal();
+    }
+    println!("{equal} times equal, {late} late changes, {replaced} copies replaced");
+    assert!(equal > STEPS && late > 0 && (replaced > 0 || nodes > 2));
+}
+
+#[test]
+fn who_has_all_holds_the_same() {
+    check(0..6, 3);
+}
+
+/// Where there is no third copy, the other one counts until a new one is whole.
+#[test]
+fn two_nodes_hold_the_same() {
+    check(100..106, 2);
+}

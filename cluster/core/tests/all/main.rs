@@ -1,0 +1,4 @@
+//! The pure state machines of a cluster.
+
+mod founding;
+mod topology;

@@ -1,0 +1,31 @@
+//! Commands on one store, checked against tables, models, Valkey and Redis.
+
+#![allow(clippy::unwrap_used, reason = "a panic is a failed test")]
+
+mod support;
+
+mod clocks;
+mod conditional;
+mod differential;
+mod differential_bits;
+mod differential_geo;
+mod differential_lists;
+mod differential_sets;
+mod differential_sorted;
+mod differential_streams;
+mod dump;
+mod effects;
+mod effects_of_each;
+mod every_type;
+mod followers;
+mod hashes;
+mod keys;
+mod lists;
+mod models;
+mod notices;
+mod rows;
+mod sets;
+mod sort;
+mod sorted;
+mod streams;
+mod strings;

@@ -1,0 +1,9 @@
+//! Scripts and functions on one store.
+
+#![allow(clippy::unwrap_used, reason = "a panic is a failed test")]
+
+mod support;
+
+mod effects;
+mod repairs;
+mod scripts;

@@ -1,0 +1,9 @@
+//! One store, checked against models.
+
+#![allow(clippy::unwrap_used, reason = "a panic is a failed test")]
+
+mod clocks;
+mod effects;
+mod groups;
+mod model;
+mod settle;

@@ -1,0 +1,10 @@
+//! The HTTP API of a real server.
+
+mod support;
+
+mod access;
+mod alerts;
+mod bad_input;
+mod cache;
+mod commands;
+mod console;

@@ -1,0 +1,87 @@
+# Sourced by scripts/test: installs what the tests need. Everything but system packages goes into $tools.
+
+# The servers whose replies are compared with ours, and the oldest versions that will do.
+peers=(valkey-server=9.1.0 redis-server=8.8.0)
+
+# A full disk causes confusing failures in the middle of a run, so it is checked first.
+need_space() {
+    local needed_gb=$1 free held
+    mkdir -p "$logs"
+    free=$(free_mb)
+    held=$(du -sm "$target" 2>/dev/null | awk '{ print $1 }')
+    # What an earlier run has written need not be written again.
+    [ $((free + held)) -ge $((needed_gb * 1024)) ] ||
+        fail "error: too little disk: the tests need $needed_gb GB for $target; it holds $held MB and $free MB are free"
+}
+
+# from_conda PACKAGE=VERSION PROGRAM: puts a program from conda-forge on the PATH. Fails without micromamba.
+# Each package gets an environment of its own, because Valkey and Redis exclude each other.
+from_conda() {
+    local environment=$tools/conda/${1/=/-} program=$2
+    if [ ! -e "$environment/installed" ]; then
+        command -v micromamba >/dev/null || return 1
+        say "installing $1 from conda-forge"
+        rm -rf "$environment"
+        micromamba create --yes --log-level error --prefix "$environment" \
+            --override-channels --channel conda-forge "$1" >/dev/null || return 1
+        touch "$environment/installed"
+    fi
+    mkdir -p "$tools/bin"
+    "$environment/bin/$program" --version >/dev/null 2>&1 && ln -sf "$environment/bin/$program" "$tools/bin/"
+}
+
+# from_debian PACKAGE PROGRAM: takes one program out of a package, which would start a service if it were installed.
+from_debian() {
+    local directory
+    directory=$(mktemp -d) || return 1
+    (cd "$directory" && apt-get download -qq "$1" && dpkg-deb --extract ./*.deb . && cp "usr/bin/$2" "$tools/bin/")
+    rm -rf "$directory"
+}
+
+# from_pypi NAME REQUIREMENT...: keeps the virtual environment $tools/NAME at these requirements.
+from_pypi() {
+    local environment=$tools/$1
+    shift
+    [ "$(cat "$environment/installed" 2>/dev/null)" != "$*" ] || return 0
+    python3 -m venv "$environment" && "$environment/bin/pip" install --quiet "$@" &&
+        echo "$*" >"$environment/installed"
+}
+
+# from_npm DIRECTORY: installs the packages that its package-lock.json names.
+from_npm() {
+    cmp -s "$1/package-lock.json" "$1/node_modules/installed" && return
+    (cd "$1" && npm ci --no-audit --no-fund --loglevel=error && cp package-lock.json node_modules/installed)
+}
+
+has_nextest() { cargo nextest --version >/dev/null 2>&1; }
+
+has_nightly() { command -v rustup >/dev/null && rustup run nightly rustc --version >/dev/null 2>&1; }
+
+# Prints the peers that are not on the PATH, or are too old.
+missing_peers() {
+    local peer name version
+    for peer in "${peers[@]}"; do
+        name=${peer%=*}
+        # A program named redis-server may be Valkey, so this goes by what it calls itself.
+        version=$("$name" --version 2>/dev/null | sed -n "s/^${name%-server} server v=\([0-9.]*\).*/\1/Ip")
+        printf '%s\n' "${peer#*=}" "${version:-0}" | sort -V -C || echo "$name ${peer#*=}"
+    done
+}
+
+# What the Rust tests need. They run without the programs from conda-forge, but more slowly and with skips.
+prepare_rust() {
+    local peer
+    mkdir -p "$logs" "$tools/bin"
+    need_build_tools
+    has_nextest || from_conda cargo-nextest=0.9.132 cargo-nextest ||
+        say "cargo-nextest is not installed, so the Rust tests run with cargo test, which takes longer"
+    for peer in "${peers[@]}"; do from_conda "$peer" "${peer%=*}"; done
+}
+
+prepare() {
+    prepare_rust
+    need redis-cli:redis-tools redis-benchmark:redis-tools node:nodejs npm:npm curl:curl
+    python3 -c 'import ensurepip, venv' 2>/dev/null || need no-such-command:python3-venv
+    # It is installed here because the stage runs in the background, where it would compete for apt's lock.
+    ! is_among asan "${selected[@]}" || has_nightly || need valgrind:valgrind
+}

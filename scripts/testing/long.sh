@@ -1,0 +1,73 @@
+# Sourced by scripts/test: the stages that only `scripts/test long` runs.
+
+fuzz_seconds=${TEST_FUZZ_SECONDS:-120}
+chaos_minutes=${TEST_CHAOS_MINUTES:-3}
+simulation_seeds=${TEST_SIMULATION_SEEDS:-5000}
+
+# Every later version must open this commit's files and join its clusters.
+first_release=9c438f5693cbffd2a1e8dafe972bea78e8721eb9
+
+# build_release COMMIT BINARY: builds the server of that commit as its users would, outside this clone.
+build_release() {
+    local sources code
+    sources=$(mktemp -d) || return 1
+    git archive "$1" | tar -x -C "$sources" &&
+        (cd "$sources" && CARGO_TARGET_DIR=target cargo build --release --locked -p ringlane) &&
+        install -D "$sources/target/release/ringlane" "$2"
+    code=$?
+    rm -rf "$sources"
+    return $code
+}
+
+# Tests this build against the first release and against the newest tagged one.
+stage_upgrade() {
+    git cat-file -e "$first_release^{commit}" 2>/dev/null ||
+        { skip "the released commit is not in this clone's history (git fetch --unshallow)" && return; }
+    local newest commit binary arguments=()
+    newest=$(git describe --tags --match 'v[0-9]*' --abbrev=0 2>/dev/null) || newest=$first_release
+    for commit in $(git rev-parse "$first_release" "$newest^{commit}" | uniq); do
+        binary=$tools/released/${commit:0:7}/ringlane
+        [ -x "$binary" ] || build_release "$commit" "$binary" || return 1
+        arguments+=("--released=$binary")
+    done
+    with_python_clients tests/upgrade "${arguments[@]}"
+}
+
+# The simulators with more seeds than the usual run gives them. The cluster simulator gets new seeds in each run.
+stage_simulation() {
+    local code=0 from
+    from=$(date +%s)000
+    "$target/$profile/ringlane-cluster-sim" --seeds "$simulation_seeds" --from "$from" &&
+        pass "$simulation_seeds simulated clusters from seed $from" || code=1
+    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
+    return $code
+}
+
+stage_long_chaos() {
+    stage_chaos --minutes "$chaos_minutes" --nodes 3 && stage_chaos --minutes "$chaos_minutes" --nodes 5
+}
+
+# Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.
+fuzz_one() {
+    local name=$1 log=$logs/fuzz-$1.log dictionary=()
+    [ ! -e "fuzz/$name.dict" ] || dictionary=(-dict="fuzz/$name.dict")
+    mkdir -p "fuzz/corpus/$name"
+    if cargo +nightly fuzz run "$name" "fuzz/corpus/$name" "fuzz/seeds/$name" -- \
+        "${dictionary[@]}" -max_total_time="$fuzz_seconds" -max_len=4096 -timeout=20 >"$log" 2>&1; then
+        pass "$name: $(grep '^Done ' "$log")"
+    else
+        echo "error: the fuzz target $name failed; the end of $log:"
+        tail -n 60 "$log"
+        return 1
+    fi
+}
+
+# Coverage-guided fuzzing of every target, one on each core.
+stage_fuzz() {
+    has_nightly || { skip "cargo-fuzz needs a nightly toolchain (rustup toolchain install nightly)" && return; }
+    command -v cargo-fuzz >/dev/null || cargo install --quiet --locked cargo-fuzz --root "$tools" || return 1
+    export CARGO_TARGET_DIR=$target/fuzz logs fuzz_seconds
+    export -f fuzz_one pass
+    cargo +nightly fuzz build || return 1
+    cargo +nightly fuzz list | xargs --max-procs "$(nproc)" --max-args 1 bash -c 'fuzz_one "$0"'
+}

@@ -1,0 +1,103 @@
+# Sourced by scripts/test: runs a stage, counts its tests from its log, and prints the summary.
+#
+# Each stage leaves NAME.log in $logs. The counts of this run are kept in $results, because stages run in subshells:
+# NAME.counts has the numbers, NAME.skips a count and a reason on each line, and NAME.rust-skips the lines that
+# tests/support/src/skips.rs writes.
+
+results=$logs/results.$$
+
+# skip REASON: called by a stage that cannot run, in whole or in part.
+skip() { echo "SKIPPED [1] $*"; }
+
+# pass WHAT: called by a stage for a check that no test runner counts.
+pass() { echo "PASSED $*"; }
+
+# Prints the passed and failed tests in a log, and the seconds for which cargo compiled.
+count_tests() {
+    awk '
+        function before(word,   i) { for (i = 2; i <= NF; i++) if ($i ~ "^" word) return $(i - 1); return 0 }
+        /^test result: / { passed += before("passed"); failed += before("failed") }  # cargo test
+        /^ +Summary \[/ { passed += before("passed"); failed += before("failed") + before("timed") }  # nextest
+        /^(=+ )?[0-9]+ (passed|failed|skipped|error).* in [0-9.]+s/ {  # pytest
+            passed += before("passed"); failed += before("failed") + before("error")
+        }
+        /^# pass [0-9]+$/ { passed += $3 }  # node --test
+        /^# (fail|cancelled) [0-9]+$/ { failed += $3 }
+        /^PASSED / { passed += 1 }  # `pass`
+        /^ +Finished .* in / { compiled += $NF + ($(NF - 1) ~ /^[0-9]+m$/ ? 60 * $(NF - 1) : 0) }
+        END { printf "%d %d %d\n", passed, failed, compiled }
+    ' "$1"
+}
+
+# Prints a count and a reason for each skip in a log. pytest reports skips as `skip` does, with a place before the reason.
+skips_in_log() {
+    sed -nE -e 's/^SKIPPED \[([0-9]+)\] ([^ ]+\.py(:[0-9]+)?: )?/\1 /p' -e 's/^ *ok [0-9]+ - .* # SKIP ?/1 /p' "$1"
+}
+
+# The same for the Rust tests that recorded a skip. A test with several reasons counts once.
+skips_of_rust() {
+    sort -u "$1" | awk -F '\t' '
+        { reasons[$1] = $1 in seen ? reasons[$1] "; " $2 : $2; seen[$1] }
+        END { for (test in reasons) print 1, reasons[test] }'
+}
+
+sum_of_counts() { awk '{ sum += $1 } END { print sum + 0 }'; }
+
+show_failure() {
+    # The lines after a match hold the message of a panic, or what node expected.
+    grep -E -A 3 '^(error|warning|E  |FAILED|not ok|---- |Diff in|==[0-9]+==)|panicked at' "$1" | head -80 >&2
+    say "-- the end of $1:"
+    tail -n 40 "$1" >&2
+    [ "$(free_mb)" -ge 200 ] || say "-- the disk is full: $(free_mb) MB are free for $target"
+}
+
+# stage NAME COMMAND...: runs the command and records its counts. A stage that reports no tests counts as one test.
+stage() {
+    local name=$1 log=$logs/$1.log result=$results/$1 begin=$SECONDS code passed failed skipped compiled
+    shift
+    mkdir -p "$results"
+    : >"$result.rust-skips"
+    say "== $name"
+    (TEST_SKIPS_FILE=$result.rust-skips "$@") >"$log" 2>&1
+    code=$?
+    read -r passed failed compiled < <(count_tests "$log")
+    skips_of_rust "$result.rust-skips" >"$result.skips"
+    # The test runner has counted these as passed.
+    passed=$((passed - $(sum_of_counts <"$result.skips")))
+    skips_in_log "$log" >>"$result.skips"
+    skipped=$(sum_of_counts <"$result.skips")
+    [ $code -eq 0 ] && [ $((passed + failed + skipped)) -eq 0 ] && passed=1
+    [ $code -ne 0 ] && [ "$failed" -eq 0 ] && failed=1
+    [ "$failed" -eq 0 ] || show_failure "$log"
+    echo "$passed $failed $skipped $((SECONDS - begin)) $compiled" >"$result.counts"
+    say "   $name: $passed passed, $failed failed, $skipped skipped, $((SECONDS - begin)) s"
+}
+
+has_failed() { [ -e "$results/$1.counts" ] && [ "$(cut -d ' ' -f 2 "$results/$1.counts")" -gt 0 ]; }
+
+# summarize NAME...: prints the counts of those stages that ran, the reasons for skips, and the total. Fails if a test did.
+summarize() {
+    local name passed failed skipped seconds compiled total=(0 0 0) row='%-11s %7s %7s %8s %8s %10s\n'
+    # shellcheck disable=SC2059 # The format is the constant above.
+    printf "\n$row" stage passed failed skipped seconds compiling
+    for name in "$@"; do
+        [ -e "$results/$name.counts" ] || continue
+        read -r passed failed skipped seconds compiled <"$results/$name.counts"
+        # shellcheck disable=SC2059
+        printf "$row" "$name" "$passed" "$failed" "$skipped" "$seconds" "$compiled"
+        total=($((total[0] + passed)) $((total[1] + failed)) $((total[2] + skipped)))
+    done
+    for name in "$@"; do
+        [ -e "$results/$name.skips" ] || continue
+        awk -v stage="$name" '
+            { count = $1; sub(/^[0-9]+ /, ""); counts[$0] += count }
+            END { for (reason in counts) printf "%s skipped %d: %s\n", stage, counts[reason], reason }
+        ' "$results/$name.skips" | sort
+    done
+    rm -rf "$results"
+    echo "The run took $((SECONDS / 60)) min $((SECONDS % 60)) s."
+    echo "${total[0]} passed, ${total[1]} failed, ${total[2]} skipped"
+    [ "${total[1]}" -eq 0 ]
+}
+
+free_mb() { df -Pm "$logs" | awk 'NR == 2 { print $4 }'; }

@@ -1,0 +1,32 @@
+//! The checks of the fuzz targets that need only public interfaces. They are part of the main workspace, so the usual
+//! test run lints them and replays their seeds without a nightly toolchain. `fuzz/` calls them under libFuzzer.
+
+pub mod lanes;
+pub mod parser;
+pub mod reply;
+pub mod restore;
+
+#[cfg(test)]
+mod tests {
+    use ringlane_testing::replay_fuzz_seeds;
+
+    #[test]
+    fn fuzz_seeds_of_lanes_pass() {
+        replay_fuzz_seeds("lanes", super::lanes::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_parser_pass() {
+        replay_fuzz_seeds("parser", super::parser::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_reply_pass() {
+        replay_fuzz_seeds("reply", super::reply::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_restore_pass() {
+        replay_fuzz_seeds("restore", super::restore::check);
+    }
+}
