@@ -1,6 +1,6 @@
 //! How nodes that know no cluster find one, or found exactly one. Each asks every address that it was
 //! given. If anybody knows a cluster, it joins that; founding needs all of them, and a promise of each
-//! to the one with the smallest id.
+//! to the one with the smallest id. A node that the others' lists do not name gets no promise, and joins later.
 //!
 //! ```text
 //! all heard, none knows a cluster, I am the smallest ─▶ ask for promises ─▶ have all at once ─▶ found
@@ -156,13 +156,14 @@ impl Founding {
         }
     }
 
-    /// Promises this node to another, if it is nobody else's and knows of none that comes first.
+    /// Promises this node to another, if it is nobody else's and the other has the smallest id that it has heard.
+    /// The other must be among the nodes that it asks: it would never learn of a cluster that any other node founded.
     fn promise(&mut self, to: NodeId, now: Millis) -> bool {
         if self.founds {
             return to == self.me;
         }
         let free = self.promised.is_none_or(|(whom, until)| whom == to || now >= until);
-        let first = self.nodes(now).all(|node| node >= to);
+        let first = self.nodes(now).min() == Some(to);
         if free && first {
             self.promised = Some((to, now.plus(PROMISE_MS)));
         }

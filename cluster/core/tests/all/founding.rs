@@ -1,6 +1,7 @@
 //! Nodes that start together, in any order and over a bad network, found one cluster and never two.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::NodeId;
@@ -22,6 +23,8 @@ struct Net {
     mail: Vec<(u64, usize, Mail)>,
     rng: fastrand::Rng,
     loss: u8,
+    /// Whether the first host's `--join` names the second.
+    names: fn(usize, usize) -> bool,
 }
 
 #[derive(Clone, Copy)]
@@ -45,7 +48,7 @@ impl Net {
         });
         let hosts = hosts.collect();
         let loss = rng.u8(..60);
-        Self { hosts, mail: vec![], rng, loss }
+        Self { hosts, mail: vec![], rng, loss, names: |_, _| true }
     }
 
     fn post(&mut self, now: u64, to: usize, mail: Mail) {
@@ -89,7 +92,8 @@ impl Net {
                     here.knows = Some(ClusterId { cluster, generation: 0, drawn: 0 });
                 }
                 if here.starts_at <= now && here.knows.is_none() {
-                    let addresses = (0..self.hosts.len()).map(address).collect();
+                    let named = (0..self.hosts.len()).filter(|other| (self.names)(host, *other));
+                    let addresses = named.map(address).collect();
                     self.give(now, host, FoundingInput::Addresses { names: 3, addresses });
                     self.give(now, host, FoundingInput::Tick);
                 }
@@ -129,8 +133,22 @@ impl Net {
 
 #[test]
 fn nodes_found_one_cluster_and_never_two() {
+    check_one_cluster_is_founded(2..6, |_, _| true);
+}
+
+#[test]
+fn nodes_that_are_not_named_found_no_second_cluster() {
+    check_one_cluster_is_founded(4..9, |_, other| other < 3);
+}
+
+#[test]
+fn nodes_that_name_only_each_other_found_one_cluster() {
+    check_one_cluster_is_founded(3..6, |host, other| host != other);
+}
+
+fn check_one_cluster_is_founded(counts: Range<usize>, names: fn(usize, usize) -> bool) {
     for seed in 0..100 {
-        let mut net = Net::new(seed, 2 + seed as usize % 4);
+        let mut net = Net { names, ..Net::new(seed, counts.start + seed as usize % counts.len()) };
         net.run(0, 40_000);
         net.loss = 0;
         net.run(40_000, 70_000);
