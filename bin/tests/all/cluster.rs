@@ -268,3 +268,14 @@ fn a_node_that_cannot_go_on_ends_with_its_reason() {
         "{log}"
     );
 }
+
+#[test]
+fn after_a_power_loss_the_cluster_serves_once_the_missing_node_is_removed() {
+    let net = Net::claim();
+    let missing = net.cluster(3, &[])[2].address();
+    let nodes = [1, 2].map(|node| net.start(node, &["--join", &net.join(3)]));
+    wait("it is away", || nodes[0].line_of(&missing).filter(|line| line.contains(" away ")));
+    nodes[0].ask_until(&["remove", &missing], &[]);
+    nodes[1].wait_until_whole();
+    assert_eq!(nodes[0].command("SET greeting hello"), "+OK");
+}

@@ -34,8 +34,12 @@ pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
     let all_known = hosts.iter().all(|host| grants.may_lead(host.node).is_some());
     let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
     let wanted = ring::place(&now, &hosts, COPIES);
+    // A replica that has no primary to copy from does not sync, so it is neither added nor counted.
+    let has_source = |row: &Row| {
+        row.primary.is_some_and(|it| !table.is_gone(it) && grants.dead_ms(it.node).is_none())
+    };
     let mut takes: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for (_, row) in table.rows() {
+    for (_, row) in table.rows().filter(|(_, row)| has_source(row)) {
         for seat in row.seats.iter().filter(|seat| !seat.in_sync && !table.is_gone(seat.member)) {
             *takes.entry(seat.member.node).or_default() += 1;
         }
@@ -43,14 +47,20 @@ pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
     let mut changes = Vec::new();
     for ((shard, row), wanted) in table.rows().zip(&wanted) {
         let may_take = |node: NodeId| {
-            grants.has_lease(node) && takes.get(&node).is_none_or(|count| *count < TAKES_MAX)
+            has_source(row)
+                && grants.has_lease(node)
+                && takes.get(&node).is_none_or(|count| *count < TAKES_MAX)
         };
         // Who cannot be reached may have everything: only `remove` or a new start says that it is gone.
         let lost = row.in_sync().all(|member| {
             table.is_gone(member)
                 || !(holds(Rule::EmptyWhenAllGone) || grants.has_lease(member.node))
         });
-        let may = May { take: &may_take, lead: &|node| grants.may_lead(node) == Some(true) };
+        let may = May {
+            begin: &|node| grants.has_lease(node),
+            take: &may_take,
+            lead: &|node| grants.may_lead(node) == Some(true),
+        };
         let step = step((shard, row), lost, wanted, table, &may);
         let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_))) else {
             continue;
@@ -76,6 +86,8 @@ fn holders(row: &Row, table: &Topology) -> Vec<NodeId> {
 
 /// What nodes may do now.
 struct May<'a> {
+    /// Start a shard empty. Nothing is copied for that, so `TAKES_MAX` does not apply.
+    begin: &'a dyn Fn(NodeId) -> bool,
     take: &'a dyn Fn(NodeId) -> bool,
     lead: &'a dyn Fn(NodeId) -> bool,
 }
@@ -95,7 +107,7 @@ fn step(
         return wanted
             .iter()
             .copied()
-            .filter(|node| (may.take)(*node))
+            .filter(|node| (may.begin)(*node))
             .find_map(member)
             .map(Step::Begin);
     }
@@ -138,7 +150,7 @@ mod tests {
     use ringlane_base::{LaneId, Millis};
 
     use super::*;
-    use crate::lease::{LogIndex, Question};
+    use crate::lease::{LogIndex, OVER_MS, Question};
     use crate::topology::Address;
     use crate::{Entry, Start};
 
@@ -161,6 +173,36 @@ mod tests {
         let change = |(shard, row): (Shard, &Row)| RowChange { shard, version: row.version, step };
         let changes = table.rows().map(change).collect();
         assert_eq!(table.apply(&Entry::Rows(changes)), [], "{step:?}");
+    }
+
+    /// Applies the plan until it is empty, and lets every new replica catch up at once.
+    fn settle(table: &mut Topology, grants: &Grants) {
+        for _ in 0..100 {
+            let changes = plan(table, grants);
+            if changes.is_empty() {
+                return;
+            }
+            for RowChange { shard, step, .. } in changes {
+                let then = match step {
+                    Step::Add(member) => Some(Step::InSync(member)),
+                    Step::Prefer(member) => Some(Step::Lead(member)),
+                    _ => None,
+                };
+                for step in [step].into_iter().chain(then) {
+                    let version = table.row(shard).unwrap().version;
+                    table.apply(&Entry::Rows(vec![RowChange { shard, version, step }]));
+                }
+            }
+        }
+        panic!("the plan does not come to an end");
+    }
+
+    /// So many nodes, with all replicas in sync.
+    fn settled(nodes: u64) -> (Topology, Grants) {
+        let (mut table, mut grants) = (Topology::with_shards(2 * TAKES_MAX), Grants::default());
+        (1..=nodes).for_each(|node| start(&mut table, &mut grants, node, 1, false));
+        settle(&mut table, &grants);
+        (table, grants)
     }
 
     fn steps(table: &Topology, grants: &Grants) -> Vec<Step> {
@@ -198,5 +240,24 @@ mod tests {
         assert_eq!(steps(&table, &fresh), [], "it has not heard of the other yet");
         start(&mut table, &mut fresh, 1, 1, true);
         assert_eq!(steps(&table, &fresh), [Step::Prefer(member(2, 1))]);
+    }
+
+    #[test]
+    fn shards_begin_empty_once_a_node_that_is_missing_after_a_power_loss_is_removed() {
+        let (mut table, mut grants) = settled(3);
+        (0..=OVER_MS / 50).for_each(|at| grants.tick(Millis(at * 50)));
+        (1..=2).for_each(|node| start(&mut table, &mut grants, node, 2, false));
+        assert_eq!(steps(&table, &grants), [], "only the missing node could give a copy");
+
+        // Earlier versions have added such replicas to the table.
+        for node in 1..=2 {
+            apply(&mut table, Step::Add(member(node, 2)));
+        }
+        let facts = table.node(NodeId(3)).unwrap().clone();
+        let facts = NodeFacts { standing: Standing::Removed, ..facts };
+        table.apply(&Entry::Node { node: NodeId(3), facts });
+        let steps = steps(&table, &grants);
+        assert_eq!(steps.len(), 2 * TAKES_MAX);
+        assert!(steps.iter().all(|step| matches!(step, Step::Begin(_))), "{steps:?}");
     }
 }
