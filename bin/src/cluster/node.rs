@@ -16,6 +16,10 @@ use sha2::{Digest, Sha256};
 /// How often it is looked whether others have taken over.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// How long a node that shuts down waits to be replaced as a Raft voter. It cannot tell whether the nodes that could
+/// replace it are running.
+const VOTE_MAX: Duration = Duration::from_secs(2);
+
 /// A node that runs.
 pub struct Node {
     lanes: Lanes,
@@ -116,7 +120,7 @@ impl Node {
         self.lanes.end_by(end);
     }
 
-    /// Has others lead what this node leads, and waits until its data is safe with them.
+    /// Has others lead what this node leads, and waits until its data and its vote are with them.
     pub fn hand_over(&self, deadline: Instant) {
         self.lanes.resign();
         while !self.lanes.are_spare() || !self.leadership.heirs_answer() {
@@ -130,6 +134,10 @@ impl Node {
             thread::sleep(LOOK);
         }
         self.leadership.step_down();
+        let deadline = deadline.min(Instant::now() + VOTE_MAX);
+        while self.leadership.has_spare_vote() && Instant::now() < deadline {
+            thread::sleep(LOOK);
+        }
     }
 
     /// Why the node cannot go on, if that is what ended the server.

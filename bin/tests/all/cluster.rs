@@ -279,3 +279,37 @@ fn after_a_power_loss_the_cluster_serves_once_the_missing_node_is_removed() {
     nodes[1].wait_until_whole();
     assert_eq!(nodes[0].command("SET greeting hello"), "+OK");
 }
+
+#[test]
+fn scaling_down_from_six_nodes_to_three_loses_no_key_and_one_more_may_die() {
+    const KEYS: u32 = 500;
+    let net = Net::claim();
+    let mut nodes = net.cluster(6, &["--shutdown-timeout", "600"]);
+    for key in 0..KEYS {
+        let set = format!("WITH strong SET key:{key} {key}");
+        wait("the key is stored", || (nodes[0].command(&set) == "+OK").then_some(()));
+    }
+    // The Raft leader and two other voters leave: a majority of the five.
+    let status = nodes[0].wait_until_whole();
+    nodes.sort_by_key(|node| {
+        let line = status.lines().find(|line| line.contains(&format!(" {} ", node.address())));
+        [" reads ", " votes ", " leads "]
+            .iter()
+            .position(|part| line.expect("listed").contains(part))
+    });
+    let mut leaving = nodes.split_off(3);
+    for node in &leaving {
+        node.signal(Signal::TERM);
+    }
+    for node in &mut leaving {
+        assert!(node.child.wait().expect("it ends").success());
+    }
+    nodes[0].wait_until_whole();
+    drop(nodes.pop());
+    let mut count = String::new();
+    wait("the last two nodes serve", || {
+        count = nodes[0].command("DBSIZE");
+        count.starts_with(':').then_some(())
+    });
+    assert_eq!(count, format!(":{KEYS}"));
+}

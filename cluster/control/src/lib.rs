@@ -146,6 +146,8 @@ pub(crate) enum Order {
     StepDown(oneshot::Sender<()>),
     /// Say whether those who lead shards in this node's place run now.
     HeirsAnswer(oneshot::Sender<bool>),
+    /// Say whether this node has a vote that another node could take.
+    HasSpareVote(oneshot::Sender<bool>),
     /// Say how the cluster is.
     Status(oneshot::Sender<door::Answer>),
     End,
@@ -170,6 +172,13 @@ impl Leadership {
         if self.0.blocking_send(Order::StepDown(done)).is_ok() {
             let _ = waits.blocking_recv();
         }
+    }
+
+    /// Whether this node is a Raft voter although the cluster has enough other nodes to do without it.
+    pub fn has_spare_vote(&self) -> bool {
+        let (answer, answered) = oneshot::channel();
+        self.0.blocking_send(Order::HasSpareVote(answer)).is_ok()
+            && answered.blocking_recv().unwrap_or(false)
     }
 
     /// Whether all other nodes that lead shards run now: each is asked, since the table knows of a crash only some

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use crate::ids::{Member, NodeId, Shard};
 use crate::lease::Grants;
 use crate::ring::{self, Host};
-use crate::row::{Row, Seat, Step};
+use crate::row::{IN_SYNC_MIN, Row, Seat, Step};
 use crate::rules::{Rule, holds};
-use crate::topology::{NodeFacts, RowChange, Standing, Topology};
+use crate::topology::{RowChange, Standing, Topology};
 
 /// Copies of each shard, if there are as many nodes.
 pub const COPIES: usize = 3;
@@ -21,15 +21,7 @@ pub const TAKES_MAX: usize = 128;
 
 /// What should change next; at most one step a shard.
 pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
-    let serves = |node: NodeId, facts: &NodeFacts| {
-        facts.standing == Standing::Serves
-            && grants.dead_ms(node).is_none_or(|dead_ms| dead_ms < REPLACE_MS)
-    };
-    let hosts: Vec<Host> = table
-        .nodes()
-        .filter(|(node, facts)| serves(*node, facts))
-        .map(|(node, facts)| Host { node, weight: facts.weight })
-        .collect();
+    let hosts = hosts(table, grants);
     // Who is about to end may have told the leader before this one alone.
     let all_known = hosts.iter().all(|host| grants.may_lead(host.node).is_some());
     let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
@@ -45,7 +37,12 @@ pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
         }
     }
     let mut changes = Vec::new();
-    for ((shard, row), wanted) in table.rows().zip(&wanted) {
+    // Only so many replicas sync at a time, so the shards that are closest to being lost come first.
+    let mut rows: Vec<_> = table.rows().zip(&wanted).collect();
+    rows.sort_by_cached_key(|((_, row), _)| {
+        row.in_sync().filter(|it| !table.is_gone(*it) && stays_up(it.node, grants)).count()
+    });
+    for ((shard, row), wanted) in rows {
         let may_take = |node: NodeId| {
             has_source(row)
                 && grants.has_lease(node)
@@ -71,6 +68,33 @@ pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
         changes.push(RowChange { shard, version: row.version, step });
     }
     changes
+}
+
+/// Whether a node has been without a lease for so long that others take its place.
+pub(crate) fn is_replaced(node: NodeId, grants: &Grants) -> bool {
+    grants.dead_ms(node).is_some_and(|dead_ms| dead_ms >= REPLACE_MS)
+}
+
+/// Whether a node is neither shutting down nor known to be dead.
+fn stays_up(node: NodeId, grants: &Grants) -> bool {
+    !grants.resigns(node) && grants.dead_ms(node).is_none()
+}
+
+/// The nodes that should hold replicas.
+///
+/// A single node that shuts down keeps its place, because it is probably restarting and every shard has two replicas
+/// elsewhere. If another node is down or shutting down as well, that no longer holds, and the replicas of both move to
+/// the nodes that stay. A node waits for that before it exits (`Topology::can_spare`).
+fn hosts(table: &Topology, grants: &Grants) -> Vec<Host> {
+    let all: Vec<Host> = table
+        .nodes()
+        .filter(|(node, facts)| facts.standing == Standing::Serves && !is_replaced(*node, grants))
+        .map(|(node, facts)| Host { node, weight: facts.weight })
+        .collect();
+    let staying: Vec<Host> = all.iter().copied().filter(|it| stays_up(it.node, grants)).collect();
+    let is_scaling_down = all.iter().any(|host| grants.resigns(host.node))
+        && all.len() - staying.len() > COPIES - IN_SYNC_MIN;
+    if is_scaling_down && !staying.is_empty() { staying } else { all }
 }
 
 /// Who holds the shard and is to keep it, the primary first.
@@ -152,7 +176,7 @@ mod tests {
     use super::*;
     use crate::lease::{LogIndex, OVER_MS, Question};
     use crate::topology::Address;
-    use crate::{Entry, Start};
+    use crate::{Entry, NodeFacts, Start};
 
     fn member(node: u64, start: u32) -> Member {
         Member { node: NodeId(node), start: Start(start), lane: LaneId(0) }
@@ -259,5 +283,33 @@ mod tests {
         let steps = steps(&table, &grants);
         assert_eq!(steps.len(), 2 * TAKES_MAX);
         assert!(steps.iter().all(|step| matches!(step, Step::Begin(_))), "{steps:?}");
+    }
+
+    #[test]
+    fn one_node_that_shuts_down_moves_no_replica() {
+        let (mut table, mut grants) = settled(6);
+        start(&mut table, &mut grants, 6, 1, true);
+        let steps = steps(&table, &grants);
+        assert!(!steps.is_empty(), "it hands over its primaries");
+        assert!(steps.iter().all(|step| matches!(step, Step::Prefer(_))), "{steps:?}");
+    }
+
+    #[test]
+    fn the_replicas_of_several_nodes_that_shut_down_move_to_those_that_stay() {
+        for (nodes, staying) in [(6, 3), (7, 3), (5, 3), (4, 1)] {
+            let (mut table, mut grants) = settled(nodes);
+            (staying + 1..=nodes).for_each(|node| start(&mut table, &mut grants, node, 1, true));
+            let kept = |row: &Row| row.in_sync().filter(|it| it.node.0 <= staying).count();
+            let first_steps = plan(&table, &grants);
+            for (shard, _) in table.rows().filter(|(_, row)| kept(row) == 0) {
+                let adds = |it: &RowChange| it.shard == shard && matches!(it.step, Step::Add(_));
+                assert!(first_steps.iter().any(adds), "{shard:?} would be lost, and has to wait");
+            }
+            settle(&mut table, &grants);
+            for (shard, row) in table.rows() {
+                assert_eq!(kept(row), staying as usize, "{nodes} nodes, {shard:?}: {row:?}");
+                assert!(row.primary.unwrap().node.0 <= staying, "{row:?}");
+            }
+        }
     }
 }

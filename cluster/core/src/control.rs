@@ -324,7 +324,9 @@ impl Control {
         let serve = stay(Standing::Serves);
         let nodes = if serve.is_empty() { stay(Standing::Drains) } else { serve };
         let lives = |node| leads.grants.has_lease(node);
-        let wanted = voters::wanted(voters, &nodes, self.me, lives);
+        let stays =
+            |node| !leads.grants.resigns(node) && !balance::is_replaced(node, &leads.grants);
+        let wanted = voters::wanted(voters, &nodes, self.me, lives, stays);
         out.extend(wanted.map(ControlOutput::Voters));
     }
 }

@@ -212,6 +212,11 @@ impl Grants {
         self.nodes.keys().filter(|node| self.has_lease(**node)).count()
     }
 
+    /// Whether the node was shutting down when it last asked for a lease.
+    pub fn resigns(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|grant| grant.resigns)
+    }
+
     /// Whether the node may lead shards: not if it is about to end, or dead. None while this leader has not
     /// heard of it, and it may live.
     pub fn may_lead(&self, node: NodeId) -> Option<bool> {

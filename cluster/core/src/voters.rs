@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
 
+/// The voters that a cluster keeps, however many of its nodes shut down or die.
+pub const VOTERS_KEPT: usize = 3;
+
 /// How many vote in a cluster of so many nodes.
 pub fn count(nodes: usize) -> usize {
     match nodes {
@@ -15,18 +18,22 @@ pub fn count(nodes: usize) -> usize {
 }
 
 /// The set that should vote, if it is another than now and all of it can be heard: the log would stand
-/// still over a voter that never answers. `nodes`: all that are to stay. A leader that is not votes until another
-/// leads.
+/// still over a voter that never answers. `nodes`: all that serve. A leader that is not among them votes until another
+/// leads. A node for which `stays` is false is shutting down or long dead; it does not count towards the number of
+/// voters, but that number never falls below `VOTERS_KEPT` for this reason.
 pub fn wanted(
     now: &BTreeSet<NodeId>,
     nodes: &BTreeSet<NodeId>,
     leader: NodeId,
     lives: impl Fn(NodeId) -> bool,
+    stays: impl Fn(NodeId) -> bool,
 ) -> Option<BTreeSet<NodeId>> {
-    let count = count(nodes.len());
-    // Who votes and lives goes on, the leader first; then those who live; a dead voter stays if nobody can
-    // replace it.
-    let rank = |node: &NodeId| (!lives(*node), !now.contains(node), *node != leader, *node);
+    let staying = nodes.iter().filter(|node| stays(**node)).count();
+    let count = count(staying.max(nodes.len().min(VOTERS_KEPT)));
+    // Nodes that live and stay come first, and of these the present voters, led by the leader. A dead voter is kept if
+    // nobody can replace it.
+    let rank =
+        |node: &NodeId| (!lives(*node), !stays(*node), !now.contains(node), *node != leader, *node);
     let mut order: Vec<NodeId> = nodes.iter().copied().collect();
     order.sort_by_key(rank);
     let mut wanted: BTreeSet<NodeId> = order.into_iter().take(count).collect();
@@ -57,8 +64,32 @@ mod tests {
             let lives = |node: NodeId| !dead.contains(&node.0);
             // The last of them leads.
             let leader = NodeId(now[now.len() - 1]);
-            let found = wanted(&set(now), &set(nodes), leader, lives);
+            let found = wanted(&set(now), &set(nodes), leader, lives, |_| true);
             assert_eq!(found, next.map(set), "{now:?} of {nodes:?} without {dead:?}");
+        }
+    }
+
+    #[test]
+    fn nodes_that_leave_give_up_their_votes_down_to_three() {
+        for (now, nodes, leaving, dead, next) in [
+            (&[1, 2, 3][..], 3, &[3][..], &[][..], None),
+            (&[1, 2, 3], 3, &[2, 3], &[], None),
+            (&[1, 2, 3], 4, &[3], &[], Some(&[1, 2, 4][..])),
+            (&[1, 2, 3, 4, 5], 5, &[5], &[], Some(&[1, 2, 3])),
+            (&[1, 2, 3, 4, 5], 6, &[5], &[], Some(&[1, 2, 3, 4, 6])),
+            (&[1, 2, 3, 4, 5], 6, &[2, 3, 4], &[], Some(&[1, 5, 6])),
+            (&[1, 2, 3, 4, 5], 6, &[1, 2, 3], &[], Some(&[1, 4, 5, 6])),
+            (&[1, 2, 3, 4, 5], 5, &[4, 5], &[4, 5], Some(&[1, 2, 3])),
+            (&[1, 2, 3, 4, 5], 5, &[], &[4, 5], None),
+            (&[1, 2, 3], 5, &[3, 4, 5], &[3, 4, 5], None),
+        ] {
+            let set =
+                |nodes: &[u64]| -> BTreeSet<NodeId> { nodes.iter().copied().map(NodeId).collect() };
+            let lives = |node: NodeId| !dead.contains(&node.0);
+            let stays = |node: NodeId| !leaving.contains(&node.0);
+            let all = (1..=nodes).map(NodeId).collect();
+            let found = wanted(&set(now), &all, NodeId(1), lives, stays);
+            assert_eq!(found, next.map(set), "{now:?} of {nodes} nodes, {leaving:?} leave");
         }
     }
 }

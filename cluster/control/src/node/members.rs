@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use ringlane_cluster_core::voters::VOTERS_KEPT;
 use ringlane_cluster_core::{NodeId, Standing, Topology};
 use tokio::time::timeout;
 
 use super::Node;
+use super::life::Life;
 use crate::event::Event;
 use crate::raft::{Membership, readers};
 
@@ -40,6 +42,15 @@ impl Node {
             let _ = timeout(CHANGE_MAX, raft.change_membership(change, true)).await;
             let _ = events.send(Event::MembersChanged).await;
         });
+    }
+
+    /// Whether this node votes, also in a change that is under way, while enough others serve to replace it.
+    pub fn has_spare_vote(&self) -> bool {
+        let (me, nodes) = (self.me(), self.control.table().nodes());
+        let others =
+            nodes.filter(|(node, facts)| *node != me && facts.standing == Standing::Serves);
+        let votes = |life: &Life| life.members().voter_ids().any(|voter| voter == me.0);
+        others.count() >= VOTERS_KEPT && self.life.as_ref().is_some_and(votes)
     }
 
     pub fn members_changed(&mut self) {

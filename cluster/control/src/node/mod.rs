@@ -190,6 +190,10 @@ impl Node {
                         self.ask_heirs(answer);
                         Ok(())
                     }
+                    Some(Order::HasSpareVote(answer)) => {
+                        let _ = answer.send(self.has_spare_vote());
+                        Ok(())
+                    }
                     Some(Order::Status(answer)) => {
                         let asked = Asked { question: Question::Status, passed_on: false };
                         self.people_ask(&write(&asked), answer).await

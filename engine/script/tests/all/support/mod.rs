@@ -62,12 +62,7 @@ impl Lane {
         let clocks = Clocks { cpu_ns, wall_us, ticks: cpu_ns, log };
         let mut scripts = LaneScripts::new(registry, clocks);
         scripts.set_limits(limits());
-        Self {
-            store,
-            scripts,
-            database: Database(0),
-            elements_at_once_max: usize::MAX,
-        }
+        Self { store, scripts, database: Database(0), elements_at_once_max: usize::MAX }
     }
 
     pub fn set_place(&mut self, place: StoreKind) {
