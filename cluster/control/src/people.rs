@@ -61,8 +61,8 @@ pub struct Status {
     pub answered_by: String,
     /// None: it has found no cluster yet, and `troubles` says why.
     pub cluster: Option<String>,
-    /// Who leads the log finds nothing to change, has heard every node since this was asked, and counts with the
-    /// node that was asked.
+    /// Who leads the log finds nothing to change, misses no voter and no node of the bootstrap, has heard every node
+    /// since this was asked, and counts with the node that was asked.
     pub is_settled: bool,
     /// How often the cluster was taken over.
     pub generation: u32,

@@ -109,6 +109,8 @@ struct Leads {
     planned_at: Option<Millis>,
     /// The last look at the table found nothing to change, and nobody has come since.
     is_settled: bool,
+    /// At the last look every voter had a lease, and the voters were the wanted ones.
+    voters_are_settled: bool,
 }
 
 impl Control {
@@ -150,9 +152,9 @@ impl Control {
         self.leads.as_ref().map(|leads| &leads.grants)
     }
 
-    /// Whether this node leads the log, and nothing is to change as far as it knows.
+    /// Whether this node leads the log, nothing is to change as far as it knows, and no voter is missing.
     pub fn is_settled(&self) -> bool {
-        self.leads.as_ref().is_some_and(|leads| leads.is_settled)
+        self.leads.as_ref().is_some_and(|leads| leads.is_settled && leads.voters_are_settled)
     }
 
     /// Whether this node leads the log, is to leave the cluster, and one of these can lead in its place. While the
@@ -327,6 +329,7 @@ impl Control {
         let stays =
             |node| !leads.grants.resigns(node) && !balance::is_replaced(node, &leads.grants);
         let wanted = voters::wanted(voters, &nodes, self.me, lives, stays);
+        leads.voters_are_settled = wanted.is_none() && voters.iter().copied().all(lives);
         out.extend(wanted.map(ControlOutput::Voters));
     }
 }

@@ -110,6 +110,8 @@ pub struct Founding {
     promised: Option<(NodeId, Millis)>,
     /// It has everybody's promise, and writes the first entry.
     founds: bool,
+    /// How many nodes, itself included, it founded the cluster for.
+    founders: usize,
     asked_at: Option<Millis>,
     named_at: Option<Millis>,
 }
@@ -123,9 +125,16 @@ impl Founding {
             heard: BTreeMap::new(),
             promised: None,
             founds: false,
+            founders: 0,
             asked_at: None,
             named_at: None,
         }
+    }
+
+    /// How many nodes are known to be about to join, this one included, if this node has founded a cluster with their
+    /// promises. Otherwise 0.
+    pub fn founders(&self) -> usize {
+        self.founders
     }
 
     pub fn step(&mut self, input: FoundingInput, now: Millis, out: &mut Vec<FoundingOutput>) {
@@ -151,7 +160,7 @@ impl Founding {
                     out.push(FoundingOutput::Found);
                 }
             }
-            FoundingInput::Failed => self.founds = false,
+            FoundingInput::Failed => (self.founds, self.founders) = (false, 0),
             FoundingInput::Tick => self.tick(now, out),
         }
     }
@@ -208,6 +217,7 @@ impl Founding {
         };
         if self.are_enough() && self.addresses.iter().all(promised) && self.promise(self.me, now) {
             self.founds = true;
+            self.founders = self.nodes(now).collect::<BTreeSet<NodeId>>().len();
             out.push(FoundingOutput::Found);
         }
     }

@@ -63,6 +63,11 @@ impl Joining {
         }
     }
 
+    /// How many nodes this one has founded the cluster for, or 0.
+    pub fn founders(&self) -> usize {
+        self.founding.founders()
+    }
+
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }

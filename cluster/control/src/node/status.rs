@@ -43,7 +43,8 @@ impl Node {
         Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
-            is_settled: self.control.is_settled(),
+            is_settled: self.control.is_settled()
+                && table.nodes().count() >= self.joining.founders(),
             generation: self.record.cluster.map_or(0, |cluster| cluster.generation),
             leader: self.who_leads().map(|leader| name(leader.node)),
             version: self.control.read().0,

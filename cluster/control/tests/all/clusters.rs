@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::thread;
+use std::time::Duration;
 
 use ringlane_cluster_control::{Question, StandingStatus, Status};
 use ringlane_cluster_core::Shard;
@@ -208,4 +209,44 @@ fn people_change_weights_and_drain_nodes() {
     };
     let status = wait("it has given all away", || cluster.status().filter(drained));
     assert_eq!(status.shards.led, 1024);
+}
+
+#[test]
+fn five_nodes_that_lost_two_are_whole_only_once_one_more_may_stop() {
+    let mut cluster = Cluster::whole(5);
+    let leader = cluster.leader();
+    for node in [(leader + 1) % 5, (leader + 2) % 5] {
+        cluster.nodes[node].kill();
+    }
+    let status = cluster.wait_until_whole(3);
+    let voters = status.nodes.iter().filter(|node| node.votes);
+    assert_eq!(voters.map(|node| node.lives).collect::<Vec<_>>(), [Some(true); 3], "{status:?}");
+    cluster.nodes[leader].kill();
+    wait("the last two take all writes", || (who_writes(&cluster).len() == 1024).then_some(()));
+}
+
+#[test]
+fn a_new_cluster_is_not_whole_while_its_founder_is_alone() {
+    // The others ask twice a second, so they can nearly always be stopped before they hear of the cluster.
+    let (cluster, founder) = wait("a founder is alone", || {
+        let mut cluster = Cluster::new(3);
+        cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
+        let founder = wait("one of them founds a cluster", || {
+            let has_one = |status: Status| status.cluster.is_some();
+            cluster.nodes.iter().position(|node| node.status().is_some_and(has_one))
+        });
+        cluster.switchboard.cut_off(founder);
+        let status = wait("it has all shards, or company", || {
+            let status = cluster.nodes[founder].status()?;
+            (status.shards.whole == 1024 || status.nodes.len() > 1).then_some(status)
+        });
+        (status.nodes.len() == 1).then_some((cluster, founder))
+    });
+    for _ in 0..20 {
+        let status = cluster.nodes[founder].insist(&Question::Status);
+        assert!(!status.is_whole(), "{status:?}");
+        thread::sleep(Duration::from_millis(50));
+    }
+    cluster.switchboard.heal();
+    cluster.wait_until_whole(3);
 }

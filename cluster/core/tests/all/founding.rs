@@ -158,6 +158,9 @@ fn check_one_cluster_is_founded(counts: Range<usize>, names: fn(usize, usize) ->
         assert!(all.len() == 1 && known[0].is_some(), "seed {seed}: {known:?}");
         let founders = net.hosts.iter().filter(|host| host.writes_at.is_some()).count();
         assert_eq!(founders, 1, "seed {seed}");
+        let founder = net.hosts.iter().position(|host| host.writes_at.is_some()).expect("one");
+        let awaited = (0..net.hosts.len()).filter(|it| *it == founder || names(founder, *it));
+        assert_eq!(net.hosts[founder].founding.founders(), awaited.count(), "seed {seed}");
     }
 }
 
