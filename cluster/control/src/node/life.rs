@@ -168,7 +168,7 @@ impl Node {
         let writer = Writer::start(Arc::clone(&self.shared.troubles)).map_err(failed)?;
         let (tell, news) = mpsc::channel(NEWS_MAX);
         let machine = Machine::open(&self.folder, &table, writer.clone(), tell)?;
-        let store = Store::open(&self.folder, &log, writer.clone())?;
+        let store = Store::open(&self.folder, &log, writer.clone(), machine.saved_up_to())?;
         let is_new = store.is_empty();
         let (me, silence) = (self.me().0, Silence::default());
         let network = Network::new(self.links.clone(), silence.clone());

@@ -11,7 +11,7 @@ use openraft::{
 use ringlane_cluster_core::{Entry, Refusal, Shard, Topology};
 use tokio::sync::mpsc;
 
-use super::saved::{Archive, Saved};
+use super::saved::{Archive, Saved, SavedUpTo};
 use super::{LogEntry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::disk::{DiskError, Folder, Writer};
 
@@ -49,6 +49,10 @@ impl Machine {
         // The channel is new and empty.
         let _ = news.try_send(News::Table(last, Box::new(table.clone())));
         Ok(Self { archive, table, applied: Some(last), members, news })
+    }
+
+    pub fn saved_up_to(&self) -> SavedUpTo {
+        self.archive.saved_up_to()
     }
 
     fn apply_one(&mut self, entry: LogEntry) -> (News, Vec<(Option<Shard>, Refusal)>) {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::Snapshot;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole, write_bytes};
+use tokio::sync::watch;
 
 use super::form::{Id, Members};
 use super::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -65,10 +66,31 @@ impl Wire for Saved {
     }
 }
 
+/// The last entry that the table on the disk covers, or why saving the table has failed.
+type Progress = Result<Option<LogId>, String>;
+
+/// Tells the Raft log how far it may be purged.
+#[derive(Clone, Debug)]
+pub struct SavedUpTo(watch::Receiver<Progress>);
+
+impl SavedUpTo {
+    pub fn last(&self) -> Option<LogId> {
+        self.0.borrow().clone().ok().flatten()
+    }
+
+    /// Waits until the table on the disk covers this entry. Fails if it never will.
+    pub async fn wait_for(&mut self, entry: LogId) -> io::Result<()> {
+        let covers = |last: &Option<LogId>| last.is_some_and(|last| last.index >= entry.index);
+        let progress = self.0.wait_for(|progress| progress.as_ref().map_or(true, covers)).await;
+        progress.map_err(io::Error::other)?.clone().map(drop).map_err(io::Error::other)
+    }
+}
+
 /// The table as it was saved last, in memory and on the disk.
 #[derive(Clone, Debug)]
 pub struct Archive {
     files: Arc<Files>,
+    progress: watch::Sender<Progress>,
     writer: Writer,
 }
 
@@ -89,9 +111,19 @@ impl Archive {
     pub fn open(folder: &Arc<Folder>, name: &str, writer: Writer) -> Result<Self, DiskError> {
         let body = folder.read(name, Kind::Table)?;
         let saved = body.map(|body| read_whole(&body)).transpose();
-        let saved = saved.map_err(|_| DiskError::Damaged(folder.file(name), HEAD_BYTES))?;
+        let saved: Option<Saved> =
+            saved.map_err(|_| DiskError::Damaged(folder.file(name), HEAD_BYTES))?;
+        let progress = watch::Sender::new(Ok(saved.as_ref().map(|saved| saved.last)));
         let (folder, name) = (Arc::clone(folder), name.to_owned());
-        Ok(Self { files: Arc::new(Files { folder, name, saved: Mutex::new(saved) }), writer })
+        Ok(Self {
+            files: Arc::new(Files { folder, name, saved: Mutex::new(saved) }),
+            progress,
+            writer,
+        })
+    }
+
+    pub fn saved_up_to(&self) -> SavedUpTo {
+        SavedUpTo(self.progress.subscribe())
     }
 
     pub fn saved(&self) -> Option<Saved> {
@@ -110,6 +142,10 @@ impl Archive {
             *files.saved() = Some(saved.clone());
             Ok(())
         };
-        self.writer.write(write).await
+        let written = self.writer.write(write).await;
+        let last = self.files.saved().as_ref().map(|saved| saved.last);
+        let progress = written.as_ref().map(|()| last).map_err(ToString::to_string);
+        self.progress.send_modify(|known| *known = progress);
+        written
     }
 }

@@ -11,6 +11,7 @@ use openraft::{AnyError, LogState, RaftLogReader, StorageError, StorageIOError};
 use ringlane_cluster_core::wire::{bytes_of, read_whole};
 
 use super::records::{Held, Record};
+use super::saved::SavedUpTo;
 use super::{ENTRIES_MAX, LogEntry, LogId, TypeConfig, Vote};
 use crate::disk::{DiskError, Folder, Kind, LogFile, Writer};
 
@@ -20,13 +21,33 @@ pub struct Store {
     held: Arc<Mutex<Held>>,
     file: Arc<Mutex<LogFile>>,
     writer: Writer,
+    table: SavedUpTo,
 }
 
 impl Store {
-    pub fn open(folder: &Arc<Folder>, name: &str, writer: Writer) -> Result<Self, DiskError> {
+    pub fn open(
+        folder: &Arc<Folder>,
+        name: &str,
+        writer: Writer,
+        table: SavedUpTo,
+    ) -> Result<Self, DiskError> {
         let mut held = Held::default();
-        let file = LogFile::open(folder, name, |body| held.take(read_whole(body)?))?;
-        Ok(Self { held: Arc::new(Mutex::new(held)), file: Arc::new(Mutex::new(file)), writer })
+        let mut file = LogFile::open(folder, name, |body| held.take(read_whole(body)?))?;
+        if held.entries.is_empty()
+            && held.purged.map(|id| id.index) > table.last().map(|id| id.index)
+        {
+            // Earlier versions could purge the log for a snapshot from the leader and stop before it saved that snapshot.
+            // The snapshot was committed without this node, so the node may fall back to its own and receive it again.
+            held = Held { vote: held.vote, purged: table.last(), ..Held::default() };
+            let bodies: Vec<Vec<u8>> = held.records().iter().map(bytes_of).collect();
+            file.replace(&bodies).map_err(|error| DiskError::Io(folder.file(name), error))?;
+        }
+        Ok(Self {
+            held: Arc::new(Mutex::new(held)),
+            file: Arc::new(Mutex::new(file)),
+            writer,
+            table,
+        })
     }
 
     /// Writes a new log that begins behind a table that was taken over.
@@ -139,6 +160,8 @@ impl RaftLogStorage<TypeConfig> for Store {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError<u64>> {
+        // openraft purges as soon as it has asked for a leader's snapshot to be installed, without waiting for that.
+        self.table.wait_for(log_id).await.map_err(failed)?;
         self.purge_up_to(log_id).await.map_err(failed)
     }
 }

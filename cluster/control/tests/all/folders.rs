@@ -109,3 +109,55 @@ fn a_torn_end_is_cut_off_and_any_damage_ends_it_with_a_line() {
     let error = node.handle.take().unwrap().wait().unwrap_err();
     assert!(error.contains("is gone"), "{error}");
 }
+
+/// Three nodes, of which the last is stopped and will need a snapshot from the Raft leader. It has saved none yet.
+fn with_a_node_far_behind() -> Cluster {
+    let mut cluster = Cluster::whole(3);
+    cluster.nodes[2].kill();
+    let name = cluster.nodes[0].lanes.name().unwrap();
+    // Each weight is an entry. The others save a snapshot after 1,000 entries, and purge all but 200 of them.
+    for _ in 0..50 {
+        let weights = vec![(name.clone(), 1 << 20); 32];
+        cluster.nodes[0].insist(&Question::Weights { weights });
+    }
+    cluster
+}
+
+#[test]
+fn a_node_that_stops_while_it_saves_its_first_snapshot_starts_again() {
+    let mut cluster = with_a_node_far_behind();
+    let late = &mut cluster.nodes[2];
+    let log = file(late, "log");
+    let name = log.file_name().unwrap().to_str().unwrap().replace("log", "table");
+    // The snapshot is written to this path first, so saving it fails.
+    let obstacle = late.folder().join(format!("{name}.new"));
+    fs::create_dir(&obstacle).unwrap();
+    let entries_before = fs::read(&log).unwrap();
+    late.start().unwrap();
+    let error = late.handle.take().unwrap().wait().unwrap_err();
+    assert!(error.contains("Is a directory"), "{error}");
+    assert!(fs::read(&log).unwrap().starts_with(&entries_before), "the log was purged");
+    late.kill();
+    fs::remove_dir(&obstacle).unwrap();
+    wait("its directory is unlocked", || late.start().ok());
+    cluster.wait_until_whole(3);
+}
+
+#[test]
+fn a_log_that_was_purged_before_its_snapshot_was_saved_is_repaired() {
+    let mut cluster = with_a_node_far_behind();
+    cluster.nodes[2].start().unwrap();
+    cluster.wait_until_whole(3);
+    let late = &mut cluster.nodes[2];
+    late.kill();
+    // Back to the moment after the purge: no snapshot, and a log of two frames, the vote and the purge.
+    fs::remove_file(file(late, "table")).unwrap();
+    let (path, mut end) = (file(late, "log"), 8);
+    let bytes = fs::read(&path).unwrap();
+    for _ in 0..2 {
+        end += 12 + u32::from_le_bytes(*bytes[end..].first_chunk().unwrap()) as usize;
+    }
+    fs::write(&path, &bytes[..end]).unwrap();
+    wait("its directory is unlocked", || late.start().ok());
+    cluster.wait_until_whole(3);
+}
