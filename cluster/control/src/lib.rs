@@ -259,7 +259,7 @@ pub fn start(mut options: Options, lanes: Arc<dyn Lanes>) -> Result<Handle, Star
 }
 
 /// Nodes that may wait to be let in at each address.
-const CONNECTIONS_WAITING_MAX: i32 = 128;
+const CONNECTIONS_WAITING_MAX: i32 = 1024;
 
 fn open_doors(options: &Options) -> Result<Vec<TcpListener>, StartError> {
     let open = |address: &SocketAddr| {

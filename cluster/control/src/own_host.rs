@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::door::look_up;
+use crate::door::Resolver;
 use crate::node::names_of_join;
 use crate::{Options, StartError};
 
-/// How long names may take to be looked up.
-const LOOKUP_MAX: Duration = Duration::from_secs(3);
+/// How long names may take to be looked up: longer than the system waits for a first name server that is down.
+const LOOKUP_MAX: Duration = Duration::from_secs(8);
 
 /// A door at one address says it. Behind a door at all addresses it is the one from which this machine
 /// reaches the others; itself alone if they are all here.
@@ -44,7 +44,7 @@ fn best(hosts: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
 async fn sources(names: &[String], doors: &[IpAddr]) -> Vec<Vec<IpAddr>> {
     let look_up = |name: &String| {
         let name = name.clone();
-        tokio::spawn(async move { timeout(LOOKUP_MAX, look_up(&name)).await })
+        tokio::spawn(async move { timeout(LOOKUP_MAX, Resolver::default().look_up(&name)).await })
     };
     let searches: Vec<_> = names.iter().map(look_up).collect();
     let mut sources = Vec::new();

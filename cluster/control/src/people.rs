@@ -166,7 +166,7 @@ pub fn ask(address: &str, password: &str, question: Question) -> Reply {
     let runtime = runtime.map_err(|error| error.to_string())?;
     let asked = Asked { question, passed_on: false };
     let asked = serde_json::to_vec(&asked).map_err(|error| error.to_string())?;
-    let caller = Caller { password: Password::new(password), source: None };
+    let caller = Caller { password: Password::new(password), ..Caller::default() };
     let introduction = Introduction { from: None, cluster: None, purpose: Purpose::Ask };
     let request = Request::People(asked);
     let answer = caller.ask(address, &introduction, &request, ANSWER_MAX);

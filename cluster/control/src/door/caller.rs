@@ -9,11 +9,11 @@ use ringlane_cluster_core::wire::{Reader, Wire, bytes_of, read_whole};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::lookup::look_up;
+use super::lookup::Resolver;
 use super::message::ANSWER_BYTES_MAX;
 use super::{Answer, DoorError, Introduction, Password, Request, Verdict, Welcome, frame, hello};
 
-/// Until both sides have introduced themselves.
+/// Until both sides have introduced themselves. Looking up the name has a limit of its own.
 pub const MEETING_MAX: Duration = Duration::from_secs(1);
 
 /// What is said to who introduced itself.
@@ -24,6 +24,7 @@ const VERDICT_BYTES_MAX: usize = 256;
 pub struct Caller {
     pub password: Password,
     pub source: Option<IpAddr>,
+    pub resolver: Resolver,
 }
 
 impl Caller {
@@ -33,8 +34,9 @@ impl Caller {
         address: &str,
         introduction: &Introduction,
     ) -> Result<(TcpStream, Welcome), DoorError> {
+        let addresses = self.resolver.look_up(address).await?;
         let met = timeout(MEETING_MAX, async {
-            let mut stream = self.dial(address).await?;
+            let mut stream = self.dial(addresses).await?;
             stream.set_nodelay(true)?;
             hello::come(&mut stream, &self.password).await?;
             frame::write(&mut stream, [&bytes_of(introduction), &[]]).await?;
@@ -66,9 +68,9 @@ impl Caller {
     }
 
     /// Connects to the first of a host's addresses that takes it.
-    async fn dial(&self, address: &str) -> io::Result<TcpStream> {
+    async fn dial(&self, addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
         let mut error = io::Error::other("no address of the kind that calls come from");
-        for to in look_up(address).await? {
+        for to in addresses {
             if self.source.is_some_and(|source| source.is_ipv4() != to.is_ipv4()) {
                 continue;
             }

@@ -11,19 +11,17 @@ use ringlane_cluster_core::wire::{Reader, Wire, bytes_of, read_whole};
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::caller::MEETING_MAX;
 use super::message::REQUEST_BYTES_MAX;
+use super::unproven::{Evicted, Unproven};
 use super::{
     Answer, DoorError, Guest, Introduction, Purpose, Request, Shared, Verdict, frame, hello,
 };
 use crate::clock;
 use crate::event::Event;
-
-/// Who has come and has not shown yet who it is.
-const STRANGERS_MAX: usize = 64;
 
 /// Connections of other nodes and of command lines.
 const CONNECTIONS_MAX: usize = 4096;
@@ -44,15 +42,15 @@ const WRITE_MAX: Duration = Duration::from_secs(2);
 const REST: Duration = Duration::from_millis(100);
 
 pub async fn listen(listener: TcpListener, shared: Arc<Shared>) {
-    let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+    let mut unproven = Unproven::default();
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    while let Ok(stranger) = Arc::clone(&strangers).acquire_owned().await {
+    loop {
         match listener.accept().await {
             Ok((stream, from)) => {
+                let evicted = unproven.admit().await;
                 let (shared, places) = (Arc::clone(&shared), Arc::clone(&places));
                 tokio::spawn(async move {
-                    if let Some((stream, introduction)) =
-                        meet(stream, from, &shared, stranger).await
+                    if let Some((stream, introduction)) = meet(stream, from, &shared, evicted).await
                         && let Ok(_place) = places.try_acquire_owned()
                     {
                         serve(stream, introduction, shared).await;
@@ -72,11 +70,15 @@ async fn meet(
     mut stream: TcpStream,
     from: SocketAddr,
     shared: &Shared,
-    _stranger: OwnedSemaphorePermit,
+    evicted: Evicted,
 ) -> Option<(TcpStream, Introduction)> {
     let met = timeout(MEETING_MAX, async {
         stream.set_nodelay(true)?;
-        hello::receive(&mut stream, &shared.caller.password).await?;
+        tokio::select! {
+            biased;
+            proven = hello::receive(&mut stream, &shared.caller.password) => proven?,
+            _ = evicted => return Err(DoorError::Silent),
+        }
         let bytes = frame::read(&mut stream, INTRODUCTION_BYTES_MAX).await?;
         let introduction: Introduction = read_whole(&bytes).map_err(|_| DoorError::Malformed)?;
         let verdict = judge(&introduction, shared).await?;

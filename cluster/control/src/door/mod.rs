@@ -12,6 +12,7 @@
 //! | `caller.rs` | calling a node |
 //! | `links.rs` | connections to other nodes that last |
 //! | `listener.rs` | who comes in |
+//! | `unproven.rs` | the limit on connections that have not proven the password yet |
 //! | `shared.rs` | what connections know of their node |
 
 mod caller;
@@ -23,6 +24,7 @@ mod listener;
 mod lookup;
 mod message;
 mod shared;
+mod unproven;
 
 use std::fmt;
 use std::io;
@@ -34,7 +36,7 @@ pub use hello::{HELLO_BYTES, Hello, Password, fill_randomly};
 pub use introduction::{Introduction, Peer, Purpose, Refusal, Verdict, Welcome, name};
 pub use links::Links;
 pub use listener::listen;
-pub use lookup::{LOOKUPS_MAX, host_and_port, look_up, node_door};
+pub use lookup::{LOOKUPS_MAX, Resolver, host_and_port, node_door};
 pub use message::{Answer, Leader, Request};
 pub use shared::{Guest, Now, Shared};
 

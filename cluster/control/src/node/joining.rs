@@ -16,7 +16,7 @@ use super::Node;
 use crate::disk::NodeRecord;
 use crate::door::{
     Answer, DoorError, Leader, Purpose, Refusal, Request, Shared, Welcome, fill_randomly,
-    host_and_port, look_up,
+    host_and_port,
 };
 use crate::event::Event;
 use crate::{JOIN_MAX, Options, StartError, clock};
@@ -111,7 +111,7 @@ async fn look_up_all(shared: &Arc<Shared>, names: Vec<String>) -> BTreeSet<Strin
     for name in names {
         let shared = Arc::clone(shared);
         searches.spawn(async move {
-            let found = match timeout(LOOKUP_MAX, look_up(&name)).await {
+            let found = match timeout(LOOKUP_MAX, shared.caller.resolver.look_up(&name)).await {
                 Ok(found) => found.map_err(|error| error.to_string()),
                 Err(_) => Err(format!("no answer within {} s", LOOKUP_MAX.as_secs())),
             };

@@ -114,7 +114,11 @@ impl Node {
             raft: None,
             leader_spoke_at: None,
         };
-        let caller = Caller { password: Password::new(&options.password), source: options.source };
+        let caller = Caller {
+            password: Password::new(&options.password),
+            source: options.source,
+            ..Caller::default()
+        };
         let port = options.address.port;
         let shared = Arc::new(Shared::new(caller, Arc::clone(&lanes), events, port, now));
         let rung = Arc::new(AtomicBool::new(false));
