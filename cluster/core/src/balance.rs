@@ -19,13 +19,34 @@ pub const REPLACE_MS: u64 = 10_000;
 /// Shards that one node takes at a time. How many are copied at once is up to the lanes that give them.
 pub const TAKES_MAX: usize = 128;
 
-/// What should change next; at most one step a shard.
-pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
-    let hosts = hosts(table, grants);
+/// Works towards one placement of the replicas for as long as the hosts stay the same. A placement that is computed
+/// from a half-finished move differs from the one that started the move, so computing it again would undo work.
+#[derive(Clone, Debug, Default)]
+pub struct Planner {
+    hosts: Vec<Host>,
+    /// For each shard, the nodes that should hold it, the primary first.
+    wanted: Vec<Vec<NodeId>>,
+}
+
+impl Planner {
+    /// What should change next; at most one step a shard.
+    pub fn plan(&mut self, table: &Topology, grants: &Grants) -> Vec<RowChange> {
+        let hosts = hosts(table, grants);
+        if hosts != self.hosts {
+            let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
+            *self = Self { wanted: ring::place(&now, &hosts, COPIES), hosts };
+        }
+        steps_towards(self, table, grants)
+    }
+}
+
+fn steps_towards(
+    Planner { hosts, wanted }: &Planner,
+    table: &Topology,
+    grants: &Grants,
+) -> Vec<RowChange> {
     // Who is about to end may have told the leader before this one alone.
     let all_known = hosts.iter().all(|host| grants.may_lead(host.node).is_some());
-    let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
-    let wanted = ring::place(&now, &hosts, COPIES);
     // A replica that has no primary to copy from does not sync, so it is neither added nor counted.
     let has_source = |row: &Row| {
         row.primary.is_some_and(|it| !table.is_gone(it) && grants.dead_ms(it.node).is_none())
@@ -38,7 +59,7 @@ pub fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
     }
     let mut changes = Vec::new();
     // Only so many replicas sync at a time, so the shards that are closest to being lost come first.
-    let mut rows: Vec<_> = table.rows().zip(&wanted).collect();
+    let mut rows: Vec<_> = table.rows().zip(wanted).collect();
     rows.sort_by_cached_key(|((_, row), _)| {
         row.in_sync().filter(|it| !table.is_gone(*it) && stays_up(it.node, grants)).count()
     });
@@ -199,10 +220,15 @@ mod tests {
         assert_eq!(table.apply(&Entry::Rows(changes)), [], "{step:?}");
     }
 
+    fn plan(table: &Topology, grants: &Grants) -> Vec<RowChange> {
+        Planner::default().plan(table, grants)
+    }
+
     /// Applies the plan until it is empty, and lets every new replica catch up at once.
     fn settle(table: &mut Topology, grants: &Grants) {
+        let mut planner = Planner::default();
         for _ in 0..100 {
-            let changes = plan(table, grants);
+            let changes = planner.plan(table, grants);
             if changes.is_empty() {
                 return;
             }
@@ -310,6 +336,35 @@ mod tests {
                 assert_eq!(kept(row), staying as usize, "{nodes} nodes, {shard:?}: {row:?}");
                 assert!(row.primary.unwrap().node.0 <= staying, "{row:?}");
             }
+        }
+    }
+
+    /// What the primary of a shard asks for next, as its replicas catch up.
+    fn next_request(row: &Row) -> Option<Step> {
+        let seat = |is_it: fn(&&Seat) -> bool| row.seats.iter().find(is_it).map(|seat| seat.member);
+        let syncs = seat(|seat| !seat.in_sync).map(Step::InSync);
+        syncs.or(row.preferred.map(Step::Lead)).or(seat(|seat| seat.leaves).map(Step::Drop))
+    }
+
+    #[test]
+    fn a_join_copies_nothing_in_vain_however_slowly_the_shards_follow() {
+        for seed in 0..10 {
+            let ((mut table, mut grants), mut planner) = (settled(3), Planner::default());
+            (4..=5).for_each(|node| start(&mut table, &mut grants, node, 1, false));
+            let (mut random, mut added) = (fastrand::Rng::with_seed(seed), 0);
+            for _ in 0..200 {
+                let changes = planner.plan(&table, &grants);
+                added += changes.iter().filter(|it| matches!(it.step, Step::Add(_))).count();
+                table.apply(&Entry::Rows(changes));
+                let ask = |(shard, row): (Shard, &Row)| {
+                    Some(RowChange { shard, version: row.version, step: next_request(row)? })
+                };
+                let asked = table.rows().filter(|_| random.u8(..3) == 0).filter_map(ask).collect();
+                table.apply(&Entry::Rows(asked));
+            }
+            assert_eq!(plan(&table, &grants), [], "seed {seed}");
+            let seats = table.rows().flat_map(|(_, row)| &row.seats);
+            assert_eq!(added, seats.filter(|seat| seat.member.node.0 > 3).count(), "seed {seed}");
         }
     }
 }

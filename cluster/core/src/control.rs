@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::Millis;
 
-use crate::balance;
+use crate::balance::{self, Planner};
 use crate::census::Census;
 use crate::failover::Reports;
 use crate::ids::{Epoch, Member, NodeId, Shard};
@@ -103,6 +103,7 @@ pub struct Control {
 struct Leads {
     grants: Grants,
     reports: Reports,
+    planner: Planner,
     asked: BTreeMap<Shard, RowChange>,
     /// What was proposed a moment ago.
     proposed: Vec<(RowChange, Millis)>,
@@ -354,7 +355,7 @@ impl Leads {
         self.is_settled = table.nodes().all(|(node, facts)| {
             facts.standing == Standing::Removed || self.grants.may_lead(node).is_some()
         });
-        for change in planned.chain(balance::plan(table, &self.grants)) {
+        for change in planned.chain(self.planner.plan(table, &self.grants)) {
             self.is_settled = false;
             // What has just been proposed leaves its place to others: it may be refused for good.
             if self.proposed.iter().all(|(before, _)| *before != change) {
