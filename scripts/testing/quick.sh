@@ -4,10 +4,10 @@ workspace_crates() { sed -n '/^members = \[/,/^\]/s/^ *"\(.*\)",$/\1/p' Cargo.to
 
 package_of() { sed -n '0,/^name = /s/^name = "\(.*\)"$/\1/p' "$1/Cargo.toml"; }
 
-# Prints the crate that a word names, by its package or by a path with a slash: net/serve, ./bin, ringlane-store.
+# Prints the crate that a word names, by its directory, its package, or a path with a slash or a dot.
 crate_named() {
     local crate path=
-    [[ $1 != */* ]] || [ ! -e "$1" ] || path=$(realpath --relative-to="$root" "$1")
+    [[ $1 != *[./]* ]] || path=$(cd "$called_in" && realpath --quiet -e --relative-to="$root" -- "$1")
     for crate in $(workspace_crates); do
         if [[ $1 == "$crate" || $1 == "$(package_of "$crate")" || $path/ == "$crate"/* ]]; then
             echo "$crate" && return
@@ -21,8 +21,8 @@ crate_named() {
 may_have_test() {
     local names part
     names=$(find "$1" -name '*.rs' -exec awk '
-        /^ *#\[test\]/ { is_test = 1 }
-        match($0, /^ *(pub[^ ]* )?mod [a-z0-9_]+/) || (is_test && match($0, /^ *fn [a-z0-9_]+/)) {
+        /^ *#\[([a-z_]+::)?test[](]/ { is_test = 1 }
+        match($0, /^ *(pub[^ ]* )?mod [a-z0-9_]+/) || (is_test && match($0, /^ *(async )?fn [a-z0-9_]+/)) {
             print words[split(substr($0, 1, RLENGTH), words, " ")]; is_test = 0
         }' {} +)
     for part in ${2//:/ }; do

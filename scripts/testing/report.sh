@@ -5,6 +5,8 @@
 # tests/support/src/skips.rs writes.
 
 results=$logs/results.$$
+# An interrupted run with the same process id may have left it.
+rm -rf "$results"
 
 # skip REASON: called by a stage that cannot run, in whole or in part.
 skip() { echo "SKIPPED [1] $*"; }
@@ -73,16 +75,18 @@ stage() {
     say "   $name: $passed passed, $failed failed, $skipped skipped, $((SECONDS - begin)) s"
 }
 
-has_failed() { [ -e "$results/$1.counts" ] && [ "$(cut -d ' ' -f 2 "$results/$1.counts")" -gt 0 ]; }
+has_failed() { [ "$(cut -d ' ' -f 2 "$results/$1.counts")" != 0 ]; }
 
-# summarize NAME...: prints the counts of those stages that ran, the reasons for skips, and the total. Fails if a test did.
+# summarize NAME...: prints the counts of these stages, the reasons for skips, and the total. Fails if a test did.
 summarize() {
     local name passed failed skipped seconds compiled total=(0 0 0) row='%-11s %7s %7s %8s %8s %10s\n'
     # shellcheck disable=SC2059 # The format is the constant above.
     printf "\n$row" stage passed failed skipped seconds compiling
     for name in "$@"; do
-        [ -e "$results/$name.counts" ] || continue
-        read -r passed failed skipped seconds compiled <"$results/$name.counts"
+        if ! read -r passed failed skipped seconds compiled 2>/dev/null <"$results/$name.counts"; then
+            say "error: the stage $name left no result: it was killed, or the disk is full"
+            passed=0 failed=1 skipped=0 seconds=- compiled=-
+        fi
         # shellcheck disable=SC2059
         printf "$row" "$name" "$passed" "$failed" "$skipped" "$seconds" "$compiled"
         total=($((total[0] + passed)) $((total[1] + failed)) $((total[2] + skipped)))

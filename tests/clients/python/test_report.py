@@ -65,3 +65,9 @@ def test_a_stage_is_counted(tmp_path, command, counts, reasons):
 def test_a_missing_peer_is_a_skip_but_fails_ci(tmp_path, ci, expected):
     code, lines = summary(tmp_path, "peers=(valkey-server=999.0); stage_peers", CI=ci)
     assert (code, lines[-1]) == expected
+
+
+def test_a_stage_that_left_no_result_has_failed(tmp_path):
+    # The counts cannot be written, as on a full disk.
+    code, lines = summary(tmp_path, 'mkdir "$results/example.counts"')
+    assert (code, lines[-1]) == (1, "0 passed, 1 failed, 0 skipped")
