@@ -29,7 +29,11 @@ pub fn wanted(
     stays: impl Fn(NodeId) -> bool,
 ) -> Option<BTreeSet<NodeId>> {
     let staying = nodes.iter().filter(|node| stays(**node)).count();
-    let count = count(staying.max(nodes.len().min(VOTERS_KEPT)));
+    // If not even a majority of three stays, the whole cluster is stopping. It then keeps all its voters, so that any
+    // majority of them can start it again.
+    let goes_on = 2 * staying > VOTERS_KEPT;
+    let count =
+        count(if goes_on { staying.max(nodes.len().min(VOTERS_KEPT)) } else { nodes.len() });
     // Nodes that live and stay come first, and of these the present voters, led by the leader. A dead voter is kept if
     // nobody can replace it.
     let rank =
@@ -82,6 +86,8 @@ mod tests {
             (&[1, 2, 3, 4, 5], 5, &[4, 5], &[4, 5], Some(&[1, 2, 3])),
             (&[1, 2, 3, 4, 5], 5, &[], &[4, 5], None),
             (&[1, 2, 3], 5, &[3, 4, 5], &[3, 4, 5], None),
+            (&[1, 2, 3, 4, 5], 5, &[1, 2, 3, 4, 5], &[], None),
+            (&[1, 2, 3], 5, &[1, 2, 3, 4, 5], &[], Some(&[1, 2, 3, 4, 5])),
         ] {
             let set =
                 |nodes: &[u64]| -> BTreeSet<NodeId> { nodes.iter().copied().map(NodeId).collect() };
