@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import json
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -21,6 +22,11 @@ from server import BINARY, Server
 PASSWORD = "secret"
 # Each client has this many writes acknowledged by every mix of old and new nodes.
 WRITES_PER_STEP = 200
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 class Cluster:
@@ -43,11 +49,14 @@ class Cluster:
         self.servers.pop(port).__exit__(None)
 
     def kill_all(self):
+        ports = [port for server in self.servers.values() for port in (server.port, *server.lane_ports)]
         for server in self.servers.values():
             server.expected_code = -signal.SIGKILL
             server.process.kill()
         for port in list(self.servers):
             self.stop(port)
+        # The kernel closes the sockets that an io_uring holds a moment after its process was killed.
+        until(lambda: not any(map(is_listening, ports)))
 
     def wait_until_replicated(self, port, binary):
         """Returns the status, as this binary's command line prints it."""

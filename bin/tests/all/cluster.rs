@@ -273,7 +273,13 @@ fn a_node_that_cannot_go_on_ends_with_its_reason() {
 fn after_a_power_loss_the_cluster_serves_once_the_missing_node_is_removed() {
     let net = Net::claim();
     let missing = net.cluster(3, &[])[2].address();
-    let nodes = [1, 2].map(|node| net.start(node, &["--join", &net.join(3)]));
+    let nodes = [1, 2].map(|node| {
+        // The kernel closes the sockets that an io_uring holds a moment after its process was killed.
+        for port in [net.port, net.port + 1000] {
+            wait("the port is free", || TcpListener::bind((net.host(node), port)).ok());
+        }
+        net.start(node, &["--join", &net.join(3)])
+    });
     wait("it is away", || nodes[0].line_of(&missing).filter(|line| line.contains(" away ")));
     nodes[0].ask_until(&["remove", &missing], &[]);
     nodes[1].wait_until_whole();
