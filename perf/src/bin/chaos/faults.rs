@@ -183,7 +183,7 @@ impl<'a> Trouble<'a> {
     /// Who was at this node's address will not come back.
     fn remove(&mut self, before: &Status, node: usize) -> Result<()> {
         let door = self.cluster.doors()[node].to_string();
-        let lost = before.nodes.iter().find(|node| node.address == door);
+        let lost = before.member_at(&door);
         let lost = lost.with_context(|| format!("{door} was in no cluster"))?.node.clone();
         let others = self.cluster.running().into_iter().filter(|&other| other != node);
         self.try_until_done(&others.collect::<Vec<_>>(), &["remove", &lost])

@@ -55,6 +55,11 @@ impl Status {
             && doors.iter().all(|door| serving().any(|node| node.address == *door))
     }
 
+    /// The node at this address. Nodes that were there before and have been removed stay in the list.
+    pub fn member_at(&self, address: &str) -> Option<&NodeStatus> {
+        self.nodes.iter().find(|node| node.address == address && node.standing != "removed")
+    }
+
     /// The door of the node that leads the log.
     pub fn leader_door(&self) -> Option<&str> {
         let leader = self.leader.as_deref()?;
@@ -105,5 +110,14 @@ mod tests {
         assert!(!status(false, 4).is_whole(&doors(&[1])), "a node is dead");
         assert!(!status(true, 4).is_whole(&doors(&[1, 2])), "a node has not joined");
         assert_eq!(status(true, 4).leader_door(), Some("127.0.0.1:1"));
+    }
+
+    #[test]
+    fn a_removed_node_is_not_taken_for_its_successor_at_the_same_address() {
+        let json = r#"{"nodes": [
+            {"node": "old", "address": "a:1", "standing": "removed"},
+            {"node": "new", "address": "a:1", "standing": "serves"}
+        ]}"#;
+        assert_eq!(Status::parse(json).unwrap().member_at("a:1").unwrap().node, "new");
     }
 }
