@@ -3,6 +3,7 @@
 import json
 import re
 import subprocess
+import time
 import urllib.request
 
 import pytest
@@ -56,7 +57,11 @@ def test_no_name_is_gone(released, names):
     with Server(binary=released) as old, Server() as new:
         before = names(old)
         assert len(before) > 10, before
-        assert before - names(new) == set()
+        # Some metrics appear only once a lane has done its first periodic work.
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while (gone := before - names(new)) and time.monotonic() < deadline:
+            time.sleep(0.1)
+        assert gone == set()
 
 
 @pytest.mark.parametrize(
