@@ -225,9 +225,9 @@ const WORK_MODULES: [&str; 11] = [
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.
 const CIRCLE_FILES_MAX: usize = 4;
 
-/// The files of the server, each by its path from `src` without `.rs`, and the files that it imports.
-fn imports_of_server() -> BTreeMap<String, BTreeSet<String>> {
-    let directory = root().join("net/serve/src");
+/// The files of a crate, each by its path from `src` without `.rs`, and the files that it imports.
+fn imports_of(directory: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let directory = root().join(directory).join("src");
     let mut texts = BTreeMap::new();
     for file in sources(&directory) {
         let name = file.strip_prefix(&directory).expect("below it").with_extension("");
@@ -294,7 +294,7 @@ fn reached<'a>(
 
 #[test]
 fn no_file_of_the_server_imports_upwards() {
-    let imports = imports_of_server();
+    let imports = imports_of("net/serve");
     let lane = LANE_STATE.to_owned();
     let works = |file: &str| reached(&imports, file).contains(&lane);
     let mut crossed = 0;
@@ -318,11 +318,32 @@ fn no_file_of_the_server_imports_upwards() {
 
 #[test]
 fn few_files_of_the_server_import_each_other_in_a_circle() {
-    let imports = imports_of_server();
+    let imports = imports_of("net/serve");
     for file in imports.keys() {
         let others = reached(&imports, file).into_iter();
         let circle: Vec<_> = others.filter(|it| reached(&imports, it).contains(file)).collect();
         assert!(circle.len() <= CIRCLE_FILES_MAX, "{circle:?}");
+    }
+}
+
+#[test]
+fn no_part_of_the_store_imports_the_store() {
+    let imports = imports_of("engine/store");
+    let parts = reached(&imports, "store");
+    assert!(parts.len() > 20, "hardly an import was found: {parts:?}");
+    for part in parts {
+        assert!(!imports[part].contains("store"), "store.rs and {part} import each other");
+        // The type can also be imported from the root of the crate.
+        let path = root().join("engine/store/src").join(part);
+        let text = fs::read_to_string(path.with_extension("rs"))
+            .or_else(|_| fs::read_to_string(path.join("mod.rs")))
+            .expect("readable");
+        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+        let imports_store = paths(code).contains(&vec!["crate", "Store"]);
+        assert!(
+            !imports_store,
+            "{part} is a part of `Store`: move what needs the whole to an adapter"
+        );
     }
 }
 

@@ -13,6 +13,9 @@
 //! | `maintenance` | background work, done in bounded steps |
 //! | `replication` | the effect log, replay on replicas, full sync and shard roles |
 //! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
+//!
+//! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
+//! another file, such as the part's `adapter` module, which sees its private fields.
 
 mod compare;
 mod curve;
@@ -45,7 +48,8 @@ pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until};
 pub use operations::strings::bytes_to_patch;
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};
-pub use pace::{Demand, HolderId, LAP, Laps, Ledger, Outlook, Pacer, Supply};
+pub use pace::pacer::{HolderId, Pacer};
+pub use pace::{Demand, LAP, Laps, Ledger, Outlook, Supply};
 pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};
 pub use replication::full_sync::{Copied, SyncId};
 pub use replication::groups::GROUP_FORMAT_VERSION;

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use ringlane_base::Millis;
-
+use crate::maintenance::state::Defrag;
 use crate::memory::relocation::Defragging;
 use crate::store::Store;
 use crate::table::entry;
@@ -19,21 +18,6 @@ use crate::types::DefragCursor;
 const WORTH_SHARE: u64 = 32;
 const REST_MS_MIN: u64 = 200;
 const REST_TIMES: u64 = 3;
-
-/// Where the walk stands.
-#[derive(Debug, Default)]
-pub struct Defrag {
-    wanted: bool,
-    slot: usize,
-    position: Position,
-    /// Within the collection there.
-    cursor: DefragCursor,
-    /// When the walk began by the steady clock, and what it has done since.
-    began: Option<Millis>,
-    seen: u64,
-    moved: u64,
-    rests_until: Option<Millis>,
-}
 
 impl Store {
     /// Enables or disables the defragmentation of large collections. Upkeep does it for as long as it is enabled.

@@ -5,6 +5,8 @@
 //! |---|---|
 //! | `upkeep.rs` | expiry, freeing flushed data, eviction ahead of need, and compaction of the slab |
 //! | `defrag.rs` | defragmentation of large collections |
+//! | `state.rs` | the progress of both between two slices |
 
-pub mod defrag;
+mod defrag;
+pub mod state;
 pub mod upkeep;

@@ -1,7 +1,6 @@
 //! This module does upkeep in bounded slices. It removes expired keys, frees flushed data, evicts ahead of need and
 //! compacts the slab.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlane_base::Clock;
@@ -11,13 +10,12 @@ use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::memory::classes::PAGE_BYTES;
 use crate::memory::prefetch;
-use crate::memory::slab::{CellPlace, LeavingPage, RELEASE_UNITS};
+use crate::memory::slab::{CellPlace, RELEASE_UNITS};
 use crate::store::Store;
 use crate::table::entry::{self, Entry};
 use crate::table::found::{Found, handle_at};
-use crate::table::segment::{Segment, TableMemory};
+use crate::table::segment::TableMemory;
 use crate::table::slot_table::{Piece, Position, SlotTable};
-use crate::types::Collection;
 use crate::{Arena, Budget, Limits, Memory, Removal, Work};
 
 /// Items of the wheel that are handled together, so that their misses overlap.
@@ -42,9 +40,6 @@ const POOL_PAGES: usize = 16;
 /// Units that freeing so many bytes outside counts for.
 const OUTSIDE_BYTES_UNIT: usize = 64 << 10;
 
-/// Larger collections are freed in slices.
-const LARGE_BYTES_MIN: usize = 64 << 10;
-
 /// A store with this many entries keeps a spare array of empty slots for FLUSHALL, because creating one on demand would
 /// stall the lane for most of a millisecond. It takes a megabyte, where the entries take sixty.
 pub(crate) const SPARE_FROM_ENTRIES: usize = if cfg!(test) { 15_000 } else { 1 << 20 };
@@ -52,77 +47,6 @@ pub(crate) const SPARE_FROM_ENTRIES: usize = if cfg!(test) { 15_000 } else { 1 <
 /// Empty slots that are made together, and the units that they count for.
 const SPARE_BATCH: usize = 512;
 const SPARE_UNITS: usize = 200;
-
-/// What upkeep is in the middle of.
-#[derive(Default)]
-pub struct Upkeep {
-    /// Empty slots that are to take the place of all.
-    pub(crate) spare: Vec<SlotTable>,
-    /// Slot arrays of flushed stores.
-    deferred_free: Vec<Vec<SlotTable>>,
-    /// Segments of a slot of those.
-    segments: Vec<Segment>,
-    /// Large collections that no key has any more.
-    large: Vec<Arc<Collection>>,
-    /// Bytes that those take still.
-    pub(crate) large_bytes: usize,
-    /// What the keys took when all of them were last flushed.
-    pub(crate) flushed_bytes: usize,
-    /// Hashes with fields that are due, in no order: at most one for each item of a wheel, with that
-    /// wheel's clock.
-    pub(crate) due_fields: Vec<(Clock, Item)>,
-    /// Where the search for entries of flushed databases stands.
-    sweep: (usize, Position),
-    /// The page being emptied, and from which cell on.
-    leaving: Option<(LeavingPage, usize)>,
-    /// Whether the reserve for writes is being restored.
-    restoring: bool,
-    /// Whether the last attempt to restore it found nothing that may go.
-    pub(crate) stuck: bool,
-    /// Where the rebuilding of the wheel stands.
-    rewheel: Option<(usize, Position)>,
-    /// Slots of promoted shards, each with the position from which its keys are not yet in a wheel.
-    unscheduled: BTreeMap<usize, Position>,
-}
-
-impl Upkeep {
-    /// Whether large collections wait to be freed.
-    pub fn has_large(&self) -> bool {
-        !self.large.is_empty()
-    }
-
-    /// Whether detached entries wait to be freed.
-    pub fn has_deferred_free(&self) -> bool {
-        !self.deferred_free.is_empty() || !self.segments.is_empty()
-    }
-
-    /// Takes a collection that is to be freed in slices, unless that is done at once.
-    pub fn bury_large(&mut self, large: Arc<Collection>) {
-        // A shared collection is left to its other holder, whose next change would otherwise have to copy it.
-        let bytes = large.bytes();
-        if bytes > LARGE_BYTES_MIN && Arc::strong_count(&large) == 1 {
-            self.large.push(large);
-            self.large_bytes += bytes;
-        }
-    }
-
-    /// Takes slots that no key is looked for in any more.
-    pub fn bury(&mut self, slots: Vec<SlotTable>) {
-        self.deferred_free.push(slots);
-        self.sweep = Default::default();
-    }
-
-    /// There is nothing to put into the wheels.
-    pub fn forget_wheels(&mut self) {
-        self.rewheel = None;
-        self.unscheduled.clear();
-    }
-
-    /// The keys of this slot may be in no wheel.
-    pub fn schedule_slot(&mut self, slot: usize) {
-        self.unscheduled.insert(slot, Position::default());
-    }
-}
 
 impl Store {
     /// Sets the limits and the policy. What is too much goes as writes and upkeep find it.

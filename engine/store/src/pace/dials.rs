@@ -5,6 +5,7 @@
 use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
 
 use super::ledger::scale;
+use super::state::{Dial, Yield};
 use super::{LAP, Laps, MAIN, PROBATION, Supply};
 use crate::eviction::victims::LOOKS_MAX;
 use crate::eviction::{self, Entries, Eviction, Hands, LEVEL, Queues, USES, weight_of};
@@ -16,9 +17,6 @@ const LEAD_MAX: u64 = LAP / 8;
 
 /// A lap is expected to free at least this part of what it can.
 const YIELD_PART_MIN: u64 = 8;
-
-/// What a lap frees is measured over about so many entries.
-const YIELD_ENTRIES: u64 = 2048;
 
 /// The units of a budget that an eviction counts for. Passing an entry counts for one.
 const EVICTION_UNITS: usize = 5;
@@ -34,47 +32,6 @@ enum Method {
     Random,
     /// The same for the keys with an expiry, which are drawn from the timer wheel.
     Wheel,
-}
-
-struct Dial {
-    /// Those of a shard. The dial of a whole store moves the store's own.
-    hands: Hands,
-    /// The entries that each hand has yet to pass, in parts of `LAP`.
-    due: Laps,
-    /// How far each hand is ahead of the pace.
-    lead: Laps,
-}
-
-/// The entries that a hand has looked at lately.
-#[derive(Clone, Copy, Default)]
-struct Yield {
-    entries: u64,
-    bytes: u64,
-    freed_bytes: u64,
-}
-
-#[derive(Default)]
-pub(crate) struct Dials {
-    /// Empty until the first is needed.
-    all: Vec<Dial>,
-    /// The dials and hands that have an entry to pass.
-    pending: Vec<(usize, usize)>,
-    /// The shards that are to give up keys now.
-    asked: ShardSet,
-    yields: [Yield; 2],
-    /// The entries that were spared since the last victim, and the lowest counter among them.
-    spared: (usize, u8),
-}
-
-impl Dials {
-    pub fn is_due(&self) -> bool {
-        !self.pending.is_empty()
-    }
-
-    /// Whether a victim should be spared because only other shards are to give up keys.
-    pub fn spares(&self, shard: Shard) -> bool {
-        self.all.len() > 1 && self.is_due() && !self.asked.has(shard)
-    }
 }
 
 impl Store {
@@ -313,20 +270,5 @@ impl Store {
     pub(crate) fn hands_of(&self, slot: usize) -> &Hands {
         let dial = self.dials.all.get(slot / SLOTS_PER_SHARD).filter(|_| self.dials.all.len() > 1);
         dial.map_or(&self.hands, |dial| &dial.hands)
-    }
-}
-
-impl Yield {
-    fn note(&mut self, bytes: u64, is_freed: bool) {
-        if self.entries >= YIELD_ENTRIES {
-            *self = Self {
-                entries: self.entries / 2,
-                bytes: self.bytes / 2,
-                freed_bytes: self.freed_bytes / 2,
-            };
-        }
-        self.entries += 1;
-        self.bytes += bytes;
-        self.freed_bytes += if is_freed { bytes } else { 0 };
     }
 }

@@ -11,17 +11,17 @@
 //! |---|---|
 //! | `ledger.rs` | a node's memory, and the part of a lap that it asks for |
 //! | `pacer.rs` | a lane's answer to all nodes that hold its keys |
-//! | `dials.rs` | the hands of each shard, and what they do to the entries that they pass |
+//! | `state.rs` | the hands of each shard |
+//! | `dials.rs` | what the hands do to the entries that they pass |
 //!
 //! The reasons are in `docs/decisions/eviction-pace.md`.
 
 mod dials;
 mod ledger;
-mod pacer;
+pub mod pacer;
+pub mod state;
 
-pub(crate) use dials::Dials;
 pub use ledger::{Ledger, Outlook};
-pub use pacer::{HolderId, Pacer};
 
 /// One lap of a hand.
 pub const LAP: u64 = 1 << 24;

@@ -1,6 +1,6 @@
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, Shard, ShardSet};
 
-use super::pacer::WAIT_MS_MAX;
+use super::pacer::{HolderId, Pacer, WAIT_MS_MAX};
 use super::*;
 use crate::{Budget, Expiry, Limits, NewValue, Options, Policy, Store};
 

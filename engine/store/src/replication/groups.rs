@@ -3,11 +3,12 @@
 //!
 //! group: | format version 1 | steady clock 8 | effect | effect | .. |
 
+mod adapter;
+
 use ringlane_base::wire::{Malformed, Reader, Wire};
-use ringlane_base::{Database, Millis, SLOTS_PER_SHARD, Shard, Slot};
+use ringlane_base::{Database, Millis, Shard, Slot};
 
 use crate::memory::ROOM_BYTES_MAX;
-use crate::{Detail, Effect, Listener, Misfit, Name, Role, Store};
 
 /// The format version of a group. Other versions are refused, so nodes of two releases must use one that both know.
 pub const GROUP_FORMAT_VERSION: u8 = 2;
@@ -122,98 +123,4 @@ pub(crate) fn open_group(group: &[u8], made_at: Millis) -> Result<Reader<'_>, Ma
     let there = Millis::read(&mut reader)?;
     reader.set_clocks(there, made_at);
     Ok(reader)
-}
-
-impl Store {
-    /// Marks that the user of this pinned slot has finished changing it, which completes the slot's group.
-    pub fn end_work(&mut self, slot: Slot) {
-        if self.log.detail() == Detail::Changes && self.has_groups() {
-            self.log.record(&Effect::EndOf { slot: u32::from(slot.number()) });
-        }
-    }
-
-    /// Whether `take_groups` has something to give.
-    #[inline]
-    pub fn has_groups(&self) -> bool {
-        self.has_unread_effects(Listener::Replicas) || !self.groups.open.is_empty()
-    }
-
-    /// Hands out the effects that the replicas have not read, in order, as one group for each shard that a command,
-    /// transaction or script changed. Effects after the last `end_group` form groups too. Effects on a pinned slot are
-    /// held back until its user has finished, and then form one group.
-    ///
-    /// `take` may keep a group's buffer instead of copying it.
-    pub fn take_groups(&mut self, take: &mut dyn FnMut(Shard, &mut Vec<u8>)) {
-        let now = self.now.steady;
-        let mut groups = std::mem::take(&mut self.groups);
-        let mut effects = self.unread_effects(Listener::Replicas);
-        while let Some((effect, written)) = effects.next_written() {
-            let add = |groups: &mut Groups, key: Name<'_>| {
-                let slot = Slot::of(key.bytes);
-                let has_pinned_slot = self.is_pinned(self.slot_index(slot));
-                if !groups.add_open(slot, has_pinned_slot, written, now) {
-                    groups.add(Shard::of(slot), written, now);
-                }
-            };
-            match effect {
-                Effect::End {} => groups.give_whole(take),
-                Effect::EndOf { slot } => {
-                    groups.give_open(|open| u32::from(open.number()) == slot, now, take);
-                }
-                Effect::Flush { .. } => {
-                    // The flush supersedes their effects.
-                    groups.open.clear();
-                    self.own_shards().for_each(|shard| groups.add(shard, written, now));
-                }
-                Effect::Touch { .. }
-                | Effect::Text { .. }
-                | Effect::Integer { .. }
-                | Effect::Collection { .. }
-                | Effect::Edit { .. }
-                | Effect::Patch { .. }
-                | Effect::Expire { .. }
-                | Effect::Remove { .. }
-                | Effect::Rename { .. }
-                | Effect::Copy { .. } => {
-                    // If there are two keys, they are of one slot.
-                    add(&mut groups, effect.keys().next().expect("it is about a key"));
-                }
-                Effect::Updated { key, .. } => add(&mut groups, key),
-                // There is one database, which can be exchanged with itself alone.
-                Effect::Swap { .. } => {}
-            }
-        }
-        groups.give_whole(take);
-        groups.give_open(|slot| !self.is_pinned(self.slot_index(slot)), now, take);
-        self.groups = groups;
-        self.mark_effects_read(Listener::Replicas);
-    }
-
-    fn own_shards(&self) -> impl Iterator<Item = Shard> + '_ {
-        let slots = (0..self.slots.len()).step_by(SLOTS_PER_SHARD);
-        let shards = slots.map(|index| Shard::of(self.slot_at(index)));
-        shards.filter(|shard| self.role(*shard) == Role::Own)
-    }
-
-    /// Applies a group to a shard of which the store is a replica. `made_at` is what the local steady clock showed when
-    /// the primary created the group.
-    ///
-    /// # Errors
-    /// Returns the first change that could not be applied. All others have been applied, up to any malformed bytes.
-    /// During a full sync such errors are expected, for keys that have not arrived yet. After it, an error means that
-    /// the shard needs another full sync.
-    pub fn follow(&mut self, shard: Shard, group: &[u8], made_at: Millis) -> Result<(), Misfit> {
-        if self.role(shard) != Role::Replica {
-            return Err(Misfit::Differs);
-        }
-        let mut effects = open_group(group, made_at)?;
-        self.replaying(|store| {
-            let mut all_fit = Ok(());
-            while !effects.is_empty() {
-                let fits = store.replay_in(shard, &Effect::read(&mut effects)?);
-                all_fit = all_fit.and(fits);
-            }
-            all_fit
-        })
-    }
 }

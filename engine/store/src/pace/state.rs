@@ -1,0 +1,65 @@
+//! This module holds a store's dials: the position of their hands, and what those have freed lately.
+
+use ringlane_base::{Shard, ShardSet};
+
+use super::Laps;
+use crate::eviction::Hands;
+
+/// What a lap frees is measured over about so many entries.
+const YIELD_ENTRIES: u64 = 2048;
+
+pub(super) struct Dial {
+    /// Those of a shard. The dial of a whole store moves the store's own.
+    pub(super) hands: Hands,
+    /// The entries that each hand has yet to pass, in parts of `LAP`.
+    pub(super) due: Laps,
+    /// How far each hand is ahead of the pace.
+    pub(super) lead: Laps,
+}
+
+/// The entries that a hand has looked at lately.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Yield {
+    pub(super) entries: u64,
+    pub(super) bytes: u64,
+    pub(super) freed_bytes: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Dials {
+    /// Empty until the first is needed.
+    pub(super) all: Vec<Dial>,
+    /// The dials and hands that have an entry to pass.
+    pub(super) pending: Vec<(usize, usize)>,
+    /// The shards that are to give up keys now.
+    pub(super) asked: ShardSet,
+    pub(super) yields: [Yield; 2],
+    /// The entries that were spared since the last victim, and the lowest counter among them.
+    pub(super) spared: (usize, u8),
+}
+
+impl Dials {
+    pub fn is_due(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// Whether a victim should be spared because only other shards are to give up keys.
+    pub fn spares(&self, shard: Shard) -> bool {
+        self.all.len() > 1 && self.is_due() && !self.asked.has(shard)
+    }
+}
+
+impl Yield {
+    pub(super) fn note(&mut self, bytes: u64, is_freed: bool) {
+        if self.entries >= YIELD_ENTRIES {
+            *self = Self {
+                entries: self.entries / 2,
+                bytes: self.bytes / 2,
+                freed_bytes: self.freed_bytes / 2,
+            };
+        }
+        self.entries += 1;
+        self.bytes += bytes;
+        self.freed_bytes += if is_freed { bytes } else { 0 };
+    }
+}
