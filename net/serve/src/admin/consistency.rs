@@ -8,7 +8,6 @@ use ringlane_command::{Args, CommandError, Keys, Reply, Run, parse, table};
 use crate::execute::call::Call;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::ring::ConnectionId;
-use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
 
 const NO_LEVEL: CommandError = CommandError::Fixed("ERR level must be async, quorum or strong");
@@ -57,7 +56,7 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let session = session(state, id);
     let before = std::mem::replace(&mut session.level, level);
     // `CLIENT REPLY` has already been applied to WITH itself.
-    state.execute_now(&Call { connection: id, spec, target, routed, args }, ReplyMode::On);
+    state.execute_now(&Call { connection: id, spec, target, routed, args }, false);
     if let Some(connection) = state.connections.get(id) {
         connection.session.level = before;
     }

@@ -16,6 +16,7 @@ use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
+use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::plain::Course;
 use crate::execute::refusals::{NOAUTH, forbidden};
 use crate::execute::run::{run_here, run_part};
@@ -190,50 +191,55 @@ impl LaneState {
         let session = &mut connection.session;
         session.commands += 1;
         session.last_command = Some(call.spec.id);
-        let mode = session.reply_mode;
+        let is_muted = ClientChecks::of(connection).is_muted;
         // Later commands of the same connection in this batch wait behind one that is held back.
-        let held = self.pause.is_some() && (waits || self.is_paused(call));
+        let held = LaneChecks::of(self).has_pause && (waits || self.is_paused(call));
         if held {
             self.hold_for_pause(call);
         } else {
-            self.execute_now(call, mode);
+            self.execute_now(call, is_muted);
         }
         held
     }
 
-    /// Runs one command that no pause holds back. `mode` decides whether the client receives the reply.
+    /// Runs one command that no pause holds back. A muted client does not receive the reply.
     #[inline]
-    pub fn execute_now(&mut self, call: &Call<'_>, mode: ReplyMode) {
-        if mode != ReplyMode::On {
+    pub fn execute_now(&mut self, call: &Call<'_>, is_muted: bool) {
+        if is_muted {
             self.mute(call.connection);
         }
         let runs = self.dispatch(call);
-        if self.monitors.any() && runs {
+        if LaneChecks::of(self).has_monitors && runs {
             self.show_command(call.connection, call.spec, call.args);
             self.show_called();
         }
-        if mode != ReplyMode::On {
+        if is_muted {
             self.unmute(call.connection);
         }
     }
 
-    /// Chooses how and where a command runs. Returns false if it was refused or queued for EXEC. The fast path in
-    /// `plain` must repeat every check here that applies to plain commands.
+    /// Chooses how and where a command runs. Returns false if it was refused or queued for EXEC. A condition on
+    /// the client or the lane belongs in `checks`, so that the fast path observes it too.
     #[inline]
     fn dispatch(&mut self, call: &Call<'_>) -> bool {
         let Call { connection: id, spec, target, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
-        if connection.is_restricted()
-            && let Some(error) = forbidden(connection, spec)
-        {
+        let ClientChecks {
+            in_transaction,
+            is_tracking,
+            is_restricted,
+            needs_password,
+            needs_acks,
+            ..
+        } = ClientChecks::of(connection);
+        if is_restricted && let Some(error) = forbidden(connection, spec) {
             self.turn_down(id, spec, error);
             return false;
         }
-        let in_transaction = connection.transaction.is_some();
-        let tracking = connection.tracking.as_mut();
+        let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
         let session = &mut connection.session;
-        if !session.authenticated && !spec.flags.contains(Flags::NO_AUTH) {
+        if needs_password && !spec.flags.contains(Flags::NO_AUTH) {
             self.turn_down(id, spec, CommandError::Fixed(NOAUTH));
             return false;
         }
@@ -247,7 +253,8 @@ impl LaneState {
             return false;
         }
         if spec.flags.contains(Flags::DENYOOM)
-            && (self.lacks_memory(target, in_transaction) || self.lacks_replica_memory(spec, args))
+            && (self.lacks_memory(target, in_transaction)
+                || LaneChecks::of(self).has_full_replica && self.lacks_replica_memory(spec, args))
         {
             self.store.note_refused();
             self.turn_down(id, spec, CommandError::OutOfMemory);
@@ -269,8 +276,8 @@ impl LaneState {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
             (Run::Store(_), Target::Here) => {
                 if may_wait
-                    || options.level != Level::Async
-                    || (self.locks.any() && self.touches_held_slot(spec, args))
+                    || needs_acks
+                    || (LaneChecks::of(self).has_locks && self.touches_held_slot(spec, args))
                 {
                     self.execute_here_later(call, options);
                 } else if self.execute_here(call, options) == Outcome::Offload {

@@ -1,10 +1,11 @@
 //! This module takes one command from bytes to reply. The command is parsed and routed (`plan`), sent to where it runs
 //! (`dispatch`), admitted to that lane's store (`visit`) and run (`run`). If several lanes took part, their replies are
 //! merged (`gather`). `refusals` and `pause` handle commands that are refused or held back on the way. Most commands
-//! take the fast path (`plain`), which needs only `plan` and `run`.
+//! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can.
 
 pub mod batch;
 pub mod call;
+mod checks;
 pub mod dispatch;
 pub mod for_all_nodes;
 pub mod gather;

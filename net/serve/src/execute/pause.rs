@@ -7,6 +7,7 @@ use ringlane_script::writes_nothing;
 
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
+use crate::execute::checks::ClientChecks;
 use crate::execute::held::Held;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
@@ -137,8 +138,8 @@ impl LaneState {
         let connection = self.connections.get(id).expect("is open");
         let begun = clock::ticks();
         let queued = connection.transaction.is_some() && spec.is_queued();
-        let mode = connection.session.reply_mode;
-        self.execute_now(&Call { connection: id, spec, target, routed, args }, mode);
+        let is_muted = ClientChecks::of(connection).is_muted;
+        self.execute_now(&Call { connection: id, spec, target, routed, args }, is_muted);
         self.own_begun_bulk(args);
         let later = self.offloads.take_begun();
         if !self.counts_elsewhere(target) && !queued && !later {

@@ -4,18 +4,18 @@
 //! In a cluster, this path takes only the commands for shards of which this lane is the primary.
 
 use ringlane_base::{LaneId, Shard};
-use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
 use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
 
 use crate::clients::connection::{Connection, Phase};
 use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
 use crate::execute::call::Target;
+use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::options_of;
 use crate::execute::run::run_here;
 use crate::io::clock;
 use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::{PortKind, ReplyMode};
+use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
@@ -31,7 +31,7 @@ const TIMED_TOGETHER_MAX: usize = 8;
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct Looked {
     connection: ConnectionId,
-    /// How its plain commands run, if `dispatch` would find nothing about the client and the lane that concerns them.
+    /// How its plain commands run, or None if the client needs one of the `ClientChecks`.
     usual: Option<ExecOptions>,
 }
 
@@ -127,11 +127,11 @@ impl LaneState {
     /// How a plain command runs, unless something about its client or the lane concerns it.
     #[inline]
     fn usual(&mut self, command: &Planned, course: &mut Course<'_>) -> Option<ExecOptions> {
-        if self.locks.any() || !self.cuts.is_empty() && self.is_cut(command) {
+        // In a cluster, other lanes need the shard's epoch with a request.
+        if self.nodes.is_some() && !runs_here(command) {
             return None;
         }
-        // Other lanes need the shard's epoch with a request, and a full replica makes its primary refuse writes.
-        if self.nodes.is_some() && (!runs_here(command) || !self.pacer.refused().is_empty()) {
+        if LaneChecks::of(self).any() || !self.cuts.is_empty() && self.is_cut(command) {
             return None;
         }
         if self.pubsub.has_run() {
@@ -145,8 +145,7 @@ impl LaneState {
     }
 
     fn look_at_client(&mut self, id: ConnectionId) -> Looked {
-        let lane_is_usual = self.pause.is_none() && !self.monitors.any();
-        let connection = self.connections.get(id).filter(|it| lane_is_usual && is_usual(it));
+        let connection = self.connections.get(id).filter(|it| !ClientChecks::of(it).any());
         let limits = self.handler_limits;
         let usual = connection.map(|connection| options_of(&connection.session, None, limits));
         Looked { connection: id, usual }
@@ -343,15 +342,4 @@ fn forward(
 
 fn runs_here(command: &Planned) -> bool {
     matches!(command.action, Action::Command { target: Target::Here, .. })
-}
-
-/// Whether the client's state allows the fast path.
-fn is_usual(connection: &Connection) -> bool {
-    let session = &connection.session;
-    connection.transaction.is_none()
-        && connection.tracking.is_none()
-        && !connection.is_restricted()
-        && session.authenticated
-        && session.level == Level::Async
-        && session.reply_mode == ReplyMode::On
 }

@@ -1,0 +1,79 @@
+//! This module decides which checks a command needs before it runs. `dispatch` makes those that are needed, and the
+//! fast path in `plain` runs only while none is. A field that is added here therefore applies to both paths.
+//!
+//! The checks of a client are separate from those of the lane, because the fast path caches the former. Both are
+//! always inlined, so that a caller computes only the fields that it reads.
+
+use ringlane_cluster_copies::Level;
+
+use crate::clients::connection::Connection;
+use crate::io::session::ReplyMode;
+use crate::lane::state::LaneState;
+
+/// The checks that the state of a client requires. A plain command never adds one.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
+pub(super) struct ClientChecks {
+    /// The client has sent MULTI, so most commands are queued.
+    pub in_transaction: bool,
+    /// The client's reads may have to be recorded for client-side caching.
+    pub is_tracking: bool,
+    /// The client is a subscriber or a monitor, and may not run every command.
+    pub is_restricted: bool,
+    pub needs_password: bool,
+    /// The client's replies wait for acknowledgements from replicas.
+    pub needs_acks: bool,
+    /// `CLIENT REPLY` suppresses the next reply.
+    pub is_muted: bool,
+}
+
+impl ClientChecks {
+    #[inline(always)]
+    pub fn of(connection: &Connection) -> Self {
+        let session = &connection.session;
+        Self {
+            in_transaction: connection.transaction.is_some(),
+            is_tracking: connection.tracking.is_some(),
+            is_restricted: connection.is_restricted(),
+            needs_password: !session.authenticated,
+            needs_acks: session.level != Level::Async,
+            is_muted: session.reply_mode != ReplyMode::On,
+        }
+    }
+
+    #[inline(always)]
+    pub fn any(self) -> bool {
+        self != Self::default()
+    }
+}
+
+/// The checks that the state of the lane requires for all of its clients.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
+pub(super) struct LaneChecks {
+    /// Some slots are locked, and commands for them must wait.
+    pub has_locks: bool,
+    /// `CLIENT PAUSE` may hold the command back.
+    pub has_pause: bool,
+    /// The command must be shown to the clients that have sent MONITOR.
+    pub has_monitors: bool,
+    /// A replica is out of memory, so writes to its shards are refused.
+    pub has_full_replica: bool,
+}
+
+impl LaneChecks {
+    #[inline(always)]
+    pub fn of(lane: &LaneState) -> Self {
+        Self {
+            has_locks: lane.locks.any(),
+            has_pause: lane.pause.is_some(),
+            has_monitors: lane.monitors.any(),
+            has_full_replica: lane.nodes.is_some() && !lane.pacer.refused().is_empty(),
+        }
+    }
+
+    #[inline(always)]
+    pub fn any(self) -> bool {
+        self != Self::default()
+    }
+}
