@@ -10,7 +10,9 @@ use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::row::{IN_SYNC_MIN, Refusal, Row, Step};
 use crate::rules::{Rule, holds};
 use crate::settings::{FailureTimeout, Settings, SettingsChange};
-use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list, write_text};
+use crate::wire::{
+    Malformed, Reader, Wire, choices, fields, write_list, write_short_length, write_text,
+};
 
 /// The maximum number of nodes, including removed ones that a row still names.
 pub const NODES_MAX: usize = 1000;
@@ -267,7 +269,7 @@ impl Topology {
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out =
             vec![if self.is_upgraded() { FORMAT_VERSION_WITH_SETTINGS } else { FORMAT_VERSION }];
-        (self.nodes.len() as u16).write(&mut out);
+        write_short_length(self.nodes.len(), &mut out);
         for (node, facts) in &self.nodes {
             node.write(&mut out);
             facts.write(&mut out);

@@ -3,7 +3,7 @@
 
 pub use ringlane_base::wire::{
     Malformed, Reader, Wire, bytes_of, choices, fields, read_whole, write_bytes, write_list,
-    write_text,
+    write_short_length, write_text,
 };
 
 use crate::{Epoch, Member, NodeId, Start, Version};

@@ -22,6 +22,9 @@ use std::borrow::Cow;
 
 use crate::{Database, Due, LaneId, Millis, Shard};
 
+/// The two-byte length that stands for 65,535 or more. It is above the limit of every format, and is never accepted.
+const OVERLONG: u16 = u16::MAX;
+
 /// Why the input could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
@@ -150,20 +153,14 @@ impl<'a> Reader<'a> {
 
     /// Reads a list of at most `max` elements that `write_list` wrote.
     pub fn list<T: Wire<'a>>(&mut self, max: usize) -> Result<Vec<T>, Malformed> {
-        let length = usize::from(u16::read(self)?);
-        if length > max {
-            return Err(Malformed::TooLong);
-        }
+        let length = self.short_length(max)?;
         // The vector grows with the elements that are read, not with the length that the input claims.
         (0..length).map(|_| T::read(self)).collect()
     }
 
     /// Reads a UTF-8 string of at most `max` bytes that `write_text` wrote.
     pub fn text(&mut self, max: usize) -> Result<String, Malformed> {
-        let length = usize::from(u16::read(self)?);
-        if length > max {
-            return Err(Malformed::TooLong);
-        }
+        let length = self.short_length(max)?;
         String::from_utf8(self.take(length)?.to_vec()).map_err(|_| Malformed::Meaningless)
     }
 
@@ -172,6 +169,15 @@ impl<'a> Reader<'a> {
     pub fn bytes(&mut self, max: usize) -> Result<&'a [u8], Malformed> {
         let length = u32::read(self)? as usize;
         if length > max { Err(Malformed::TooLong) } else { self.take(length) }
+    }
+
+    #[inline]
+    fn short_length(&mut self, max: usize) -> Result<usize, Malformed> {
+        let length = u16::read(self)?;
+        if length == OVERLONG || usize::from(length) > max {
+            return Err(Malformed::TooLong);
+        }
+        Ok(usize::from(length))
     }
 
     #[inline]
@@ -193,17 +199,24 @@ pub fn write_length(length: usize, out: &mut Vec<u8>) {
     out.push(left as u8);
 }
 
-/// Writes a two-byte length and the elements. The list must have at most 65,535 elements.
+/// Writes a two-byte length. A length that does not fit saturates, so that the reader fails with
+/// [`Malformed::TooLong`] instead of taking the rest of the value for the fields that follow it.
+#[inline]
+pub fn write_short_length(length: usize, out: &mut Vec<u8>) {
+    u16::try_from(length).unwrap_or(OVERLONG).write(out);
+}
+
+/// Writes a two-byte length and the elements. Every reader refuses a list of 65,535 elements or more.
 pub fn write_list<'a, T: Wire<'a>>(list: &[T], out: &mut Vec<u8>) {
-    (list.len() as u16).write(out);
+    write_short_length(list.len(), out);
     for each in list {
         each.write(out);
     }
 }
 
-/// Writes a two-byte length and the string. The string must have at most 65,535 bytes.
+/// Writes a two-byte length and the string. Every reader refuses a string of 65,535 bytes or more.
 pub fn write_text(text: &str, out: &mut Vec<u8>) {
-    (text.len() as u16).write(out);
+    write_short_length(text.len(), out);
     out.extend_from_slice(text.as_bytes());
 }
 
@@ -477,6 +490,18 @@ mod tests {
         write_text("a", &mut out);
         write_bytes(b"b", &mut out);
         assert_eq!(out, [1, 0, 1, 1, 1, 0, b'a', 1, 0, 0, 0, b'b']);
+    }
+
+    #[test]
+    fn an_overlong_list_or_text_is_refused_and_never_read_as_a_shorter_one() {
+        for length in [65_534, 65_535, 65_536, 65_539, 1 << 17] {
+            let expected = if length < 65_535 { Ok(length) } else { Err(Malformed::TooLong) };
+            let (mut list, mut text) = (Vec::new(), Vec::new());
+            write_list(&vec![7_u8; length], &mut list);
+            write_text(&"a".repeat(length), &mut text);
+            assert_eq!(Reader::new(&list).list::<u8>(usize::MAX).map(|it| it.len()), expected);
+            assert_eq!(Reader::new(&text).text(usize::MAX).map(|it| it.len()), expected);
+        }
     }
 
     #[test]

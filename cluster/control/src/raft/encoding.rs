@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use openraft::{EntryPayload, LeaderId};
 use ringlane_cluster_core::Entry;
 use ringlane_cluster_core::topology::NODES_MAX;
-use ringlane_cluster_core::wire::{Malformed, Reader, Wire, write_bytes, write_list};
+use ringlane_cluster_core::wire::{
+    Malformed, Reader, Wire, write_bytes, write_list, write_short_length,
+};
 
 use super::{ENTRIES_MAX, LogEntry, LogId, Membership, Vote, readers};
 
@@ -135,7 +137,7 @@ pub fn read_entries(from: &mut Reader<'_>) -> Result<Vec<LogEntry>, Malformed> {
 }
 
 pub fn write_entries(entries: &[LogEntry], out: &mut Vec<u8>) {
-    (entries.len() as u16).write(out);
+    write_short_length(entries.len(), out);
     for entry in entries {
         Item(entry.clone()).write(out);
     }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::message::{FRAME_BYTES, FRAME_GROUPS_MAX};
 use crate::ids::Epoch;
 use crate::rules::{Rule, holds};
-use crate::wire::{Malformed, Reader, Wire};
+use crate::wire::{Malformed, Reader, Wire, write_short_length};
 
 /// The number of epochs that a replica remembers. A replica that is older than all of them needs a full sync.
 const EPOCHS_MAX: usize = 64;
@@ -102,7 +102,7 @@ impl History {
 impl Wire<'_> for History {
     fn write(&self, out: &mut Vec<u8>) {
         self.forgotten.write(out);
-        (self.ends.len() as u16).write(out);
+        write_short_length(self.ends.len(), out);
         self.ends.iter().for_each(|end| end.write(out));
     }
 
