@@ -1,4 +1,4 @@
-//! The program's part in a cluster: running as a node, and the `ringlane cluster` command.
+//! This module implements the program's part in a cluster: running as a node, and the `ringlane cluster` command.
 //!
 //! | file | owns |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The server's settings as the control plane sees them: passwords, timeouts, and the hash seed of a new cluster.
+//! This module presents the server's settings as the control plane sees them: passwords, timeouts, and the hash seed of
+//! a new cluster.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

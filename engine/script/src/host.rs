@@ -766,13 +766,13 @@ impl LaneScripts {
 
     /// What a script with these keys may touch. `routed` is the first of them, if it has been hashed.
     fn reach(&self, keys: &[&[u8]], routed: Option<RoutedKey>, names_all: bool) -> Reach {
-        let can_roam = self.place == StoreKind::Lane || self.on_scratch.is_some();
+        let can_lock_more = self.place == StoreKind::Lane || self.on_scratch.is_some();
         let mut reach = Reach {
             place: self.place,
             keys: Vec::new(),
             slots: smallvec::SmallVec::new(),
             alone: self.slot_access.is_alone(),
-            uses_undeclared_keys: self.limits.undeclared && can_roam && !names_all,
+            uses_undeclared_keys: self.limits.undeclared && can_lock_more && !names_all,
             whole_lane: false,
         };
         match (self.place, routed) {

@@ -180,7 +180,7 @@ def test_a_pause_shorter_than_failure_timeout_causes_no_failover(tmp_path):
         with connect(port) as client:
             assert client.set(key, 1)
         assert "primaries fail over" not in cluster.logs()
-        assert "hears no majority" not in cluster.logs()
+        assert "has stopped serving" not in cluster.logs()
 
 
 def accepts(port, password):

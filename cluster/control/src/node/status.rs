@@ -181,7 +181,7 @@ impl Node {
             tracing::info!("this node has reached a majority of the Raft voters and is serving");
         } else {
             tracing::warn!(
-                "this node has stopped serving because it hears no majority of the Raft voters: \
+                "this node has stopped serving because it cannot reach a majority of the Raft voters: \
                  check the network and the other nodes"
             );
         }

@@ -1,3 +1,5 @@
+//! These tests cover eviction at a common pace.
+
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, Shard, ShardSet};
 
 use super::pacer::{HolderId, Pacer, WAIT_MS_MAX};

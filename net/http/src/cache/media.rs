@@ -1,4 +1,5 @@
-//! The media types in which a value can be sent, and which of them a client prefers (RFC 9110, section 12.5.1).
+//! This module lists the media types in which a value can be sent, and finds which of them a client prefers (RFC 9110,
+//! section 12.5.1).
 
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};

@@ -1,4 +1,5 @@
-//! The methods `SET` and `INCREMENT` of `/cache/{key}`, which take and return small JSON documents.
+//! This module implements the methods `SET` and `INCREMENT` of `/cache/{key}`, which take and return small JSON
+//! documents.
 
 use axum::extract::Request;
 use axum::http::StatusCode;

@@ -168,7 +168,7 @@ fn finish_malloc_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut 
         let memory = &report.memory;
         writeln!(
             text,
-            "lane {}: slab resident {} ahead {} live {}, of it tables {}; blobs {} ghosts {} wheel {} \
+            "lane {}: slab resident {} ahead {} live {}, of which tables {}; blobs {} ghosts {} wheel {} \
              fixed {}",
             report.lane,
             memory.slab_resident,

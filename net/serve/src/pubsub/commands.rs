@@ -1,4 +1,4 @@
-//! The handlers of the subscription commands, PUBLISH, PUBSUB and MONITOR.
+//! This module holds the handlers of the subscription commands, PUBLISH, PUBSUB and MONITOR.
 
 use bytes::Bytes;
 use ringlane_command::{Args, CommandError, Reply};

@@ -1,6 +1,6 @@
-//! Flow control for pushes between lanes. A push counts as in transit until the receiving lane acknowledges that it
-//! has reached all its connections. When a lane falls behind, publishers wait for their replies, so that no queue
-//! between lanes grows.
+//! This module implements flow control for pushes between lanes. A push counts as in transit until the receiving lane
+//! acknowledges that it has reached all its connections. When a lane falls behind, publishers wait for their replies,
+//! so that no queue between lanes grows.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Pub/sub, keyspace notifications and MONITOR.
+//! This module implements pub/sub, keyspace notifications and MONITOR.
 //!
 //! A message first goes to its channel's *sequencer*, a lane that knows how many subscribers each lane has. The
 //! sequencer sends it once to each lane with subscribers, which encodes it once and copies it to their connections.

@@ -1,4 +1,5 @@
-//! MONITOR: tracks which connections and lanes have monitors, and formats the line for each command.
+//! This module implements MONITOR. It tracks which connections and lanes have monitors, and formats the line for each
+//! command.
 //!
 //! The lane of the connection that ran a command formats its line. For a call from a script or function, the lane
 //! that runs the script does. The line is then sent to each lane with monitors. Passwords are redacted, and

@@ -1,5 +1,5 @@
-//! The pub/sub state of one lane. It posts notes for other lanes to an `Outbox`, writes messages to a `Sink`, and
-//! returns the replies that are due. It never touches a connection.
+//! This module holds the pub/sub state of one lane. It posts notes for other lanes to an `Outbox`, writes messages to a
+//! `Sink`, and returns the replies that are due. It never touches a connection.
 
 use std::cell::Ref;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! The connections of this lane that receive messages, indexed by channel and pattern.
+//! This module holds the connections of this lane that receive messages, indexed by channel and pattern.
 
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};

@@ -1,4 +1,4 @@
-//! The subscriptions of one connection, and the replies that confirm changes to them.
+//! This module holds the subscriptions of one connection, and the replies that confirm changes to them.
 
 use bytes::Bytes;
 use indexmap::IndexSet;

@@ -1,5 +1,5 @@
-//! The tracking state of one connection: which of its reads are tracked, which invalidations it gets, and how they are
-//! encoded or redirected.
+//! This module holds the tracking state of one connection: which of its reads are tracked, which invalidations it gets,
+//! and how they are encoded or redirected.
 
 use bytes::Bytes;
 use indexmap::IndexSet;

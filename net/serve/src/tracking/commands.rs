@@ -1,4 +1,4 @@
-//! The handlers of CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
+//! This module holds the handlers of CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 
 use bytes::Bytes;
 use ringlane_base::LaneId;

@@ -1,5 +1,5 @@
-//! Client-side caching: clients that cache what they read get an invalidation when it changes. The protocol is that of
-//! Redis: <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
+//! This module implements client-side caching: clients that cache what they read get an invalidation when it changes.
+//! The protocol is that of Redis: <https://redis.io/docs/latest/develop/reference/client-side-caching/>.
 //!
 //! The lane that owns a key remembers which connections have read it, and which lanes have clients that track a prefix
 //! of it (BCAST). When `key_watchers` reports a change, the lane sends invalidations to the lanes of those clients. It

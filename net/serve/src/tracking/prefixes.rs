@@ -1,4 +1,4 @@
-//! The key prefixes that BCAST clients track. Every lane knows those of all lanes.
+//! This module holds the key prefixes that BCAST clients track. Every lane knows those of all lanes.
 
 use bytes::Bytes;
 use indexmap::IndexMap;

@@ -1,4 +1,4 @@
-//! The invalidations that wait to be written to this lane's tracking clients.
+//! This module holds the invalidations that wait to be written to this lane's tracking clients.
 
 use std::rc::Rc;
 

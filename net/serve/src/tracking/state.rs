@@ -1,5 +1,5 @@
-//! The client-side caching state of one lane. It takes reads and key changes as input and produces invalidations. It
-//! never touches a connection or the store.
+//! This module holds the client-side caching state of one lane. It takes reads and key changes as input and produces
+//! invalidations. It never touches a connection or the store.
 
 use std::sync::atomic::Ordering;
 

@@ -2,8 +2,8 @@
 //! of those keys and looks up their values.
 //!
 //! A single command locks the slots of the keys that its arguments name, reads which others it
-//! needs, gives everything back and locks the slots of all of them at once. If it needs others by
-//! then it begins anew; after `ROUNDS_MAX` times, or if they are very many, it locks all slots. A
+//! needs, releases its locks and locks the slots of all of them at once. If it needs others by
+//! then it starts again; after `ROUNDS_MAX` times, or if they are very many, it locks all slots. A
 //! transaction has locked all from the start. Then each lane is asked for the values of its keys, a
 //! slice at a time: only values that a pattern names travel.
 
