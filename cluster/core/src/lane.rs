@@ -168,6 +168,11 @@ impl<P: Payload> Lane<P> {
         }
     }
 
+    /// Forgets all replicas, because the rows of another layout replace theirs.
+    pub fn restart(&mut self, limits: LaneLimits) {
+        *self = Self { resigns: self.resigns, ..Self::new(self.me, limits) };
+    }
+
     /// Whether the next turn is to come at once.
     pub fn has_more(&self) -> bool {
         self.has_more
@@ -308,7 +313,10 @@ impl<P: Payload> Lane<P> {
         }
         let members = row.assignments.iter().map(|assignment| assignment.member);
         let gone: Vec<Member> = members.filter(|member| table.is_gone(*member)).collect();
-        let replica = self.replicas.entry(shard).or_insert_with(|| Replica::new(shard, self.me));
+        let replica = self
+            .replicas
+            .entry(shard)
+            .or_insert_with(|| Replica::new(shard, self.me, table.layout()));
         if replica.knows(row, &gone) {
             return;
         }

@@ -8,6 +8,7 @@
 //! | `ids.rs` | identifiers: nodes and their starts, members, shards, epochs, versions |
 //! | `topology.rs`, `row.rs` | the shard table, and how an entry of the Raft log changes it |
 //! | `settings.rs`, `upgrade.rs` | the settings of the whole cluster, and when its protocol is raised |
+//! | `layout.rs` | the layouts `spread` and `single`, and the steps from one to the other |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
@@ -40,6 +41,7 @@ pub mod ids;
 pub mod interface;
 pub mod lane;
 mod lane_assignment;
+pub mod layout;
 mod leader;
 pub mod lease;
 pub mod replication;
@@ -54,5 +56,6 @@ pub mod voters;
 pub mod wire;
 
 pub use ids::{Epoch, Member, NodeId, SHARD_COUNT, Shard, Start, Version};
-pub use row::{Assignment, Refusal, Row, Step};
+pub use layout::Layout;
+pub use row::{Assignment, Refusal, Row, Seal, Step};
 pub use topology::{Entry, NodeFacts, RowChange, Standing, Topology};

@@ -41,6 +41,19 @@ pub struct Row {
     /// The member that should become the primary once it can.
     pub preferred: Option<Member>,
     pub assignments: Vec<Assignment>,
+    /// This is encoded with the layout, because the rows of protocol 2 do not have it.
+    pub seal: Seal,
+}
+
+/// A row's part in a change of the layout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum Seal {
+    #[default]
+    Open,
+    /// The primary takes no writes, and waits until all in-sync replicas have its changes.
+    Wanted,
+    /// All in-sync replicas have the same data.
+    Done,
 }
 
 /// A change to a row.
@@ -62,6 +75,11 @@ pub enum Step {
     Fence,
     /// Makes the member the primary, in an epoch that has had no primary yet.
     Promote(Member),
+    /// The primary has stopped writing for a change of the layout, and all in-sync replicas have its changes.
+    Seal,
+    /// Marks all replicas but the primary as out of sync. Only in `single`, where a replica has no room to keep its old
+    /// data during a full sync.
+    DropAll,
 }
 
 /// Why a change was refused. No member's role in the row has changed.
@@ -99,9 +117,15 @@ impl Row {
         let version = self.version.next();
         let result = self.change(step, version, gone);
         // A primary keeps its request open until the version changes, so a refusal must change the version too.
-        let asked = matches!(step, Step::InSync(_) | Step::Drop(_) | Step::Promote(_));
+        let asked = matches!(
+            step,
+            Step::InSync(_) | Step::Drop(_) | Step::Promote(_) | Step::Seal | Step::DropAll
+        );
         if result.is_ok() || asked {
             self.version = version;
+        }
+        if result.is_ok() && self.seal != Seal::Open {
+            self.seal = if step == Step::Seal { Seal::Done } else { Seal::Wanted };
         }
         result
     }
@@ -139,6 +163,12 @@ impl Row {
                 }
             }
             Step::Fence => self.fence(gone)?,
+            Step::Seal if self.seal == Seal::Wanted => {}
+            Step::Seal => return Err(Refusal::NotThere),
+            Step::DropAll => {
+                let primary = self.primary.filter(|it| !gone(*it)).ok_or(Refusal::NodeGone)?;
+                self.assignments.iter_mut().for_each(|it| it.in_sync = it.member == primary);
+            }
             Step::Promote(member) => {
                 if gone(member) || !self.assignment_mut(member)?.in_sync {
                     return Err(Refusal::NotThere);
@@ -273,6 +303,7 @@ impl Wire<'_> for Row {
             primary: Wire::read(from)?,
             preferred: Wire::read(from)?,
             assignments: from.list(ASSIGNMENTS_MAX)?,
+            seal: Seal::Open,
         };
         if row.is_sound() { Ok(row) } else { Err(Malformed::Meaningless) }
     }
@@ -288,5 +319,8 @@ choices! {
         5 Prefer(member)
         6 Fence
         7 Promote(member)
+        8 Seal
+        9 DropAll
     }
+    Seal { 0 Open 1 Wanted 2 Done }
 }

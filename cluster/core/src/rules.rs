@@ -67,6 +67,18 @@ pub enum Rule {
     EvictForReplicas,
     /// A replica is placed and copied only where it fits.
     PlaceWhereItFits,
+    /// A lane numbers its changes before any reply or message of that turn leaves.
+    NumberBeforeReplies,
+    /// Changes to locked slots enter the stream only when the slots are released.
+    HeldSlotsWait,
+    /// A command over several lanes draws one number for all of them, while it holds all its locks.
+    NumberUnderLocks,
+    /// Pieces enter the stream in the order of their numbers.
+    OrderOfNumbers,
+    /// A number enters the stream only with all its parts.
+    AllParts,
+    /// A new primary serves only when all its lanes have applied the whole stream.
+    ApplyBeforeServing,
 }
 
 impl Rule {
@@ -102,6 +114,16 @@ impl Rule {
         Self::KeepPlacement,
         Self::EvictForReplicas,
         Self::PlaceWhereItFits,
+    ];
+
+    /// The rules of the stream in the layout `single`, which have a simulation of their own.
+    pub const OF_STREAM: [Self; 6] = [
+        Self::NumberBeforeReplies,
+        Self::HeldSlotsWait,
+        Self::NumberUnderLocks,
+        Self::OrderOfNumbers,
+        Self::AllParts,
+        Self::ApplyBeforeServing,
     ];
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use ringlane_base::{LaneId, Slot};
 
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
+use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
 use crate::row::{IN_SYNC_MIN, Refusal, Row, Step};
 use crate::rules::{Rule, holds};
 use crate::settings::{FailureTimeout, Settings, SettingsChange};
@@ -27,6 +28,8 @@ const REPLICAS_LEFT: usize = 2;
 /// protocol 2 cannot read.
 pub const FORMAT_VERSION: u8 = 1;
 const FORMAT_VERSION_WITH_SETTINGS: u8 = 2;
+/// The format version of entries about the layout, and of tables to which one has been applied.
+const FORMAT_VERSION_WITH_LAYOUT: u8 = 3;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +92,7 @@ pub enum Entry {
     /// Independent changes, at most one per shard.
     Rows(Vec<RowChange>),
     Settings(SettingsChange),
+    Layout(LayoutChange),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +101,7 @@ pub struct Topology {
     rows: Vec<Row>,
     /// None while the cluster speaks protocol 2.
     settings: Option<Settings>,
+    layout: LayoutState,
 }
 
 impl Default for Topology {
@@ -109,7 +114,22 @@ impl Topology {
     /// A table with only the first shards: simulations need no more of them.
     pub fn with_shards(count: usize) -> Self {
         let rows = vec![Row::default(); count.min(SHARD_COUNT)];
-        Self { nodes: BTreeMap::new(), rows, settings: None }
+        Self { nodes: BTreeMap::new(), layout: LayoutState::new(rows.len()), rows, settings: None }
+    }
+
+    #[inline]
+    pub fn layout(&self) -> &LayoutState {
+        &self.layout
+    }
+
+    #[inline]
+    pub fn is_single(&self) -> bool {
+        self.layout.current() == Layout::Single
+    }
+
+    /// Whether the same nodes hold every shard, which a change to `single` requires.
+    pub fn has_same_nodes_for_all_shards(&self) -> bool {
+        layout::have_same_nodes(&self.rows, &|member| lanes_of(&self.nodes, member))
     }
 
     /// None while the cluster speaks protocol 2.
@@ -157,9 +177,19 @@ impl Topology {
         self.rows.get(shard.index())
     }
 
+    /// The row that covers a shard: its own in `spread`, and the only one in `single`.
+    pub fn row_of(&self, shard: Shard) -> Option<&Row> {
+        self.row(if self.is_single() { STREAM_ROW } else { shard })
+    }
+
     /// A shard's primary, or `None` if it has none or the primary is certainly dead.
     pub fn primary(&self, shard: Shard) -> Option<Member> {
-        self.row(shard)?.primary.filter(|member| !self.is_gone(*member))
+        let mut primary = self.row_of(shard)?.primary?;
+        let lanes = lanes_of(&self.nodes, primary)?;
+        if self.is_single() {
+            primary.lane = self.layout.lane_of(primary, lanes, shard);
+        }
+        Some(primary)
     }
 
     /// The host and lane port of a slot's primary.
@@ -220,11 +250,21 @@ impl Topology {
                 };
                 changes.iter().filter_map(refused).collect()
             }
+            Entry::Layout(change) => {
+                Vec::from_iter(self.apply_layout(*change).err().map(|it| (None, it)))
+            }
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
                 refusal.map(|refusal| (None, refusal)).into_iter().collect()
             }
         }
+    }
+
+    fn apply_layout(&mut self, change: LayoutChange) -> Result<(), Refusal> {
+        if !self.is_upgraded() {
+            return Err(Refusal::NotThere);
+        }
+        self.layout.apply(change, &mut self.rows, &|member| lanes_of(&self.nodes, member))
     }
 
     fn apply_node(&mut self, node: NodeId, facts: &NodeFacts) -> Result<(), Refusal> {
@@ -262,7 +302,16 @@ impl Topology {
         if !fits {
             return Err(Refusal::Stale);
         }
-        row.step(change.step, &|member| is_gone(nodes, member))
+        let epoch = row.epoch;
+        row.step(change.step, &|member| is_gone(nodes, member))?;
+        // A new primary has not checked that its data suits the next layout.
+        if row.epoch != epoch && self.layout.next().is_some() {
+            self.apply_layout(LayoutChange {
+                version: self.layout.version(),
+                step: LayoutStep::Abort,
+            })?;
+        }
+        Ok(())
     }
 
     /// Encodes the whole table, for snapshots of the Raft log.
@@ -278,21 +327,36 @@ impl Topology {
         if let Some(settings) = &self.settings {
             settings.write(&mut out);
         }
+        if self.layout.version() > 0 {
+            out[0] = FORMAT_VERSION_WITH_LAYOUT;
+            self.layout.write(&mut out);
+            self.rows.iter().for_each(|row| row.seal.write(&mut out));
+        }
         out
     }
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let (format_version, mut from) = opened(bytes)?;
         let nodes: Vec<(NodeId, NodeFacts)> = from.list(NODES_MAX)?;
-        let rows = from.list(SHARD_COUNT)?;
-        let settings = (format_version == FORMAT_VERSION_WITH_SETTINGS)
+        let mut rows: Vec<Row> = from.list(SHARD_COUNT)?;
+        let settings = (format_version >= FORMAT_VERSION_WITH_SETTINGS)
             .then(|| Wire::read(&mut from))
             .transpose()?;
+        let mut layout = LayoutState::new(rows.len());
+        if format_version == FORMAT_VERSION_WITH_LAYOUT {
+            layout = Wire::read(&mut from)?;
+            for row in &mut rows {
+                row.seal = Wire::read(&mut from)?;
+            }
+            if layout.version() == 0 || !layout.fits(rows.len()) {
+                return Err(Malformed::Meaningless);
+            }
+        }
         from.end()?;
         let count = nodes.len();
         let nodes: BTreeMap<NodeId, NodeFacts> = nodes.into_iter().collect();
         if nodes.len() == count {
-            Ok(Self { nodes, rows, settings })
+            Ok(Self { nodes, rows, settings, layout })
         } else {
             Err(Malformed::Meaningless)
         }
@@ -300,18 +364,20 @@ impl Topology {
 }
 
 fn is_gone(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> bool {
-    nodes
-        .get(&member.node)
-        .is_none_or(|facts| facts.start != member.start || facts.standing == Standing::Removed)
+    lanes_of(nodes, member).is_none()
+}
+
+/// The number of lanes of a member's node, unless the member is certainly dead.
+fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> {
+    let facts = nodes.get(&member.node)?;
+    (facts.start == member.start && facts.standing != Standing::Removed).then_some(facts.lanes)
 }
 
 /// Reads the format version at the start of the bytes.
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ (FORMAT_VERSION | FORMAT_VERSION_WITH_SETTINGS) => {
-            Ok((format_version, from))
-        }
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_LAYOUT => Ok((format_version, from)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }
@@ -333,6 +399,10 @@ impl Entry {
                 out = vec![FORMAT_VERSION_WITH_SETTINGS, 2];
                 change.write(&mut out);
             }
+            Self::Layout(change) => {
+                out = vec![FORMAT_VERSION_WITH_LAYOUT, 3];
+                change.write(&mut out);
+            }
         }
         out
     }
@@ -345,6 +415,7 @@ impl Entry {
             }
             (FORMAT_VERSION, 1) => Self::Rows(from.list(SHARD_COUNT)?),
             (FORMAT_VERSION_WITH_SETTINGS, 2) => Self::Settings(Wire::read(&mut from)?),
+            (FORMAT_VERSION_WITH_LAYOUT, 3) => Self::Layout(Wire::read(&mut from)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;

@@ -15,6 +15,8 @@ const _: () = assert!(SLOTS_PER_SHARD * SHARD_COUNT == SLOT_COUNT);
 pub struct Shard(u16);
 
 impl Shard {
+    pub const FIRST: Self = Self(0);
+
     /// The shard with this number; None from 1024 on.
     pub fn new(number: u16) -> Option<Self> {
         (usize::from(number) < SHARD_COUNT).then_some(Self(number))

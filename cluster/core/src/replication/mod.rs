@@ -27,7 +27,8 @@ pub use primary::ReadMark;
 use ringlane_base::Millis;
 
 use crate::ids::{Epoch, Member, Shard, Version};
-use crate::row::Row;
+use crate::layout::{Layout, LayoutState};
+use crate::row::{Row, Seal};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
 use member::Building;
@@ -135,6 +136,9 @@ pub type Outputs<P> = Vec<(Shard, Output<P>)>;
 pub struct Replica<P> {
     shard: Shard,
     me: Member,
+    layout: Layout,
+    /// See `LayoutState::since`.
+    layout_since: Version,
     /// The newest row that was read.
     row: Row,
     gone: Vec<Member>,
@@ -175,10 +179,12 @@ enum Clear {
 }
 
 impl<P: Payload> Replica<P> {
-    pub fn new(shard: Shard, me: Member) -> Self {
+    pub fn new(shard: Shard, me: Member, layout: &LayoutState) -> Self {
         Self {
             shard,
             me,
+            layout: layout.current(),
+            layout_since: layout.since(),
             row: Row::default(),
             gone: Vec::new(),
             assignment: Version::default(),
@@ -296,7 +302,9 @@ impl<P: Payload> Replica<P> {
 
     /// Whether it is the primary and is not handing over. The lane checks the lease itself.
     pub fn takes_writes(&self) -> bool {
-        self.clears.is_none() && self.primary.as_ref().is_some_and(|primary| !primary.hands_over())
+        self.clears.is_none()
+            && self.row.seal == Seal::Open
+            && self.primary.as_ref().is_some_and(|primary| !primary.hands_over())
     }
 
     /// Records a local change. Returns `None` and records nothing if this member may not change the shard, or is about
@@ -395,11 +403,12 @@ impl<P: Payload> Replica<P> {
             return;
         };
         if assignment.since != self.assignment {
-            self.clears = Some(Clear::Empty);
+            let is_inherited = assignment.since == self.layout_since;
+            self.clears = (!is_inherited).then_some(Clear::Empty);
             self.assignment = assignment.since;
             self.stop_building(out);
             (self.primary, self.held_sync, self.has_diverged) = (None, Default::default(), false);
-            // The member that starts a shard empty has all of its data.
+            // The members with which a shard starts, empty or under a new layout, have all of its data.
             self.held = (assignment.since == row.born).then(|| Log::new(History::default()));
         }
         self.told_at = None;
@@ -474,6 +483,7 @@ impl<P: Payload> Replica<P> {
             let shard = primary::Shared {
                 shard: self.shard,
                 me: self.me,
+                layout: self.layout,
                 row: &self.row,
                 gone: &self.gone,
                 resigns: self.resigns,

@@ -2,18 +2,27 @@
 //! lack, and computes which writes are safe. Only the primary asks the Raft leader to mark a replica as in sync or to
 //! drop it.
 
+use std::collections::VecDeque;
+
 use ringlane_base::Millis;
 
 use super::history::{Log, Payload};
 use super::message::{Beat, Body, Have, Message, Slice, Stage, SyncNumber};
 use super::{Output, Outputs, RESEND_MS, Read};
 use crate::ids::{Epoch, Member, Shard, Version};
-use crate::row::{IN_SYNC_MIN, Row, Step};
+use crate::layout::Layout;
+use crate::row::{IN_SYNC_MIN, Row, Seal, Step};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
 
 /// How long commands are parked for a handover before it is put off.
 pub const PARK_MS_MAX: u64 = 20;
+
+/// The same in `single`, where all lanes have to finish their work first.
+const PARK_SINGLE_MS_MAX: u64 = 500;
+
+/// The unacknowledged slices of a full sync in `single`. In `spread` many shards sync at once, with one slice each.
+const SLICES_IN_FLIGHT_MAX: usize = 16;
 
 /// How long a handover that failed is put off.
 const PUT_OFF_MS: u64 = 1000;
@@ -102,8 +111,9 @@ struct Transfer<P> {
     reads: Reads,
     /// The number of slices that it has acknowledged.
     slices: u32,
-    /// The unacknowledged slice, and whether it was sent.
-    slice: Option<(Box<Slice<P>>, bool)>,
+    /// The unacknowledged slices, and how many of them were sent.
+    unacknowledged: VecDeque<Slice<P>>,
+    sent: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +128,7 @@ enum Reads {
 pub(super) struct Shared<'a, P> {
     pub shard: Shard,
     pub me: Member,
+    pub layout: Layout,
     pub row: &'a Row,
     pub gone: &'a [Member],
     pub resigns: bool,
@@ -130,6 +141,20 @@ pub(super) struct Shared<'a, P> {
 impl<P> Shared<'_, P> {
     fn is_gone(&self, member: Member) -> bool {
         self.gone.contains(&member)
+    }
+
+    fn park_ms_max(&self) -> u64 {
+        match self.layout {
+            Layout::Spread => PARK_MS_MAX,
+            Layout::Single => PARK_SINGLE_MS_MAX,
+        }
+    }
+
+    fn slices_in_flight_max(&self) -> usize {
+        match self.layout {
+            Layout::Spread => 1,
+            Layout::Single => SLICES_IN_FLIGHT_MAX,
+        }
     }
 
     fn counts(&self, member: Member) -> bool {
@@ -292,9 +317,12 @@ impl<P: Payload> Primary<P> {
                 if slices > 0 {
                     other.got = other.got.max(have.last.number);
                 }
-                if transfer.slice.as_ref().is_some_and(|(slice, _)| slice.index < slices) {
-                    (transfer.slice, transfer.slices) = (None, slices);
+                if transfer.acknowledge(slices) {
                     other.since = Some(now);
+                }
+                // A slice was lost, and the replica has applied groups that come after it.
+                if transfer.unacknowledged.front().is_some_and(|it| it.after.number < other.got) {
+                    other.needs_sync();
                 }
             }
         }
@@ -327,21 +355,22 @@ impl<P: Payload> Primary<P> {
             Read::Lost => return other.needs_sync(),
         };
         let after = log.last();
-        let first = transfer.slices == 0;
+        let index = transfer.slices + transfer.unacknowledged.len() as u32;
+        let first = index == 0;
         if first {
             (other.got, other.sent) = (after.number, after.number);
         }
         transfer.next = next;
         let slice = Slice {
             sync,
-            index: transfer.slices,
+            index,
             after,
             history: first.then(|| log.history().clone()),
             shadow: transfer.shadow,
             is_last: next.is_none(),
             payload,
         };
-        transfer.slice = Some((Box::new(slice), false));
+        transfer.unacknowledged.push_back(slice);
     }
 
     /// Whether this full sync to a member is still in progress.
@@ -352,7 +381,9 @@ impl<P: Payload> Primary<P> {
 
     pub fn turn(&mut self, shard: &Shared<'_, P>, now: Millis, out: &mut Outputs<P>) {
         self.advance_safe_numbers(shard);
-        self.hand_over(shard, now);
+        if shard.row.seal == Seal::Open {
+            self.hand_over(shard, now);
+        }
         if !holds(Rule::OneRequest) {
             self.request = None;
         }
@@ -447,6 +478,12 @@ impl<P: Payload> Primary<P> {
         if let Some(other) = leaves.next() {
             return Some(Step::Drop(other.member));
         }
+        if shard.layout == Layout::Single && self.has_no_usable_replica(shard) {
+            return Some(Step::DropAll);
+        }
+        if shard.row.seal != Seal::Open {
+            return self.may_seal(shard).then_some(Step::Seal);
+        }
         let are_few =
             shard.row.in_sync().filter(|member| !shard.is_gone(*member)).count() < IN_SYNC_MIN;
         let mut joins = self.others.iter().filter(|other| {
@@ -459,6 +496,21 @@ impl<P: Payload> Primary<P> {
             streams && wanted && !shard.is_gone(other.member) && other.got >= self.acknowledged
         });
         joins.next().map(|other| Step::InSync(other.member))
+    }
+
+    /// Whether an in-sync replica needs a full sync, and no other can acknowledge writes meanwhile.
+    fn has_no_usable_replica(&self, shard: &Shared<'_, P>) -> bool {
+        let mut reachable =
+            self.others.iter().filter(|it| it.works && shard.counts(it.member)).peekable();
+        reachable.peek().is_some() && reachable.all(|it| matches!(it.progress, Progress::NeedsSync))
+    }
+
+    /// Whether a change of the layout waits for this row, and all in-sync replicas have its final data.
+    fn may_seal(&self, shard: &Shared<'_, P>) -> bool {
+        let is_equal = |member| self.equals(shard.log.last().number).any(|it| it == member);
+        shard.row.seal == Seal::Wanted
+            && shard.rests
+            && self.waits(shard.row, shard.me).all(is_equal)
     }
 
     /// Whether the remaining live replicas are enough, and have every acknowledged write.
@@ -509,7 +561,7 @@ impl<P: Payload> Primary<P> {
                     let step = Step::Promote(to);
                     let version = shard.row.version;
                     self.request = Some((RowChange { shard: shard.shard, version, step }, None));
-                } else if now.since(since) >= PARK_MS_MAX {
+                } else if now.since(since) >= shard.park_ms_max() {
                     self.handover = Handover::PutOff { since: now };
                 }
             }
@@ -529,7 +581,11 @@ impl<P: Payload> Primary<P> {
                 continue;
             }
             let counts = shard.counts(member) && holds(Rule::SyncAfterDrop);
-            if counts && (asked == Some(Step::Drop(member)) || self.may_drop(member, shard)) {
+            if counts
+                && (shard.layout == Layout::Single
+                    || asked == Some(Step::Drop(member))
+                    || self.may_drop(member, shard))
+            {
                 continue;
             }
             // An in-sync replica that cannot be dropped keeps its old data, and syncs into a shadow copy.
@@ -554,7 +610,14 @@ impl<P: Payload> Other<P> {
 
     fn sync_again(&mut self, sync: SyncNumber, shadow: bool) {
         (self.sync, self.got, self.sent) = (sync, 0, 0);
-        let transfer = Transfer { shadow, next: Some(0), reads: Reads::No, slices: 0, slice: None };
+        let transfer = Transfer {
+            shadow,
+            next: Some(0),
+            reads: Reads::No,
+            slices: 0,
+            unacknowledged: VecDeque::new(),
+            sent: 0,
+        };
         self.progress = Progress::Syncing(transfer);
     }
 
@@ -562,7 +625,7 @@ impl<P: Payload> Other<P> {
     fn owes(&self) -> bool {
         let asked = match &self.progress {
             Progress::Unknown => true,
-            Progress::Syncing(transfer) => transfer.slice.as_ref().is_some_and(|slice| slice.1),
+            Progress::Syncing(transfer) => transfer.sent > 0,
             Progress::Streaming | Progress::NeedsSync => false,
         };
         asked || self.sent > self.got || self.beat_sent > self.beat
@@ -593,7 +656,7 @@ impl<P: Payload> Other<P> {
         }
         let mut until = shard.log.last().number;
         let mut ask = beat > self.beat_sent || (late && beat > self.beat);
-        let mut slice = None;
+        let mut slices = None;
         match &mut self.progress {
             Progress::NeedsSync => return,
             Progress::Unknown => {
@@ -601,17 +664,18 @@ impl<P: Payload> Other<P> {
             }
             Progress::Streaming => {}
             Progress::Syncing(transfer) => {
-                if let Some(from) = transfer.wants(now) {
+                if let Some(from) = transfer.wants(shard.slices_in_flight_max(), now) {
                     transfer.reads = Reads::Asked;
                     let (to, sync) = (self.member, self.sync);
                     out.push((shard.shard, Output::Read { to, sync, from }));
                 }
-                if let Some((next, is_sent)) = &mut transfer.slice {
-                    // The groups after the slice wait until it is acknowledged.
-                    until = next.after.number;
-                    if late || !*is_sent {
-                        slice = Some((next.clone(), is_sent));
+                if let Some(last) = transfer.unacknowledged.back() {
+                    // The groups after the last slice wait until it is acknowledged or another slice follows.
+                    until = last.after.number;
+                    if late {
+                        transfer.sent = 0;
                     }
+                    slices = Some(transfer);
                 } else if transfer.slices == 0 {
                     return;
                 }
@@ -623,10 +687,22 @@ impl<P: Payload> Other<P> {
             out.push((shard.shard, Output::Send { to: self.member, message }));
             is_long // More would overtake it.
         };
-        for _ in 0..FRAMES_PER_TURN {
+        let mut frames = 0;
+        loop {
+            let slice = slices.as_ref().and_then(|it| it.unacknowledged.get(it.sent));
+            let until = slice.map_or(until, |slice| slice.after.number);
             if self.sent >= until && !ask {
-                break;
+                let (Some(slice), Some(transfer)) = (slice.cloned(), &mut slices) else { return };
+                transfer.sent += 1;
+                if send_body(Body::Slice(Box::new(slice))) {
+                    return;
+                }
+                continue;
             }
+            if frames == FRAMES_PER_TURN {
+                return;
+            }
+            frames += 1;
             let Some((after, groups)) = shard.log.after(self.sent, until) else {
                 return self.needs_sync();
             };
@@ -636,23 +712,26 @@ impl<P: Payload> Other<P> {
                 return;
             }
         }
-        if let Some((slice, is_sent)) = slice
-            && self.sent == until
-        {
-            *is_sent = true;
-            send_body(Body::Slice(slice));
-        }
     }
 }
 
 impl<P> Transfer<P> {
+    /// Notes that the replica has this many slices. Returns whether that is more than before.
+    fn acknowledge(&mut self, slices: u32) -> bool {
+        let count = (slices.saturating_sub(self.slices) as usize).min(self.unacknowledged.len());
+        self.unacknowledged.drain(..count);
+        self.slices += count as u32;
+        self.sent = self.sent.saturating_sub(count);
+        count > 0
+    }
+
     /// The cursor of the slice to read now, if any.
-    fn wants(&self, now: Millis) -> Option<u64> {
+    fn wants(&self, in_flight_max: usize, now: Millis) -> Option<u64> {
         let may_read = match self.reads {
             Reads::No => true,
             Reads::Asked => false,
             Reads::WaitsSince(since) => now.since(since) >= READ_AGAIN_MS,
         };
-        self.next.filter(|_| may_read && self.slice.is_none())
+        self.next.filter(|_| may_read && self.unacknowledged.len() < in_flight_max)
     }
 }
