@@ -13,6 +13,7 @@
 //! | `links.rs` | batching and flow control for each remote lane |
 //! | `outgoing.rs` | full syncs that this lane sends |
 //! | `shadow.rs` | full syncs that this lane receives while its old data stays in sync |
+//! | `stream/` | the layout `single`, in which all lanes of a node share one ordered stream |
 //! | `memory.rs` | what full replicas ask their primaries to evict |
 //! | `pending_ack.rs` | consistency levels, and replies that wait for replicas |
 
@@ -22,11 +23,14 @@ mod memory;
 mod outgoing;
 mod pending_ack;
 mod shadow;
+pub mod stream;
 
 pub use group::{GROUP_BYTES_MAX, Group};
 pub use links::MESSAGE_BYTES_MAX;
-pub use pending_ack::{Kept, Level, PendingAck};
+pub use pending_ack::{ACK_MS_MAX, Kept, Level, PendingAck};
 pub use ringlane_cluster_core::lane::TURN_MS_MAX;
+
+use std::collections::VecDeque;
 
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::batch::{Batch, ReplicationMessage};
@@ -34,11 +38,11 @@ use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping};
 use ringlane_cluster_core::replication::{Output, Replica};
 use ringlane_cluster_core::wire::Malformed;
-use ringlane_cluster_core::{Member, Topology};
+use ringlane_cluster_core::{Member, Topology, Version};
 use ringlane_store::{Detail, Listener, Pacer, Role, Store, Supply};
 
 use links::{LINK_BYTES_MAX, Links};
-use memory::MemoryLinks;
+use memory::{Evictor, MemoryLinks, OneLane};
 use outgoing::{OutgoingSyncs, SyncJob};
 use shadow::ShadowCopies;
 
@@ -55,6 +59,12 @@ pub struct Replicas {
     memory: MemoryLinks,
     /// The pending outputs of the replication protocol.
     out: LaneOutputs<Group>,
+    /// In the layout `single`, the outputs that concern the store. `stream` carries them out on all lanes.
+    for_stream: Option<VecDeque<Output<Group>>>,
+    /// See `LayoutState::since`.
+    layout_since: Version,
+    /// This lane's share of the node's replication logs.
+    log_bytes_max: usize,
     stats: Stats,
 }
 
@@ -83,7 +93,7 @@ pub struct Stats {
 }
 
 impl Replicas {
-    /// `store` must be empty, with one database and all slots. It tracks shards from now on, and starts with none.
+    /// `store` must be empty, and have room for all slots. It tracks shards from now on, and starts with none.
     pub fn new(me: Member, log_bytes_max: usize, store: &mut Store) -> Self {
         store.keep_shards();
         for shard in Shard::all() {
@@ -103,6 +113,9 @@ impl Replicas {
             shadow: ShadowCopies::default(),
             memory: MemoryLinks::default(),
             out: LaneOutputs::default(),
+            for_stream: None,
+            layout_since: Version::default(),
+            log_bytes_max,
             stats: Stats::default(),
         }
     }
@@ -131,11 +144,35 @@ impl Replicas {
         }
     }
 
+    /// Drops the replicas of the previous layout, if the table has another. The store keeps the data that they hand on.
+    fn begin_layout(&mut self, table: &Topology, lanes: u16, (store, now): (&mut Store, Millis)) {
+        let since = table.layout().since();
+        if std::mem::replace(&mut self.layout_since, since) == since {
+            return;
+        }
+        self.note(store);
+        while self.shadow.moves() {
+            for (shard, output) in self.shadow.go_on(store) {
+                self.do_one(shard, output, (store, now), &mut Outputs::default());
+            }
+        }
+        self.outgoing.keep(&|_| false, store);
+        (self.serves, self.ending, self.shadow, self.memory, self.out) = Default::default();
+        self.for_stream = table.is_single().then(VecDeque::new);
+        let log_bytes =
+            self.log_bytes_max.saturating_mul(if table.is_single() { lanes.into() } else { 1 });
+        self.lane.restart(LaneLimits { log_bytes, link_bytes: LINK_BYTES_MAX });
+        for shard in Shard::all().filter(|_| !table.is_single()) {
+            let inherits = table.inherits(shard, self.lane.me());
+            store.set_role(shard, if inherits { Role::Replica } else { Role::Absent });
+        }
+    }
+
     /// Makes the store record its effects if any shard has another member. A member that is added later gets the
     /// unrecorded changes in its full sync, in which checked-out slots come last, once they are back.
     fn listen(&self, store: &mut Store) {
         let has_others = |(_, replica): (_, &Replica<Group>)| replica.row().assignments.len() > 1;
-        let is_heard = self.lane.replicas().any(has_others);
+        let is_heard = self.for_stream.is_some() || self.lane.replicas().any(has_others);
         let detail = if is_heard { Detail::Changes } else { Detail::Nothing };
         store.listen(Listener::Replicas, detail);
     }
@@ -244,10 +281,19 @@ impl Replicas {
         now: Millis,
         outputs: &mut Outputs,
     ) {
-        self.memory.tell_pacer(pacer, &self.lane, store);
-        let (messages, has_more) = self.memory.messages(pacer, (&self.lane, store), now);
+        self.exchange_with(&mut OneLane { pacer, store }, (store.now().steady, now), outputs);
+    }
+
+    fn exchange_with(
+        &mut self,
+        evictor: &mut impl Evictor,
+        (steady, now): (Millis, Millis),
+        outputs: &mut Outputs,
+    ) {
+        self.memory.tell_pacer(evictor, &self.lane);
+        let (messages, has_more) = self.memory.messages(evictor, &self.lane, now);
         for (to, note) in messages {
-            self.links.note(to, note, store.now().steady, outputs);
+            self.links.note(to, note, steady, outputs);
         }
         outputs.more |= has_more;
     }
@@ -308,7 +354,7 @@ impl Replicas {
 
     /// Moves the store's new effect groups into the replication logs.
     fn note(&mut self, store: &mut Store) {
-        if !store.has_groups() {
+        if !store.has_groups() || self.for_stream.is_some() {
             return;
         }
         let made_at = store.now().steady;
@@ -338,7 +384,9 @@ impl Replicas {
                 if matches!(output, Output::Send { .. }) && misfits.contains(&shard) {
                     continue;
                 }
-                if self.shadow.moves()
+                if let Some(queue) = self.for_stream.as_mut().filter(|_| changes_store(&output)) {
+                    queue.push_back(output);
+                } else if self.shadow.moves()
                     && changes_store(&output)
                     && let Some(waits) = self.shadow.waits(shard)
                 {

@@ -14,18 +14,56 @@ use ringlane_cluster_core::batch::MemoryNote;
 use ringlane_cluster_core::lane::Lane;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
-use ringlane_store::{Demand, HolderId, Pacer, Store, Supply};
+use ringlane_store::{Demand, HolderId, Laps, Pacer, Store, Supply};
 
 use crate::group::Group;
 
 /// How soon a message is repeated while its answer is missing, and how often a changing supply is reported.
-const AGAIN_MS: u64 = 100;
+pub const AGAIN_MS: u64 = 100;
 
 /// A primary that has met no demand and reported nothing for so long is not counted on.
 const SILENT_MS: u64 = 1000;
 
 /// After so many turns every shard has had one in which to send its changes.
 const TURNS_TO_SEND: u8 = 16;
+
+/// What evicts for the replicas of a lane: the lane itself in `spread`, and all lanes of its node in `single`. The
+/// methods are those of `Pacer`.
+pub trait Evictor {
+    /// The pacer of this lane, which knows the demand of its own node.
+    fn pacer(&mut self) -> &mut Pacer;
+    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, is_behind: bool);
+    fn forget(&mut self, holder: HolderId);
+    fn done(&self, holder: HolderId) -> Option<Laps>;
+    fn supply(&self, holder: HolderId) -> Option<Supply>;
+}
+
+pub struct OneLane<'a> {
+    pub pacer: &'a mut Pacer,
+    pub store: &'a Store,
+}
+
+impl Evictor for OneLane<'_> {
+    fn pacer(&mut self) -> &mut Pacer {
+        self.pacer
+    }
+
+    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, is_behind: bool) {
+        self.pacer.hear(holder, Some(shards), demand, is_behind, self.store);
+    }
+
+    fn forget(&mut self, holder: HolderId) {
+        self.pacer.forget(holder, self.store);
+    }
+
+    fn done(&self, holder: HolderId) -> Option<Laps> {
+        self.pacer.done(holder)
+    }
+
+    fn supply(&self, holder: HolderId) -> Option<Supply> {
+        self.pacer.supply(holder, self.store)
+    }
+}
 
 /// A lane that holds replicas of this lane's shards.
 struct Holder {
@@ -172,20 +210,20 @@ impl MemoryLinks {
     }
 
     /// Gives the pacer the demands that have arrived.
-    pub fn tell_pacer(&mut self, pacer: &mut Pacer, lane: &Lane<Group>, store: &Store) {
+    pub fn tell_pacer(&mut self, evictor: &mut impl Evictor, lane: &Lane<Group>) {
         if !self.has_news {
             return;
         }
         for id in self.gone.drain(..) {
-            pacer.forget(id, store);
+            evictor.forget(id);
         }
         for (member, holder) in &mut self.holders {
             if let (true, Some(demand)) = (std::mem::take(&mut holder.is_new), holder.demand) {
-                pacer.hear(holder.id, Some(holder.shards), demand, lane.is_behind(*member), store);
+                evictor.hear(holder.id, holder.shards, demand, lane.is_behind(*member));
             }
         }
         if std::mem::take(&mut self.has_new_supply) {
-            pacer.note_news();
+            evictor.pacer().note_news();
         }
     }
 
@@ -197,11 +235,11 @@ impl MemoryLinks {
     /// The messages that are due, and whether more will be with the next turn.
     pub fn messages(
         &mut self,
-        pacer: &Pacer,
-        (lane, store): (&Lane<Group>, &Store),
+        evictor: &mut impl Evictor,
+        lane: &Lane<Group>,
         now: Millis,
     ) -> (Vec<(Member, MemoryNote)>, bool) {
-        let demand = pacer.outlook().demand;
+        let demand = evictor.pacer().outlook().demand;
         let is_same =
             self.exchanged.is_some_and(|(it, at)| it == demand && now.since(at) < AGAIN_MS);
         if is_same && !self.has_news {
@@ -220,7 +258,7 @@ impl MemoryLinks {
             if !lane.works(*member) {
                 self.gone.extend(holder.demand.take().map(|_| holder.id));
             }
-            let Some(done) = pacer.done(holder.id).filter(|_| holder.demand.is_some()) else {
+            let Some(done) = evictor.done(holder.id).filter(|_| holder.demand.is_some()) else {
                 continue;
             };
             let is_due = match holder.reported {
@@ -235,7 +273,7 @@ impl MemoryLinks {
                 Some((_, at)) => holder.wants_report && now.since(at) >= AGAIN_MS,
                 None => true,
             };
-            if let Some(supply) = is_due.then(|| pacer.supply(holder.id, store)).flatten() {
+            if let Some(supply) = is_due.then(|| evictor.supply(holder.id)).flatten() {
                 (holder.reported, holder.wants_report, holder.turns) =
                     (Some((supply, now)), false, 0);
                 messages.push((*member, write_supply(supply)));

@@ -7,6 +7,10 @@ use ringlane_store::Store;
 
 use crate::Replicas;
 
+/// How long a reply waits for replicas. A silent replica leaves the in-sync set much earlier, unless this node is the
+/// one that is cut off.
+pub const ACK_MS_MAX: u64 = 4500;
+
 /// A consistency level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {

@@ -127,6 +127,12 @@ impl Topology {
         self.layout.current() == Layout::Single
     }
 
+    /// Whether a member of a row keeps the data that its node had under the previous layout.
+    pub fn inherits(&self, shard: Shard, member: Member) -> bool {
+        let assignment = self.row(shard).and_then(|row| row.assignment(member));
+        assignment.is_some_and(|assignment| assignment.since == self.layout.since())
+    }
+
     /// Whether the same nodes hold every shard, which a change to `single` requires.
     pub fn has_same_nodes_for_all_shards(&self) -> bool {
         layout::have_same_nodes(&self.rows, &|member| lanes_of(&self.nodes, member))

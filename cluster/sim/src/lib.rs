@@ -11,9 +11,11 @@
 //! | `registers.rs` | the data, in the server's own store |
 //! | `log.rs` | a model of the Raft log |
 //! | `clients.rs`, `linear.rs` | the clients' history, and whether it is linearizable |
+//! | `stream/` | a separate simulation of the stream of the layout `single`, with several lanes on each node |
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod linear;
+pub mod stream;
 
 mod bootstrap;
 mod checks;

@@ -3,7 +3,7 @@
 
 use std::panic::catch_unwind;
 
-use ringlane_cluster_sim::{Rule, operate, run};
+use ringlane_cluster_sim::{Rule, operate, run, stream};
 
 const SEEDS: u64 = 1000;
 /// Each operation eleven times, and so each eviction policy once.
@@ -60,4 +60,23 @@ fn each_rule_that_is_left_out_is_missed() {
     };
     let unnoticed: Vec<Rule> = Rule::ALL.into_iter().filter(|rule| !caught(*rule)).collect();
     assert_eq!(unnoticed, []);
+}
+
+const STREAM_SEEDS: u64 = 300;
+
+#[test]
+fn a_successor_has_a_consistent_prefix_of_the_stream() {
+    for seed in 0..STREAM_SEEDS {
+        let writes = stream::run(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+        assert!(writes > 80, "seed {seed} made only {writes} writes");
+    }
+}
+
+#[test]
+fn each_rule_of_the_stream_that_is_left_out_is_missed() {
+    for rule in Rule::OF_STREAM {
+        let damages_data =
+            |seed| stream::run(seed, Some(rule)).is_err_and(|fault| fault.starts_with("write "));
+        assert!((0..STREAM_SEEDS).any(damages_data), "{rule:?}");
+    }
 }

@@ -9,6 +9,8 @@ const _: () = assert!(SHARD_COUNT.is_multiple_of(64));
 pub struct ShardSet([u64; WORDS]);
 
 impl ShardSet {
+    pub const ALL: Self = Self([u64::MAX; WORDS]);
+
     #[inline]
     pub fn has(&self, shard: Shard) -> bool {
         self.0[shard.index() / 64] >> (shard.index() % 64) & 1 == 1

@@ -38,6 +38,7 @@ pub mod types;
 mod value;
 
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT};
+pub use databases::DATABASES_MAX;
 pub use memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
@@ -52,9 +53,10 @@ pub use pace::pacer::{HolderId, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, Supply};
 pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};
 pub use replication::full_sync::{Copied, SyncId};
-pub use replication::groups::GROUP_FORMAT_VERSION;
+pub use replication::groups::{GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in};
 pub use replication::log::{Detail, Listener};
 pub use replication::shards::{Role, ShardCounts};
+pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
 pub use stats::{Reads, Stats};
 pub use store::Store;

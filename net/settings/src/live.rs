@@ -266,11 +266,6 @@ fn listens_on_tcp(values: &Values) -> bool {
     values.integer(Id::Port) != 0 || values.text(Id::Unixsocket).is_empty()
 }
 
-/// A cluster has one database, as in Redis.
-fn databases(values: &Values) -> u8 {
-    if ClusterSettings::of(values).is_some() { 1 } else { values.integer(Id::Databases) as u8 }
-}
-
 /// From where on a number is out of the ordinary; 0: never.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertSettings {
@@ -408,7 +403,7 @@ impl LiveSettings {
                 .filter(|elements| *elements > 0),
             transaction_commands_max: values.integer(Id::TransactionCommandsMax) as usize,
             transaction_bytes_max: values.bytes(Id::TransactionBytesMax) as usize,
-            databases: databases(values),
+            databases: values.integer(Id::Databases) as u8,
             keep_last_updated: values.flag(Id::KeepLastUpdated),
             pack_limits: pack_limits(values),
             hll_sparse_max_bytes: values.bytes(Id::HllSparseMaxBytes) as usize,
@@ -483,7 +478,7 @@ impl StartSettings {
             cores: cores.clone(),
             lane_port_base,
             lane_ports_are_given: values.integer(Id::LanePortBase) != 0,
-            databases: databases(values),
+            databases: values.integer(Id::Databases) as u8,
             cluster: ClusterSettings::of(values),
             directory: directory.to_owned(),
             logfile: path(Id::Logfile),

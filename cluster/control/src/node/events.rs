@@ -40,7 +40,8 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         }
         Entry::Settings(
             SettingsChange::Upgrade { .. } | SettingsChange::LongLeasesEnded { .. },
-        ) => {}
+        )
+        | Entry::Layout(_) => {}
     }
 }
 

@@ -257,6 +257,9 @@ impl Store {
 
     /// Evicts the policy's next victim. Returns false if there is none.
     pub(crate) fn evict_one(&mut self) -> bool {
+        if self.is_passive() {
+            return false;
+        }
         let mut tries = PINNED_TRIES_MAX;
         let found = loop {
             let Some(found) = self.victim() else { return false };

@@ -81,6 +81,12 @@ impl Upkeep {
         self.unscheduled.clear();
     }
 
+    /// No key is in a wheel.
+    pub fn schedule_all(&mut self) {
+        self.unscheduled.clear();
+        (self.rewheel, self.stuck) = (Some(Default::default()), false);
+    }
+
     /// The keys of this slot may be in no wheel.
     pub fn schedule_slot(&mut self, slot: usize) {
         self.unscheduled.insert(slot, Position::default());

@@ -27,6 +27,11 @@ impl Store {
         self.find(key).is_some()
     }
 
+    /// The number of keys in all databases.
+    pub fn total_len(&self) -> usize {
+        self.databases.entries() - self.databases.dead()
+    }
+
     /// Whether no database has a key.
     pub fn is_empty(&self) -> bool {
         self.databases.entries() == self.databases.dead()
@@ -143,6 +148,7 @@ impl Store {
         let old = self.take_slots();
         self.upkeep.bury(old);
         self.databases.forget_all();
+        self.shards.forget_all();
         self.eviction.forget_all();
         self.wheels.clear();
         self.upkeep.forget_wheels();

@@ -36,6 +36,9 @@ enum Method {
 
 impl Store {
     fn method(&self) -> Option<Method> {
+        if self.is_passive() {
+            return None;
+        }
         let counter = |mask, is_volatile| Method::Counter { mask, is_volatile };
         Some(match self.limits.policy {
             Policy::NoEviction => return None,
@@ -57,6 +60,9 @@ impl Store {
 
     /// The queues of the store's own keys in these shards, or in all, and how many of the keys expire.
     pub(super) fn own_keys_in(&self, shards: Option<&ShardSet>) -> (Queues, usize) {
+        if self.is_passive() {
+            return Default::default();
+        }
         let Some(shards) = shards else {
             return (self.eviction.queues(), self.databases.expiring_entries());
         };

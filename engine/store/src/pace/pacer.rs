@@ -105,7 +105,9 @@ impl Pacer {
         let account = ledger.account(lane);
         let mut supplies = std::mem::take(&mut account.supplies);
         supplies.clear();
-        supplies.push(own.unwrap_or_else(|| store.supply_of(None, self.outlook.demand.laps)));
+        if !store.is_passive() {
+            supplies.push(own.unwrap_or_else(|| store.supply_of(None, self.outlook.demand.laps)));
+        }
         supplies.extend(primaries);
         let (flushed, fixed) = (store.flushed_bytes(), store.memory().fixed);
         let reclaimable = store.reclaimable_bytes() + flushed;
@@ -194,8 +196,9 @@ impl Pacer {
 
     fn sum_up(&mut self, now: Millis) {
         self.refused = ShardSet::default();
-        for holder in self.holders.iter().filter(|holder| holder.demand.refuses_writes) {
-            self.refused.append(&mut holder.shards.unwrap_or_default());
+        let replicas = self.holders.iter().filter(|holder| holder.id != HolderId::OWN_NODE);
+        for holder in replicas.filter(|holder| holder.demand.refuses_writes) {
+            self.refused.append(&mut holder.shards.unwrap_or(ShardSet::ALL));
         }
         let is_over = self.holders.iter().any(|holder| holder.over > 0);
         self.is_ahead &= is_over;

@@ -221,6 +221,10 @@ impl Effects {
         self.since(0)
     }
 
+    pub(crate) fn encoded(&self) -> &[u8] {
+        &self.0
+    }
+
     /// The effects from this byte offset on.
     pub(crate) fn since(&self, bytes: usize) -> EffectsIter<'_> {
         EffectsIter(&self.0[bytes..])

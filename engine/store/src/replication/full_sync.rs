@@ -10,11 +10,11 @@ mod adapter;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringlane_base::{Shard, Slot};
+use ringlane_base::{Database, Shard, Slot};
 
 use crate::table::slot_table::Position;
 use crate::types::rebuild::Progress;
-use crate::{Effect, KEY_BYTES_MAX, TypeName};
+use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
 
 /// The limit on the names of keys that wait to be sent separately, in bytes, including the set's overhead per name. The
 /// longest key fits.
@@ -46,7 +46,7 @@ struct FullSync {
     walks: VecDeque<Walk>,
     /// Keys whose values are sent separately: long ones, and targets of a rename or copy, whose source may not have
     /// reached the replica when it applied that effect.
-    keys: BTreeSet<Box<[u8]>>,
+    keys: BTreeSet<(Database, Box<[u8]>)>,
     names_bytes: usize,
     long: Option<Long>,
     /// More keys were waiting than `NAMES_BYTES_MAX` allows.
@@ -63,6 +63,7 @@ struct Walk {
 
 /// A long value that is being sent in parts.
 struct Long {
+    database: Database,
     key: Box<[u8]>,
     progress: Progress,
     /// Its type, once the first part has been sent.
@@ -96,16 +97,37 @@ impl Syncs {
             if let Effect::Rename { key, .. } | Effect::Copy { key, .. } = effect
                 && Shard::of(Slot::of(key.bytes)) == sync.shard
             {
-                sync.add_key(key.bytes);
+                sync.add_key(*key);
+            }
+            if let Effect::Swap { a, b } = *effect {
+                sync.swap(a, b);
             }
         }
     }
 }
 
 impl FullSync {
-    fn add_key(&mut self, key: &[u8]) {
-        if self.keys.insert(key.into()) {
-            self.names_bytes += key.len() + NAME_BYTES;
+    /// Follows the keys that wait to be sent into their new databases.
+    fn swap(&mut self, a: Database, b: Database) {
+        let swapped = |database| {
+            if database == a {
+                b
+            } else if database == b {
+                a
+            } else {
+                database
+            }
+        };
+        let keys = std::mem::take(&mut self.keys).into_iter();
+        self.keys = keys.map(|(database, key)| (swapped(database), key)).collect();
+        if let Some(long) = &mut self.long {
+            long.database = swapped(long.database);
+        }
+    }
+
+    fn add_key(&mut self, key: Name<'_>) {
+        if self.keys.insert((key.database, key.bytes.into())) {
+            self.names_bytes += key.bytes.len() + NAME_BYTES;
         }
         if self.names_bytes > NAMES_BYTES_MAX {
             self.lost = true;

@@ -6,7 +6,7 @@
 mod adapter;
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
-use ringlane_base::{Database, Millis, Shard, Slot};
+use ringlane_base::{Millis, Shard, Slot};
 
 use crate::memory::ROOM_BYTES_MAX;
 
@@ -15,13 +15,11 @@ pub const GROUP_FORMAT_VERSION: u8 = 2;
 
 /// A group starts with its format version.
 const GROUP_FORMAT_VERSION_BYTES: usize = 1;
-const GROUP_HEAD_BYTES: usize = GROUP_FORMAT_VERSION_BYTES + 8;
+/// The bytes of a group before its first effect.
+pub const GROUP_HEAD_BYTES: usize = GROUP_FORMAT_VERSION_BYTES + 8;
 
 /// Buffers that are kept: a command changes one shard, and few begin before others have ended.
 const SPARE_MAX: usize = 4;
-
-/// The database of a cluster.
-pub(crate) const DATABASE: Database = Database(0);
 
 /// A group that takes effects.
 pub(crate) fn begin_group(now: Millis) -> Vec<u8> {
@@ -30,7 +28,8 @@ pub(crate) fn begin_group(now: Millis) -> Vec<u8> {
     group
 }
 
-fn begin_group_in(group: &mut Vec<u8>, now: Millis) {
+/// Writes the head of a group that is made at this time of the steady clock.
+pub fn begin_group_in(group: &mut Vec<u8>, now: Millis) {
     GROUP_FORMAT_VERSION.write(group);
     now.write(group);
 }

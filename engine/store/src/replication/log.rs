@@ -58,6 +58,8 @@ pub(crate) struct Log {
     places: [Reading; 2],
     /// How long the log was when the last group ended.
     grouped: usize,
+    /// How long the log was when the running command, or slice of a transaction, began.
+    command_start: usize,
     /// The size at which a log of keys is next deduplicated.
     deduplicate_at: usize,
     /// Where edits note their changes.
@@ -73,6 +75,7 @@ impl Default for Log {
             effects: Effects::default(),
             places: [AWAY; 2],
             grouped: 0,
+            command_start: 0,
             deduplicate_at: DEDUPLICATE_BYTES_MIN,
             spare: Changes::default(),
             syncs: Syncs::default(),
@@ -107,7 +110,7 @@ impl Log {
         let length = self.effects.bytes();
         if self.places.iter().all(|place| place.read >= length) {
             self.effects.clear();
-            self.grouped = 0;
+            (self.grouped, self.command_start) = (0, 0);
             self.deduplicate_at = DEDUPLICATE_BYTES_MIN;
             for place in self.places.iter_mut().filter(|place| place.detail > Detail::Nothing) {
                 place.read = 0;

@@ -8,6 +8,7 @@
 //! | `groups.rs` | groups of effects, which a replica applies atomically |
 //! | `replay.rs` | how a replica applies one effect |
 //! | `full_sync.rs` | how a whole shard is sent to a replica while it is in use |
+//! | `whole.rs` | how a replica of the whole store applies its part of a group |
 //! | `shards.rs` | the store's role for each shard, and the counts per shard |
 
 pub mod effect;
@@ -16,3 +17,4 @@ pub mod groups;
 pub mod log;
 mod replay;
 pub mod shards;
+pub mod whole;

@@ -42,7 +42,7 @@ impl Store {
     pub fn apply(&mut self, effect: &Effect<'_>) -> Result<(), Misfit> {
         let first = usize::from(self.first_slot);
         let slots = first..first + self.slots.len();
-        self.replaying(|store| store.replay(effect, slots))
+        self.replaying(|store| store.replay(effect, None, slots))
     }
 
     /// Applies an effect to one shard. An effect on whole databases changes only the keys of that shard.
@@ -55,14 +55,19 @@ impl Store {
             Effect::Swap { .. } => Err(Misfit::Differs),
             effect => {
                 let first = shard.index() * SLOTS_PER_SHARD;
-                self.replay(effect, first..first + SLOTS_PER_SHARD)
+                self.replay(effect, None, first..first + SLOTS_PER_SHARD)
             }
         }
     }
 
-    /// Applies an effect to the keys of these slots.
-    fn replay(&mut self, effect: &Effect<'_>, slots: Range<usize>) -> Result<(), Misfit> {
-        let key_of = |store: &Self, name| store.checked(name, &slots);
+    /// Applies an effect to the keys of these slots. `hashed` is its first key, if the caller has hashed that already.
+    pub(crate) fn replay<'k>(
+        &mut self,
+        effect: &Effect<'k>,
+        hashed: Option<&Key<'k>>,
+        slots: Range<usize>,
+    ) -> Result<(), Misfit> {
+        let key_of = |store: &Self, name| store.checked(name, hashed, &slots);
         match *effect {
             Effect::Touch { .. } => return Err(Misfit::Differs),
             Effect::Text { key, text, expiry } => {
@@ -141,9 +146,15 @@ impl Store {
     }
 
     /// The key, if it may be changed.
-    fn checked<'k>(&self, name: Name<'k>, slots: &Range<usize>) -> Result<Key<'k>, Misfit> {
+    fn checked<'k>(
+        &self,
+        name: Name<'k>,
+        hashed: Option<&Key<'k>>,
+        slots: &Range<usize>,
+    ) -> Result<Key<'k>, Misfit> {
         self.check_database(name.database)?;
-        let key = self.key(name.database, name.bytes);
+        let hashed = hashed.filter(|key| std::ptr::eq(key.bytes, name.bytes)).copied();
+        let key = hashed.unwrap_or_else(|| self.key(name.database, name.bytes));
         if slots.contains(&key.slot.index()) { Ok(key) } else { Err(Misfit::Differs) }
     }
 

@@ -43,18 +43,33 @@ struct ShardAccount {
 
 /// The accounts of all shards. It is empty outside a cluster.
 #[derive(Default)]
-pub(crate) struct Shards(Vec<ShardAccount>);
+pub(crate) struct Shards {
+    accounts: Vec<ShardAccount>,
+    /// The store is replicated as a whole, and all its keys are counted as its own.
+    is_whole: bool,
+    /// It is a replica as a whole, so it neither expires nor evicts keys.
+    is_passive: bool,
+}
 
 impl Shards {
     #[inline]
     fn account(&mut self, slot_index: usize) -> Option<&mut ShardAccount> {
-        self.0.get_mut(slot_index / SLOTS_PER_SHARD)
+        self.accounts.get_mut(slot_index / SLOTS_PER_SHARD)
     }
 
     /// Whether the store is the primary of the slot's shard.
     #[inline]
     pub fn is_own(&self, slot_index: usize) -> bool {
-        self.0.get(slot_index / SLOTS_PER_SHARD).is_none_or(|account| account.role == Role::Own)
+        self.accounts
+            .get(slot_index / SLOTS_PER_SHARD)
+            .is_none_or(|account| account.role == Role::Own && !self.is_passive)
+    }
+
+    /// Resets the counts after all entries have been detached.
+    pub fn forget_all(&mut self) {
+        for account in &mut self.accounts {
+            *account = ShardAccount { role: account.role, ..ShardAccount::default() };
+        }
     }
 }
 

@@ -172,8 +172,8 @@ const ONE_DATABASE: CommandError = CommandError::Fixed(
 /// `SELECT index`.
 pub fn select(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let database =
-        parse::database(&args[1], state.live.databases).map_err(|error| match error {
-            CommandError::DatabaseOutOfRange if state.nodes.is_some() => ONE_DATABASE,
+        parse::database(&args[1], state.handler_limits.databases).map_err(|error| match error {
+            CommandError::DatabaseOutOfRange if state.is_spread => ONE_DATABASE,
             error => error,
         })?;
     session(state, id).database = database;

@@ -46,7 +46,7 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.end_watching(id);
         return Err(CommandError::Fixed(ABORTED));
     }
-    if (on_lane_port || state.nodes.is_some()) && transaction.is_of_several_slots() {
+    if (on_lane_port || state.is_spread) && transaction.is_of_several_slots() {
         state.end_watching(id);
         state.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
@@ -72,7 +72,7 @@ pub fn watch(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
         return Err(CommandError::Fixed("ERR too many watched keys"));
     }
     let slots = args.from(1).iter().map(|key| Slot::of(key));
-    if state.nodes.is_some() && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
+    if state.is_spread && slots.clone().zip(slots.skip(1)).any(|(one, next)| one != next) {
         state.stats.cross_slots += 1;
         return Err(CommandError::Fixed(OF_ONE_SLOT));
     }

@@ -3,6 +3,9 @@
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
+use ringlane_cluster_copies::Level;
+use ringlane_command::{CommandSpec, Flags, Run};
+
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::waits::{Lists, WaitsFor};
@@ -153,6 +156,29 @@ impl Connection {
     #[inline]
     pub fn is_restricted(&self) -> bool {
         self.listening.is_some() || self.monitor
+    }
+
+    /// For a client at `quorum` or `strong`, whether a majority of the replicas is enough for the reply to a command.
+    /// Returns None if the command does not use any data now. A read needs all replicas, to see every `quorum` write.
+    pub fn required_acks(&self, spec: &CommandSpec) -> Option<bool> {
+        let writes = match &self.transaction {
+            Some(queued) if spec.flags.contains(Flags::RUNS_QUEUED) => {
+                queued.writing().next().is_some()
+            }
+            None if matches!(spec.run, Run::Store(_)) => spec.may_replicate(),
+            Some(_) | None => return None,
+        };
+        Some(writes && self.session.level == Level::Quorum)
+    }
+
+    /// Whether the connection has state or unfinished commands that depend on the cluster's layout.
+    pub fn depends_on_layout(&self) -> bool {
+        self.replies.places_waiting() > 0
+            || self.replies.requires_acks()
+            || self.pending_send.send_state == SendState::Unconfirmed
+            || self.transaction.is_some()
+            || self.tracking.is_some()
+            || !self.session.watched.is_empty()
     }
 
     pub fn socket(&self) -> RawFd {

@@ -21,6 +21,8 @@ enum LateReply {
 
 /// Replies that have not been handed to the kernel.
 pub struct Replies {
+    /// In the layout `single`, this is set while a reply has to wait for replicas. It says whether a majority is enough.
+    required_acks: Option<bool>,
     /// Written replies, in order.
     pub output: ReplyBuffer,
     places: VecDeque<LateReply>,
@@ -43,6 +45,7 @@ pub struct Replies {
 impl Default for Replies {
     fn default() -> Self {
         Self {
+            required_acks: None,
             output: ReplyBuffer::default(),
             places: VecDeque::new(),
             first_place: 0,
@@ -242,6 +245,21 @@ impl Replies {
         }
     }
 
+    /// Makes the output wait for replicas, up to the reply to the next command.
+    pub fn require_acks(&mut self, by_majority: bool) {
+        *self.required_acks.get_or_insert(true) &= by_majority;
+    }
+
+    pub fn requires_acks(&self) -> bool {
+        self.required_acks.is_some()
+    }
+
+    /// If the output that has just been taken has to wait for replicas, returns whether a majority is enough.
+    #[inline]
+    pub fn take_required_acks(&mut self) -> Option<bool> {
+        if self.places.is_empty() { self.required_acks.take() } else { self.required_acks }
+    }
+
     /// Bytes of the written output.
     pub fn len(&self) -> usize {
         self.output.len() + self.held.len()
@@ -290,6 +308,8 @@ pub enum SendState {
     Tried,
     /// The socket is full; a completion tells when the kernel has taken the bytes.
     Waiting,
+    /// The bytes wait until the replicas have what they report.
+    Unconfirmed,
     /// There is no socket: a thread gets the reply.
     Given,
 }

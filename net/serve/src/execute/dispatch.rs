@@ -35,6 +35,7 @@ use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
+use crate::nodes::required_acks::NO_REPLICAS;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 
@@ -229,7 +230,7 @@ impl LaneState {
             is_tracking,
             is_restricted,
             needs_password,
-            needs_acks,
+            mut needs_acks,
             ..
         } = ClientChecks::of(connection);
         if is_restricted && let Some(error) = forbidden(connection, spec) {
@@ -243,8 +244,8 @@ impl LaneState {
             self.turn_down(id, spec, CommandError::Fixed(NOAUTH));
             return false;
         }
-        let options = options_of(session, mark, self.handler_limits);
-        if (session.port_kind == PortKind::Lane || self.nodes.is_some())
+        let mut options = options_of(session, mark, self.handler_limits);
+        if (session.port_kind == PortKind::Lane || self.is_spread)
             && (target != Target::Slices || in_transaction)
             && !self.is_at_right_port(call)
             && let Some(error) = self.wrong_port(id, spec, args)
@@ -259,6 +260,18 @@ impl LaneState {
             self.store.note_refused();
             self.turn_down(id, spec, CommandError::OutOfMemory);
             return false;
+        }
+        if needs_acks && !self.is_spread {
+            let has_replica = self.nodes.as_ref().is_some_and(|nodes| nodes.has_in_sync_replica());
+            let connection = self.connections.get(id).expect("looked up by the caller");
+            if let Some(by_majority) = connection.required_acks(spec) {
+                if !has_replica {
+                    self.turn_down(id, spec, NO_REPLICAS);
+                    return false;
+                }
+                connection.replies.require_acks(by_majority);
+            }
+            (needs_acks, options.level) = (false, Level::Async);
         }
         if in_transaction && spec.is_queued() {
             self.queue_command(call, options);
@@ -343,7 +356,7 @@ impl LaneState {
         // One request a key: none waits for the slot of another while later commands pass. What goes to another node
         // is of one slot.
         let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum)
-            || spec.merge == Merge::Together && self.nodes.is_some();
+            || spec.merge == Merge::Together && self.is_spread;
         if in_parts && has_several_slots(spec, args) {
             return self.forward_in_parts(call, options);
         }
@@ -374,10 +387,12 @@ impl LaneState {
         let Call { connection: id, spec, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
         let lane_port = connection.session.port_kind == PortKind::Lane;
-        if self.nodes.is_some() && (!lane_port || spec.merge == Merge::Single) {
+        if (self.is_spread && !lane_port) || spec.merge == Merge::Single {
             return self.execute_on_nodes(call, options);
         }
-        let lane_alone = lane_port || self.is_alone();
+        // A change of whole databases enters the stream for all lanes.
+        let is_for_all = spec.merge == Merge::SpreadOk && self.stream.is_on();
+        let lane_alone = (lane_port && !is_for_all) || self.is_alone();
         match spec.merge {
             Merge::Ordered | Merge::Sum => self.scatter_keys(call, options),
             Merge::SpreadSum | Merge::Pick if lane_alone => {
@@ -490,7 +505,7 @@ impl LaneState {
     pub fn lanes_concerned(&self, lane_alone: bool) -> Vec<LaneId> {
         if lane_alone {
             vec![self.lane]
-        } else if self.nodes.is_some() {
+        } else if self.is_spread {
             self.owners.lanes()
         } else {
             (0..self.shared.lanes() as u16).map(LaneId).collect()
@@ -731,7 +746,7 @@ impl LaneState {
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => {
                 let visit = Visit { counted: Counted::Part, ..visit };
                 // In a cluster the lane of the client does not know whether there is memory here.
-                let is_refused = self.nodes.is_some() && spec.flags.contains(Flags::DENYOOM);
+                let is_refused = self.is_spread && spec.flags.contains(Flags::DENYOOM);
                 self.tracking.begin_part(spec.merge == Merge::SpreadOk);
                 let ran = self.visit_store(&visit, (replies, ticks), |store, _, out| {
                     if is_refused && store.refuses_writes() {

@@ -79,7 +79,7 @@ impl LaneState {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 if merge == Merge::Pick {
                     // The key counts of lanes on other nodes are unknown here.
-                    let weights = if self.nodes.is_some() {
+                    let weights = if self.is_spread {
                         vec![1; parts.len()]
                     } else {
                         let lines = self.shared.lines.iter();

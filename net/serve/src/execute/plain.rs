@@ -128,7 +128,7 @@ impl LaneState {
     #[inline]
     fn usual(&mut self, command: &Planned, course: &mut Course<'_>) -> Option<ExecOptions> {
         // In a cluster, other lanes need the shard's epoch with a request.
-        if self.nodes.is_some() && !runs_here(command) {
+        if self.is_spread && !runs_here(command) {
             return None;
         }
         if LaneChecks::of(self).any() || !self.cuts.is_empty() && self.is_cut(command) {
@@ -162,7 +162,7 @@ impl LaneState {
         let Course { batch, ring, .. } = *course;
         let first = &batch.commands[from];
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
-        let (keeps_latency, is_in_cluster) = (self.live.latency_tracking, self.nodes.is_some());
+        let (keeps_latency, is_spread) = (self.live.latency_tracking, self.is_spread);
         let Self { store, connections, client_memory, stats, dirty, key_watchers, outbox, .. } =
             self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
@@ -193,7 +193,7 @@ impl LaneState {
             source,
             input,
             longest,
-            is_in_cluster,
+            is_spread,
         };
         let (mut next, mut interrupted) = (from, None);
         while let rest @ [command, ..] = &batch.commands[next..]
@@ -261,7 +261,7 @@ struct Client<'a> {
     input: &'a [u8],
     /// Bytes of output from which on it is counted.
     longest: usize,
-    is_in_cluster: bool,
+    is_spread: bool,
 }
 
 impl<'a> Client<'a> {
@@ -288,7 +288,7 @@ impl<'a> Client<'a> {
             match *target {
                 Target::Here => {}
                 Target::Lane(lane)
-                    if connection.session.port_kind != PortKind::Lane && !self.is_in_cluster =>
+                    if connection.session.port_kind != PortKind::Lane && !self.is_spread =>
                 {
                     forward(self.outbox, connection, lane, (spec, *routed), options, words);
                     continue;
@@ -300,7 +300,7 @@ impl<'a> Client<'a> {
             if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
                 return before_it(End::NeedsMore);
             }
-            if self.is_in_cluster
+            if self.is_spread
                 && spec.may_replicate()
                 && let Some(routed) = routed
             {

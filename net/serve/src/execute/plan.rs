@@ -268,7 +268,7 @@ impl LaneState {
     ) -> (Target, Option<RoutedKey>) {
         match (formed, target) {
             // Keys of other slots are refused, wherever they are.
-            _ if self.nodes.is_some() => (target, routed),
+            _ if self.is_spread => (target, routed),
             (FormedKeys::None, _) | (FormedKeys::OfItsSlot, Target::Here) => (target, routed),
             (FormedKeys::Any, Target::Here) if self.is_alone() => (target, None),
             (FormedKeys::OfItsSlot | FormedKeys::Any, _) => (Target::Several, None),
@@ -399,7 +399,7 @@ impl LaneState {
                 Merge::Together | Merge::Single => target == Target::Several,
                 Merge::SpreadJoin | Merge::Cursor | Merge::Pick | Merge::SpreadOk => true,
                 // Over several nodes it may have to begin anew.
-                Merge::SpreadSum => self.nodes.is_some(),
+                Merge::SpreadSum => self.is_spread,
                 Merge::Ordered | Merge::Sum => false,
             },
             Run::Serve(_) => !spec.flags.contains(Flags::NO_BARRIER),

@@ -99,7 +99,7 @@ impl LaneState {
         let connection = self.connections.get(id).expect("looked up by the caller");
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
-        if self.nodes.is_some() {
+        if self.is_spread {
             let words = args.from(0);
             if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
                 self.stats.cross_slots += 1;
@@ -132,7 +132,7 @@ impl LaneState {
         spec: &CommandSpec,
         slots: impl Iterator<Item = Slot>,
     ) {
-        if self.nodes.is_some()
+        if self.is_spread
             && spec.may_replicate()
             && let Some(connection) = self.connections.get(id)
         {

@@ -135,6 +135,9 @@ impl LaneState {
     /// Prepares the store for a command. A check whether this lane may write at all belongs here.
     #[inline]
     fn enter(&mut self, visit: &Visit<'_>) {
+        if !self.key_watchers.is_held() {
+            self.store.begin_command();
+        }
         self.claim_room(visit.from, visit.spec, visit.args);
         self.store.set_replica_full(self.lacks_replica_memory(visit.spec, visit.args));
         self.tracking.set_writer(visit.options.mark.map(|mark| (visit.from, mark.connection)));
@@ -172,6 +175,7 @@ impl LaneState {
         checked: bool,
         run: impl FnOnce(&mut Self) -> T,
     ) -> T {
+        self.store.begin_command();
         self.key_watchers.hold();
         self.store.set_passes_limit(checked);
         let outcome = run(self);

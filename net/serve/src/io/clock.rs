@@ -174,7 +174,8 @@ fn ahead_at_start() -> i64 {
 #[inline]
 pub fn since_boot() -> Millis {
     #[cfg(test)]
-    return Millis(boot_us() / 1000 + PASSED_MS.get());
+    return simulated::now()
+        .map_or_else(|| Millis(boot_us() / 1000 + PASSED_MS.get()), |now| now.steady);
     #[cfg(not(test))]
     Millis(boot_us() / 1000)
 }

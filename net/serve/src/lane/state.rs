@@ -7,11 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Slot};
+use ringlane_cluster_copies::stream::Stream;
 use ringlane_command::{CommandError, HandlerLimits};
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
 use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
 use ringlane_settings::{LiveSettings, Settings};
-use ringlane_store::{Options, Store};
+use ringlane_store::{DATABASES_MAX, Options, Store};
 
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::waits::{Lists, WaitsFor};
@@ -71,6 +72,9 @@ pub(crate) struct LaneState {
     pub owners: Arc<Owners>,
     /// None on a standalone server.
     pub nodes: Option<Box<Nodes>>,
+    /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
+    pub is_spread: bool,
+    pub stream: Stream,
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
     live_version: u64,
@@ -190,11 +194,13 @@ fn owners_of(shared: &Shared, lane: LaneId) -> (Arc<Owners>, Range<u16>) {
 }
 
 fn store_of(shared: &Shared, databases: u8, slots: Range<u16>, now: Now) -> Store {
+    // A replica takes all databases of its primary, whatever its own setting is.
+    let databases = if shared.cluster_state.is_some() { DATABASES_MAX } else { databases };
     let options =
         Options { hash_seed: shared.hash_seed, random_seed: fastrand::u64(..), databases, slots };
     let mut store = Store::new(options);
     store.begin_turn(now);
-    store.set_every_slot(shared.lanes() == 1 && shared.cluster_state.is_none());
+
     store
 }
 
@@ -210,9 +216,12 @@ impl LaneState {
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));
         scripts.set_slot_access(slot_access.clone());
+        let counter = shared.cluster_state.as_ref().map(|it| it.stream_queues().counter());
         Self {
             lane,
             owners,
+            is_spread: nodes.is_some(),
+            stream: Stream::new(lane, lanes as u16, counter.unwrap_or_default()),
             nodes,
             settings,
             live_version: u64::MAX,
@@ -287,7 +296,7 @@ impl LaneState {
     /// Whether this lane has all keys there are.
     #[inline]
     pub fn is_alone(&self) -> bool {
-        self.shared.lanes() == 1 && self.nodes.is_none()
+        self.shared.lanes() == 1 && !self.is_spread
     }
 
     /// The host to advertise for this server's other ports, which is the address that the client has connected to. It
@@ -297,16 +306,20 @@ impl LaneState {
         self.connections.get(id).map_or(unspecified, |it| it.session.local.ip().to_canonical())
     }
 
-    /// Takes over settings that have changed, and the memory that the controller allows.
+    /// Takes over the settings and the layout if they have changed, and the memory that the controller allows.
     pub fn refresh_settings(&mut self) {
         let version = self.settings.version();
-        if version != self.live_version {
+        let is_spread = self.nodes.is_some() && !self.stream.is_on();
+        if version != self.live_version || is_spread != self.is_spread {
+            self.is_spread = is_spread;
+            self.store.set_every_slot(self.is_alone());
+            self.slot_access.set_alone(self.is_alone());
             self.live_version = version;
             self.live = self.settings.live();
             self.limits = limits_of(&self.live);
             self.handler_limits = HandlerLimits {
                 value_bytes_max: self.live.proto_max_bulk_bytes,
-                databases: self.live.databases,
+                databases: if is_spread { 1 } else { self.live.databases },
                 hll_sparse_bytes_max: self.live.hll_sparse_max_bytes,
                 elements_at_once_max: self
                     .live
@@ -321,7 +334,7 @@ impl LaneState {
                     slice_ticks: self.slice_ticks(),
                 },
                 memory_bytes_max: self.live.script_memory_bytes,
-                undeclared: self.live.script_allow_undeclared_keys && self.nodes.is_none(),
+                undeclared: self.live.script_allow_undeclared_keys && !self.is_spread,
             });
             self.store.set_pack_limits(self.live.pack_limits);
             self.store.set_sampling(self.live.miss_ratio_curve);

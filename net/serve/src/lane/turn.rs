@@ -15,6 +15,7 @@ mod simulation;
 mod sources;
 #[cfg(any(test, fuzzing))]
 pub mod stepped;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -267,7 +268,7 @@ impl Lane {
         }
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.doze.prepare_sleep();
-        if self.has_messages() && !self.state.pacer.must_wait() {
+        if (self.has_messages() && !self.state.pacer.must_wait()) || self.has_stream_messages() {
             line.doze.awake();
             return false;
         }
@@ -311,7 +312,7 @@ impl Lane {
                 self.read_messages();
                 self.state.send_invalidations();
             }
-            let batch_was_empty = !self.run_batch();
+            let batch_was_empty = self.is_stream_congested() || !self.run_batch();
             if !messages_first {
                 self.read_messages();
             }
@@ -605,6 +606,7 @@ impl Lane {
     /// Sends replies, one send a connection. Of connections with subscriptions only some have their
     /// turn: a message may be for thousands, and those that wait get the next one in the same send.
     fn send_replies(&mut self) {
+        self.launch_confirmed();
         if !self.withheld_long.is_empty() {
             self.send_withheld();
         }
@@ -653,7 +655,7 @@ impl Lane {
             return;
         }
         if connection.load_pending_send() {
-            self.launch(id, SendState::Tried);
+            self.launch_when_confirmed(id);
         } else if connection.pending_send.send_state == SendState::Given {
             self.state.answer_caller(id);
         } else if connection.phase == Phase::Draining
@@ -671,7 +673,7 @@ impl Lane {
             let Some(connection) = self.state.connections.get(id) else { continue };
             connection.lists.remove(Lists::WITHHELD);
             if connection.phase != Phase::Closing && connection.load_pending_send() {
-                self.launch(id, SendState::Tried);
+                self.launch_when_confirmed(id);
             }
         }
     }

@@ -86,7 +86,8 @@ impl LaneState {
             wants_upkeep |=
                 !is_shared && bytes_max.is_some_and(|it| before.is_none_or(|before| it < before));
         }
-        let is_full = self.store.refuses_writes();
+        let is_full = self.store.refuses_writes()
+            || (self.stream.is_on() && !self.pacer.refused().is_empty());
         self.shared.lines[self.lane.index()].full.store(is_full, Ordering::Relaxed);
         wants_upkeep
     }
@@ -160,7 +161,7 @@ impl LaneState {
         let is_refused = |index: usize| refused.has(Shard::of(Slot::of(&args[index])));
         self.nodes.is_some()
             && !refused.is_empty()
-            && spec.keys_of(args).next().is_some_and(is_refused)
+            && (!self.is_spread || spec.keys_of(args).next().is_some_and(is_refused))
     }
 
     /// Makes room for a long value before it is kept, so that it is not evicted as soon as it is there. Buffers of the

@@ -10,6 +10,7 @@ use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
 use crate::message::directory::Directory;
+use crate::message::stream_queues::StreamQueues;
 
 /// A lane that has had no turn for so long is taken for stuck.
 const TURN_MS_MAX: u64 = 1000;
@@ -51,6 +52,7 @@ pub struct SharedClusterState {
     end: OnceLock<Bell>,
     /// The node is about to stop, so its lanes hand over their primary roles.
     resigns: AtomicBool,
+    stream_queues: StreamQueues,
 }
 
 fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -70,6 +72,7 @@ impl SharedClusterState {
             bell: OnceLock::new(),
             end: OnceLock::new(),
             resigns: AtomicBool::new(false),
+            stream_queues: StreamQueues::new(lanes),
         }
     }
 
@@ -146,6 +149,11 @@ impl SharedClusterState {
     /// The newest table with its views for clients, or None if the node has not found a cluster yet.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         lock(&self.newest).clone()
+    }
+
+    #[inline]
+    pub fn stream_queues(&self) -> &StreamQueues {
+        &self.stream_queues
     }
 
     /// Until when primaries may take writes.

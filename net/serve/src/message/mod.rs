@@ -24,5 +24,6 @@ pub mod returns;
 pub mod scan;
 pub mod shared;
 pub mod slots;
+pub mod stream_queues;
 pub mod under_way;
 pub mod waits;

@@ -337,6 +337,13 @@ impl Shared {
         self.ring(lane, Rung::MESSAGE);
     }
 
+    /// Wakes a lane after something was queued for it that it checks before it sleeps.
+    pub fn wake_if_asleep(&self, lane: LaneId) {
+        if self.lines[lane.index()].doze.sender_should_wake() {
+            self.wake(lane);
+        }
+    }
+
     /// Posts a message to a lane's inbox and wakes the lane. Threads other than lanes call this.
     ///
     /// # Errors

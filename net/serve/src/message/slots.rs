@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
+use ringlane_cluster_copies::stream::Ticket;
 use ringlane_store::{Detail, Effects, Exported, Traces};
 
 use crate::io::ring::ConnectionId;
@@ -143,6 +144,8 @@ pub struct Release {
     pub writer: Option<(LaneId, ConnectionId)>,
     /// Set for a blocked command that has made an attempt.
     pub attempted: Option<Attempted>,
+    /// In the layout `single`, the place in the stream of all changes to `slots`.
+    pub ticket: Option<Ticket>,
 }
 
 /// A key that a command asks another lane about.

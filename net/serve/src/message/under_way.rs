@@ -84,7 +84,6 @@ impl<T> UnderWay<T> {
     }
 
     /// How many are under way.
-    #[cfg(any(test, fuzzing))]
     pub fn len(&self) -> usize {
         self.places.len()
     }

@@ -1,10 +1,11 @@
 //! This module runs bulk commands, such as `MGET`, `DEL` or `MSET` with thousands of keys. Each slice handles a few
 //! hundred keys, and other connections are served between slices. Commands that read or remove keys therefore see no
 //! single snapshot. Commands that overwrite pairs stay atomic, because they hold the slots of all their keys from the
-//! first slice to the last. In a cluster each pair is written on its own instead, because slots are never locked across
+//! first slice to the last. In `spread` each pair is written on its own instead, because slots are never locked across
 //! nodes. The module knows commands only by their table rows.
 
 use ringlane_base::{LaneId, Slot};
+use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, RoutedKey};
 use ringlane_store::KEY_BYTES_MAX;
@@ -110,14 +111,16 @@ impl LaneState {
             Stage::Survey(set) => return self.survey(index, bulk, set),
             Stage::Locking => unreachable!("it waits for grants"),
             Stage::Running => {}
-            Stage::Releasing(group, from) => return self.release_some(index, bulk, group, from),
+            Stage::Releasing(group, from, ticket) => {
+                return self.release_some(index, bulk, (group, from), ticket);
+            }
         }
         let slice = bulk.slice();
         bulk.next = slice.end;
-        if bulk.spec.overwrites_pairs() && self.nodes.is_none() {
-            self.run_pairs(index, bulk, slice);
-        } else {
+        if bulk.groups.is_empty() {
             self.run_keys(index, bulk, slice);
+        } else {
+            self.run_pairs(index, bulk, slice);
         }
         // If the command goes on, the time of this slice decides how many keys the next may have.
         let taken = clock::ticks().wrapping_sub(begun);
@@ -166,7 +169,7 @@ impl LaneState {
             bulk.stage = Stage::Survey(set);
         } else {
             bulk.next = 0;
-            if bulk.spec.overwrites_pairs() && self.nodes.is_none() {
+            if bulk.spec.overwrites_pairs() && !self.is_spread {
                 bulk.groups = slots_by_lane(&self.owners, set.iter());
                 let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
                 bulk.slot_acquire =
@@ -314,7 +317,9 @@ impl LaneState {
         }
         bulk.merged.finish(&mut bulk.reply);
         if !bulk.groups.is_empty() {
-            bulk.stage = Stage::Releasing(0, 0);
+            let releases =
+                bulk.groups.iter().map(|(_, slots)| slots.len().div_ceil(RELEASE_SLOTS.get()));
+            bulk.stage = Stage::Releasing(0, 0, self.stream.draw(releases.sum(), &mut self.store));
             return self.bulk_commands.due.push_back(index);
         }
         let bulk = self.bulk_commands.under_way.take(index);
@@ -322,16 +327,26 @@ impl LaneState {
     }
 
     /// Frees some of the command's slots, once all pairs are written.
-    fn release_some(&mut self, index: u32, mut bulk: Box<BulkCommand>, group: usize, from: usize) {
+    fn release_some(
+        &mut self,
+        index: u32,
+        mut bulk: Box<BulkCommand>,
+        (group, from): (usize, usize),
+        ticket: Option<Ticket>,
+    ) {
         let (lane, slots) = &bulk.groups[group];
         let to = (from + RELEASE_SLOTS.get()).min(slots.len());
-        let release = Release { slots: slots[from..to].to_vec(), ..Release::default() };
+        let release = Release { slots: slots[from..to].to_vec(), ticket, ..Release::default() };
         let (lane, all) = (*lane, to == slots.len());
         self.post_release(lane, release);
         if all && group + 1 == bulk.groups.len() {
             return self.end_bulk(index, bulk);
         }
-        bulk.stage = if all { Stage::Releasing(group + 1, 0) } else { Stage::Releasing(group, to) };
+        bulk.stage = if all {
+            Stage::Releasing(group + 1, 0, ticket)
+        } else {
+            Stage::Releasing(group, to, ticket)
+        };
         self.bulk_commands.under_way.put(index, bulk);
         self.bulk_commands.due.push_back(index);
     }

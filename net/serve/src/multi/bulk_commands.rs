@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
+use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::{CommandSpec, Keys, Merge};
 use ringlane_resp::Arg;
 
@@ -32,8 +33,8 @@ pub(super) enum Stage {
     Locking,
     /// The command runs, key by key.
     Running,
-    /// The slots are being freed: the position of the lane, and of the next slot.
-    Releasing(usize, usize),
+    /// The slots are being freed: the position of the lane, and of the next slot. Each release carries the ticket.
+    Releasing(usize, usize, Option<Ticket>),
 }
 
 /// One bulk command.
@@ -146,7 +147,6 @@ impl BulkCommands {
     }
 
     /// How many bulk commands are under way.
-    #[cfg(any(test, fuzzing))]
     pub fn len(&self) -> usize {
         self.under_way.len()
     }

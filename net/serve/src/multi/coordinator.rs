@@ -276,7 +276,7 @@ impl LaneState {
         }
         for effect in &effects {
             // Two keys of one effect are of one slot.
-            let key = effect.keys().next().expect("a command over keys changes keys");
+            let key = effect.first_key().expect("a command over keys changes keys");
             by_group[group_of(Slot::of(key.bytes))].1.push(&effect);
         }
         by_group
@@ -292,9 +292,11 @@ impl LaneState {
         }
         self.end_watch(coordinator);
         let groups = std::mem::take(&mut coordinator.groups);
+        let ticket = self.stream.draw(groups.len(), &mut self.store);
         for (group, (values, effects)) in groups.into_iter().zip(changes) {
             let attempted = coordinator.number.map(Attempted::Ended);
-            let release = Release { slots: group.slots, values, effects, writer, attempted };
+            let release =
+                Release { slots: group.slots, values, effects, writer, attempted, ticket };
             self.post_release(group.lane, release);
         }
         self.end_permit(&mut coordinator.slot_acquire);
@@ -312,6 +314,7 @@ impl LaneState {
         let changes = self.by_group(coordinator);
         let writer = self.writer_of(coordinator);
         let groups = std::mem::take(&mut coordinator.groups);
+        let ticket = self.stream.draw(groups.len(), &mut self.store);
         for (group, (values, effects)) in groups.into_iter().zip(changes) {
             let here = keys.iter().filter(|(slot, _)| self.owners.lane_of(*slot) == group.lane);
             let keys = here.map(|(_, key)| key.clone()).collect();
@@ -321,7 +324,8 @@ impl LaneState {
             } else {
                 Attempted::FoundNothing(waits)
             });
-            let release = Release { slots: group.slots, values, effects, writer, attempted };
+            let release =
+                Release { slots: group.slots, values, effects, writer, attempted, ticket };
             self.post_release(group.lane, release);
         }
         self.end_permit(&mut coordinator.slot_acquire);
@@ -334,7 +338,10 @@ impl LaneState {
         }
         if lane == self.lane {
             self.on_release(release);
-        } else if !release.slots.is_empty() || !release.values.is_empty() {
+        } else if !release.slots.is_empty()
+            || !release.values.is_empty()
+            || release.ticket.is_some()
+        {
             // The lane of the keys knows which clients have read them.
             let tells =
                 !release.effects.is_empty() && self.shared.trackings.load(Ordering::Acquire) > 0;

@@ -18,6 +18,7 @@ pub struct LaneSlotAccess {
     held: Rc<Held>,
     owners: RefCell<Arc<Owners>>,
     shared: Arc<Shared>,
+    is_alone: Cell<bool>,
     /// The command that got the permit from a script that has just ended. It is still to be told.
     next: Cell<Option<Holding>>,
 }
@@ -25,7 +26,12 @@ pub struct LaneSlotAccess {
 impl LaneSlotAccess {
     pub fn new(lane: LaneId, held: Rc<Held>, shared: Arc<Shared>) -> Self {
         let owners = RefCell::new(Arc::clone(&shared.owners));
-        Self { lane, held, owners, shared, next: Cell::new(None) }
+        Self { lane, held, owners, shared, is_alone: Cell::new(false), next: Cell::new(None) }
+    }
+
+    /// Sets whether this lane has all keys.
+    pub fn set_alone(&self, is_alone: bool) {
+        self.is_alone.set(is_alone);
     }
 
     /// Replaces the slot owners.
@@ -48,7 +54,7 @@ impl LaneSlotAccess {
 
 impl SlotAccess for LaneSlotAccess {
     fn is_alone(&self) -> bool {
-        self.shared.lanes() == 1 && self.shared.cluster_state.is_none()
+        self.is_alone.get()
     }
 
     fn is_free(&self, slot: Slot) -> bool {

@@ -44,7 +44,7 @@ impl LaneState {
             let error = self.spoil_transaction(id, Some(spec), CommandError::Fixed(NOT_ALLOWED));
             return self.refuse(id, &error);
         }
-        let databases = self.live.databases;
+        let databases = self.handler_limits.databases;
         let connection = self.connections.get(id).expect("looked up by the caller");
         let port_kind = connection.session.port_kind;
         let transaction = connection.transaction.as_mut().expect("asked by the caller");
@@ -71,7 +71,7 @@ impl LaneState {
             transaction.value_bytes += args.blobs().iter().map(Bytes::len).sum::<usize>();
             transaction.foresee(spec, args, databases);
             transaction.add(call, self.lane);
-            if (port_kind == PortKind::Lane || self.nodes.is_some())
+            if (port_kind == PortKind::Lane || self.is_spread)
                 && let Some(index) = spec.keys_of(args).next()
             {
                 // A command's own keys are of one slot, or it would have been refused.
@@ -117,7 +117,7 @@ impl LaneState {
 
     /// Runs the connection's queued commands.
     pub fn run_transaction(&mut self, id: ConnectionId, transaction: Transaction) {
-        if self.nodes.is_some() {
+        if self.is_spread {
             return self.run_where_its_slot_is(id, transaction);
         }
         let watched = self.take_watched_slots(id);
@@ -129,7 +129,9 @@ impl LaneState {
         let watch = watched.as_ref().map(|(watch, _)| *watch);
         let alone = self.is_alone();
         let connection = self.connections.get(id).expect("its command is running");
-        let lane_alone = connection.session.port_kind == PortKind::Lane || alone;
+        // A change of whole databases enters the stream for all lanes, so it needs the locks of all.
+        let locks_all = transaction.on_databases && self.stream.is_on();
+        let lane_alone = (connection.session.port_kind == PortKind::Lane || alone) && !locks_all;
         let lane = match lanes {
             Lanes::One(lane) => lane,
             Lanes::None | Lanes::Several => self.lane,
@@ -335,7 +337,7 @@ impl LaneState {
         if remote_transaction.touched {
             return self.return_remote_transaction(from, remote_transaction);
         }
-        if self.nodes.is_some() && self.lacks_memory_for(&remote_transaction.commands) {
+        if self.is_spread && self.lacks_memory_for(&remote_transaction.commands) {
             return self.refuse_remote_transaction(from, remote_transaction);
         }
         self.run_remote_transaction(from, remote_transaction);

@@ -31,6 +31,7 @@
 //! | `wire.rs` | the encoding of frames |
 //! | `replication.rs` | drives the lane's replicas |
 //! | `required_acks.rs` | replies that wait for acknowledgements from replicas |
+//! | `unconfirmed.rs` | the same for the output of connections in the layout `single` |
 //! | `replica_waits.rs` | WAIT |
 //! | `scripts.rs` | keeps scripts and functions the same on all nodes |
 //! | `usage.rs` | reports key counts and unreachable nodes to the control plane |
@@ -47,14 +48,15 @@ pub mod link;
 mod outputs;
 mod peers;
 mod replica_waits;
-mod replication;
-mod required_acks;
+pub mod replication;
+pub mod required_acks;
 mod routing;
 mod scripts;
 mod sent;
 pub mod state;
 mod table;
 mod transport;
+mod unconfirmed;
 mod usage;
 pub mod wire;
 pub mod work;

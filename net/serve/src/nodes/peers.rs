@@ -54,6 +54,11 @@ impl Peers {
         }
     }
 
+    /// Returns the number of lanes of this node.
+    pub fn local_lanes(&self) -> u16 {
+        self.first
+    }
+
     pub fn number(&self, member: Member) -> Option<LaneId> {
         self.by_member.get(&member).copied()
     }

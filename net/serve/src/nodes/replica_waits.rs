@@ -3,6 +3,7 @@
 
 use ringlane_base::{LaneId, Millis, Owners, Shard};
 use ringlane_cluster_copies::PendingAck;
+use ringlane_cluster_copies::stream::Number;
 
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
@@ -11,6 +12,8 @@ use crate::nodes::outputs::Output;
 pub struct ReplicaWaits<Mark = PendingAck> {
     lane: LaneId,
     waits: Vec<Wait<Mark>>,
+    /// In the layout `single`, the waits whose writes may still be on their way to the replication log.
+    deferred: Vec<(Number, LaneId, Await)>,
 }
 
 struct Wait<Mark> {
@@ -25,7 +28,7 @@ struct Wait<Mark> {
 
 impl<Mark> ReplicaWaits<Mark> {
     pub fn new(lane: LaneId) -> Self {
-        Self { lane, waits: Vec::new() }
+        Self { lane, waits: Vec::new(), deferred: Vec::new() }
     }
 
     /// Starts a wait for a client of the lane `from`. `mark` returns None for a shard that has moved away. The answer
@@ -46,10 +49,37 @@ impl<Mark> ReplicaWaits<Mark> {
         None
     }
 
+    /// Keeps a wait until the replication log has all changes up to this number of the stream.
+    pub fn defer(&mut self, number: Number, from: LaneId, wanted: Await) {
+        self.deferred.push((number, from, wanted));
+    }
+
+    /// Begins the deferred waits whose changes are logged.
+    #[inline]
+    pub fn begin_logged(
+        &mut self,
+        is_logged: impl Fn(Number) -> bool,
+        mut mark: impl FnMut(Shard) -> Option<Mark>,
+        now: Millis,
+    ) -> Vec<Output> {
+        if self.deferred.is_empty() {
+            return Vec::new();
+        }
+        let logged: Vec<_> =
+            self.deferred.extract_if(.., |(number, ..)| is_logged(*number)).collect();
+        logged
+            .into_iter()
+            .filter_map(|(_, from, wanted)| self.begin(from, wanted, &mut mark, now))
+            .collect()
+    }
+
     /// Has the next `release` answer a wait, however few replicas have caught up.
     pub fn cut_short(&mut self, from: LaneId, gather: u32) {
         let its = self.waits.iter_mut().filter(|wait| (wait.from, wait.gather) == (from, gather));
         its.for_each(|wait| wait.replicas = 0);
+        let its =
+            self.deferred.iter_mut().filter(|(_, of, wait)| (*of, wait.gather) == (from, gather));
+        its.for_each(|(.., wait)| wait.replicas = 0);
     }
 
     /// Drops the waits of a peer that is unreachable.

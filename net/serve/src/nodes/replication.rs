@@ -1,19 +1,31 @@
 //! This file drives the lane's `Replicas` (see `cluster/copies`), and passes their messages to the links and their
 //! reports to the control plane. Each step has to be followed by `flush`.
 
-use ringlane_base::{Millis, Shard};
+use ringlane_base::{LaneId, Millis, Shard};
+use ringlane_cluster_copies::stream::{Context, Stream};
 use ringlane_cluster_copies::{Outputs, PendingAck, Replicas};
+use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Pacer, Role, Store};
 
 use crate::message::cluster_state::SharedClusterState;
+use crate::message::shared::Shared;
+use crate::message::stream_queues::Queued;
+use crate::nodes::table::Table;
 use crate::nodes::transport::Transport;
 
 /// A node keeps changes for lagging replicas in at most `maxmemory` divided by this.
 const LOG_DIVISOR: u64 = 16;
 /// The bytes of such changes that each lane keeps if there is no `maxmemory`.
 const LOG_BYTES: usize = 64 << 20;
+
+/// The parts of the lane that a step of replication changes.
+pub struct Parts<'a> {
+    pub stream: &'a mut Stream,
+    pub store: &'a mut Store,
+    pub pacer: &'a mut Pacer,
+}
 
 /// One lane's part in replication. Its steps do nothing before `start`.
 #[derive(Default)]
@@ -24,6 +36,8 @@ pub struct Replication {
     /// The replicas have more to do at once.
     is_due: bool,
     has_resigned: bool,
+    /// A message of the stream that was sent under a table which this lane has not adopted yet.
+    early: Option<Queued>,
 }
 
 impl Replication {
@@ -32,9 +46,9 @@ impl Replication {
         &mut self,
         me: Member,
         log_bytes_max: usize,
-        store: &mut Store,
-        pacer: &mut Pacer,
+        Parts { stream, store, pacer }: Parts<'_>,
     ) {
+        stream.stop(store);
         let stats = self.replicas.as_ref().map(Replicas::stats);
         if stats.is_some() {
             Shard::all().for_each(|shard| store.set_role(shard, Role::Absent));
@@ -45,25 +59,52 @@ impl Replication {
         self.replicas = Some(replicas);
     }
 
-    pub fn read_table(&mut self, topology: &Topology, store: &mut Store, now: Millis) {
-        if let Some(replicas) = &mut self.replicas {
-            replicas.read_table(topology, store, now, &mut self.outputs);
+    pub fn read_table(&mut self, topology: &Topology, parts: Parts<'_>, now: Millis) {
+        self.step(parts, now, |stream, context| stream.read_table(topology, context));
+    }
+
+    #[inline]
+    fn step<R>(
+        &mut self,
+        Parts { stream, store, pacer }: Parts<'_>,
+        now: Millis,
+        step: impl FnOnce(&mut Stream, &mut Context<'_>) -> R,
+    ) -> Option<R> {
+        let (replicas, outputs) = (self.replicas.as_mut()?, &mut self.outputs);
+        Some(step(stream, &mut Context { store, pacer, replicas, outputs, now }))
+    }
+
+    /// Passes the stream its next message from another lane of this node, if there is one and it `is_due`.
+    #[inline]
+    pub fn receive_local(
+        &mut self,
+        (shared, lane): (&Shared, LaneId),
+        is_due: impl Fn(&Queued, &Stream) -> bool,
+        parts: Parts<'_>,
+        now: Millis,
+    ) -> bool {
+        if self.early.is_none() {
+            self.early = shared.cluster_state.as_ref().and_then(|it| it.stream_queues().pop(lane));
         }
+        let Some((_, message)) = self.early.take_if(|it| is_due(it, parts.stream)) else {
+            return false;
+        };
+        self.step(parts, now, |stream, context| stream.receive(message, context)).is_some()
+    }
+
+    pub fn has_early_message(&self) -> bool {
+        self.early.is_some()
     }
 
     /// Ends a turn, whose changes go to the other replicas.
-    pub fn turn(&mut self, store: &mut Store, now: Millis) {
-        if let Some(replicas) = &mut self.replicas {
-            replicas.turn(store, now, &mut self.outputs);
-        }
+    pub fn turn(&mut self, parts: Parts<'_>, now: Millis) {
+        self.step(parts, now, Stream::turn);
     }
 
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
-    pub fn exchange_demands(&mut self, pacer: &mut Pacer, store: &Store, now: Millis) {
-        if let Some(replicas) = &mut self.replicas {
-            replicas.exchange_demands(pacer, store, now, &mut self.outputs);
-            self.outputs.more |= self.is_due;
-        }
+    pub fn exchange_demands(&mut self, parts: Parts<'_>, now: Millis) {
+        self.step(parts, now, Stream::exchange_demands);
+        self.outputs.more |= self.is_due;
     }
 
     /// Takes a frame from a replication link.
@@ -74,11 +115,10 @@ impl Replication {
         &mut self,
         from: Member,
         frame: &[u8],
-        store: &mut Store,
+        parts: Parts<'_>,
         now: Millis,
     ) -> Result<(), Malformed> {
-        let Some(replicas) = &mut self.replicas else { return Ok(()) };
-        replicas.hear(from, frame, store, now, &mut self.outputs)
+        self.step(parts, now, |stream, context| stream.hear(from, frame, context)).unwrap_or(Ok(()))
     }
 
     pub fn on_link_lost(&mut self, to: Member, store: &mut Store, now: Millis) {
@@ -96,7 +136,20 @@ impl Replication {
     }
 
     /// Sends the messages and reports of the last step. Returns whether `takes_writes` may have changed.
-    pub fn flush(&mut self, transport: &mut Transport, cluster_state: &SharedClusterState) -> bool {
+    pub fn flush(
+        &mut self,
+        stream: &mut Stream,
+        (transport, table): (&mut Transport, &Table),
+        cluster_state: &SharedClusterState,
+        wake: impl Fn(LaneId),
+    ) -> bool {
+        for (to, message) in stream.take_messages() {
+            cluster_state.stream_queues().push(to, (table.version(), message));
+            wake(to);
+        }
+        if table.lane() == STREAM_LANE {
+            cluster_state.stream_queues().note_waiting(stream.waiting_bytes());
+        }
         self.is_due = std::mem::take(&mut self.outputs.more);
         for (to, message) in self.outputs.sends.drain(..) {
             transport.send_replication(to, &message);
@@ -167,17 +220,21 @@ mod tests {
         let (near, far) = (shard_of(&cluster.key_at(HERE)), shard_of(&cluster.key_at(PEER)));
         let slots = 0..SLOT_COUNT as u16;
         let options = Options { hash_seed: HashSeed(1), random_seed: 1, databases: 1, slots };
-        let (mut store, mut pacer) = (Store::new(options), Pacer::default());
+        let (store, pacer) = (&mut Store::new(options), &mut Pacer::default());
+        let stream = &mut Stream::new(HERE, 1, std::sync::Arc::default());
         let (mut transport, cluster_state) = (Transport::new(1), SharedClusterState::new(1));
         let mut replication = Replication::default();
-        replication.start(member(0), LOG_BYTES, &mut store, &mut pacer);
+        replication.start(member(0), LOG_BYTES, Parts { stream, store, pacer });
         let topology = cluster.table.topology().expect("there is a table");
-        replication.read_table(topology, &mut store, Millis(0));
-        replication.turn(&mut store, Millis(0));
-        assert!(replication.flush(&mut transport, &cluster_state), "the owners have changed");
-        assert!(!replication.flush(&mut transport, &cluster_state));
+        replication.read_table(topology, Parts { stream, store, pacer }, Millis(0));
+        replication.turn(Parts { stream, store, pacer }, Millis(0));
+        assert!(
+            replication.flush(stream, (&mut transport, &cluster.table), &cluster_state, drop),
+            "the owners have changed"
+        );
+        assert!(!replication.flush(stream, (&mut transport, &cluster.table), &cluster_state, drop));
         assert!(replication.takes_writes(near) && !replication.takes_writes(far));
-        replication.start(member(2), LOG_BYTES, &mut store, &mut pacer);
+        replication.start(member(2), LOG_BYTES, Parts { stream, store, pacer });
         assert!(!replication.takes_writes(near) && store.role(near) == Role::Absent);
     }
 }

@@ -2,7 +2,7 @@
 //! until enough replicas have the command's changes, or have confirmed that this lane is still the primary.
 
 use ringlane_base::{LaneId, Millis};
-use ringlane_cluster_copies::{Kept, PendingAck};
+use ringlane_cluster_copies::{ACK_MS_MAX, Kept, PendingAck};
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_command::CommandError;
 use ringlane_resp::Version;
@@ -11,10 +11,6 @@ use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::Parcel;
 use crate::message::waits::UNCONFIRMED;
 use crate::nodes::outputs::Output;
-
-/// How long a reply waits for replicas. A silent replica leaves the in-sync set much earlier, unless this node is the
-/// one that is cut off.
-const ACK_MS_MAX: u64 = 4500;
 
 pub const NO_REPLICAS: CommandError = CommandError::Fixed(
     "NOREPLICAS The shard has no second in-sync replica, which quorum and strong require. The command has not run.",

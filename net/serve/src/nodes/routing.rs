@@ -1,5 +1,7 @@
 //! This file decides where work runs, from the table and the owners of the shards. It changes neither. Work that
 //! another lane has sent is never forwarded again: it runs here, is returned, or waits.
+//!
+//! In the layout `single` work stays on its node and has no epoch. Work with one was sent under `spread`, and does not run.
 
 use ringlane_base::{LaneId, Owners, Shard, Slot};
 use ringlane_cluster_core::Epoch;
@@ -47,6 +49,9 @@ impl<'a> Router<'a> {
     /// Whether this lane owns the keys of a request, and already did when the request was sent.
     #[inline]
     pub fn may_run(self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
+        if self.table.is_single() {
+            return request.epoch == Epoch(0);
+        }
         if let Some(RoutedKey { slot, .. }) = request.routed {
             return self.owns(Shard::of(slot)) && self.is_current(from, slot, request.epoch);
         }
@@ -61,6 +66,9 @@ impl<'a> Router<'a> {
     /// Whether this lane owns the keys of a transaction, and already did when the transaction was sent.
     pub fn may_run_transaction(self, from: LaneId, transaction: &RemoteTransaction) -> bool {
         work::route_of(&transaction.commands).is_none_or(|(slot, epoch)| {
+            if self.table.is_single() {
+                return epoch == Epoch(0);
+            }
             self.owns(Shard::of(slot)) && self.is_current(from, slot, epoch)
         })
     }
@@ -77,7 +85,7 @@ impl<'a> Router<'a> {
                 route.is_some_and(|(slot, epoch)| self.table.epoch(slot) == epoch)
             }
         };
-        if returned.is_some_and(is_behind) {
+        if returned.is_some_and(is_behind) || self.table.is_single() {
             return LaneId::NOBODY;
         }
         match route {
@@ -98,7 +106,10 @@ impl<'a> Router<'a> {
         let known = self.table.epoch(slot);
         if epoch > known {
             LaneId::NOBODY
-        } else if epoch < known || !work.all_shards(|shard| self.table.may_become_primary(shard)) {
+        } else if epoch < known
+            || self.table.is_single()
+            || !work.all_shards(|shard| self.table.may_become_primary(shard))
+        {
             from
         } else if work.all_shards(|shard| self.owns(shard)) {
             self.table.lane()
@@ -113,7 +124,7 @@ impl<'a> Router<'a> {
         if from == lane || request.epoch == Epoch(0) {
             return lane;
         }
-        if request.epoch != everywhere::own_epochs(self.table) {
+        if self.table.is_single() || request.epoch != everywhere::own_epochs(self.table) {
             return from;
         }
         let is_paused = |shard| self.table.names_me_primary(shard) && !self.owns(shard);

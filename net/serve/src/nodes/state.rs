@@ -2,21 +2,23 @@
 
 use std::sync::Arc;
 
-use ringlane_base::{LaneId, Millis, Owners, Shard};
+use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::{Member, NodeId, Topology};
 use ringlane_store::Supply;
 
 use crate::io::ring::ConnectionId;
+use crate::message::shared::Shared;
 use crate::nodes::held::HeldWork;
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::replica_waits::ReplicaWaits;
-use crate::nodes::replication::Replication;
+use crate::nodes::replication::{Parts, Replication};
 use crate::nodes::required_acks::PendingReplies;
 use crate::nodes::scripts::ScriptSync;
 use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
+use crate::nodes::unconfirmed::UnconfirmedOutput;
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::wire::PeerMessage;
 
@@ -29,6 +31,7 @@ pub struct Nodes {
     pub(super) held: HeldWork,
     pub(super) replication: Replication,
     pub(super) pending_replies: PendingReplies,
+    pub(super) unconfirmed: UnconfirmedOutput,
     pub(super) replica_waits: ReplicaWaits,
     pub(super) script_sync: ScriptSync,
     pub(super) usage: UsageReporter,
@@ -60,6 +63,7 @@ impl Nodes {
             held: HeldWork::default(),
             replication: Replication::default(),
             pending_replies: PendingReplies::default(),
+            unconfirmed: UnconfirmedOutput::default(),
             replica_waits: ReplicaWaits::new(lane),
             script_sync: ScriptSync::default(),
             usage: UsageReporter::default(),
@@ -114,6 +118,40 @@ impl Nodes {
 
     pub fn note_eviction(&mut self) {
         self.replication.note_eviction();
+    }
+}
+
+/// The layout `single`.
+impl Nodes {
+    #[inline]
+    pub fn is_single(&self) -> bool {
+        self.table.is_single()
+    }
+
+    /// Whether every shard has an in-sync replica besides its primary.
+    pub fn has_in_sync_replica(&self) -> bool {
+        self.table.in_sync_replicas_min() > 0
+    }
+
+    pub fn unconfirmed_output(&mut self) -> &mut UnconfirmedOutput {
+        &mut self.unconfirmed
+    }
+
+    #[inline]
+    pub fn has_stream_work(&self) -> bool {
+        self.unconfirmed.has_new() || self.replication.has_early_message()
+    }
+
+    /// Passes the stream its next message from another lane. Returns false if there is none for this turn.
+    #[inline]
+    pub fn receive_stream_message(&mut self, shared: &Shared, parts: Parts<'_>) -> bool {
+        let version = self.table.version();
+        self.replication.receive_local(
+            (shared, self.table.lane()),
+            |queued, _| queued.0 <= version,
+            parts,
+            self.now,
+        )
     }
 }
 
@@ -217,7 +255,7 @@ impl Nodes {
 
     /// Counts the replies that wait for acknowledgements from replicas.
     pub fn awaiting_ack(&self) -> usize {
-        self.pending_replies.count()
+        self.pending_replies.count() + self.unconfirmed.count()
     }
 
     pub fn replicas_misfit(&self) -> u64 {
@@ -227,6 +265,7 @@ impl Nodes {
     /// Counts the shards for which `test` holds, given each shard and its primary.
     fn count_shards(&self, test: impl Fn(Shard, Option<Member>) -> bool) -> u64 {
         let rows = self.topology().into_iter().flat_map(Topology::rows);
-        rows.filter(|(shard, row)| test(*shard, row.primary)).count() as u64
+        let shards_a_row = if self.is_single() { SHARD_COUNT } else { 1 };
+        (rows.filter(|(shard, row)| test(*shard, row.primary)).count() * shards_a_row) as u64
     }
 }

@@ -56,7 +56,10 @@ impl Table {
     /// The shards that have had a primary, and get a new one with this table.
     pub fn shards_with_new_primary(&self, new: &Published) -> ShardSet {
         let is_new = |shard: Shard, epoch| ![Epoch(0), epoch].contains(&self.epochs[shard.index()]);
-        let changed = new.table.rows().filter(|(shard, row)| is_new(*shard, row.epoch));
+        // A change of the layout loses no write.
+        let is_same_layout = self.is_single() == new.table.is_single();
+        let changed =
+            new.table.rows().filter(|(shard, row)| is_same_layout && is_new(*shard, row.epoch));
         let mut shards = ShardSet::default();
         shards.extend(changed.map(|(shard, _)| shard));
         shards
@@ -77,6 +80,10 @@ impl Table {
         let handed_over = self.begin_handovers(&adopted, peers, outbox);
         for (shard, row) in adopted.table.rows() {
             self.epochs[shard.index()] = row.epoch;
+        }
+        if adopted.table.is_single() {
+            let epoch = self.epochs[0];
+            self.epochs.fill(epoch);
         }
         let is_alive = |member: Member| {
             let facts = adopted.table.node(member.node);
@@ -110,6 +117,9 @@ impl Table {
     ) -> BTreeMap<LaneId, Vec<Shard>> {
         let mut handed_over: BTreeMap<LaneId, Vec<Shard>> = BTreeMap::new();
         let Some(old) = &self.published else { return handed_over };
+        if old.table.is_single() || adopted.table.is_single() {
+            return handed_over;
+        }
         for ((shard, old), (_, row)) in old.table.rows().zip(adopted.table.rows()) {
             let Some(member) = old.primary.filter(|_| old.epoch != row.epoch) else { continue };
             let former_primary = self.number_of(member, peers);
@@ -146,7 +156,8 @@ impl Table {
     }
 
     /// Computes the owner of each shard, or None before the first table. A shard has no owner during a handover, while
-    /// its primary is unreachable, or while this lane is its primary and cannot take writes.
+    /// its primary is unreachable, or while this lane is its primary and cannot take writes. In the layout `single`
+    /// the owners are always the lanes of this node that hold the shards.
     pub fn compute_owners(
         &mut self,
         peers: &Peers,
@@ -154,6 +165,10 @@ impl Table {
     ) -> Option<Owners> {
         self.is_stale = false;
         let topology = self.topology()?;
+        if topology.is_single() {
+            let (me, lanes) = (self.me?, peers.local_lanes());
+            return Some(Owners::deal(|shard| topology.layout().lane_of(me, lanes, shard)));
+        }
         let mut in_handover = ShardSet::default();
         in_handover.extend(self.handovers.iter().map(|it| it.shard));
         // A few members are the primaries of many shards.
@@ -209,6 +224,11 @@ impl Table {
     #[inline]
     pub fn is_upgraded(&self) -> bool {
         self.topology().is_some_and(Topology::is_upgraded)
+    }
+
+    #[inline]
+    pub fn is_single(&self) -> bool {
+        self.topology().is_some_and(Topology::is_single)
     }
 
     pub fn failure_timeout(&self) -> FailureTimeout {

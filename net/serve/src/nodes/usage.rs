@@ -1,6 +1,6 @@
 //! This file prepares the lane's periodic report to the control plane: its keys, and the nodes that it cannot reach.
 
-use ringlane_base::{Database, Millis, Shard};
+use ringlane_base::{Millis, Shard};
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Role, Store};
 
@@ -34,10 +34,14 @@ impl UsageReporter {
         self.reported_at = now;
         let missing = unreachable_members(topology, peers, now);
         let replicas = Shard::all().filter(|shard| store.role(*shard) == Role::Replica);
+        let replica_keys = replicas.map(|shard| store.shard_counts(shard).keys as u64).sum();
+        let keys = store.total_len() as u64;
+        let (primary_keys, replica_keys) =
+            if store.is_passive() { (0, keys) } else { (keys, replica_keys) };
         Some(LaneUsage {
             maxmemory: maxmemory.unwrap_or(0),
-            primary_keys: store.len(Database(0)) as u64,
-            replica_keys: replicas.map(|shard| store.shard_counts(shard).keys as u64).sum(),
+            primary_keys,
+            replica_keys,
             misses_primary: has_primary_among(topology, &missing),
             unreached: missing.iter().map(|member| member.node).collect(),
         })

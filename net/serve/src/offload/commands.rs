@@ -56,6 +56,8 @@ impl LaneState {
         } else {
             offload.find_slots(self.live.databases)
         };
+        let has_begun = offload.script.is_some() || !offload.is_request();
+        self.stream.hold(&offload.slots, has_begun, &mut self.store);
         for slot in &offload.slots {
             self.locks.take(*slot);
             self.store.pin(*slot);
@@ -131,6 +133,8 @@ impl LaneState {
         let begun = ticks;
         loop {
             let Some(request) = offload.commands.requests.get(offload.next).copied() else {
+                // A script's last slice may have changed slots that it does not hold. No piece may end in between.
+                self.stream.release(&offload.slots, None, &mut self.store);
                 return Slice::Ended;
             };
             if ticks.wrapping_sub(begun) > self.slice_ticks() {
@@ -211,6 +215,7 @@ impl LaneState {
         if touched.is_empty() {
             return;
         }
+        self.stream.hold(&touched, true, &mut self.store);
         for slot in &touched {
             self.locks.take(*slot);
             self.store.pin(*slot);

@@ -257,7 +257,6 @@ impl Offloads {
     }
 
     /// How many commands and transactions are under way.
-    #[cfg(any(test, fuzzing))]
     pub fn len(&self) -> usize {
         self.under_way.len()
     }

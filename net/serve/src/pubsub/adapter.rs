@@ -52,9 +52,10 @@ fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
     hard_bytes > 0 && connection.output_len() as u64 > hard_bytes
 }
 
-/// Sends a message that was published on this node to one lane of each other node.
+/// Sends a message that was published on this node to one lane of each other node. In the layout `single` all
+/// subscribers are on the primary.
 pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, outbox: &mut Outbox) {
-    for lane in nodes.into_iter().flat_map(Nodes::one_lane_each) {
+    for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::one_lane_each) {
         outbox.post_note(lane, Note::Announce(message.clone()));
     }
 }

@@ -30,7 +30,7 @@ pub fn tracking(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         return ok(state, id);
     };
     let connection = state.connections.get(id).expect("its command is running");
-    if state.nodes.is_some() && connection.session.port_kind != PortKind::Lane {
+    if state.is_spread && connection.session.port_kind != PortKind::Lane {
         return Err(LANE_PORTS_ONLY);
     }
     if let Some(tracking) = &connection.tracking {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use ringlane_base::wire::Wire;
-use ringlane_base::{SLOTS_PER_SHARD, Shard, Slot};
+use ringlane_base::{Database, SLOTS_PER_SHARD, Shard, Slot};
 
 use super::{Copied, FullSync, Long, NAME_BYTES, PART_GROWTH, SyncId, Walk};
 use crate::replication::effect::{PART_BYTES, write_entry, write_part, write_updated};
-use crate::replication::groups::{DATABASE, begin_group};
+use crate::replication::groups::begin_group;
 use crate::table::entry::Entry;
 use crate::table::slot_table::Position;
 use crate::types::Changes;
@@ -72,10 +72,10 @@ impl FullSync {
                 return Copied::Lost;
             }
             if self.long.is_none()
-                && let Some(key) = self.keys.iter().find(|key| is_free(key)).cloned()
+                && let Some(key) = self.keys.iter().find(|key| is_free(&key.1)).cloned()
             {
                 self.keys.remove(&key);
-                self.names_bytes -= key.len() + NAME_BYTES;
+                self.names_bytes -= key.1.len() + NAME_BYTES;
                 self.long = Some(Long::new(key));
             }
             if let Some(long) = self.long.as_mut().filter(|long| is_free(&long.key)) {
@@ -120,11 +120,11 @@ impl FullSync {
         while (walk.position.bucket as usize) < buckets && group.len() < bytes_max {
             if let Some(handle) = segment.table.get_bucket(walk.position.bucket as usize) {
                 let entry = Entry::of(&store.slab, handle);
-                if entry.charged() > PART_BYTES {
-                    long.push(entry.key());
-                } else {
-                    let key = Name { database: DATABASE, bytes: entry.key() };
-                    write_entry(key, entry, changes, group);
+                let database = store.databases.logical(entry.header().physical());
+                match database.map(|database| Name { database, bytes: entry.key() }) {
+                    Some(key) if entry.charged() > PART_BYTES => long.push(key),
+                    Some(key) => write_entry(key, entry, changes, group),
+                    None => {} // Its database has been flushed.
                 }
             }
             walk.position.bucket += 1;
@@ -143,14 +143,14 @@ impl FullSync {
 }
 
 impl Long {
-    fn new(key: Box<[u8]>) -> Self {
+    fn new((database, key): (Database, Box<[u8]>)) -> Self {
         let progress = Progress::default();
-        Self { key, progress, begun: None, changed: false, part_bytes: PART_BYTES }
+        Self { database, key, progress, begun: None, changed: false, part_bytes: PART_BYTES }
     }
 
     /// Writes the next part; whether it was the last.
     fn go_on(&mut self, store: &Store, changes: &mut Changes, group: &mut Vec<u8>) -> bool {
-        let Some(found) = store.find(&store.key(DATABASE, &self.key)) else { return true };
+        let Some(found) = store.find(&store.key(self.database, &self.key)) else { return true };
         let entry = store.entry(found);
         let type_name = entry.header().type_name();
         if self.begun.is_some_and(|begun| begun != type_name) {
@@ -166,7 +166,7 @@ impl Long {
             self.progress = Progress::default();
             self.part_bytes = self.part_bytes.saturating_mul(PART_GROWTH);
         }
-        let key = Name { database: DATABASE, bytes: &self.key };
+        let key = Name { database: self.database, bytes: &self.key };
         let (is_first, expiry) = (self.progress.is_beginning(), entry.expiry());
         let is_last = match entry.value() {
             Value::Text(_) | Value::Integer(_) => {

@@ -37,6 +37,23 @@ impl Store {
             .since(self.log.places[listener as usize].read.min(self.log.effects.bytes()))
     }
 
+    /// Notes that a command, or a slice of a transaction, begins.
+    #[inline]
+    pub fn begin_command(&mut self) {
+        self.log.command_start = self.log.effects.bytes();
+    }
+
+    /// Passes the encoded effects that the replicas have not read to `read`, unless there are none. With
+    /// `leaves_command`, those since `begin_command` stay unread.
+    pub fn read_encoded_effects(&mut self, leaves_command: bool, read: impl FnOnce(&[u8])) {
+        let place = self.log.places[Listener::Replicas as usize];
+        let end = if leaves_command { self.log.command_start } else { self.log.effects.bytes() };
+        if place.read < end {
+            read(&self.log.effects.encoded()[place.read..end]);
+            self.log.set_place(Listener::Replicas, Reading { read: end, ..place });
+        }
+    }
+
     /// Marks all effects as read by this listener.
     pub fn mark_effects_read(&mut self, listener: Listener) {
         let Reading { detail, .. } = self.log.places[listener as usize];

@@ -1,6 +1,6 @@
 //! This module holds the methods of `Store` that change its role for a shard and keep the counts of its entries.
 
-use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
+use ringlane_base::{Database, Due, SLOTS_PER_SHARD, Shard};
 
 use super::{Counted, Role, ShardAccount, ShardCounts};
 use crate::Store;
@@ -100,16 +100,57 @@ impl Store {
         self.eviction.came(now.0, now.1);
     }
 
-    /// Gives each shard a role from now on, initially `Own`. The store must be empty, have one database and cover whole
-    /// shards.
+    /// Gives each shard a role from now on, initially `Own`. The store must be empty and cover whole shards. Only
+    /// database 0 may be used, except between `begin_whole` and `end_whole`.
     pub fn keep_shards(&mut self) {
-        assert!(
-            self.databases() == 1 && self.is_empty(),
-            "the store must be empty and have one database"
-        );
+        assert!(self.is_empty(), "the store must be empty");
         let slots = [usize::from(self.first_slot), self.slots.len()];
         assert!(slots.iter().all(|count| count.is_multiple_of(SLOTS_PER_SHARD)), "whole shards");
-        self.shards.0 = vec![ShardAccount::default(); self.slots.len() / SLOTS_PER_SHARD];
+        self.shards.accounts = vec![ShardAccount::default(); self.slots.len() / SLOTS_PER_SHARD];
+    }
+
+    /// Replicates the store as a whole from now on. It keeps these shards, and starts passive.
+    pub fn begin_whole(&mut self, is_kept: impl Fn(Shard) -> bool) {
+        (self.shards.is_whole, self.shards.is_passive) = (true, true);
+        for shard in Shard::all() {
+            self.set_role(shard, if is_kept(shard) { Role::Own } else { Role::Absent });
+        }
+    }
+
+    /// Replicates the store shard by shard again, as a replica of its shards. Only database 0 keeps its keys.
+    pub fn end_whole(&mut self) {
+        self.replaying(|store| {
+            (1..store.databases()).for_each(|it| store.flush(Some(Database(it))))
+        });
+        // The accounts of the shards do not distinguish databases.
+        while self.databases.dead() > 0 {
+            self.drain(usize::MAX);
+        }
+        (self.shards.is_whole, self.shards.is_passive) = (false, false);
+        for shard in Shard::all() {
+            if self.role(shard) == Role::Own {
+                self.set_role(shard, Role::Replica);
+            }
+        }
+    }
+
+    /// Demotes or promotes a store that is replicated as a whole.
+    pub fn set_passive(&mut self, is_passive: bool) {
+        if std::mem::replace(&mut self.shards.is_passive, is_passive) && !is_passive {
+            self.wheels.clear();
+            self.upkeep.schedule_all();
+        }
+    }
+
+    /// Whether the store is a replica as a whole. Its keys then change only through the primary's effects.
+    #[inline]
+    pub fn is_passive(&self) -> bool {
+        self.shards.is_passive
+    }
+
+    /// Removes all keys of a store that is replicated as a whole. No effect is recorded.
+    pub fn empty_whole(&mut self) {
+        self.replaying(|store| store.flush(None));
     }
 
     /// For a shard before the store's first, the index is beyond the last.
@@ -119,25 +160,29 @@ impl Store {
 
     /// Where the store has no shards, all are its own.
     pub fn role(&self, shard: Shard) -> Role {
-        if self.shards.0.is_empty() {
+        if self.shards.accounts.is_empty() {
             return Role::Own;
         }
-        self.shards.0.get(self.shard_index(shard)).map_or(Role::Absent, |account| account.role)
+        self.shards
+            .accounts
+            .get(self.shard_index(shard))
+            .map_or(Role::Absent, |account| account.role)
     }
 
     /// The first shard, if the store has shards.
     pub(crate) fn first_shard(&self) -> Option<Shard> {
-        (!self.shards.0.is_empty()).then(|| Shard::of(self.slot_at(0)))
+        (!self.shards.accounts.is_empty()).then(|| Shard::of(self.slot_at(0)))
     }
 
     /// The queues of a shard that is the store's own, and how many of its keys expire.
     pub(crate) fn own_account(&self, shard: Shard) -> Option<(Queues, usize)> {
-        let account = self.shards.0.get(self.shard_index(shard))?;
+        let account = self.shards.accounts.get(self.shard_index(shard))?;
         (account.role == Role::Own).then_some((account.queues, account.counts.expiring))
     }
 
     pub fn shard_counts(&self, shard: Shard) -> ShardCounts {
-        let account = self.shards.0.get(self.shard_index(shard)).copied().unwrap_or_default();
+        let account =
+            self.shards.accounts.get(self.shard_index(shard)).copied().unwrap_or_default();
         let Counts { keys, expiring, .. } = account.counts;
         ShardCounts { keys, expiring, bytes: account.queues.bytes() }
     }
@@ -152,7 +197,7 @@ impl Store {
     /// are dropped if the new role is `Absent`. No effect is recorded.
     pub fn set_role(&mut self, shard: Shard, role: Role) {
         let index = self.shard_index(shard);
-        let account = &mut self.shards.0[index];
+        let account = &mut self.shards.accounts[index];
         let before = std::mem::replace(&mut account.role, role);
         let ShardAccount { counts, queues, .. } = *account;
         let owns = role == Role::Own;
@@ -163,7 +208,7 @@ impl Store {
             for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
                 let there = self.slots[slot].len() > 0;
                 self.set_occupied(slot, owns && there);
-                if owns && there {
+                if owns && there && !self.is_passive() {
                     self.upkeep.schedule_slot(slot);
                 }
             }
@@ -191,7 +236,7 @@ impl Store {
         }
         self.leave_no_page();
         self.upkeep.bury(taken);
-        let account = &mut self.shards.0[index];
+        let account = &mut self.shards.accounts[index];
         let ShardAccount { role, counts, queues } = *account;
         *account = ShardAccount { role, ..ShardAccount::default() };
         if role == Role::Own {
@@ -200,15 +245,18 @@ impl Store {
         }
     }
 
-    /// Empties the shards for which the store is primary. Returns false if the store has no shards.
+    /// Empties the shards for which the store is primary. Returns false unless it is replicated shard by shard.
     pub(crate) fn empty_own_shards(&mut self) -> bool {
-        for index in 0..self.shards.0.len() {
-            if self.shards.0[index].role == Role::Own {
+        if self.shards.is_whole {
+            return false;
+        }
+        for index in 0..self.shards.accounts.len() {
+            if self.shards.accounts[index].role == Role::Own {
                 let slot = self.slot_at(index * SLOTS_PER_SHARD);
                 self.empty_shard(Shard::of(slot));
             }
         }
-        !self.shards.0.is_empty()
+        !self.shards.accounts.is_empty()
     }
 
     fn set_occupied(&mut self, slot: usize, occupied: bool) {

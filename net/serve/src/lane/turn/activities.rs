@@ -103,6 +103,7 @@ activities! {
         "table" within 1 "check",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
             slice |lane| lane.state.look_at_table();
+        "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
         // Before notices and replicas are told what this turn has changed.

@@ -146,6 +146,28 @@ impl Nodes {
         nodes
     }
 
+    /// A cluster in the layout `single`, without links. The first node is the primary, and has no replica yet.
+    #[cfg(test)]
+    pub fn single(nodes: Vec<Node>) -> Self {
+        use ringlane_cluster_core::layout::{Layout, LayoutChange, LayoutStep, STREAM_ROW};
+        use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
+
+        let lanes: Vec<u16> = nodes.iter().map(|node| node.lanes.len() as u16).collect();
+        let mut table = empty_table_of(&lanes);
+        table.apply(&Entry::Settings(SettingsChange::Upgrade {
+            protocol: PROTOCOL_NEWEST,
+            hash_seed: 1,
+        }));
+        table.apply(&Entry::Layout(LayoutChange {
+            version: 0,
+            step: LayoutStep::Announce(Layout::Single),
+        }));
+        let mut nodes = Self { table, nodes, version: 0 };
+        nodes.change(STREAM_ROW, Step::Begin(member(0, 0)));
+        nodes.publish();
+        nodes
+    }
+
     pub fn lanes(&mut self) -> impl Iterator<Item = &mut Lane> {
         self.nodes.iter_mut().flat_map(|node| &mut node.lanes)
     }
@@ -281,8 +303,8 @@ pub fn left_behind(lane: &Lane) -> Option<&'static str> {
     remains.into_iter().find_map(|(stays, what)| stays.then_some(what))
 }
 
-/// A table of nodes with so many lanes each.
-fn table_of(nodes: &[u16]) -> Topology {
+/// A table of nodes with so many lanes each, in which no shard has begun.
+fn empty_table_of(nodes: &[u16]) -> Topology {
     let mut table = Topology::default();
     for (at, lanes) in nodes.iter().enumerate() {
         let Identity { node, start } = identity(at);
@@ -292,6 +314,12 @@ fn table_of(nodes: &[u16]) -> Topology {
             NodeFacts { start, lanes: *lanes, weight: 1, standing: Standing::Serves, address };
         assert!(table.apply(&Entry::Node { node, facts }).is_empty());
     }
+    table
+}
+
+/// The same with the primaries assigned to the lanes round robin.
+fn table_of(nodes: &[u16]) -> Topology {
+    let mut table = empty_table_of(nodes);
     let lanes = nodes.iter().enumerate();
     let lanes = lanes.flat_map(|(at, lanes)| (0..*lanes).map(move |lane| (at, lane)));
     let begin = |(shard, (node, lane)): (Shard, (usize, u16))| {

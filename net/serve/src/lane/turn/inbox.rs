@@ -65,7 +65,7 @@ impl LaneState {
     /// Makes a client for a command, and lets it run.
     fn begin_call(&mut self, call: Call) {
         let Call { port_kind, caller, input, answer } = call;
-        let refusal = if caller.database.0 >= self.live.databases {
+        let refusal = if caller.database.0 >= self.handler_limits.databases {
             Some(NO_DATABASE)
         } else if self.shared.clients.load(Ordering::Relaxed) >= self.live.maxclients {
             self.shared.rejected_clients.fetch_add(1, Ordering::Relaxed);

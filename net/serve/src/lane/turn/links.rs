@@ -104,7 +104,11 @@ impl Lane {
         frames: &mut Frames,
     ) -> Result<(), Malformed> {
         for _ in 0..FRAMES_MAX {
-            if carries == Carries::Requests && self.state.has_cut_parcel(peer) {
+            let must_wait = match carries {
+                Carries::Requests => self.state.has_cut_parcel(peer),
+                Carries::Shards => self.is_stream_congested() && self.state.store.is_passive(),
+            };
+            if must_wait {
                 break;
             }
             let Some(frame) = frames.next()? else { break };

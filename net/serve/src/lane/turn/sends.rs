@@ -83,7 +83,10 @@ impl Lane {
         }
         let next = match connection.pending_send.send_state {
             SendState::Tried => SendState::Waiting,
-            SendState::Waiting | SendState::Completed | SendState::Given => SendState::Tried,
+            SendState::Waiting
+            | SendState::Completed
+            | SendState::Unconfirmed
+            | SendState::Given => SendState::Tried,
         };
         match result {
             taken @ 0.. => self.completed(id, taken as usize, next),

@@ -10,6 +10,7 @@
 mod client;
 mod history;
 mod model;
+mod replica;
 mod workload;
 mod world;
 
@@ -49,8 +50,12 @@ impl Drop for Seeded {
 
 /// Runs one seed. The error describes the fault that it has found.
 fn run(seed: u64, left_out: Option<Rule>) -> Result<Summary, String> {
+    run_server(seed, left_out, false)
+}
+
+fn run_server(seed: u64, left_out: Option<Rule>, is_replicated: bool) -> Result<Summary, String> {
     let _seeded = Seeded::new(seed, left_out);
-    catch_unwind(|| World::new(seed).run()).unwrap_or_else(|panic| {
+    catch_unwind(|| World::new(seed, is_replicated).run()).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
         Err(format!("a panic: {}", text.unwrap_or_default()))
@@ -66,10 +71,10 @@ fn seeds_of(part: u64) -> Range<u64> {
     part * each..(part + 1) * each
 }
 
-fn check_part(part: u64) {
+fn check_part(part: u64, is_replicated: bool) {
     let (mut rounds, mut undecided, mut faults) = (0, 0, Vec::new());
     for seed in seeds_of(part) {
-        match run(seed, None) {
+        match run_server(seed, None, is_replicated) {
             Ok(summary) => {
                 (rounds, undecided) = (rounds + summary.rounds, undecided + summary.undecided);
             }
@@ -87,22 +92,27 @@ fn check_part(part: u64) {
 
 #[test]
 fn the_first_quarter_of_the_seeds_matches_the_model() {
-    check_part(0);
+    check_part(0, false);
 }
 
 #[test]
 fn the_second_quarter_of_the_seeds_matches_the_model() {
-    check_part(1);
+    check_part(1, false);
 }
 
 #[test]
 fn the_third_quarter_of_the_seeds_matches_the_model() {
-    check_part(2);
+    check_part(2, false);
 }
 
 #[test]
 fn the_last_quarter_of_the_seeds_matches_the_model() {
-    check_part(3);
+    check_part(3, false);
+}
+
+#[test]
+fn the_replica_of_a_server_holds_only_states_that_clients_could_have_read() {
+    check_part(0, true);
 }
 
 /// In these, SORT with a pattern follows a write that waits at a reserved slot.

@@ -253,7 +253,6 @@ impl Coordinators {
     }
 
     /// How many commands and transactions are under way.
-    #[cfg(any(test, fuzzing))]
     pub fn len(&self) -> usize {
         self.under_way.len()
     }

@@ -49,6 +49,7 @@ impl LaneState {
         if ask == Ask::Look {
             return self.post_grant(from, Grant::of_nothing(holder, Answer::Free));
         }
+        self.stream.hold(&slots, false, &mut self.store);
         if let Holder::Coordinator(_) = holder {
             for slot in &slots {
                 self.store.pin(*slot);
@@ -170,6 +171,7 @@ impl LaneState {
             self.store.unpin(*slot);
             self.locks.release(*slot);
         }
+        self.stream.release(&release.slots, release.ticket, &mut self.store);
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
         self.tracking.set_prefixes_notified(is_told);
         self.hand_out_changes_of(release.writer);

@@ -215,6 +215,7 @@ impl LaneState {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
             // the other.
             self.locks.keep(&slots);
+            self.stream.hold(&slots, false, &mut self.store);
             for slot in &slots {
                 self.store.pin(*slot);
             }

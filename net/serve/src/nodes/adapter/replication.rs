@@ -1,6 +1,7 @@
 //! This file connects `Replication`, `PendingReplies` and `ReplicaWaits` to the lane.
 
 use ringlane_base::LaneId;
+use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_command::{Args, CommandError, Reply};
 
@@ -13,6 +14,7 @@ use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::{Await, LaneMessage, RemoteTransaction};
 use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
 use crate::nodes::replica_waits;
+use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
 use crate::offload::offloads::Offload;
 
@@ -29,8 +31,17 @@ impl LaneState {
     fn end_replication_turn(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
         let (now, timeout) = (nodes.now, nodes.table.failure_timeout());
-        nodes.replication.turn(&mut self.store, now);
+        while let Some((id, by_majority)) = nodes.unconfirmed.next_request() {
+            self.stream.confirm(id, by_majority, &mut self.store);
+        }
+        let parts =
+            Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+        nodes.replication.turn(parts, now);
+        let mark = |shard| nodes.replication.pending_ack(shard, true, &mut self.store);
+        let outputs =
+            nodes.replica_waits.begin_logged(|number| self.stream.has_logged(number), mark, now);
         self.apply_replication();
+        self.apply_outputs(outputs);
 
         let Some(nodes) = &mut self.nodes else { return };
         let Some(replicas) = nodes.replication.replicas() else { return };
@@ -47,7 +58,9 @@ impl LaneState {
     #[inline]
     pub fn exchange_demands(&mut self) {
         if let Some(nodes) = self.nodes.as_mut().filter(|nodes| nodes.is_upgraded()) {
-            nodes.replication.exchange_demands(&mut self.pacer, &self.store, nodes.now);
+            let parts =
+                Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+            nodes.replication.exchange_demands(parts, nodes.now);
             self.apply_replication();
         }
     }
@@ -59,7 +72,9 @@ impl LaneState {
     pub fn on_shard_frame(&mut self, from: LaneId, frame: &[u8]) -> Result<(), Malformed> {
         let Some(nodes) = &mut self.nodes else { return Ok(()) };
         let Some(peer) = nodes.transport.peers().get(from) else { return Ok(()) };
-        let result = nodes.replication.receive(peer.member, frame, &mut self.store, nodes.now);
+        let parts =
+            Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
+        let result = nodes.replication.receive(peer.member, frame, parts, nodes.now);
         self.apply_replication();
         result
     }
@@ -67,7 +82,12 @@ impl LaneState {
     /// Applies the outputs of the last step of replication.
     pub(super) fn apply_replication(&mut self) {
         if let (Some(nodes), Some(cluster_state)) = (&mut self.nodes, &self.shared.cluster_state)
-            && nodes.replication.flush(&mut nodes.transport, cluster_state)
+            && nodes.replication.flush(
+                &mut self.stream,
+                (&mut nodes.transport, &nodes.table),
+                cluster_state,
+                |lane| self.shared.wake_if_asleep(lane),
+            )
         {
             self.update_owners();
         }
@@ -138,11 +158,15 @@ impl LaneState {
     /// Answers a client once this many replicas have all its writes, or after the timeout. A timeout of 0 never ends.
     pub fn wait_for_replicas(&mut self, id: ConnectionId, replicas: u32, timeout_ms: u64) {
         let Some(session) = self.connections.get(id).map(|it| &mut it.session) else { return };
-        if session.written.report_loss() {
+        if self.is_spread && session.written.report_loss() {
             return self.reply(id, |reply| reply.integer(0));
         }
         let version = session.version;
-        let lanes = replica_waits::by_owner(session.written.iter(), &self.owners);
+        let lanes = if self.is_spread {
+            replica_waits::by_owner(session.written.iter(), &self.owners)
+        } else {
+            vec![(STREAM_LANE, vec![STREAM_ROW])]
+        };
         if lanes.is_empty() {
             let least = self.nodes.as_ref().map_or(0, |nodes| nodes.table.in_sync_replicas_min());
             return self.reply(id, |reply| reply.integer(i64::from(least)));
@@ -168,6 +192,13 @@ impl LaneState {
         let Some(nodes) = &mut self.nodes else { return };
         if nodes.replicas().is_none() {
             return self.apply_output(replica_waits::answer(self.lane, from, wanted.gather, 0));
+        }
+        if self.stream.is_on() && !wanted.shards.is_empty() {
+            return nodes.replica_waits.defer(
+                self.stream.last_number(&mut self.store),
+                from,
+                wanted,
+            );
         }
         let mark = |shard| nodes.replication.pending_ack(shard, true, &mut self.store);
         let output = nodes.replica_waits.begin(from, wanted, mark, nodes.now);

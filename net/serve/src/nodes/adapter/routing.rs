@@ -15,6 +15,7 @@ use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Re
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::Unblock;
 use crate::nodes::everywhere::{self, Withdrawn};
+use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
@@ -61,18 +62,43 @@ impl LaneState {
         let (version, peers) = (new.version, nodes.transport.peers_mut());
         let is_new_identity = nodes.table.adopt(new, peers, &mut self.outbox, nodes.now);
         let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
+        let Self { stream, store, pacer, shared, lane, .. } = self;
+        let has_new_layout =
+            stream.ends_with(topology, me) && (stream.is_on() || topology.is_single());
+        // This node has acknowledged what was dealt to the lane under the previous layout.
+        while has_new_layout
+            && nodes.replication.receive_local(
+                (shared, *lane),
+                |queued, stream| stream.is_current(&queued.1),
+                Parts { stream, store, pacer },
+                nodes.now,
+            )
+        {}
         if is_new_identity {
-            let log_bytes = replication::log_bytes_max(self.live.maxmemory, self.shared.lanes());
-            nodes.replication.start(me, log_bytes, &mut self.store, &mut self.pacer);
+            let log_bytes = replication::log_bytes_max(self.live.maxmemory, shared.lanes());
+            nodes.replication.start(me, log_bytes, Parts { stream, store, pacer });
         }
-        nodes.replication.read_table(topology, &mut self.store, nodes.now);
+        nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
+        if has_new_layout {
+            nodes.unconfirmed.clear();
+            self.refresh_settings();
+            let ending = self.connections.iter().filter(|it| {
+                it.depends_on_layout() || it.session.database.0 >= self.handler_limits.databases
+            });
+            let ending: Vec<ConnectionId> = ending.map(|connection| connection.id).collect();
+            for id in ending {
+                self.close(id);
+            }
+        }
         self.apply_replication();
         if self.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
             self.update_owners();
         }
         // Blocked commands and watches leave with their keys.
         let (owners, lane) = (Arc::clone(&self.owners), self.lane);
-        for (from, mut parcel) in self.take_waiting(|_, slot| owners.lane_of(slot) != lane) {
+        for (from, mut parcel) in
+            self.take_waiting(|_, slot| has_new_layout || owners.lane_of(slot) != lane)
+        {
             parcel.held_since = None;
             self.turn_away(from, Work::Request(parcel));
         }
@@ -146,7 +172,7 @@ impl LaneState {
         if to == LaneId::NOBODY {
             return self.hold_request(request, args, blobs);
         }
-        if let Some(nodes) = &self.nodes {
+        if let Some(nodes) = self.nodes.as_ref().filter(|_| self.is_spread) {
             Router::new(&nodes.table, &self.owners).stamp_request(&mut request, args);
         }
         self.outbox.request(to, request, args, blobs);

@@ -6,22 +6,27 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use ringlane_base::Owners;
+use ringlane_cluster_core::Topology;
 use ringlane_resp::Value;
 use socket2::SockRef;
 
 use super::client::Client;
 use super::history::{self, Event};
 use super::model::{Call, Model, Request, SUBSCRIBERS, Word, key_positions};
+use super::replica;
 use super::workload::{CHANNELS, Workload, words};
 use crate::io::clock;
 use crate::io::ring::TICK_MS;
 use crate::io::session::PortKind;
-use crate::lane::turn::harness::{Node, Setup, connect, left_behind, rests_now};
+use crate::lane::turn::harness::{Node, Nodes, Setup, connect, left_behind, rests_now};
 use crate::message::shared::Shared;
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
 
 const ROUNDS: usize = 4;
 const CLIENTS_MAX: usize = 5;
+
+/// The states of the replica in one round that are checked against the history.
+const REPLICA_STATES_MAX: usize = 6;
 /// Random moves in which no client reads or writes, after which all parts move in turn.
 const IDLE_MOVES_MAX: usize = 150;
 /// Moves in turn within which all work must end.
@@ -45,11 +50,17 @@ enum Move {
     Turn(usize),
     Upkeep(usize),
     Helper,
+    Replica,
 }
 
 pub struct World {
     random: Rng,
-    node: Node,
+    /// The server and, if it is replicated, its replica.
+    cluster: Nodes,
+    /// The round in which the replica is added.
+    replica_round: Option<usize>,
+    /// What the replica has held in this round.
+    replica_states: Vec<(u64, Value)>,
     worker: OffloadWorker,
     orders: flume::Receiver<Box<Order>>,
     workload: Workload,
@@ -65,13 +76,14 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, is_replicated: bool) -> Self {
         let mut random = Rng::with_seed(seed);
         let lanes = [1, 2, 2, 3, 4, 4][random.usize(..6)];
         let elements = ["1", "2", "4", "1024"][random.usize(..4)];
         // Scripts must not be ended by the leaps of the clock.
-        let settings =
-            [("aside-elements", elements), ("script-time-limit", "0"), ("databases", "1")];
+        let mut settings =
+            vec![("aside-elements", elements), ("script-time-limit", "0"), ("databases", "1")];
+        settings.extend(is_replicated.then_some(("join", "127.0.0.1")));
         let setup = Setup { lanes, settings: &settings, has_helpers: true };
         let (helpers, orders) = OffloadHelpers::without_threads();
         let deal = |shared: &mut Shared| {
@@ -80,16 +92,27 @@ impl World {
             }
         };
         let node = Node::without_ticks(&setup, deal, |_, _| Some(helpers));
+        let worker = OffloadWorker::new(&node.shared, 1);
+        let cluster = if is_replicated {
+            let setup = Setup { lanes: random.u16(1..=3), ..setup };
+            Nodes::single(vec![node, Node::without_ticks(&setup, |_| {}, |_, _| None)])
+        } else {
+            Nodes { nodes: vec![node], table: Topology::default(), version: 0 }
+        };
         let of_lanes = (0..usize::from(lanes)).flat_map(|at| [Move::Turn(at), Move::Upkeep(at)]);
-        let kinds =
-            [Move::Write, Move::Write, Move::Read, Move::Helper].into_iter().chain(of_lanes);
+        let kinds = [Move::Write, Move::Write, Move::Read, Move::Helper]
+            .into_iter()
+            .chain(of_lanes)
+            .chain(is_replicated.then_some(Move::Replica));
         Self {
             moves: kinds.flat_map(|kind| vec![kind; [1, 3, 8][random.usize(..3)]]).collect(),
             disconnection_odds: [u32::MAX, u32::MAX, 400, 60][random.usize(..4)],
-            worker: OffloadWorker::new(&node.shared, 1),
+            worker,
+            replica_round: is_replicated.then(|| random.usize(..2)),
+            replica_states: Vec::new(),
             workload: Workload::new(random.fork()),
             random,
-            node,
+            cluster,
             orders,
             now: 0,
             clients: Vec::new(),
@@ -99,6 +122,9 @@ impl World {
     }
 
     pub fn run(mut self) -> Result<Summary, String> {
+        if self.replica_round.is_some() {
+            self.come_to_rest()?;
+        }
         for _ in 0..SUBSCRIBERS {
             let mut subscriber = self.connect();
             for name in CHANNELS {
@@ -110,7 +136,13 @@ impl World {
         let (mut model, mut summary, mut trace) =
             (Model::default(), Summary::default(), DefaultHasher::new());
         while summary.rounds < ROUNDS && summary.undecided == 0 {
-            let events = self.play_round()?;
+            if self.replica_round == Some(summary.rounds) {
+                replica::attach(&mut self.cluster);
+            }
+            let mut events = self.play_round()?;
+            if self.replica_round.is_some_and(|round| round <= summary.rounds) {
+                self.add_replica_states(&mut events)?;
+            }
             history::describe(&events).hash(&mut trace);
             self.check_messages(&events)?;
             summary.rounds += 1;
@@ -123,19 +155,50 @@ impl World {
         self.clients.clear();
         self.subscribers.clear();
         self.come_to_rest()?;
-        if let Some(what) = self.node.lanes.iter().find_map(left_behind) {
+        if let Some(what) = self.cluster.nodes[0].lanes.iter().find_map(left_behind) {
             return Err(format!("{what} after all clients have left"));
         }
-        if !self.node.shared.permit.try_take() {
+        if !self.cluster.nodes[0].shared.permit.try_take() {
             return Err("the permit stays taken".to_owned());
         }
         Ok(Summary { trace: trace.finish(), ..summary })
     }
 
+    /// Adds some states of the replica to a round, as reads that began before it. The last must equal the primary's.
+    fn add_replica_states(&mut self, events: &mut Vec<Event>) -> Result<(), String> {
+        let mut states = std::mem::take(&mut self.replica_states);
+        let last = states.pop().map(|(_, state)| state);
+        if last.as_ref() != events.last().and_then(|it| it.reply.as_ref()).map(|(_, state)| state) {
+            return Err(format!("the replica differs\n{last:?}\n{}", history::describe(events)));
+        }
+        while states.len() > REPLICA_STATES_MAX {
+            states.remove(self.random.usize(..states.len()));
+        }
+        let read = |state| Event {
+            connection: usize::MAX,
+            request: self.workload.snapshot(),
+            sent_at: 0,
+            reply: Some(state),
+        };
+        events.extend(states.into_iter().map(read));
+        Ok(())
+    }
+
+    /// Lets the replica catch up, if there is one, and notes its state. Returns whether it had anything to do.
+    fn move_replica(&mut self) -> bool {
+        let Some(node) = self.cluster.nodes.get_mut(1) else { return false };
+        let has_moved = replica::catch_up(node);
+        let state = replica::read(node, &self.workload.snapshot());
+        let state =
+            state.filter(|state| self.replica_states.last().is_none_or(|(_, last)| last != state));
+        self.replica_states.extend(state.map(|state| (self.now, state)));
+        self.cluster.decide_asked() || has_moved
+    }
+
     /// A client of a random lane. Its socket holds as little as the kernel allows.
     fn connect(&mut self) -> Client {
-        let at = self.random.usize(..self.node.lanes.len());
-        let (lane, mut id) = (&mut self.node.lanes[at], 0);
+        let at = self.random.usize(..self.cluster.nodes[0].lanes.len());
+        let (lane, mut id) = (&mut self.cluster.nodes[0].lanes[at], 0);
         let stream = connect(lane, PortKind::Main, |session| id = session.id);
         let served =
             lane.state.connections.iter().find(|it| it.session.id == id).expect("it is new");
@@ -167,7 +230,7 @@ impl World {
             };
             self.unblock(waiting)?;
         }
-        if self.node.lanes.iter().any(|lane| lane.state.blocked.commands() > 0) {
+        if self.cluster.nodes[0].lanes.iter().any(|lane| lane.state.blocked.commands() > 0) {
             return Err("a command stays blocked after its client has left".to_owned());
         }
         let snapshot = self.ask(self.workload.snapshot())?;
@@ -179,7 +242,7 @@ impl World {
     /// Closes the connections whose clients have left unnoticed. That may happen only behind a blocked
     /// command with a full backlog.
     fn close_unread_connections(&mut self) -> Result<(), String> {
-        for lane in &mut self.node.lanes {
+        for lane in &mut self.cluster.nodes[0].lanes {
             let is_here = |id| self.clients.iter().chain(&self.subscribers).any(|it| it.id == id);
             let left = lane.state.connections.iter().filter(|it| !is_here(it.session.id));
             let left: Vec<_> = left
@@ -199,8 +262,7 @@ impl World {
     fn unblock(&mut self, at: usize) -> Result<(), String> {
         let client = &mut self.clients[at];
         let id = client.id;
-        let is_blocked = self
-            .node
+        let is_blocked = self.cluster.nodes[0]
             .lanes
             .iter()
             .flat_map(|lane| lane.state.connections.iter())
@@ -258,8 +320,9 @@ impl World {
     fn make(&mut self, next: Move) -> Result<bool, String> {
         match next {
             Move::Turn(lane) => self.turn(lane),
-            Move::Upkeep(lane) => self.node.lanes[lane].upkeep(),
+            Move::Upkeep(lane) => self.cluster.nodes[0].lanes[lane].upkeep(),
             Move::Helper => drop(self.help()),
+            Move::Replica => drop(self.move_replica()),
             Move::Write | Move::Read if self.clients.is_empty() => {}
             Move::Write | Move::Read => {
                 let at = self.random.usize(..self.clients.len());
@@ -277,7 +340,7 @@ impl World {
     }
 
     fn turn(&mut self, lane: usize) {
-        let lane = &mut self.node.lanes[lane];
+        let lane = &mut self.cluster.nodes[0].lanes[lane];
         // A lane with upkeep to do does not sleep.
         lane.store_is_due = true;
         lane.turn().expect("the ring works");
@@ -286,12 +349,12 @@ impl World {
     /// Runs the next order for the helpers. False if there is none.
     fn help(&mut self) -> bool {
         let order = self.orders.try_recv();
-        order.map(|order| self.worker.carry_out(&self.node.shared, *order)).is_ok()
+        order.map(|order| self.worker.carry_out(&self.cluster.nodes[0].shared, *order)).is_ok()
     }
 
     fn tick(&mut self) {
         clock::simulated::pass(TICK_MS);
-        self.node.lanes.iter_mut().for_each(crate::lane::turn::Lane::tick);
+        self.cluster.nodes[0].lanes.iter_mut().for_each(crate::lane::turn::Lane::tick);
     }
 
     /// Moves all parts in turn until nothing happens any more.
@@ -299,16 +362,16 @@ impl World {
         let mut quiet = 0;
         for _ in 0..MOVES_MAX {
             self.now += 1;
-            let (mut has_moved, mut has_work) = (self.help(), false);
+            let (mut has_moved, mut has_work) = (self.help(), self.move_replica());
             for client in self.clients.iter_mut().chain(&mut self.subscribers) {
                 has_moved |= client.write(usize::MAX, self.now)? | client.read(self.now)?;
             }
-            for at in 0..self.node.lanes.len() {
-                let brought = self.node.lanes[at].brought();
+            for at in 0..self.cluster.nodes[0].lanes.len() {
+                let brought = self.cluster.nodes[0].lanes[at].brought();
                 self.turn(at);
-                self.node.lanes[at].upkeep();
-                has_moved |= self.node.lanes[at].brought() != brought;
-                has_work |= !rests_now(&mut self.node.lanes[at]);
+                self.cluster.nodes[0].lanes[at].upkeep();
+                has_moved |= self.cluster.nodes[0].lanes[at].brought() != brought;
+                has_work |= !rests_now(&mut self.cluster.nodes[0].lanes[at]);
             }
             if has_moved || !self.orders.is_empty() {
                 quiet = 0;

@@ -1,0 +1,101 @@
+//! Lets all lanes of the primary evict for a full replica. The lane with the stream divides the replica's demand among
+//! them, and adds up what they can supply.
+
+use std::collections::BTreeMap;
+
+use ringlane_base::{LaneId, Millis, ShardSet};
+use ringlane_store::{Demand, HolderId, Laps, Pacer, Store, Supply};
+
+use super::message::{Outbox, ToLane};
+use crate::memory::{AGAIN_MS, Evictor};
+
+/// The newest supply of each lane for each replica.
+#[derive(Default)]
+pub(super) struct Supplies(BTreeMap<u64, Vec<Option<Supply>>>);
+
+impl Supplies {
+    pub fn note(&mut self, holder: HolderId, lane: LaneId, supply: Supply) {
+        if let Some(lanes) = self.0.get_mut(&holder.0) {
+            lanes[lane.index()] = Some(supply);
+        }
+    }
+}
+
+/// All lanes of the node, as the lane with the stream sees them.
+pub(super) struct AllLanes<'a> {
+    pub supplies: &'a mut Supplies,
+    pub outbox: &'a mut Outbox,
+    pub pacer: &'a mut Pacer,
+}
+
+impl Evictor for AllLanes<'_> {
+    fn pacer(&mut self) -> &mut Pacer {
+        self.pacer
+    }
+
+    fn hear(&mut self, holder: HolderId, _: ShardSet, demand: Demand, is_behind: bool) {
+        let lanes = self.outbox.lanes;
+        self.supplies.0.entry(holder.0).or_insert_with(|| vec![None; lanes.into()]);
+        let demand = Some(Demand { room: demand.room / u64::from(lanes), ..demand });
+        self.outbox.send_to_all(&ToLane::Demand { holder, demand, is_behind });
+    }
+
+    fn forget(&mut self, holder: HolderId) {
+        self.supplies.0.remove(&holder.0);
+        self.outbox.send_to_all(&ToLane::Demand { holder, demand: None, is_behind: false });
+    }
+
+    fn done(&self, holder: HolderId) -> Option<Laps> {
+        self.supply(holder).map(|supply| supply.done)
+    }
+
+    fn supply(&self, holder: HolderId) -> Option<Supply> {
+        self.supplies.0.get(&holder.0)?.iter().copied().reduce(|a, b| Some(sum(a?, b?)))?
+    }
+}
+
+fn sum(a: Supply, b: Supply) -> Supply {
+    let add = |a: [u64; 2], b: [u64; 2]| [a[0] + b[0], a[1] + b[1]];
+    Supply {
+        done: [a.done[0].min(b.done[0]), a.done[1].min(b.done[1])],
+        lap_bytes: add(a.lap_bytes, b.lap_bytes),
+        lap_bytes_max: add(a.lap_bytes_max, b.lap_bytes_max),
+        evictable_bytes: a.evictable_bytes + b.evictable_bytes,
+        probation_bytes: a.probation_bytes + b.probation_bytes,
+        probation_share_bytes: a.probation_share_bytes + b.probation_share_bytes,
+    }
+}
+
+/// The replicas for which one lane evicts, each with the supply that was last reported and when it was checked.
+#[derive(Default)]
+pub(super) struct SupplyReports(BTreeMap<u64, Option<(Supply, Millis)>>);
+
+impl SupplyReports {
+    pub fn add(&mut self, holder: HolderId) {
+        self.0.entry(holder.0).or_default();
+    }
+
+    pub fn remove(&mut self, holder: HolderId) {
+        self.0.remove(&holder.0);
+    }
+
+    /// Returns a supply that has to be reported: at once if a demand was met, and otherwise from time to time.
+    pub fn next_due(
+        &mut self,
+        pacer: &Pacer,
+        store: &Store,
+        now: Millis,
+    ) -> Option<(HolderId, Supply)> {
+        self.0.iter_mut().find_map(|(id, reported)| {
+            let holder = HolderId(*id);
+            let done = pacer.done(holder)?;
+            if reported.is_some_and(|(last, at)| last.done == done && now.since(at) < AGAIN_MS / 2)
+            {
+                return None;
+            }
+            let supply = pacer.supply(holder, store)?;
+            let last = reported.replace((supply, now));
+            last.is_none_or(|(last, _)| last != supply).then_some((holder, supply))
+        })
+    }
+}

@@ -1,0 +1,417 @@
+//! Replicates a whole node as one ordered stream, for the layout `single`. Each lane has a `Stream`, and drives its
+//! `Replicas` through it. In `spread` it only passes those calls on.
+//!
+//! ```text
+//! primary  each lane's store ─▶ Recorder ── numbered pieces ──▶ Sequencer ─▶ Hub ─▶ Replicas ─▶ links
+//! replica  links ─▶ Replicas ─▶ Hub ── the effects on its shards ──▶ each lane's store
+//! ```
+//!
+//! | file | owns |
+//! |---|---|
+//! | `order.rs`, `changes.rs` | the numbers of pieces, their order, and how their parts are merged |
+//! | `recorder.rs` | one lane's changes, of which those to locked slots wait |
+//! | `hub.rs`, `context.rs` | the work of the first lane, which has the replica of the only row |
+//! | `message.rs` | the messages between that lane and all lanes |
+//! | `roles.rs` | promotion and demotion of all lanes together |
+//! | `slices.rs` | one lane's part of a full sync |
+//! | `eviction.rs` | eviction on behalf of a full replica |
+//!
+//! The reasons are in `docs/decisions/single-layout.md`.
+
+mod changes;
+mod context;
+mod eviction;
+mod hub;
+mod message;
+mod order;
+mod recorder;
+mod roles;
+mod slices;
+
+pub use context::Context;
+pub use message::StreamMessage;
+pub use order::{Counter, Number, Ticket};
+
+use std::sync::Arc;
+
+use ringlane_base::{Database, LaneId, Owners, Slot};
+use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
+use ringlane_cluster_core::rules::{Rule, holds};
+use ringlane_cluster_core::wire::Malformed;
+use ringlane_cluster_core::{Member, Topology};
+use ringlane_store::{Listener, Store};
+
+use changes::Changes;
+use eviction::SupplyReports;
+use hub::Hub;
+use message::{Body, Confirmation, Outbox, Piece, RoleStep, Term, ToHub, ToLane};
+use order::Sequencer;
+use recorder::Recorder;
+use slices::SliceReader;
+
+/// One lane's part in the stream of its node.
+pub struct Stream {
+    counter: Arc<Counter>,
+    outbox: Outbox,
+    /// Only the first lane's is used. It outlives a layout, because every number that was drawn has to pass it.
+    sequencer: Sequencer<Piece>,
+    sequencer_bytes: usize,
+    /// `None` unless the layout is `single`.
+    recorder: Option<Box<Recorder>>,
+    hub: Option<Box<Hub>>,
+    is_open: bool,
+    /// The round of draining that this lane answers when it is idle.
+    draining: Option<u64>,
+    slices: SliceReader,
+    supply_reports: SupplyReports,
+    confirmed: Vec<(u64, bool)>,
+}
+
+/// What commands tell the stream. All of it does nothing unless the layout is `single`.
+impl Stream {
+    /// Notes that a command has locked these slots. `has_begun` means that it has made the changes since
+    /// `Store::begin_command`.
+    #[inline]
+    pub fn hold(&mut self, slots: &[Slot], has_begun: bool, store: &mut Store) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.hold(slots, has_begun, store);
+        }
+    }
+
+    /// Draws the number of a command that has run and still holds all its locks. Exactly `parts` calls of `release`
+    /// must follow with it, on any lanes.
+    #[inline]
+    pub fn draw(&mut self, parts: usize, store: &mut Store) -> Option<Ticket> {
+        (self.is_on() && parts > 0 && holds(Rule::NumberUnderLocks)).then(|| {
+            self.number_finished(store);
+            self.counter.draw(parts)
+        })
+    }
+
+    /// Hands over the changes to these slots, before any other command uses them. A command that has changed only this
+    /// lane, and replies from it, needs no ticket.
+    #[inline]
+    pub fn release(&mut self, slots: &[Slot], ticket: Option<Ticket>, store: &mut Store) {
+        match (&mut self.recorder, ticket) {
+            (None, None) => return,
+            (Some(recorder), None) => recorder.finish(slots, store),
+            (recorder, Some(ticket)) => {
+                let changes = recorder.as_mut().map(|it| it.release(slots, store));
+                self.outbox.send_piece(ticket, Piece::Changes(changes.unwrap_or_default()));
+            }
+        }
+        // A contended slot is free only at this moment.
+        self.read_slices(store);
+    }
+
+    /// Asks whether the replicas have everything that this lane has replied or is about to reply. The answer comes from
+    /// `take_confirmed` with this id, unless the layout or the node's identity changes first.
+    pub fn confirm(&mut self, id: u64, by_majority: bool, store: &mut Store) {
+        self.number_finished(store);
+        self.send_numbered(Piece::Confirm(Confirmation {
+            lane: self.outbox.lane,
+            id,
+            by_majority,
+        }));
+    }
+
+    /// Returns the id of a `confirm`, and whether it has succeeded.
+    pub fn take_confirmed(&mut self) -> Option<(u64, bool)> {
+        self.confirmed.pop()
+    }
+
+    /// A number that covers every write of this node whose reply has left, and those that have finished on this lane.
+    pub fn last_number(&mut self, store: &mut Store) -> Number {
+        self.number_finished(store);
+        self.counter.last()
+    }
+
+    /// On the first lane after `turn`, whether the replication log has all changes up to this number.
+    pub fn has_logged(&self, number: Number) -> bool {
+        self.sequencer.done() >= number
+    }
+
+    /// Whether the layout is `single`.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.recorder.is_some()
+    }
+
+    /// Whether this node is the primary and may begin commands. The lane checks the lease itself.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    fn number_finished(&mut self, store: &mut Store) {
+        let finished = self.recorder.as_mut().map(|recorder| recorder.take_finished(store));
+        if let Some(changes) = finished.filter(|changes| !changes.is_empty()) {
+            self.send_numbered(Piece::Changes(changes));
+        }
+    }
+
+    fn send_numbered(&mut self, piece: Piece) {
+        self.outbox.send_piece(self.counter.draw(1), piece);
+    }
+
+    fn read_slices(&mut self, store: &mut Store) {
+        while self.slices.is_wanted() {
+            self.number_finished(store);
+            let Some(recorder) = &self.recorder else { return };
+            let Some(piece) = self.slices.read(self.outbox.lane, recorder, store) else { return };
+            self.send_numbered(piece);
+        }
+    }
+}
+
+/// The steps of a lane. After each, the messages of `take_messages` have to be sent before those of `Outputs`.
+impl Stream {
+    pub fn new(lane: LaneId, lanes: u16, counter: Arc<Counter>) -> Self {
+        let (term, local, remote) = Default::default();
+        Self {
+            counter,
+            outbox: Outbox { lane, lanes, term, local, remote },
+            sequencer: Sequencer::default(),
+            sequencer_bytes: 0,
+            recorder: None,
+            hub: None,
+            is_open: false,
+            draining: None,
+            slices: SliceReader::default(),
+            supply_reports: SupplyReports::default(),
+            confirmed: Vec::new(),
+        }
+    }
+
+    /// See `Replicas::set_slice_bytes`.
+    pub fn set_slice_bytes(&mut self, bytes: usize) {
+        self.slices.slice_bytes = bytes;
+    }
+
+    /// Whether this table gives the node another identity or the cluster another layout. The lane must then `receive`
+    /// the waiting messages for which `is_current` holds before it reads the table.
+    pub fn ends_with(&self, table: &Topology, me: Member) -> bool {
+        self.outbox.term != term_of(table, me)
+    }
+
+    /// Whether a message was sent under the identity and the layout that this lane knows.
+    pub fn is_current(&self, message: &StreamMessage) -> bool {
+        message.term == self.outbox.term
+    }
+
+    /// The table has changed. A message must not be received before the table under which it was sent.
+    pub fn read_table(&mut self, table: &Topology, context: &mut Context<'_>) {
+        let me = context.replicas.lane.me();
+        if self.ends_with(table, me) {
+            self.stop(context.store);
+            if self.outbox.term.is_some() {
+                context.pacer.stop(context.store);
+            }
+            self.outbox.term = term_of(table, me);
+            context.replicas.begin_layout(table, self.outbox.lanes, (context.store, context.now));
+            if table.is_single() {
+                self.start(table, me, context.store);
+            }
+        }
+        if let Some(hub) = &mut self.hub {
+            hub.end_group(context);
+            hub.read_table(table);
+        }
+        context.replicas.read_table(table, context.store, context.now, context.outputs);
+        self.advance(context);
+    }
+
+    /// Leaves the layout `single`, if the lane is in it. The store keeps database 0.
+    pub fn stop(&mut self, store: &mut Store) {
+        if self.recorder.take().is_some() {
+            self.slices.end(|_| true, store);
+            store.mark_effects_read(Listener::Replicas);
+            store.end_whole();
+            (self.hub, self.is_open, self.draining, self.supply_reports) = Default::default();
+        }
+    }
+
+    fn start(&mut self, table: &Topology, me: Member, store: &mut Store) {
+        let owners = Owners::deal(|shard| table.layout().lane_of(me, self.outbox.lanes, shard));
+        store.begin_whole(|shard| owners.lane_of_shard(shard) == me.lane);
+        if !table.inherits(STREAM_ROW, Member { lane: STREAM_LANE, ..me }) {
+            store.empty_whole();
+        }
+        self.recorder = Some(Box::new(Recorder::new(owners.slots_of(me.lane).count())));
+        self.hub = (me.lane == STREAM_LANE).then(|| Box::new(Hub::new(owners)));
+    }
+
+    /// See `Replicas::hear`.
+    pub fn hear(
+        &mut self,
+        from: Member,
+        batch: &[u8],
+        context: &mut Context<'_>,
+    ) -> Result<(), Malformed> {
+        let result =
+            context.replicas.hear(from, batch, context.store, context.now, context.outputs);
+        self.advance(context);
+        result
+    }
+
+    /// Handles a message from another lane of this node.
+    pub fn receive(&mut self, message: StreamMessage, context: &mut Context<'_>) {
+        self.outbox.local.push_back(message);
+        self.advance(context);
+    }
+
+    /// Whether the lane has to call `note_idle` once it is idle.
+    #[inline]
+    pub fn is_draining(&self) -> bool {
+        self.draining.is_some()
+    }
+
+    /// Notes that no command is in progress on this lane, and that no request or reply waits to be sent to or read from
+    /// another. `received` counts all those that it has read.
+    pub fn note_idle(&mut self, received: u64) {
+        if let Some(round) = self.draining.take() {
+            self.outbox.send_to_hub(ToHub::RoleDone { round, count: received });
+        }
+    }
+
+    /// Ends a turn, before any of its replies or messages leaves. See `Replicas::turn`.
+    pub fn turn(&mut self, context: &mut Context<'_>) {
+        self.number_finished(context.store);
+        self.read_slices(context.store);
+        while let Some((holder, supply)) =
+            self.supply_reports.next_due(context.pacer, context.store, context.now)
+        {
+            self.send_numbered(Piece::Supply { holder, lane: self.outbox.lane, supply });
+        }
+        self.advance(context);
+        if let Some(hub) = &mut self.hub {
+            hub.end_group(context);
+        }
+        context.replicas.turn(context.store, context.now, context.outputs);
+        if let Some(hub) = &mut self.hub {
+            hub.act(false, context, &mut self.outbox);
+            hub.advance_syncs(context, &mut self.outbox);
+            hub.confirm(context, &mut self.outbox);
+            self.handle_local(context);
+        }
+    }
+
+    /// See `Replicas::exchange_demands`.
+    pub fn exchange_demands(&mut self, context: &mut Context<'_>) {
+        if let Some(hub) = &mut self.hub {
+            hub.exchange_demands(context, &mut self.outbox);
+            self.handle_local(context);
+        } else if !self.is_on() {
+            context.replicas.exchange_demands(
+                context.pacer,
+                context.store,
+                context.now,
+                context.outputs,
+            );
+        }
+    }
+
+    /// Takes the messages for the other lanes of this node.
+    pub fn take_messages(&mut self) -> impl Iterator<Item = (LaneId, StreamMessage)> {
+        self.outbox.remote.drain(..)
+    }
+
+    /// Whether the lane should have another turn before it sleeps.
+    #[inline]
+    pub fn is_due(&self, store: &Store) -> bool {
+        self.recorder.as_ref().is_some_and(|recorder| {
+            recorder.has_finished()
+                || store.has_unread_effects(Listener::Replicas)
+                || !(self.outbox.local.is_empty() && self.outbox.remote.is_empty())
+        })
+    }
+
+    /// The size of the pieces that wait for an earlier number.
+    pub fn waiting_bytes(&self) -> usize {
+        self.sequencer_bytes
+    }
+
+    /// Does everything that needs no other lane.
+    fn advance(&mut self, context: &mut Context<'_>) {
+        loop {
+            self.handle_local(context);
+            while let Some(pieces) = self.sequencer.pop() {
+                self.sequencer_bytes -= pieces.iter().map(Piece::bytes).sum::<usize>();
+                if let Some(hub) = &mut self.hub {
+                    hub.take_ordered(pieces, context, self.outbox.lanes);
+                }
+            }
+            let Some(hub) = &mut self.hub else { return };
+            hub.act(self.sequencer.done() == self.counter.last(), context, &mut self.outbox);
+            if self.outbox.local.is_empty() {
+                return;
+            }
+        }
+    }
+
+    fn handle_local(&mut self, context: &mut Context<'_>) {
+        while let Some(StreamMessage { term, body }) = self.outbox.local.pop_front() {
+            let is_current = term == self.outbox.term;
+            match (body, &mut self.hub) {
+                (Body::Piece(ticket, piece), _) => {
+                    let piece = if is_current { piece } else { Piece::Changes(Changes::default()) };
+                    self.sequencer_bytes += piece.bytes();
+                    self.sequencer.push(ticket, piece);
+                }
+                (Body::ToHub(message), Some(hub)) if is_current => {
+                    hub.receive(message, context, &mut self.outbox)
+                }
+                (Body::ToLane(message), _) if is_current => self.obey(message, context),
+                (Body::ToHub(_) | Body::ToLane(_), _) => {}
+            }
+        }
+    }
+
+    fn obey(&mut self, message: ToLane, context: &mut Context<'_>) {
+        let Context { store, pacer, outputs, .. } = context;
+        match message {
+            ToLane::Apply { group, positions, may_lack } => {
+                if store.follow_whole(&group.bytes, &positions, group.made_at).is_err() && !may_lack
+                {
+                    self.outbox.send_to_hub(ToHub::Misfit);
+                }
+            }
+            ToLane::Empty => store.empty_whole(),
+            ToLane::Role { round, step } => {
+                self.change_role(round, step, store);
+                pacer.note_news();
+                outputs.more = true;
+            }
+            ToLane::ReadSlice(job) => {
+                self.slices.want(job, store);
+                outputs.more = true;
+            }
+            ToLane::EndSync(job) => self.slices.end(|other| other == job, store),
+            ToLane::Demand { holder, demand: Some(demand), is_behind } => {
+                pacer.hear(holder, None, demand, is_behind, store);
+                self.supply_reports.add(holder);
+            }
+            ToLane::Demand { holder, demand: None, .. } => {
+                pacer.forget(holder, store);
+                self.supply_reports.remove(holder);
+            }
+            ToLane::Confirmed { id, is_kept } => self.confirmed.push((id, is_kept)),
+        }
+    }
+
+    fn change_role(&mut self, round: u64, step: RoleStep, store: &mut Store) {
+        (self.is_open, self.draining) =
+            (step == RoleStep::Open, (step == RoleStep::Drain).then_some(round));
+        if matches!(step, RoleStep::Promote | RoleStep::Demote) {
+            store.set_passive(step == RoleStep::Demote);
+            self.number_finished(store);
+            let count = (store.total_len() - store.len(Database(0))) as u64;
+            self.outbox.send_to_hub(ToHub::RoleDone { round, count });
+        }
+    }
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "a term is `None` only before the first table")]
+fn term_of(table: &Topology, me: Member) -> Term {
+    Some((Member { lane: STREAM_LANE, ..me }, table.layout().since()))
+}

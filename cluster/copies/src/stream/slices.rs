@@ -1,0 +1,82 @@
+//! Reads one lane's part of the full syncs of its node, shard by shard.
+
+use ringlane_base::{LaneId, Shard};
+use ringlane_store::{Copied, GROUP_HEAD_BYTES, Role, Store, SyncId};
+
+use super::changes::Changes;
+use super::message::Piece;
+use super::recorder::Recorder;
+use crate::outgoing::{SLICE_BYTES, SyncJob};
+
+/// The most shards in one slice, which bounds its time if they are nearly empty.
+const SHARDS_A_SLICE_MAX: usize = 64;
+
+pub(super) struct SliceReader {
+    pub slice_bytes: usize,
+    syncs: Vec<Sync>,
+}
+
+struct Sync {
+    job: SyncJob,
+    /// The shards that remain. The last one is being read.
+    shards: Vec<Shard>,
+    begun: Option<SyncId>,
+    is_wanted: bool,
+}
+
+impl Default for SliceReader {
+    fn default() -> Self {
+        Self { slice_bytes: SLICE_BYTES, syncs: Vec::new() }
+    }
+}
+
+impl SliceReader {
+    pub fn want(&mut self, job: SyncJob, store: &Store) {
+        if let Some(sync) = self.syncs.iter_mut().find(|sync| sync.job == job) {
+            sync.is_wanted = true;
+        } else {
+            let shards = Shard::all().filter(|shard| store.role(*shard) != Role::Absent).collect();
+            self.syncs.push(Sync { job, shards, begun: None, is_wanted: true });
+        }
+    }
+
+    pub fn is_wanted(&self) -> bool {
+        self.syncs.iter().any(|sync| sync.is_wanted)
+    }
+
+    pub fn end(&mut self, is_over: impl Fn(SyncJob) -> bool, store: &mut Store) {
+        let over = self.syncs.extract_if(.., |sync| is_over(sync.job));
+        over.filter_map(|sync| sync.begun).for_each(|id| store.end_sync(id));
+    }
+
+    /// Reads a slice that is wanted, unless its keys are locked. All finished changes must have been numbered.
+    pub fn read(&mut self, lane: LaneId, recorder: &Recorder, store: &mut Store) -> Option<Piece> {
+        self.syncs.iter_mut().filter(|sync| sync.is_wanted).find_map(|sync| {
+            let (changes, copied) = sync.read(self.slice_bytes, recorder, store);
+            sync.is_wanted = copied == Copied::Waits && changes.is_empty();
+            (!sync.is_wanted).then_some(Piece::Slice { job: sync.job, lane, changes, copied })
+        })
+    }
+}
+
+impl Sync {
+    fn read(&mut self, bytes: usize, recorder: &Recorder, store: &mut Store) -> (Changes, Copied) {
+        let mut changes = Changes::default();
+        for _ in 0..SHARDS_A_SLICE_MAX {
+            let Some(&shard) = self.shards.last() else { return (changes, Copied::All) };
+            if recorder.holds_changes_of(shard) {
+                return (changes, Copied::Waits);
+            }
+            let id = *self.begun.get_or_insert_with(|| store.begin_sync(shard));
+            let (copied, group) = store.next_sync_part(id, bytes.saturating_sub(changes.len()));
+            changes.push(&group[GROUP_HEAD_BYTES..]);
+            if copied != Copied::All {
+                return (changes, copied);
+            }
+            store.end_sync(id);
+            self.begun = None;
+            self.shards.pop();
+        }
+        (changes, Copied::Some)
+    }
+}

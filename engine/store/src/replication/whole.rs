@@ -1,0 +1,91 @@
+//! This module replicates a store as a whole, with all its databases, instead of shard by shard. The groups of such a
+//! stream may change any key of a node, so the caller divides their effects among the stores of its lanes.
+
+use std::ops::Range;
+
+use arrayvec::ArrayVec;
+use ringlane_base::wire::{Malformed, Reader, Wire};
+use ringlane_base::{Millis, Slot};
+
+use crate::replication::groups::open_group;
+use crate::{Asked, Effect, Key, Misfit, Name, Store};
+
+/// The number of effects whose memory is prefetched together.
+const EFFECTS_TOGETHER: usize = 32;
+
+/// What an effect changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Slot(Slot),
+    /// Whole databases, in every slot.
+    Databases,
+}
+
+impl<'a> Effect<'a> {
+    /// A key that the effect changes. If it changes two, they are in one slot.
+    #[inline]
+    pub fn first_key(&self) -> Option<Name<'a>> {
+        if let Self::Updated { key, .. } = *self { Some(key) } else { self.keys().next() }
+    }
+}
+
+/// Calls `visit` with the scope and the position of each of these encoded effects that changes something.
+pub fn visit_effects(
+    effects: &[u8],
+    mut visit: impl FnMut(Scope, Range<usize>),
+) -> Result<(), Malformed> {
+    let mut reader = Reader::new(effects);
+    while !reader.is_empty() {
+        let start = effects.len() - reader.left();
+        let effect = Effect::read(&mut reader)?;
+        let position = start..effects.len() - reader.left();
+        if let Some(key) = effect.first_key() {
+            visit(Scope::Slot(Slot::of(key.bytes)), position);
+        } else if matches!(effect, Effect::Flush { .. } | Effect::Swap { .. }) {
+            visit(Scope::Databases, position);
+        }
+    }
+    Ok(())
+}
+
+impl Store {
+    /// Applies the effects at these ascending positions of a group, which count from its first effect. `made_at` and
+    /// the errors are as for `follow`.
+    pub fn follow_whole(
+        &mut self,
+        group: &[u8],
+        positions: &[Range<usize>],
+        made_at: Millis,
+    ) -> Result<(), Misfit> {
+        let mut reader = open_group(group, made_at)?;
+        let length = reader.left();
+        self.replaying(|store| {
+            let (mut all_fit, mut effects) = (Ok(()), ArrayVec::<_, EFFECTS_TOGETHER>::new());
+            for position in positions {
+                reader.take(position.start.saturating_sub(length - reader.left()))?;
+                while length - reader.left() < position.end {
+                    effects.push(Effect::read(&mut reader)?);
+                    if effects.is_full() {
+                        all_fit = all_fit.and(store.replay_together(&effects));
+                        effects.clear();
+                    }
+                }
+            }
+            all_fit.and(store.replay_together(&effects))
+        })
+    }
+
+    /// Prefetches the keys of some effects, and applies the effects. The store must have room for all slots.
+    fn replay_together(&mut self, effects: &[Effect<'_>]) -> Result<(), Misfit> {
+        let names = effects.iter().filter_map(Effect::first_key);
+        let keys: ArrayVec<Key<'_>, EFFECTS_TOGETHER> =
+            names.map(|name| self.key(name.database, name.bytes)).collect();
+        self.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
+        let (mut all_fit, mut keys) = (Ok(()), keys.iter());
+        for effect in effects {
+            let key = effect.first_key().and_then(|_| keys.next());
+            all_fit = all_fit.and(self.replay(effect, key, 0..self.slots.len()));
+        }
+        all_fit
+    }
+}

@@ -1,0 +1,94 @@
+//! This file connects the stream of the layout `single` to the lane's turn. It reads the stream's messages, reports when
+//! the lane is idle, and holds back output until the replicas have confirmed it.
+
+use super::Lane;
+use crate::clients::connection::Phase;
+use crate::clients::replies::SendState;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::nodes::replication::Parts;
+
+impl Lane {
+    #[inline]
+    pub(super) fn has_stream_messages(&self) -> bool {
+        let LaneState { shared, lane, .. } = &self.state;
+        shared.cluster_state.as_ref().is_some_and(|it| it.stream_queues().has_messages(*lane))
+    }
+
+    #[inline]
+    pub(super) fn is_stream_due(&self) -> bool {
+        let LaneState { nodes: Some(nodes), stream, store, .. } = &self.state else { return false };
+        nodes.has_stream_work()
+            || stream.is_due(store)
+            || self.has_stream_messages()
+            || (stream.is_draining() && self.is_idle())
+    }
+
+    /// Whether new commands and frames have to wait for another lane to catch up with the stream.
+    #[inline]
+    pub(super) fn is_stream_congested(&self) -> bool {
+        let LaneState { shared, lane, stream, .. } = &self.state;
+        stream.is_on()
+            && shared
+                .cluster_state
+                .as_ref()
+                .is_some_and(|it| it.stream_queues().is_congested(*lane))
+    }
+
+    /// Reads the stream's messages from other lanes until the turn's time is up.
+    #[inline]
+    pub(super) fn read_stream(&mut self) {
+        let LaneState { nodes: Some(nodes), stream, store, pacer, shared, .. } = &mut self.state
+        else {
+            return;
+        };
+        while nodes.receive_stream_message(shared, Parts { stream, store, pacer })
+            && self.clock.wall_us() <= self.budget_us
+        {}
+        if stream.is_draining() && self.is_idle() {
+            self.state.stream.note_idle(self.state.stats.parcels_received);
+        }
+    }
+
+    /// Whether no command is in progress here, other than those that wait for a key.
+    fn is_idle(&self) -> bool {
+        let state = &self.state;
+        state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0
+            && !state.locks.any()
+            && state.cut_parcels.is_empty()
+            && state.outbox.is_empty()
+            && !self.has_messages()
+    }
+
+    /// Sends the output that a connection has just loaded, unless the replicas have to confirm it first.
+    #[inline]
+    pub(super) fn launch_when_confirmed(&mut self, id: ConnectionId) {
+        if let Some(nodes) = &mut self.state.nodes
+            && let Some(connection) = self.state.connections.get(id)
+            && let Some(by_majority) = connection.replies.take_required_acks()
+        {
+            connection.pending_send.send_state = SendState::Unconfirmed;
+            return nodes.unconfirmed_output().add(id, by_majority);
+        }
+        self.launch(id, SendState::Tried);
+    }
+
+    /// Sends the output that the replicas have confirmed. If they have not, the connection is closed, which tells its
+    /// client that the outcome is unknown.
+    #[inline]
+    pub(super) fn launch_confirmed(&mut self) {
+        while let Some((confirmation, is_kept)) = self.state.stream.take_confirmed()
+            && let Some(nodes) = &mut self.state.nodes
+        {
+            for id in nodes.unconfirmed_output().take(confirmation) {
+                if is_kept
+                    && self.state.connections.get(id).is_some_and(|it| it.phase != Phase::Closing)
+                {
+                    self.launch(id, SendState::Tried);
+                } else {
+                    self.state.close(id);
+                }
+            }
+        }
+    }
+}
