@@ -50,6 +50,11 @@ stage_long_chaos() {
     stage_chaos --minutes "$chaos_minutes" --nodes 3 && stage_chaos --minutes "$chaos_minutes" --nodes 5
 }
 
+# Kills the primary of the layout `single` again and again, under transfers between its lanes.
+stage_failovers() {
+    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python test_single_stream.py -k no_sum_is_off
+}
+
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.
 fuzz_one() {
     local name=$1 log=$logs/fuzz-$1.log dictionary=()

@@ -128,6 +128,16 @@ impl Clients {
     /// Checks the data of a node that begins to serve, and reconnects the clients. `is_planned` means that the previous
     /// primary has handed over, so that no write may be missing.
     pub fn move_to(&mut self, node: &mut Node, is_planned: bool) -> Result<(), String> {
+        (self.last, self.locked, self.releases) = Default::default();
+        self.check(node, |write| write.is_confirmed || is_planned)
+    }
+
+    /// Checks the data of a replica whose lanes have applied all that it has received.
+    pub fn check_replica(&self, node: &mut Node) -> Result<(), String> {
+        self.check(node, |_| false)
+    }
+
+    fn check(&self, node: &mut Node, is_required: impl Fn(&Write) -> bool) -> Result<(), String> {
         let mut found: BTreeMap<usize, usize> = BTreeMap::new();
         for write in (0..KEYS).flat_map(|key| node.writes_of(key)) {
             *found.entry(write).or_default() += 1;
@@ -138,12 +148,11 @@ impl Clients {
                 Some(_) if !write.depends_on.iter().all(|it| found.contains_key(it)) => {
                     "lacks an earlier write"
                 }
-                None if write.is_confirmed || is_planned => "is lost",
+                None if is_required(write) => "is lost",
                 Some(_) | None => continue,
             };
             return Err(format!("write {index} {fault}"));
         }
-        (self.last, self.locked, self.releases) = Default::default();
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use ringlane_base::Millis;
 use ringlane_cluster_copies::stream::Stream;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::layout::{LayoutChange, LayoutStep, STREAM_LANE, STREAM_ROW};
-use ringlane_cluster_core::replication::Replica;
+
 use ringlane_cluster_core::rules::{Rule, holds, leave_out};
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
 use ringlane_cluster_core::topology::Address;
@@ -97,8 +97,8 @@ impl World {
         })?;
         self.dead = Some(1);
         self.change(Step::Fence);
-        let last = |node: &&Node| node.lanes[0].replicas.replica(STREAM_ROW).map(Replica::last);
-        let successor = [&self.nodes[0], &self.nodes[2]].into_iter().max_by_key(last);
+
+        let successor = [&self.nodes[0], &self.nodes[2]].into_iter().max_by_key(|node| node.last());
         self.change(Step::Promote(successor.expect("there are two").member));
         self.run_until("the failover", |it| it.serving != 1)?;
 
@@ -150,6 +150,9 @@ impl World {
             if Some(at) != self.dead {
                 self.turn(at);
                 self.send(at);
+                if at != self.serving && self.nodes[at].has_applied_more() {
+                    self.clients.check_replica(&mut self.nodes[at])?;
+                }
             }
         }
         Err(format!("the cluster never reaches {what}: {:?}", self.row()))

@@ -8,6 +8,8 @@ use ringlane_base::{Database, HashSeed, LaneId, Millis, SLOT_COUNT, Shard, Slot}
 use ringlane_cluster_copies::stream::{Context, Counter, Stream, StreamMessage};
 use ringlane_cluster_copies::{Outputs, Replicas};
 use ringlane_cluster_core::Member;
+use ringlane_cluster_core::layout::STREAM_ROW;
+use ringlane_cluster_core::replication::GroupId;
 use ringlane_store::{Expiry, NewValue, Options, Pacer, Store, Value};
 
 pub struct Node {
@@ -15,6 +17,7 @@ pub struct Node {
     pub member: Member,
     pub lanes: Vec<Lane>,
     pub outputs: Outputs,
+    checked: Option<GroupId>,
 }
 
 pub struct Lane {
@@ -43,6 +46,7 @@ impl Node {
             member,
             lanes: (0..lanes).map(LaneId).map(new_lane).collect(),
             outputs: Outputs::default(),
+            checked: None,
         }
     }
 
@@ -58,6 +62,17 @@ impl Node {
         for (to, message) in stream.take_messages().collect::<Vec<_>>() {
             self.lanes[to.index()].inboxes[lane].push_back(message);
         }
+    }
+
+    /// The last group of the node's data, if that is complete.
+    pub fn last(&self) -> Option<GroupId> {
+        self.lanes[0].replicas.replica(STREAM_ROW)?.last()
+    }
+
+    /// Returns true once for each new last group that all lanes have applied.
+    pub fn has_applied_more(&mut self) -> bool {
+        let is_applied = self.lanes.iter().flat_map(|lane| &lane.inboxes).all(VecDeque::is_empty);
+        is_applied && self.last().is_some_and(|last| self.checked.replace(last) != Some(last))
     }
 
     pub fn lane_of(&self, key: u8) -> usize {

@@ -1,0 +1,173 @@
+"""Tests what the replicas of the layout `single` hold: after failovers, after a full sync, and when they are full."""
+
+import contextlib
+import os
+import random
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from cluster import until
+from nodes import Cluster, connect
+from test_full_cluster import MB, count, errors, peak_bytes, run, write
+
+KILLS = int(os.environ.get("TEST_KILLS", "3"))
+ACCOUNTS = [f"account:{number}" for number in range(20)]
+WIDE = [f"wide:{number}" for number in range(300)]
+TRANSFER = "redis.call('DECRBY', KEYS[1], 7) return redis.call('INCRBY', ARGV[1], 7)"
+
+
+def primary_of(cluster):
+    def primaries():
+        ports = (int(node["address"].split(":")[1]) for node in cluster.status()["nodes"] if node["leads"])
+        return [port for port in ports if port in cluster.servers]
+
+    found = []
+    until(lambda: found.extend(primaries()) or found)
+    return found[0]
+
+
+def start(cluster, port, **settings):
+    """Each node has another number of lanes."""
+    cluster.start(port, lanes=2 + cluster.ports.index(port), **settings)
+
+
+@contextlib.contextmanager
+def single(directory, **settings):
+    with Cluster(directory, layout="single", **settings) as cluster:
+        for port in cluster.ports:
+            start(cluster, port)
+        cluster.wait_until_replicated(cluster.ports[0])
+        yield cluster
+
+
+def transfer(port, level, has_begun):
+    """Moves money between lanes until the node dies. Returns the number of acknowledged transactions."""
+    done = 0
+    with contextlib.suppress(redis.ConnectionError), connect(port) as client:
+        client.execute_command("CLIENT", "CONSISTENCY", level)
+        while True:
+            one, other = random.sample(ACCOUNTS, 2)
+            commands = [["EVAL", TRANSFER, 1, other, one]] * 4
+            if random.random() < 0.1:
+                value = random.random()
+                commands.append(["MSET", *(word for key in WIDE for word in (key, value))])
+            commands += [["MULTI"], ["DECR", one], ["INCR", other], ["INCR", level], ["EXEC"]]
+            client.connection.send_packed_command(client.connection.pack_commands(commands))
+            done = [client.connection.read_response() for _ in commands][-1][-1]
+            if random.random() < 0.05:
+                has_begun.set()
+    return done
+
+
+def test_no_sum_is_off_after_a_kill(tmp_path):
+    with single(tmp_path) as cluster, ThreadPoolExecutor(4) as pool:
+        for _ in range(KILLS):
+            primary, levels = primary_of(cluster), ["async", "async", "quorum", "strong"]
+            begun = [threading.Event() for _ in levels]
+            writers = [pool.submit(transfer, primary, *each) for each in zip(levels, begun, strict=True)]
+            have_begun = all(event.wait(60) for event in begun)
+            cluster.kill(primary)
+            acknowledged = dict(zip(levels, (writer.result() for writer in writers), strict=True))
+            assert have_begun
+            start(cluster, primary)
+            cluster.wait_until_replicated(primary)
+            with connect(primary_of(cluster)) as client:
+                assert sum(int(value or 0) for value in client.mget(ACCOUNTS)) == 0
+                assert len(set(client.mget(WIDE))) == 1
+                assert all(int(client.get(level)) >= acknowledged[level] for level in ["quorum", "strong"])
+
+
+def contents(client):
+    readers = {b"string": ["GET"], b"hash": ["HGETALL"], b"list": ["LRANGE", 0, -1]}
+    found = {}
+    for database in range(4):
+        client.select(database)
+        for key in client.keys():
+            name, *arguments = readers[client.type(key)]
+            found[database, key] = (client.execute_command(name, key, *arguments), client.ttl(key) > 0)
+    return found
+
+
+def change_at_random(client, dice):
+    def command():
+        one, other = (f"key:{dice.randrange(40)}" for _ in range(2))
+        database = dice.randrange(4)
+        rare = [["SWAPDB", database, dice.randrange(4)]] * 5 + [["FLUSHDB"]]
+        usual = [
+            ["SELECT", database],
+            ["SET", one, dice.randbytes(dice.choice([5, 5, 100_000]))],
+            ["MSET", one, dice.random(), other, dice.random()],
+            ["HSET", one, dice.random(), 1],
+            ["RPUSH", one, dice.randbytes(dice.choice([5, 40_000]))],
+            ["RENAME", one, other],
+            ["MOVE", one, database],
+            ["EXPIRE", one, 3600],
+        ]
+        return dice.choice(rare if dice.random() < 0.05 else usual)
+
+    pipeline = client.pipeline(transaction=dice.random() < 0.5)
+    for _ in range(8):
+        pipeline.execute_command(*command())
+    pipeline.execute(raise_on_error=False)
+
+
+def test_all_databases_survive_full_syncs_under_writes_and_a_handover(tmp_path):
+    dice = random.Random(1)
+    with single(tmp_path, keep_last_updated="yes") as cluster, ThreadPoolExecutor(1) as pool:
+        primary = primary_of(cluster)
+        with connect(primary) as client:
+            for port in set(cluster.ports) - {primary}:
+                cluster.stop(port)
+                for _ in range(50):
+                    change_at_random(client, dice)
+                start(cluster, port)
+                synced = pool.submit(cluster.wait_until_replicated, port)
+                while not synced.done():
+                    change_at_random(client, dice)
+                synced.result()
+            expected = contents(client)
+            client.select(5)
+            client.set("expiring", 1, px=1500)
+            assert client.wait(2, 0) == 2
+        cluster.stop(primary)
+        with connect(primary_of(cluster)) as client:
+            assert expected and contents(client) == expected
+            client.select(5)
+            until(lambda: client.dbsize() == 0)
+
+
+@pytest.mark.parametrize("policy", ["adaptive", "noeviction"])
+def test_a_small_replica_bounds_the_cache(tmp_path, policy):
+    with single(tmp_path, maxmemory="300mb", maxmemory_policy=policy) as cluster:
+        primary = primary_of(cluster)
+        small = next(port for port in cluster.ports if port != primary)
+        cluster.stop(small)
+        start(cluster, small, maxmemory="110mb")
+        cluster.wait_until_replicated(small)
+        with connect(primary) as client:
+            refused = errors(write(client, range(40_000)))
+            if policy == "noeviction":
+                assert refused and all(isinstance(error, redis.OutOfMemoryError) for error in refused)
+            else:
+                assert refused == [] and count(client, range(39_000, 40_000)) >= 950
+            assert 5_000 < client.dbsize() < 28_000
+        assert peak_bytes(cluster.servers[small]) <= 1.05 * 110 * MB
+
+
+def test_a_replica_that_hangs_does_not_stall_the_primary(tmp_path):
+    with single(tmp_path, maxmemory="200mb") as cluster:
+        primary, status = primary_of(cluster), cluster.status()
+        others = (node for node in status["nodes"] if node["id"] != status["leader"] and not node["leads"])
+        slow = int(next(others)["address"].split(":")[1])
+        cluster.servers[slow].process.send_signal(signal.SIGSTOP)
+        with connect(primary) as client:
+            # This is more than the replication log keeps.
+            assert errors(write(client, range(8_000))) == []
+            assert run(client, [("WITH", "quorum", "SET", "key:0", "new")]) == [b"OK"]
+            cluster.servers[slow].process.send_signal(signal.SIGCONT)
+            assert client.wait(2, 0) == 2
+        until(lambda: "8000" in next(line for line in cluster.page().splitlines()[1:] if f":{slow}" in line))
