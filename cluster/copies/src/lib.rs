@@ -14,9 +14,11 @@
 //! | `outgoing.rs` | full syncs that this lane sends |
 //! | `shadow.rs` | full syncs that this lane receives while its old data stays in sync |
 //! | `stream/` | the layout `single`, in which all lanes of a node share one ordered stream |
+//! | `fresh/` | when a replica may answer a read |
 //! | `memory.rs` | what full replicas ask their primaries to evict |
 //! | `pending_ack.rs` | consistency levels, and replies that wait for replicas |
 
+pub mod fresh;
 mod group;
 mod links;
 mod memory;
@@ -41,6 +43,7 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology, Version};
 use ringlane_store::{Detail, Listener, Pacer, Role, Store, Supply};
 
+use fresh::Rounds;
 use links::{LINK_BYTES_MAX, Links};
 use memory::{Evictor, MemoryLinks, OneLane};
 use outgoing::{OutgoingSyncs, SyncJob};
@@ -57,6 +60,7 @@ pub struct Replicas {
     outgoing: OutgoingSyncs,
     shadow: ShadowCopies,
     memory: MemoryLinks,
+    rounds: Rounds,
     /// The pending outputs of the replication protocol.
     out: LaneOutputs<Group>,
     /// In the layout `single`, the outputs that concern the store. `stream` carries them out on all lanes.
@@ -112,6 +116,7 @@ impl Replicas {
             outgoing: OutgoingSyncs::default(),
             shadow: ShadowCopies::default(),
             memory: MemoryLinks::default(),
+            rounds: Rounds::new(me.lane),
             out: LaneOutputs::default(),
             for_stream: None,
             layout_since: Version::default(),
@@ -141,6 +146,7 @@ impl Replicas {
         self.listen(store);
         if table.is_upgraded() {
             self.memory.read_rows(&self.lane);
+            self.find_primaries();
         }
     }
 
@@ -157,6 +163,7 @@ impl Replicas {
             }
         }
         self.outgoing.keep(&|_| false, store);
+        self.rounds.restart();
         (self.serves, self.ending, self.shadow, self.memory, self.out) = Default::default();
         self.for_stream = table.is_single().then(VecDeque::new);
         let log_bytes =
@@ -219,6 +226,14 @@ impl Replicas {
                     self.memory.hear(from, &note, now)?;
                     continue;
                 }
+                ReplicationMessage::AskLast(moment) => {
+                    self.rounds.hear_question(from, moment);
+                    continue;
+                }
+                ReplicationMessage::Last { moment, groups } => {
+                    self.rounds.hear_answer(from, moment, groups, now);
+                    continue;
+                }
                 ReplicationMessage::Part(part) => {
                     self.links.take_part(from, &part)?;
                     continue;
@@ -267,6 +282,7 @@ impl Replicas {
             self.act(store, now, outputs);
             outputs.more |= self.shadow.moves();
         }
+        self.advance_rounds(store, now, outputs);
         for (to, shard) in self.links.go_on(store.now().steady, outputs) {
             self.lane.step(LaneInput::Gone { to, shard }, now, &mut self.out);
         }
@@ -430,20 +446,24 @@ impl Replicas {
                 let fits = if shadow {
                     self.shadow.follow(shard, &payload)
                 } else {
+                    self.rounds.note_change(shard);
                     store.follow(shard, &payload.bytes, payload.made_at)
                 };
                 if fits.is_err() && !may_lack {
                     self.stats.misfits += 1;
+                    self.rounds.withdraw(shard);
                     self.lane.step(LaneInput::Misfit { shard, shadow }, now, &mut self.out);
                     return false;
                 }
             }
             Output::Empty { shadow: false } => {
+                self.rounds.withdraw(shard);
                 store.set_role(shard, Role::Replica);
                 store.empty_shard(shard);
             }
             Output::Empty { shadow: true } => self.shadow.begin(shard, store),
             Output::Adopt => {
+                self.rounds.withdraw(shard);
                 self.shadow.adopt(shard, store);
                 self.stats.replaced += 1;
             }
@@ -454,7 +474,10 @@ impl Replicas {
                 let member = self.lane.me();
                 outputs.reports.push(Report::Told { shard, member, epoch, last });
             }
-            Output::Forget => store.set_role(shard, Role::Absent),
+            Output::Forget => {
+                self.rounds.withdraw(shard);
+                store.set_role(shard, Role::Absent);
+            }
         }
         true
     }

@@ -116,6 +116,16 @@ impl Links {
         );
     }
 
+    pub fn post(
+        &mut self,
+        to: Member,
+        message: &ReplicationMessage<Group>,
+        steady: Millis,
+        outputs: &mut Outputs,
+    ) {
+        self.0.entry(to).or_default().append(to, message, steady, outputs);
+    }
+
     /// The connection has closed, and everything in flight is lost.
     pub fn broke(&mut self, to: Member) {
         self.0.remove(&to);

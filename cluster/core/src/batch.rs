@@ -5,11 +5,11 @@
 //! A long payload is sent ahead in parts, between which other messages can travel. The message that it belongs to comes
 //! last.
 
-use ringlane_base::Millis;
+use ringlane_base::{Millis, SHARD_COUNT};
 
-use crate::ids::Shard;
-use crate::replication::Message;
-use crate::wire::{Malformed, Reader, Wire, choices, write_bytes};
+use crate::ids::{Epoch, Shard};
+use crate::replication::{GroupId, Message};
+use crate::wire::{Malformed, Reader, Wire, choices, fields, write_bytes, write_list};
 
 /// The format version that starts a batch. Other versions are refused, so nodes of two releases must use a format that
 /// both know.
@@ -41,6 +41,12 @@ pub enum ReplicationMessage<P> {
     },
     /// Only under protocol 3.
     Memory(MemoryNote),
+    /// A replica asks for the primary's last groups. The answer repeats the number. Only under protocol 3.
+    AskLast(u64),
+    Last {
+        moment: u64,
+        groups: LastGroups,
+    },
 }
 
 /// What a replica asks its primary to evict, or what the primary can evict, in the format of `cluster/copies`.
@@ -74,6 +80,8 @@ choices! {
         3 Part(part)
         4 Rest { number, shard, message }
         5 Memory(note)
+        16 AskLast(moment)
+        17 Last { moment, groups }
     }
 }
 
@@ -116,5 +124,28 @@ impl<'a> Batch<'a> {
     /// The next message, or `None` at the end of the batch.
     pub fn take<P: Wire<'a>>(&mut self) -> Option<Result<ReplicationMessage<P>, Malformed>> {
         self.rest.end().is_err().then(|| Wire::read(&mut self.rest))
+    }
+}
+
+/// The last group of a shard, according to its primary in this epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastGroup {
+    pub shard: Shard,
+    pub epoch: Epoch,
+    pub last: GroupId,
+}
+
+fields! { LastGroup { shard, epoch, last } }
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LastGroups(pub Vec<LastGroup>);
+
+impl Wire<'_> for LastGroups {
+    fn write(&self, out: &mut Vec<u8>) {
+        write_list(&self.0, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        from.list(SHARD_COUNT).map(Self)
     }
 }

@@ -79,6 +79,26 @@ pub enum Rule {
     AllParts,
     /// A new primary serves only when all its lanes have applied the whole stream.
     ApplyBeforeServing,
+    /// A connection's floor rises to the reply to its last write.
+    FloorAtWrites,
+    /// A causal reader's floor rises to the last change of what it has read.
+    FloorAtReads,
+    /// A floor is never older than the connection's maximum lag.
+    FloorAtMaxLag,
+    /// A token of another node stands for the present.
+    ForeignTokenIsNow,
+    /// A read behind an unanswered write of its connection goes to the primary.
+    ReadBehindWrite,
+    /// A write waits for its connection's reads at replicas.
+    WriteAfterReads,
+    /// A replica is fresh as of its question, not as of the answer.
+    FreshAsOfQuestion,
+    /// A replica is fresh only once it has the group that the answer names.
+    ApplyBeforeFresh,
+    /// A primary names its last group only under its lease.
+    AnswerUnderLease,
+    /// In the layout `single`, the answer waits for every number that was drawn before the question.
+    AnswerInOrder,
 }
 
 impl Rule {
@@ -114,6 +134,20 @@ impl Rule {
         Self::KeepPlacement,
         Self::EvictForReplicas,
         Self::PlaceWhereItFits,
+    ];
+
+    /// The rules of reads from replicas, which have a simulation of their own.
+    pub const OF_READS: [Self; 10] = [
+        Self::FloorAtWrites,
+        Self::FloorAtReads,
+        Self::FloorAtMaxLag,
+        Self::ForeignTokenIsNow,
+        Self::ReadBehindWrite,
+        Self::WriteAfterReads,
+        Self::FreshAsOfQuestion,
+        Self::ApplyBeforeFresh,
+        Self::AnswerUnderLease,
+        Self::AnswerInOrder,
     ];
 
     /// The rules of the stream in the layout `single`, which have a simulation of their own.

@@ -12,9 +12,11 @@
 //! | `log.rs` | a model of the Raft log |
 //! | `clients.rs`, `linear.rs` | the clients' history, and whether it is linearizable |
 //! | `stream/` | a separate simulation of the stream of the layout `single`, with several lanes on each node |
+//! | `reads/` | a separate simulation of reads from replicas, in both layouts |
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod linear;
+pub mod reads;
 pub mod stream;
 
 mod bootstrap;

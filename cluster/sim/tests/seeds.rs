@@ -3,7 +3,7 @@
 
 use std::panic::catch_unwind;
 
-use ringlane_cluster_sim::{Rule, operate, run, stream};
+use ringlane_cluster_sim::{Rule, operate, reads, run, stream};
 
 const SEEDS: u64 = 1000;
 /// Each operation eleven times, and so each eviction policy once.
@@ -79,4 +79,24 @@ fn each_rule_of_the_stream_that_is_left_out_is_missed() {
             |seed| stream::run(seed, Some(rule)).is_err_and(|fault| fault.starts_with("write "));
         assert!((0..STREAM_SEEDS).any(damages_data), "{rule:?}");
     }
+}
+
+const READ_SEEDS: u64 = 100;
+
+#[test]
+fn reads_from_replicas_keep_their_promises() {
+    let run = |seed| reads::run(seed, None).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+    let least = (0..READ_SEEDS).map(run).min();
+    assert!(least > Some(10), "replicas answered only {least:?} reads");
+}
+
+#[test]
+fn each_rule_of_reads_that_is_left_out_is_missed() {
+    let is_missed = |rule| {
+        (0..READ_SEEDS)
+            .any(|seed| reads::run(seed, Some(rule)).is_err_and(|it| it.starts_with("a read ")))
+    };
+    let unnoticed: Vec<Rule> =
+        Rule::OF_READS.into_iter().filter(|rule| !is_missed(*rule)).collect();
+    assert_eq!(unnoticed, []);
 }

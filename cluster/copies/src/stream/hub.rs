@@ -72,6 +72,10 @@ impl Hub {
                     self.supplies.note(holder, lane, supply);
                     context.replicas.note_eviction();
                 }
+                Piece::Question(question) => {
+                    self.end_group(context);
+                    context.replicas.answer(question, context.store, context.outputs);
+                }
                 Piece::Confirm(wanted) => {
                     self.end_group(context);
                     let ack =

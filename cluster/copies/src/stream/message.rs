@@ -11,6 +11,7 @@ use ringlane_store::{Copied, Demand, HolderId, Supply};
 
 use super::changes::Changes;
 use super::order::Ticket;
+use crate::fresh::{Moment, Question};
 use crate::group::Group;
 use crate::outgoing::SyncJob;
 
@@ -49,6 +50,8 @@ pub(super) enum Piece {
     },
     /// A request to confirm that the replicas have everything before it.
     Confirm(Confirmation),
+    /// A replica's question for the last group, whose answer has to cover everything before it.
+    Question(Question),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +81,8 @@ pub(super) enum ToLane {
         round: u64,
         step: RoleStep,
     },
+    /// What was dealt before this message makes the lane fresh as of this moment.
+    Fresh(Moment),
     ReadSlice(SyncJob),
     EndSync(SyncJob),
     /// This lane's share of a replica's demand, or `None` if the demand has ended.
@@ -123,7 +128,7 @@ impl Piece {
         size_of::<Self>()
             + match self {
                 Self::Changes(changes) | Self::Slice { changes, .. } => changes.len(),
-                Self::Supply { .. } | Self::Confirm(_) => 0,
+                Self::Supply { .. } | Self::Confirm(_) | Self::Question(_) => 0,
             }
     }
 }

@@ -60,6 +60,8 @@ pub struct Stream {
     recorder: Option<Box<Recorder>>,
     hub: Option<Box<Hub>>,
     is_open: bool,
+    /// A group did not fit this lane's data, which the first lane may not know yet.
+    has_diverged: bool,
     /// The round of draining that this lane answers when it is idle.
     draining: Option<u64>,
     slices: SliceReader,
@@ -176,6 +178,7 @@ impl Stream {
             recorder: None,
             hub: None,
             is_open: false,
+            has_diverged: false,
             draining: None,
             slices: SliceReader::default(),
             supply_reports: SupplyReports::default(),
@@ -227,6 +230,7 @@ impl Stream {
             self.slices.end(|_| true, store);
             store.mark_effects_read(Listener::Replicas);
             store.end_whole();
+            self.has_diverged = false;
             (self.hub, self.is_open, self.draining, self.supply_reports) = Default::default();
         }
     }
@@ -278,6 +282,7 @@ impl Stream {
     pub fn turn(&mut self, context: &mut Context<'_>) {
         self.number_finished(context.store);
         self.read_slices(context.store);
+        self.order_questions(context);
         while let Some((holder, supply)) =
             self.supply_reports.next_due(context.pacer, context.store, context.now)
         {
@@ -292,6 +297,9 @@ impl Stream {
             hub.act(false, context, &mut self.outbox);
             hub.advance_syncs(context, &mut self.outbox);
             hub.confirm(context, &mut self.outbox);
+            for (_, moment) in context.replicas.take_reached() {
+                self.outbox.send_to_all(&ToLane::Fresh(moment));
+            }
             self.handle_local(context);
         }
     }
@@ -331,6 +339,19 @@ impl Stream {
         self.sequencer_bytes
     }
 
+    /// Gives the questions of replicas a place behind every write whose reply has left.
+    fn order_questions(&mut self, context: &mut Context<'_>) {
+        while self.is_on()
+            && let Some(question) = context.replicas.rounds.next_question()
+        {
+            if holds(Rule::AnswerInOrder) {
+                self.send_numbered(Piece::Question(question));
+            } else {
+                context.replicas.answer(question, context.store, context.outputs);
+            }
+        }
+    }
+
     /// Does everything that needs no other lane.
     fn advance(&mut self, context: &mut Context<'_>) {
         loop {
@@ -368,15 +389,24 @@ impl Stream {
     }
 
     fn obey(&mut self, message: ToLane, context: &mut Context<'_>) {
-        let Context { store, pacer, outputs, .. } = context;
+        let Context { store, pacer, outputs, replicas, .. } = context;
         match message {
             ToLane::Apply { group, positions, may_lack } => {
+                replicas.rounds.note_change(STREAM_ROW);
                 if store.follow_whole(&group.bytes, &positions, group.made_at).is_err() && !may_lack
                 {
+                    self.has_diverged = true;
+                    replicas.rounds.withdraw(STREAM_ROW);
                     self.outbox.send_to_hub(ToHub::Misfit);
                 }
             }
-            ToLane::Empty => store.empty_whole(),
+            ToLane::Empty => {
+                self.has_diverged = false;
+                replicas.rounds.withdraw(STREAM_ROW);
+                store.empty_whole();
+            }
+            ToLane::Fresh(_) if self.has_diverged => {}
+            ToLane::Fresh(moment) => replicas.rounds.publish(STREAM_ROW, moment),
             ToLane::Role { round, step } => {
                 self.change_role(round, step, store);
                 pacer.note_news();
@@ -404,6 +434,7 @@ impl Stream {
             (step == RoleStep::Open, (step == RoleStep::Drain).then_some(round));
         if matches!(step, RoleStep::Promote | RoleStep::Demote) {
             store.set_passive(step == RoleStep::Demote);
+            self.has_diverged = false;
             self.number_finished(store);
             let count = (store.total_len() - store.len(Database(0))) as u64;
             self.outbox.send_to_hub(ToHub::RoleDone { round, count });

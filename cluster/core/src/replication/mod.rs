@@ -327,6 +327,11 @@ impl<P: Payload> Replica<P> {
         self.held.as_ref().map(Log::last)
     }
 
+    /// Whether it has complete data that only its primary changes.
+    pub fn is_complete(&self) -> bool {
+        self.held.is_some() && self.rests && !self.has_diverged && self.clears.is_none()
+    }
+
     /// The history of the complete data.
     pub fn history(&self) -> Option<&History> {
         self.held.as_ref().map(Log::history)

@@ -3,7 +3,7 @@
 //! transactions only, every confirmed write, and no write without those that it depended on.
 
 mod clients;
-mod node;
+pub(crate) mod node;
 
 use std::collections::{BTreeMap, VecDeque};
 
