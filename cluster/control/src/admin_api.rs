@@ -152,7 +152,7 @@ pub struct NodeStatus {
     pub keeps: usize,
     /// The shards of which no other running node has a complete replica.
     pub alone: usize,
-    /// None if the node has not reported to the Raft leader lately.
+    /// None if the node has not reported to the Raft leader lately. Any other node knows only its own memory.
     pub memory: Option<MemoryStatus>,
 }
 

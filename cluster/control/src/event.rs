@@ -32,6 +32,8 @@ pub enum Event {
     /// An operator has requested a bootstrap with the reachable nodes, and every address has been asked about its
     /// cluster.
     AllAsked(oneshot::Sender<Answer>),
+    /// An operator has requested a takeover at this node, which has no keys, and no node that answered has any.
+    NoSurvivorHasKeys(oneshot::Sender<Answer>),
     /// A node of this cluster is at this address, and reports this Raft leader.
     Met {
         node: NodeId,

@@ -304,3 +304,47 @@ def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
 
         relays[one].refused = relays[other].refused = None
         assert status(f"--wait={PATIENCE_SECONDS}").startswith("OK: ")
+
+
+def lose_majority(cluster):
+    """Leaves two of five voters, of which one has restarted. Returns the survivor's port and the restarted node's."""
+    survivor, restarted, *lost = cluster.ports
+    until(lambda: all(node["votes"] for node in cluster.status()["nodes"]))
+    cluster.kill(restarted, *lost)
+    cluster.start(restarted)
+    for port in survivor, restarted:
+        until(lambda port=port: json.loads(cluster_command(port, "status", "--json").stdout)["leader"] is None)
+    return survivor, restarted
+
+
+def take_over(port):
+    """Repeats the command while a former Raft leader has not noticed that it has no majority."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while "needs no takeover" in (done := cluster_command(port, "takeover")).stderr:
+        assert time.monotonic() < deadline
+    return done
+
+
+def test_a_restarted_node_leaves_the_takeover_to_a_survivor_with_keys(tmp_path):
+    with Cluster(tmp_path, count=5, lanes=1) as cluster:
+        cluster.start_all()
+        (key,) = cluster.keys_of(cluster.ports[0], 1)
+        connect(cluster.ports[0]).execute_command("WITH", "strong", "SET", key, "kept")
+        survivor, restarted = lose_majority(cluster)
+        refused = take_over(restarted)
+        assert refused.returncode == 1 and f"run it at 127.0.0.1:{survivor}," in refused.stderr
+        assert take_over(survivor).returncode == 0
+
+        def is_kept():
+            with contextlib.suppress(redis.ResponseError), connect(survivor) as client:
+                return client.get(key) == b"kept"
+
+        until(is_kept)
+
+
+def test_a_restarted_node_takes_over_if_no_survivor_has_keys(tmp_path):
+    with Cluster(tmp_path, count=5, lanes=1) as cluster:
+        cluster.start_all()
+        _, restarted = lose_majority(cluster)
+        done = take_over(restarted)
+        assert done.returncode == 0, done.stderr

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::bootstrap::BootstrapInput;
-use ringlane_cluster_core::census::Census;
 use ringlane_cluster_core::{Entry, NodeFacts, NodeId, Standing, Topology};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -15,7 +14,6 @@ use super::Node;
 use super::status::{all_answer, counts_with, main_port};
 use crate::admin_api::{Asked, Question, Reply, Status, WATCH_MS, read_reply, write};
 use crate::clock;
-use crate::disk::NodeRecord;
 use crate::event::Event;
 use crate::transport::{Answer, Request, name};
 
@@ -51,7 +49,7 @@ pub struct Watcher {
     answer: oneshot::Sender<Answer>,
 }
 
-fn send_reply(answer: oneshot::Sender<Answer>, reply: &Reply) {
+pub fn send_reply(answer: oneshot::Sender<Answer>, reply: &Reply) {
     // The client may have disconnected.
     let _ = answer.send(Answer::Admin(write(reply)));
 }
@@ -75,20 +73,7 @@ impl Node {
                 self.ask_before_bootstrap(answer);
                 return Ok(());
             }
-            Question::Takeover => match self.raft_leader() {
-                Some(leader) => Err(format!(
-                    "node {} is the Raft leader, so the cluster needs no takeover",
-                    name(leader.node)
-                )),
-                None => match self.prepare_takeover() {
-                    Ok((record, table)) => {
-                        let changed = self.change_generation(record, table).await;
-                        changed.map_err(|error| error.to_string())?;
-                        Ok(self.status())
-                    }
-                    Err(error) => Err(error),
-                },
-            },
+            Question::Takeover => return self.request_takeover(answer).await,
             Question::Watch { version } if version >= self.control.read().0 => {
                 let until = clock::now().plus(WATCH_MS);
                 if self.watchers.len() < WATCHERS_MAX {
@@ -155,35 +140,6 @@ impl Node {
         };
         send_reply(answer, &reply);
         Ok(())
-    }
-
-    /// Checks that this node may take over, and writes the files of the new generation.
-    fn prepare_takeover(&self) -> Result<(NodeRecord, Topology), String> {
-        let (last, table) = self.newest_table().map_err(|error| error.to_string())?;
-        self.may_take_over(&table)?;
-        self.write_takeover(last, table).map_err(|error| error.to_string())
-    }
-
-    /// A node without data must not take over, because the nodes with data would discard it.
-    fn may_take_over(&self, table: &Topology) -> Result<(), String> {
-        let census = Census::of(table, |_| true);
-        let copies = |node: NodeId| census.nodes.get(&node).map_or(0, |it| it.replicas);
-        // A restarted Raft leader appends its own restart to its log, which voids its replicas in `table`. Until that
-        // is committed, it is judged like any other restarted node, by the replicas that it had before.
-        let had_replicas = !self.has_caught_up()
-            && table.rows().any(|(_, row)| row.in_sync().any(|member| member.node == self.me()));
-        let is_empty = copies(self.me()) == 0 && !had_replicas;
-        let stay = table.nodes().filter(|(_, facts)| facts.standing != Standing::Removed);
-        match stay.max_by_key(|(node, _)| copies(*node)) {
-            Some((most, facts)) if is_empty && copies(most) > 0 => Err(format!(
-                "this node has no data, and a takeover would make the other nodes discard theirs: \
-                 run it at a node with data, such as {}, which has replicas of {} shards. If no \
-                 such node will return, start all nodes with empty directories",
-                main_port(facts),
-                copies(most)
-            )),
-            _ => Ok(()),
-        }
     }
 
     /// Replies with this node's view. Before it reports a settled cluster, it checks that the other nodes still run.

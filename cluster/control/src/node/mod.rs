@@ -15,6 +15,7 @@
 //! | `joining.rs` | finding or bootstrapping a cluster, and finding its Raft leader |
 //! | `guests.rs` | which peers are accepted |
 //! | `answers.rs` | the requests of `ringlane cluster` |
+//! | `takeover.rs` | whether this node may take over the cluster |
 //! | `status.rs` | the cluster's status |
 
 mod answers;
@@ -29,6 +30,7 @@ mod members;
 mod reading;
 mod settings;
 mod status;
+mod takeover;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -297,6 +299,7 @@ impl Node {
                 self.heard_of_cluster(address, asked_at, known).await?;
             }
             Event::AllAsked(answer) => self.bootstrap_anyway(answer).await?,
+            Event::NoSurvivorHasKeys(answer) => self.take_over(answer).await?,
             Event::Met { node, address, leader } => self.met_node(node, address, leader),
             Event::PreVoteWon => self.elect(),
             Event::Confirmed { round, epoch, last } => self.confirmed(round, epoch, last).await,

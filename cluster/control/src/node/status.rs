@@ -51,7 +51,11 @@ impl Node {
         let nodes = table.nodes().map(|(node, facts)| {
             let Holdings { primaries: leads, replicas: copies, takes, gives, keeps, alone } =
                 census.nodes[&node];
-            let (votes, memory) = (who_votes.contains(&node), memory(node).map(MemoryStatus::from));
+            let votes = who_votes.contains(&node);
+            // Only the Raft leader gets reports, but a takeover depends on the keys of the other nodes.
+            let is_own = usages.is_none() && node == self.me() && self.has_caught_up();
+            let memory = if is_own { Some(self.lanes.usage().memory) } else { memory(node) };
+            let memory = memory.map(MemoryStatus::from);
             let known = of_node(node, facts, grants);
             // Without a Raft leader, this node cannot tell whether another one has the only replica.
             let alone = if hears_leader || node == self.me() { alone } else { 0 };
