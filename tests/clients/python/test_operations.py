@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import json
+import os
 import pathlib
 import signal
 import socket
@@ -60,6 +61,31 @@ def test_wait_confirms_no_write_whose_primary_failed_before_it(cluster):
     for client in unconfirmed, confirmed:
         client.set(key, 3)
         assert client.wait(1, 0) == 1
+
+
+def test_wait_ends_while_a_primary_hangs(tmp_path):
+    # With this timeout the link to the primary outlasts the test.
+    with Cluster(tmp_path, failure_timeout=20_000, lanes=1) as cluster:
+        cluster.start_all()
+        front, paused, _ = cluster.ports
+        client, other = connect(front), connect(front)
+        until(lambda: "the cluster now uses failure-timeout 20000" in cluster.logs())
+        (key,) = cluster.keys_of(paused, 1)
+        client.set(key, 1)
+        client_id, links_lost = client.client_id(), total(other, "links_lost")
+        process = cluster.servers[paused].process
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        assert client.wait(1, 10) == 0
+        assert total(other, "links_lost") == links_lost
+        client.connection.send_command("WAIT", 1, 0)
+        until(lambda: other.client_unblock(client_id))
+        assert client.connection.read_response() == 0
+        assert total(other, "links_lost") == links_lost
+        # The late answers to the first two commands must not count for the third.
+        client.connection.send_command("WAIT", 2, 0)
+        process.send_signal(signal.SIGCONT)
+        assert client.connection.read_response() == 2
 
 
 def test_a_message_of_a_script_reaches_subscribers_on_all_nodes(cluster):

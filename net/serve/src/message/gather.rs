@@ -41,7 +41,7 @@ pub enum Recipient {
     Place { connection: ConnectionId, sequence: u32, barrier: bool },
     /// A command or transaction under locks, one of whose commands is on whole databases.
     Step { coordinator: u32 },
-    /// The command has begun anew: what is still to come of it is not wanted.
+    /// The command has begun anew or timed out: what is still to come of it is not wanted.
     Nobody,
 }
 

@@ -1,5 +1,7 @@
 //! This file implements WAIT, with which a client asks how many replicas have its writes. The primary of each shard
-//! that the client has written to answers for that shard.
+//! that the client has written to answers for that shard. The client's lane answers 0 if a primary stays silent.
+
+use std::collections::BTreeMap;
 
 use ringlane_base::{LaneId, Millis, Owners, Shard};
 use ringlane_cluster_copies::PendingAck;
@@ -7,6 +9,10 @@ use ringlane_cluster_copies::stream::Number;
 
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
+
+/// How long the primaries have to report their counts after a WAIT has ended. An idle primary notices the timeout only
+/// at its next tick, and its answer has to travel.
+const GRACE_MS: u64 = 100;
 
 /// The WAIT commands that this lane answers as a primary. `Mark` identifies the writes to one shard.
 pub struct ReplicaWaits<Mark = PendingAck> {
@@ -103,6 +109,36 @@ impl<Mark> ReplicaWaits<Mark> {
     }
 }
 
+/// The times at which this lane stops waiting for primaries to answer its clients' WAIT commands.
+#[derive(Default)]
+pub struct WaitDeadlines {
+    by_gather: BTreeMap<u32, Millis>,
+}
+
+impl WaitDeadlines {
+    /// Notes that a WAIT ends at this time, unless it already ends earlier.
+    pub fn end_at(&mut self, gather: u32, end: Millis) {
+        let deadline = end.plus(GRACE_MS);
+        self.by_gather.entry(gather).and_modify(|it| *it = deadline.min(*it)).or_insert(deadline);
+    }
+
+    /// Forgets a WAIT that all primaries have answered, because its number will be reused.
+    pub fn forget(&mut self, gather: u32) {
+        self.by_gather.remove(&gather);
+    }
+
+    /// Removes and returns the gathers whose deadlines have passed.
+    #[inline]
+    pub fn take_overdue(&mut self, now: Millis) -> Vec<u32> {
+        let mut overdue = Vec::new();
+        self.by_gather.retain(|gather, deadline| {
+            overdue.extend((now >= *deadline).then_some(*gather));
+            now < *deadline
+        });
+        overdue
+    }
+}
+
 /// Groups the shards that a client has written to by their owners.
 pub fn by_owner(
     written: impl Iterator<Item = Shard>,
@@ -145,6 +181,18 @@ mod tests {
         assert!(waits.release(|shard| 1 + shard.index(), Millis(9999)).is_empty());
         let outputs = waits.release(|shard| 2 + shard.index(), Millis(9999));
         assert_eq!(describe(outputs), ["post to 1: wait 7 has 2"]);
+    }
+
+    #[test]
+    fn an_unanswered_wait_is_overdue_once_after_its_earliest_end() {
+        let mut deadlines = WaitDeadlines::default();
+        for (gather, end) in [(1, 50), (1, 900), (2, 900), (2, 50), (3, 50)] {
+            deadlines.end_at(gather, Millis(end));
+        }
+        deadlines.forget(3);
+        assert!(deadlines.take_overdue(Millis(49 + GRACE_MS)).is_empty());
+        assert_eq!(deadlines.take_overdue(Millis(50 + GRACE_MS)), [1, 2]);
+        assert!(deadlines.take_overdue(Millis(9999)).is_empty());
     }
 
     #[test]

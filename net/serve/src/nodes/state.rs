@@ -12,7 +12,7 @@ use crate::io::ring::ConnectionId;
 use crate::message::shared::Shared;
 use crate::nodes::held::HeldWork;
 use crate::nodes::link::{Due, Link, Links};
-use crate::nodes::replica_waits::ReplicaWaits;
+use crate::nodes::replica_waits::{ReplicaWaits, WaitDeadlines};
 use crate::nodes::replication::{Parts, Replication};
 use crate::nodes::required_acks::PendingReplies;
 use crate::nodes::scripts::ScriptSync;
@@ -33,6 +33,7 @@ pub struct Nodes {
     pub(super) pending_replies: PendingReplies,
     pub(super) unconfirmed: UnconfirmedOutput,
     pub(super) replica_waits: ReplicaWaits,
+    pub(super) wait_deadlines: WaitDeadlines,
     pub(super) script_sync: ScriptSync,
     pub(super) usage: UsageReporter,
     /// Counts the work that failed with `Failure::Unknown`.
@@ -65,6 +66,7 @@ impl Nodes {
             pending_replies: PendingReplies::default(),
             unconfirmed: UnconfirmedOutput::default(),
             replica_waits: ReplicaWaits::new(lane),
+            wait_deadlines: WaitDeadlines::default(),
             script_sync: ScriptSync::default(),
             usage: UsageReporter::default(),
             unknown: 0,

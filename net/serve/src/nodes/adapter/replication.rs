@@ -52,6 +52,17 @@ impl LaneState {
         let Some(replicas) = nodes.replication.replicas() else { return };
         let outputs = nodes.replica_waits.release(|mark| replicas.replicas_caught_up(mark), now);
         self.apply_outputs(outputs);
+
+        let Some(nodes) = &mut self.nodes else { return };
+        for gather in nodes.wait_deadlines.take_overdue(now) {
+            // The client moves to a new gather. The old one keeps its number until the primary answers or is lost, so
+            // that a late answer cannot count for another command.
+            let old = self.gathers.get(gather);
+            let to = std::mem::replace(&mut old.to, Recipient::Nobody);
+            let new = Gather { to, version: old.version, remaining: 1, kind: Kind::Replicas(0) };
+            let new = self.gathers.insert(new);
+            self.on_awaited(new, 0);
+        }
     }
 
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
@@ -175,6 +186,9 @@ impl LaneState {
         let (to, kind) = (self.reserve(id, true), Kind::Replicas(u32::MAX));
         let gather = self.gathers.insert(Gather { to, version, remaining: lanes.len(), kind });
         let timeout_ms = Some(timeout_ms).filter(|timeout| *timeout > 0);
+        if let (Some(nodes), Some(timeout_ms)) = (&mut self.nodes, timeout_ms) {
+            nodes.wait_deadlines.end_at(gather, nodes.now.plus(timeout_ms));
+        }
         for (lane, shards) in lanes {
             let wanted = Await { gather, shards, replicas, timeout_ms };
             if lane == self.lane {
@@ -220,6 +234,7 @@ impl LaneState {
             self.outbox.post(lane, LaneMessage::Enough { gather });
         }
         nodes.replica_waits.cut_short(self.lane, gather);
+        nodes.wait_deadlines.end_at(gather, nodes.now);
         true
     }
 
@@ -232,7 +247,13 @@ impl LaneState {
 
     /// Takes one lane's answer to a WAIT by a client of this lane.
     pub fn on_awaited(&mut self, gather: u32, replicas: u32) {
-        self.gathers.get(gather).add_replicas(replicas);
+        let parts = self.gathers.get(gather);
+        parts.add_replicas(replicas);
+        if parts.remaining == 0
+            && let Some(nodes) = &mut self.nodes
+        {
+            nodes.wait_deadlines.forget(gather);
+        }
         self.finish_gather(gather);
     }
 }
