@@ -1,6 +1,7 @@
 # This file runs a three-node cluster on one host, for trying it out. In production, run one node on each host.
 #   export RINGLANE_CLUSTER_PASSWORD=$(openssl rand -hex 24)
 #   RINGLANE_REQUIREPASS=secret docker compose -f packaging/compose.cluster.yaml up
+# Add RINGLANE_LAYOUT=single for one primary with two replicas.
 name: ringlane-cluster
 
 x-node: &node
@@ -24,6 +25,9 @@ x-node: &node
 
 x-environment: &environment
   RINGLANE_JOIN: cache1,cache2,cache3
+  # Choose `single` if your programs expect one Redis server, with transactions and scripts over any keys.
+  # Choose `spread` if the data or the load must grow beyond one node.
+  RINGLANE_LAYOUT: ${RINGLANE_LAYOUT:-spread}
   # Without this setting, each node starts a lane for every CPU of the host.
   RINGLANE_LANES: "2"
   RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:?set it to the password that clients send}

@@ -77,6 +77,10 @@ spec:
                 fieldRef: {fieldPath: metadata.namespace}
             - name: RINGLANE_JOIN
               value: ringlane-0.ringlane-nodes,ringlane-1.ringlane-nodes,ringlane-2.ringlane-nodes
+            # Choose `single` if your programs expect one Redis server, with transactions and scripts over any keys.
+            # Choose `spread` if the data or the load must grow beyond one node.
+            - name: RINGLANE_LAYOUT
+              value: spread
             # Keep this equal to the CPU request below. Without it, a pod starts a lane for every CPU of its host.
             - name: RINGLANE_LANES
               value: "1"

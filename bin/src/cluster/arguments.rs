@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use ringlane_cluster_control::NODE_PORT_OFFSET;
+use ringlane_cluster_control::{Layout, NODE_PORT_OFFSET};
 use ringlane_settings::{parse_bytes, variable};
 
 use super::command::{Action, Asking};
@@ -22,10 +22,11 @@ Examples:
   ringlane cluster status
   ringlane cluster status --wait              wait until a restarted node has caught up
   ringlane cluster drain cache2               move the data off cache2 before you remove it
+  ringlane cluster layout single              make one node the primary of all keys
   ringlane cluster weights cache1=2 cache2=1  give cache1 twice the share of cache2";
 
 /// The name, the summary and the further help of each subcommand.
-const SUBCOMMANDS: [(&str, &str, &str); 7] = [
+const SUBCOMMANDS: [(&str, &str, &str); 8] = [
     ("status", "Show the cluster's health, its nodes and any warnings", ""),
     ("watch", "Show the status again whenever it changes", ""),
     (
@@ -51,6 +52,13 @@ const SUBCOMMANDS: [(&str, &str, &str); 7] = [
         "Set each node's share of the data",
         "A plain number is relative to the nodes that you do not name, which count as 1 each. A size, as in \
          cache1=16gb, is relative to their maxmemory. A node keeps its weight when it restarts.",
+    ),
+    (
+        "layout",
+        "Show the cluster's layout, or change it",
+        "With spread, every node is the primary of some shards. With single, one node is the primary of all keys and \
+         behaves like a standalone server. A change loses no write, and commands wait for a moment while it is \
+         made. If it cannot be made, the error says why and nothing changes.",
     ),
     (
         "takeover",
@@ -133,6 +141,10 @@ fn subcommand((name, about, more): (&'static str, &'static str, &'static str)) -
             .num_args(1..)
             .value_parser(weight)
             .help("A node and its weight: a number relative to the other nodes, or a size"),
+        "layout" => Arg::new("layout")
+            .value_name("LAYOUT")
+            .value_parser(Layout::ALL.map(Layout::name))
+            .help("The new layout"),
         _ => return command,
     };
     command.arg(argument)
@@ -178,6 +190,7 @@ pub fn read(matches: &ArgMatches) -> Result<Asking, String> {
             "weights" => Action::Weights {
                 weights: options.get_many("weights").expect("it is required").cloned().collect(),
             },
+            "layout" => Action::Layout { layout: text("layout") },
             "takeover" => Action::Takeover,
             _ => unreachable!("clap accepts no other subcommand"),
         },

@@ -57,6 +57,10 @@ pub enum Action {
     Weights {
         weights: Vec<(String, u64)>,
     },
+    /// Changes the layout, or without one prints it.
+    Layout {
+        layout: Option<String>,
+    },
     Takeover,
 }
 
@@ -92,6 +96,20 @@ impl Asking {
                 };
                 let weights = weights.iter().map(id).collect::<Result<_, String>>()?;
                 self.ask(Question::Weights { weights })?
+            }
+            Action::Layout { layout: None } => {
+                let status = self.ask(Question::Status)?;
+                if !self.json {
+                    return Ok(format!(
+                        "{}\n",
+                        report::layout(&status).ok_or_else(|| report::summary(&status))?
+                    ));
+                }
+                status
+            }
+            Action::Layout { layout: Some(layout) } => {
+                self.status_of_leader()?;
+                self.ask(Question::Layout { layout: layout.clone() })?
             }
             Action::Takeover => {
                 let status = self.ask(Question::Takeover)?;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringlane_cluster_control::{
-    Address, Handle, Leadership, NODE_PORT_OFFSET, Observer, Options, find_hash_seed,
+    Address, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options, find_hash_seed,
 };
 use ringlane_http::ClusterStatus;
 use ringlane_serve::{Lanes, Server, Stopper};
@@ -51,6 +51,7 @@ pub fn options(settings: &Arc<Settings>, cluster: &ClusterSettings) -> Result<Op
         },
         lanes: start.lanes as u16,
         weight: cluster.weight,
+        layout: Layout::named(cluster.layout).filter(|_| settings.was_layout_given()),
     };
     options.hash_seed = find_hash_seed(&options).unwrap_or(options.hash_seed);
     Ok(options)

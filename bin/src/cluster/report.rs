@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use ringlane_cluster_control::{Health, NodeStatus, ShardsStatus, StandingStatus, Status};
+use ringlane_cluster_control::{Health, Layout, NodeStatus, ShardsStatus, StandingStatus, Status};
 
 const NO_LEADER: &str = "this node cannot reach a Raft leader and serves no keys. Either it is cut off, or a \
                          majority of the voters is down.";
@@ -53,7 +53,7 @@ fn warnings(status: &Status) -> Vec<String> {
     all.map(|warning| format!("! {warning}")).collect()
 }
 
-/// Returns the cluster's id, its capacity, and the nodes that its upgrade waits for.
+/// Returns the cluster's id, its layout, its capacity, and the nodes that its upgrade waits for.
 fn notes(status: &Status) -> Vec<String> {
     let id = status.cluster.iter().map(|id| format!("The cluster's id is {id}."));
     let capacity = status.capacity.iter().map(|capacity| {
@@ -64,7 +64,28 @@ fn notes(status: &Status) -> Vec<String> {
         let (protocol, nodes) = (status.protocol, status.old_nodes.join(", "));
         format!("The cluster stays at protocol {protocol} until these nodes are upgraded or removed: {nodes}.")
     });
-    id.chain(capacity).chain(upgrade).collect()
+    id.chain(layout_note(status)).chain(capacity).chain(upgrade).collect()
+}
+
+/// Returns the name of the layout, once the cluster has one. Nodes of protocol 2 have only `spread` and do not name it.
+pub fn layout(status: &Status) -> Option<&str> {
+    status.layout.as_deref().or((status.shards.led > 0).then_some(Layout::Spread.name()))
+}
+
+fn is_single(status: &Status) -> bool {
+    layout(status) == Some(Layout::Single.name())
+}
+
+fn layout_note(status: &Status) -> Option<String> {
+    let layout = layout(status)?;
+    let primary = status.nodes.iter().find(|node| is_single(status) && node.leads > 0);
+    Some(match (&status.next_layout, primary) {
+        (Some(next), _) => format!("The layout is changing from {layout} to {next}."),
+        (None, Some(node)) => {
+            format!("The layout is {layout}, and {} is the primary.", node.address)
+        }
+        (None, None) => format!("The layout is {layout}."),
+    })
 }
 
 fn shard_count(count: usize) -> String {
@@ -209,10 +230,10 @@ fn table(status: &Status) -> String {
         [
             node.node.clone(),
             node.address.clone(),
-            state(node).to_owned(),
+            state(status, node).to_owned(),
             raft_role(status, node).to_owned(),
             node.lanes.to_string(),
-            format!("{share}%"),
+            if is_single(status) { "-".to_owned() } else { format!("{share}%") },
             node.leads.to_string(),
             format!("{}{incoming}{outgoing}", node.copies),
             node.memory
@@ -238,7 +259,7 @@ fn table(status: &Status) -> String {
     table
 }
 
-fn state(node: &NodeStatus) -> &'static str {
+fn state(status: &Status, node: &NodeStatus) -> &'static str {
     match (node.standing, node.lives) {
         (StandingStatus::Removed, _) => "removed",
         (_, Some(false)) => "down",
@@ -246,6 +267,11 @@ fn state(node: &NodeStatus) -> &'static str {
         // It waits for another node that can take its replicas.
         (StandingStatus::Drains, _) if node.keeps > 0 => "waiting",
         (StandingStatus::Drains, _) => "drained",
+        (StandingStatus::Serves, Some(true))
+            if is_single(status) && node.copies + node.takes == 0 =>
+        {
+            "spare"
+        }
         (StandingStatus::Serves, Some(true)) => "up",
         // Only the Raft leader knows which nodes are running.
         (StandingStatus::Serves, None) => "unknown",

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringlane_cluster_control::{FailureTimeout, LiveOptions, Setting, Timeouts};
+use ringlane_cluster_control::{FailureTimeout, Layout, LiveOptions, Setting, Timeouts};
 use ringlane_settings::{Id, LiveSettings, ROWS, Secret, Settings};
 use sha2::{Digest, Sha256};
 
@@ -45,6 +45,10 @@ impl LiveOptions for NodeSettings {
             failure: failure.expect("the setting has the same range"),
             forget_after_seconds: live.forget_after_seconds,
         }
+    }
+
+    fn adopt_layout(&self, layout: Layout) {
+        self.settings.show_layout(layout.name());
     }
 
     fn adopt(&self, setting: Setting) {

@@ -1,5 +1,6 @@
-//! Defines the requests and replies behind `ringlane cluster status`, `found`, `drain`, `remove`, `weights`, `takeover`
-//! and `watch`. They are sent as JSON, so that a command line of another version can read the fields that it knows.
+//! Defines the requests and replies behind `ringlane cluster status`, `found`, `drain`, `remove`, `weights`, `takeover`,
+//! `layout` and `watch`. They are sent as JSON, so that a command line of another version can read the fields that it
+//! knows.
 
 use std::io;
 use std::sync::Arc;
@@ -43,6 +44,10 @@ pub enum Question {
     /// Starts a new generation of the cluster from the shard table of the node that is asked, after a majority of the
     /// voters is lost.
     Takeover,
+    /// Changes the layout to `single` or `spread`, and is answered when the change has ended.
+    Layout {
+        layout: String,
+    },
 }
 
 /// A request from an operator, or one that another node has forwarded.
@@ -87,6 +92,10 @@ pub struct Status {
     pub protocol: u16,
     /// The nodes that have not offered the newest protocol, while the cluster uses an older one.
     pub old_nodes: Vec<String>,
+    /// `spread` or `single`. None if the node does not know it yet.
+    pub layout: Option<String>,
+    /// The layout to which the cluster is changing.
+    pub next_layout: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

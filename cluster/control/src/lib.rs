@@ -53,6 +53,8 @@ pub use admin_api::{
 pub use disk::DiskError;
 pub use hash_seed::find_hash_seed;
 pub use live::{LiveOptions, PlainOptions, Timeouts};
+pub use ringlane_cluster_core::Layout;
+pub use ringlane_cluster_core::referral::{Endpoint, Referral};
 pub use ringlane_cluster_core::settings::{FailureTimeout, Setting};
 pub use ringlane_cluster_core::topology::Address;
 #[doc(hidden)]
@@ -86,6 +88,8 @@ pub struct Options {
     pub lanes: u16,
     /// Its share of the data relative to the other nodes.
     pub weight: u64,
+    /// The layout of a new cluster, if the operator has named one.
+    pub layout: Option<Layout>,
 }
 
 /// Why a node cannot start. Each message is one line that says what to change.
@@ -301,7 +305,8 @@ fn open_listeners(options: &Options) -> Result<Vec<TcpListener>, StartError> {
     options.listen.iter().map(open).collect()
 }
 
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+/// Opens a listener that does not block.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {

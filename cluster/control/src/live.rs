@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::settings::{FORGET_AFTER_SECONDS, FailureTimeout, Setting};
 
 /// The settings that apply to the whole cluster.
@@ -34,6 +35,9 @@ pub trait LiveOptions: Debug + Send + Sync {
 
     /// Adopts a cluster-wide value, so that the node shows the value that is in effect.
     fn adopt(&self, setting: Setting);
+
+    /// Does the same for the layout.
+    fn adopt_layout(&self, _: Layout) {}
 }
 
 /// Options that are kept in memory, for a caller that has no settings of its own.

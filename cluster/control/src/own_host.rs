@@ -82,6 +82,7 @@ mod tests {
         let listen =
             addresses.iter().map(|address| SocketAddr::new(address.parse().unwrap(), 16379));
         let options = Options {
+            layout: None,
             dir: "/nowhere".into(),
             listen: listen.collect(),
             source: None,

@@ -1,10 +1,12 @@
 //! Plans the placement of replicas on the Raft leader. New replicas are added first, and old ones are dropped only once
-//! the new ones are in sync. `ring.rs` computes the target placement.
+//! the new ones are in sync. `ring.rs` computes the target placement of the layout `spread`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{Member, NodeId, SHARD_COUNT, Shard};
+use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Version};
 use crate::lane_assignment::{self, Place};
+use crate::layout::STREAM_LANE;
 use crate::lease::Grants;
 use crate::ring::{self, Host};
 use crate::row::{Assignment, IN_SYNC_MIN, Row, Step};
@@ -43,6 +45,8 @@ pub struct Planner {
     hosts: Vec<(Host, u16)>,
     /// For each shard, the lanes that should hold it, the primary first.
     wanted: Vec<Vec<Place>>,
+    /// The `LayoutState::since` of the rows that `wanted` was computed for.
+    since: Version,
     takes_max: usize,
 }
 
@@ -63,7 +67,7 @@ impl Planner {
     /// A planner whose limits are in proportion to a table of so many shards. Simulations have few.
     pub fn for_shards(shards: usize) -> Self {
         let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(REPLICAS);
-        Self { hosts: Vec::new(), wanted: Vec::new(), takes_max }
+        Self { hosts: Vec::new(), wanted: Vec::new(), since: Version::default(), takes_max }
     }
 
     /// What should change next; at most one step a shard.
@@ -75,11 +79,16 @@ impl Planner {
     ) -> Vec<RowChange> {
         let hosts = hosts(table, grants);
         let lanes = |host: &Host| (*host, table.node(host.node).map_or(1, |facts| facts.lanes));
-        if !hosts.iter().map(lanes).eq(self.hosts.iter().copied()) || !holds(Rule::KeepPlacement) {
+        let is_current = self.since == table.layout().since()
+            && hosts.iter().map(lanes).eq(self.hosts.iter().copied());
+        if table.is_single() {
+            let place = |(_, row)| place_single(row, table, &hosts, grants, obstacles);
+            self.wanted = table.rows().map(place).collect();
+        } else if !is_current || !holds(Rule::KeepPlacement) {
             let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
             self.wanted = lane_assignment::assignment(table, &ring::place(&now, &hosts, REPLICAS));
-            self.hosts = hosts.iter().map(lanes).collect();
         }
+        (self.hosts, self.since) = (hosts.iter().map(lanes).collect(), table.layout().since());
         self.steps(table, grants, obstacles)
     }
 
@@ -163,6 +172,50 @@ fn hosts(table: &Topology, grants: &Grants) -> Vec<Host> {
         && all.len() - staying.len() > REPLICAS - IN_SYNC_MIN
         && holds(Rule::StoppingNodesHoldNothing);
     if is_scaling_down && !staying.is_empty() { staying } else { all }
+}
+
+/// A node's claim to a place in the row of the layout `single`, the strongest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Primary,
+    InSync,
+    Syncing,
+    Spare,
+    /// A member that is leaving or has too little memory stays only if no spare can replace it.
+    Unfit,
+}
+
+/// Chooses the members of the layout `single`, with the primary first. Members keep their roles for as long as they are
+/// hosts, because a new primary closes connections and a new replica copies everything. The largest spare fills a gap.
+fn place_single(
+    row: &Row,
+    table: &Topology,
+    hosts: &[Host],
+    grants: &Grants,
+    obstacles: &Obstacles,
+) -> Vec<Place> {
+    let rank = |&Host { node, weight }: &Host| {
+        let is_its = |it: &&Assignment| it.member.node == node && !table.is_gone(it.member);
+        let fits = !obstacles.replicas_max.contains_key(&node);
+        let claim = match row.assignments.iter().find(is_its) {
+            Some(it) if it.leaves => Claim::Unfit,
+            Some(it) if row.primary == Some(it.member) => Claim::Primary,
+            Some(it) if it.in_sync => Claim::InSync,
+            Some(_) if fits => Claim::Syncing,
+            Some(_) => Claim::Unfit,
+            None if fits && stays_up(node, grants) => Claim::Spare,
+            None => return None,
+        };
+        Some((
+            claim,
+            !grants.has_lease(node),
+            obstacles.broken_links_of(node),
+            Reverse(weight),
+            node,
+        ))
+    };
+    let ranked: BTreeSet<_> = hosts.iter().filter_map(rank).collect();
+    ranked.into_iter().take(REPLICAS).map(|(.., node)| (node, STREAM_LANE)).collect()
 }
 
 /// The nodes that hold the shard and are not leaving it, with the primary first.

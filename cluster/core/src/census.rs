@@ -63,7 +63,7 @@ impl Census {
         census.nodes.extend(table.nodes().map(|(node, _)| (node, Holdings::default())));
         let serving = table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves).count();
         let wanted = REPLICAS.min(serving).max(1);
-        for (shard, row) in table.rows() {
+        for (shard, row) in table.shards() {
             let counts = |member: &Member| !table.is_gone(*member) && is_there(member.node);
             let in_sync = row.in_sync().filter(counts).count();
             let shards = &mut census.shards;

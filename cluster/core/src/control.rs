@@ -9,6 +9,7 @@ use ringlane_base::Millis;
 use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::ids::{Epoch, Member, NodeId, Shard};
+use crate::layout::Layout;
 use crate::leader::{AGAIN_MS, Leader};
 use crate::lease::{Answer, Grants, LeaseHolder, LogIndex, Question, Round};
 use crate::replication::GroupId;
@@ -104,6 +105,8 @@ pub struct Control {
     sent: BTreeMap<Shard, (RowChange, Millis)>,
     /// How many nodes this one has bootstrapped the cluster for.
     founders: usize,
+    /// The layout that this node gives a new cluster.
+    first_layout: Layout,
 }
 
 impl Control {
@@ -120,12 +123,30 @@ impl Control {
             announced_at: None,
             sent: BTreeMap::new(),
             founders: 0,
+            first_layout: Layout::default(),
         }
     }
 
     /// Says for how many nodes this one has bootstrapped the cluster. It is not settled before they have all joined.
     pub fn expect(&mut self, founders: usize) {
         self.founders = founders;
+    }
+
+    /// Sets the layout that the cluster gets if this node is its Raft leader before any shard has begun.
+    pub fn bootstrap_as(&mut self, layout: Layout) {
+        self.first_layout = layout;
+    }
+
+    /// Begins a change of the layout, if this node is the Raft leader. The outcome shows in the table.
+    pub fn change_layout(&mut self, layout: Layout, now: Millis) {
+        if let Some(leadership) = &mut self.leadership {
+            leadership.change_layout(layout, &self.table, now);
+        }
+    }
+
+    /// Whether this node is the Raft leader and is changing the layout.
+    pub fn changes_layout(&self) -> bool {
+        self.leadership.as_ref().is_some_and(|it| it.changes_layout(&self.table))
     }
 
     pub fn table(&self) -> &Topology {
@@ -226,9 +247,12 @@ impl Control {
                 }
             }
             ControlInput::Heard => {
-                let entry =
-                    self.leadership.as_mut().and_then(|leadership| leadership.asked_for(now));
-                out.extend(entry.map(ControlOutput::Propose));
+                if let Some(leadership) = &mut self.leadership {
+                    out.extend(leadership.asked_for(now).map(ControlOutput::Propose));
+                    out.extend(
+                        leadership.layout_step(&self.table, now).map(ControlOutput::Propose),
+                    );
+                }
             }
             ControlInput::Resign => self.lease_holder.resign(),
             ControlInput::Lanes(index) => {
@@ -364,6 +388,8 @@ impl Control {
             self.tell_leader(ControlMessage::Here(self.facts.clone()), now, out);
         }
         let Some(leadership) = &mut self.leadership else { return };
+        leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
+        out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
         if !leadership.is_due((&self.table, self.read), now) {
             return;
         }

@@ -35,6 +35,10 @@ pub enum Layout {
 impl Layout {
     pub const ALL: [Self; 2] = [Self::Spread, Self::Single];
 
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|layout| layout.name() == name)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Spread => "spread",
@@ -99,6 +103,11 @@ impl LayoutState {
     #[inline]
     pub fn next(&self) -> Option<Layout> {
         self.next
+    }
+
+    /// The number of shards, which is the same in both layouts.
+    pub fn shards(&self) -> usize {
+        self.shards.into()
     }
 
     /// Counts the steps that have been applied.

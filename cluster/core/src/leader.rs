@@ -9,6 +9,8 @@ use crate::balance::{self, Obstacles, Planner};
 use crate::census::Census;
 use crate::failover::Reports;
 use crate::ids::{NodeId, Shard, Start};
+use crate::layout::{Layout, STREAM_ROW};
+use crate::layout_driver::LayoutDriver;
 use crate::lease::{Answer, Grants, LogIndex, Question, Round};
 use crate::rules::{Rule, holds};
 use crate::settings::SettingsChange;
@@ -35,6 +37,9 @@ pub struct Leader {
     inherited: Option<LogIndex>,
     reports: Reports,
     planner: Planner,
+    layout: LayoutDriver,
+    /// No shard may begin yet, because a new cluster does not have its layout.
+    awaits_first_layout: bool,
     usages: Usages,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
@@ -68,7 +73,7 @@ struct Circumstances {
 impl Leader {
     pub fn new(table: &Topology) -> Self {
         let mut leader =
-            Self { planner: Planner::for_shards(table.rows().count()), ..Self::default() };
+            Self { planner: Planner::for_shards(table.layout().shards()), ..Self::default() };
         leader.follow((table, LogIndex::default()));
         leader
     }
@@ -148,6 +153,37 @@ impl Leader {
         is_due
     }
 
+    /// Gives a cluster in which no shard has begun its layout.
+    pub fn bootstrap_as(
+        &mut self,
+        layout: Layout,
+        (table, read): (&Topology, LogIndex),
+        now: Millis,
+    ) {
+        let state = table.layout();
+        self.awaits_first_layout =
+            state.version() == 0 && state.current() != layout && !table.has_begun();
+        // The table of an old cluster also looks new while its log is being replayed.
+        let is_current = self.inherited.is_some_and(|inherited| read >= inherited);
+        if self.awaits_first_layout && is_current && table.is_upgraded() {
+            self.change_layout(layout, table, now);
+        }
+    }
+
+    pub fn change_layout(&mut self, layout: Layout, table: &Topology, now: Millis) {
+        self.layout.request(layout, table, now);
+        self.idle_with = None;
+    }
+
+    pub fn changes_layout(&self, table: &Topology) -> bool {
+        self.awaits_first_layout || self.layout.is_busy(table)
+    }
+
+    /// An entry with the next step of a change of the layout.
+    pub fn layout_step(&mut self, table: &Topology, now: Millis) -> Option<Entry> {
+        self.layout.step(table, now).map(Entry::Layout)
+    }
+
     /// An entry with the pending requests of primaries.
     pub fn asked_for(&mut self, now: Millis) -> Option<Entry> {
         if self.awaited_since.is_some() || self.asked.is_empty() {
@@ -173,6 +209,14 @@ impl Leader {
 
     pub fn obstacles(&self, table: &Topology) -> Obstacles {
         let fitting = table.nodes().filter_map(|(node, _)| {
+            if table.is_single() {
+                let is_in_sync = table
+                    .row(STREAM_ROW)?
+                    .in_sync()
+                    .any(|it| it.node == node && !table.is_gone(it));
+                let is_too_small = self.usages.is_too_small(node, table.primary(STREAM_ROW)?.node);
+                return (is_too_small && !is_in_sync).then_some((node, 0));
+            }
             // Any number above that of the shards means the same.
             Some((node, self.usages.replicas_max(node).filter(|it| *it < table.rows().count())?))
         });
@@ -218,14 +262,20 @@ impl Leader {
         self.replicas = census.nodes.iter().map(|(node, it)| (*node, it.replicas)).collect();
         let mut changes = self.reports.plan(table, grants);
         changes.extend(std::mem::take(&mut self.asked).into_values());
-        let moves = self.planner.plan(table, grants, &circumstances.obstacles);
+        let may_move = !self.changes_layout(table);
+        let moves = if may_move {
+            self.planner.plan(table, grants, &circumstances.obstacles)
+        } else {
+            Vec::new()
+        };
         let all_known = table.nodes().all(|(node, facts)| {
             facts.standing == Standing::Removed || grants.may_be_primary(node).is_some()
         });
         // A failover waits for the replicas' reports, which are not among the circumstances.
         let fails_over =
             table.rows().any(|(_, it)| it.primary.is_none() && !it.assignments.is_empty());
-        let is_idle = all_known && !fails_over && changes.is_empty() && moves.is_empty();
+        let is_idle =
+            may_move && all_known && !fails_over && changes.is_empty() && moves.is_empty();
         self.idle_with = is_idle.then_some(circumstances);
         // Moves wait for nodes that cannot keep up with the log.
         if !table.nodes().any(|(node, _)| grants.lags(node) && !grants.resigns(node)) {

@@ -8,7 +8,7 @@
 //! | `ids.rs` | identifiers: nodes and their starts, members, shards, epochs, versions |
 //! | `topology.rs`, `row.rs` | the shard table, and how an entry of the Raft log changes it |
 //! | `settings.rs`, `upgrade.rs` | the settings of the whole cluster, and when its protocol is raised |
-//! | `layout.rs` | the layouts `spread` and `single`, and the steps from one to the other |
+//! | `layout.rs`, `layout_driver.rs` | the layouts `spread` and `single`, and the steps from one to the other |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
@@ -22,6 +22,7 @@
 //! | `election.rs` | when to start a Raft election, and when a leader falls silent |
 //! | `bootstrap.rs` | how nodes that start together form one cluster |
 //! | `forward.rs` | whether a forwarded request can be retried after a link is lost |
+//! | `referral.rs` | the primary that a node names to Sentinel clients |
 //! | `interface.rs` | the interface between a node's lanes and its control plane |
 //! | `wire.rs` | bytes that come from a disk or another node, read within bounds |
 //!
@@ -42,8 +43,10 @@ pub mod interface;
 pub mod lane;
 mod lane_assignment;
 pub mod layout;
+pub mod layout_driver;
 mod leader;
 pub mod lease;
+pub mod referral;
 pub mod replication;
 pub mod ring;
 pub mod row;

@@ -127,6 +127,21 @@ impl Topology {
         self.layout.current() == Layout::Single
     }
 
+    /// How many shards each row stands for.
+    pub fn shards_per_row(&self) -> usize {
+        if self.is_single() { self.layout.shards() } else { 1 }
+    }
+
+    /// Every shard with the row that covers it.
+    pub fn shards(&self) -> impl Iterator<Item = (Shard, &Row)> {
+        Shard::all().zip(self.rows.iter().cycle()).take(self.layout.shards())
+    }
+
+    /// Whether any shard has ever had a primary.
+    pub fn has_begun(&self) -> bool {
+        self.rows.iter().any(|row| !row.assignments.is_empty())
+    }
+
     /// Whether a member of a row keeps the data that its node had under the previous layout.
     pub fn inherits(&self, shard: Shard, member: Member) -> bool {
         let assignment = self.row(shard).and_then(|row| row.assignment(member));

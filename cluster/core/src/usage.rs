@@ -24,6 +24,8 @@ pub struct NodeMemory {
     pub evicts: bool,
     pub primary_keys: u64,
     pub replica_keys: u64,
+    /// The keys in databases other than 0, which only the layout `single` has.
+    pub other_database_keys: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +36,9 @@ pub struct Usage {
 }
 
 fields! {
-    NodeMemory { maxmemory, resident, data, data_max, room, evicts, primary_keys, replica_keys }
+    NodeMemory {
+        maxmemory, resident, data, data_max, room, evicts, primary_keys, replica_keys, other_database_keys
+    }
 }
 
 impl Wire<'_> for Usage {
@@ -95,6 +99,16 @@ impl Usages {
         Some(replicas.saturating_add(usize::try_from(more).unwrap_or(usize::MAX)))
     }
 
+    /// Whether a node is known to have no room for all keys of a primary that cannot evict.
+    pub fn is_too_small(&self, node: NodeId, primary: NodeId) -> bool {
+        self.memory(node).zip(self.memory(primary)).is_some_and(|(own, primary)| {
+            // A node with the primary's limit is always tried, because the same keys never take exactly the same memory.
+            let is_smaller = primary.maxmemory == 0 || own.maxmemory < primary.maxmemory;
+            let room = own.room.saturating_add(own.data);
+            !primary.evicts && own.maxmemory > 0 && is_smaller && room < primary.data
+        })
+    }
+
     /// The capacity of a cluster with so many shards, while each node holds `replicas` of them. None means that no
     /// node with data has a limit.
     pub fn capacity(&self, shards: usize, replicas: impl Fn(NodeId) -> usize) -> Option<Capacity> {
@@ -139,6 +153,19 @@ mod tests {
         assert_eq!(capacity, Some(Capacity { bytes: 1000, limited_by: NodeId(2) }));
         let broken = usages.broken_links(|node| node.0 != 4);
         assert_eq!(broken, BTreeSet::from([(NodeId(1), NodeId(2))]));
+    }
+
+    #[test]
+    fn a_node_is_too_small_only_for_a_primary_that_cannot_evict() {
+        for (data, evicts, expected) in
+            [(900, false, true), (900, true, false), (400, false, false)]
+        {
+            let (mut usages, mut primary) = (Usages::default(), usage(data, 1000, evicts, &[]));
+            primary.memory.maxmemory = 2;
+            usages.note(NodeId(1), primary, 1);
+            usages.note(NodeId(2), usage(200, 500, false, &[]), 0);
+            assert_eq!(usages.is_too_small(NodeId(2), NodeId(1)), expected);
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@ const CELL = 10
 
 /** @typedef {{ resident: number, maxmemory: number, 'primary-keys': number, 'replica-keys': number }} Memory */
 /** @typedef {{ node: string, address: string, standing: string, lives: boolean | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
-/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, capacity?: { bytes: number, 'limited-by': string } | null }} Status */
+/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, capacity?: { bytes: number, 'limited-by': string } | null }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
 /** @param {NodeStatus} node */
@@ -85,6 +85,7 @@ export class Cluster {
     /** @param {string} title @param {(row: Row) => number} of @param {boolean} [isMinor] */
     const number = (title, of, isMinor) => ({ title, isMinor, isNumber: true, order: of, show: (/** @type {Row} */ row) => count(of(row)) })
     this.sentence = element('p', { class: 'sentence' })
+    this.layout = element('p', { class: 'hint' })
     this.capacity = element('p', { class: 'hint' })
     this.warnings = element('ul', { class: 'warnings' })
     this.table = new Table('Nodes', [
@@ -102,7 +103,7 @@ export class Cluster {
     this.map = shape('svg', { class: 'shards', role: 'img' })
     this.here = element('p', { class: 'hint' }, 'Each cell is a shard of 16 slots, in the colour of its primary\'s node.')
     this.map.addEventListener('pointermove', event => this.point(event))
-    const nodes = new Panel('Nodes', { hint: 'Lag: changes on this server that the replicas on another node still lack' }, this.table.node, this.capacity)
+    const nodes = new Panel('Nodes', { hint: 'Lag: changes on this server that the replicas on another node still lack' }, this.table.node, this.layout, this.capacity)
     const shards = new Panel('Primaries of the shards', {}, this.map, this.here)
     this.parts = element('div', { hidden: true }, this.warnings, nodes.node, shards.node)
     this.node = element('div', { class: 'view' }, this.sentence, this.parts)
@@ -136,7 +137,8 @@ export class Cluster {
     for (const line of [this.line, this.sentence]) line.classList.toggle('bad', !isWhole)
     const alone = this.rows.filter(({ alone, standing }) => alone > 0 && standing !== 'removed' && status.nodes.length > 1)
       .map(lastReplicas)
-    const { capacity } = status
+    const { capacity, layout } = status
+    write(this.layout, layout ? `The layout is ${layout}.` : '')
     write(this.capacity, capacity ? `The cluster holds up to ${bytes(capacity.bytes)} of data; the memory of ${capacity['limited-by']} limits it.` : '')
     this.warnings.replaceChildren(...[...alone, ...status.troubles].map(text => element('li', {}, text)))
     this.table.update(this.rows)

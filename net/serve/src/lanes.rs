@@ -8,6 +8,7 @@ use std::sync::{Arc, PoisonError};
 use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{self, Link, Published, Report};
+use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
 use ringlane_command::table;
 use ringlane_resp::write_command;
@@ -188,6 +189,14 @@ impl Lanes {
         table.is_none_or(|published| published.table.can_spare(published.me.node))
     }
 
+    /// Where this node of a cluster sends Sentinel clients. None for a standalone server.
+    pub fn referral(&self) -> Option<Referral> {
+        let cluster_state = self.0.cluster_state.as_ref()?;
+        let has_lease = clock::since_boot() < cluster_state.writes_until();
+        let published = cluster_state.newer_than(0);
+        Some(published.map(|it| Referral::of(&it, has_lease)).unwrap_or_default())
+    }
+
     /// Whether this node of a cluster has any key, as a primary or as a replica.
     pub fn holds_keys(&self) -> bool {
         let usage =
@@ -252,8 +261,9 @@ impl interface::Lanes for Lanes {
     }
 
     fn usage(&self) -> Usage {
-        let LaneUsage { maxmemory, primary_keys, replica_keys, unreached, .. } =
-            self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
+        let LaneUsage {
+            maxmemory, primary_keys, replica_keys, other_database_keys, unreached, ..
+        } = self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
         let outlook = self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner).outlook();
         let memory = NodeMemory {
             maxmemory,
@@ -264,6 +274,7 @@ impl interface::Lanes for Lanes {
             evicts: outlook.can_evict,
             primary_keys,
             replica_keys,
+            other_database_keys,
         };
         Usage { memory, unreached }
     }

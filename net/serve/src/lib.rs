@@ -51,4 +51,5 @@ pub use message::inbox::Caller;
 pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
+pub use ringlane_command::REDIS_VERSION;
 pub use server::{LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_with_hash_seed};

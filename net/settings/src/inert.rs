@@ -173,8 +173,8 @@ inert! {
     "enable-protected-configs" Start Choice(|| vec!["no", "yes", "local"]), "no", "No setting lets a client write files of its choice";
     "loadmodule" Load Only { value: "", refusal: "modules are not supported. Remove loadmodule" }, "",
         "Modules are not supported";
-    "sentinel" Load Only { value: "no", refusal: "Sentinel is not supported. Remove sentinel; a cluster that is formed with `--join` fails over by itself" }, "no",
-        "Sentinel is not supported. A cluster (`join`) fails over by itself";
+    "sentinel" Load Only { value: "no", refusal: "Ringlane does not run as a Sentinel process. Remove sentinel; a cluster that is formed with `--join` fails over by itself, and answers Sentinel clients at sentinel-port" }, "no",
+        "A cluster (`join`) fails over by itself, and answers Sentinel clients at `sentinel-port`";
 
     // Threads and timing.
     "io-threads" Start Integer { min: 1, max: 1024 }, "1", "`lanes` sets the number of threads that serve clients";

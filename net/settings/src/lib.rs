@@ -29,7 +29,7 @@ pub use inert::INERT;
 pub use kind::{BindAddress, BufferLimit, BufferLimits, Invalid, Kind, Value, format_cores};
 pub use live::{
     Advertise, AlertSettings, Bound, ClusterSettings, HttpPort, HttpSettings, Io, LiveSettings,
-    LogLevel, Secret, StartSettings, UnixSocket,
+    LogLevel, Secret, SentinelSettings, StartSettings, UnixSocket,
 };
 pub use reference::reference;
 pub use renames::{Rename, RenameRules};

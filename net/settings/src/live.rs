@@ -182,6 +182,7 @@ pub struct StartSettings {
     pub databases: u8,
     /// None: the node serves alone.
     pub cluster: Option<ClusterSettings>,
+    pub sentinel: Option<SentinelSettings>,
     /// Where relative paths begin.
     pub directory: PathBuf,
     /// None: standard error.
@@ -201,6 +202,25 @@ pub struct ClusterSettings {
     pub announce_host: Option<String>,
     /// Its part of the data, against the others'.
     pub weight: u64,
+    /// The name of the layout.
+    pub layout: &'static str,
+}
+
+/// The listener for Sentinel clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SentinelSettings {
+    pub port: u16,
+    /// The names under which clients ask for the primary.
+    pub names: Vec<String>,
+}
+
+impl SentinelSettings {
+    fn of(values: &Values) -> Option<Self> {
+        let port = values.integer(Id::SentinelPort) as u16;
+        let names =
+            values.text(Id::SentinelNames).split([',', ' ', '\t']).filter(|name| !name.is_empty());
+        (port > 0).then(|| Self { port, names: names.map(str::to_owned).collect() })
+    }
 }
 
 /// A socket in the file system.
@@ -332,6 +352,7 @@ impl ClusterSettings {
             node_port: Some(values.integer(Id::NodePort) as u16).filter(|port| *port > 0),
             announce_host: (!host.is_empty()).then(|| host.to_owned()),
             weight: if weight > 0 { weight } else { values.bytes(Id::Maxmemory).max(1) },
+            layout: values.choice(Id::Layout),
         })
     }
 }
@@ -480,6 +501,7 @@ impl StartSettings {
             lane_ports_are_given: values.integer(Id::LanePortBase) != 0,
             databases: values.integer(Id::Databases) as u8,
             cluster: ClusterSettings::of(values),
+            sentinel: SentinelSettings::of(values),
             directory: directory.to_owned(),
             logfile: path(Id::Logfile),
             daemonize: values.flag(Id::Daemonize),

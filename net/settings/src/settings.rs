@@ -253,6 +253,16 @@ impl Settings {
         &self.differing.capped
     }
 
+    /// Whether `layout` was given at the start.
+    pub fn was_layout_given(&self) -> bool {
+        self.differing.has_layout
+    }
+
+    /// Makes CONFIG show the layout that the cluster has.
+    pub fn show_layout(&self, name: &'static str) {
+        lock(&self.values).0[Id::Layout as usize] = Value::Choice(name);
+    }
+
     /// Memory that the machine allows, in bytes.
     pub fn machine(&self) -> &Machine {
         &self.machine

@@ -173,6 +173,8 @@ pub(crate) struct Differing {
     pub without_effect: Vec<String>,
     /// `name value` of each setting that was capped at its maximum.
     pub capped: Vec<String>,
+    /// Whether `layout` was given. The cluster's layout overrides it.
+    pub has_layout: bool,
 }
 
 /// Overrides `values` by these entries, in their order.
@@ -212,6 +214,7 @@ pub(crate) fn apply(
             },
         })?;
         bind_is_given |= row.position == Id::Bind as usize && !is_presumed;
+        differing.has_layout |= row.position == Id::Layout as usize;
         let is_said = matches!(row.kind, Kind::User) || differing.without_effect.contains(&name);
         if row.group == Group::Inert && !is_said {
             differing.without_effect.push(name);

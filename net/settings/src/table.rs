@@ -234,6 +234,12 @@ settings! {
 
     Join "join" Cluster Start Text, Fixed(""),
         "Lists the nodes of the cluster as host or host:port, with their main ports, separated by commas or spaces. A name may resolve to several nodes. Use the same list on every node. If it is empty, the server runs standalone";
+    Layout "layout" Cluster Start Choice(|| vec!["spread", "single"]), Fixed("spread"),
+        "Selects the layout of a new cluster. With `spread` every node is the primary of some shards. With `single` one node is the primary of all keys and behaves like a standalone server. A node that joins a cluster adopts its layout, which `ringlane cluster layout` changes";
+    SentinelPort "sentinel-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
+        "Sets the port at which Sentinel clients can ask for the primary, usually 26379. It needs no password and gives no access to keys. Use the same distance from `port` on every node. 0 disables it";
+    SentinelNames "sentinel-names" Cluster Start Words, Fixed("mymaster"),
+        "Lists the names under which Sentinel clients find the primary, separated by commas or spaces";
     NodePort "node-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets the port for other nodes and for `ringlane cluster`. 0 uses `port` + 10000";
     AnnounceHost "announce-host" Cluster Start Host, Fixed(""),
@@ -257,7 +263,7 @@ settings! {
     KeepLastUpdated "keep-last-updated" Memory Live Flag, Fixed("no"),
         "Records when each key was last written, for OBJECT LASTUPDATED and HTTP, at a cost of 8 bytes per key. With `no`, only writes over HTTP record it";
     Databases "databases" Memory Start CappedInteger { min: 1, max: 128 }, Fixed("16"),
-        "Sets the number of databases that SELECT can choose from. A cluster always has one";
+        "Sets the number of databases that SELECT can choose from. A cluster with the layout `spread` has one";
 
     HashMaxListpackEntries "hash-max-listpack-entries" Types Live CappedInteger { min: 0, max: PACKED_MAX }, Fixed("128"),
         "Sets the maximum number of fields of a hash in the compact encoding";

@@ -32,14 +32,14 @@ const BYTES_MIN: u64 = 1 << 20;
 /// How long a node waits for the Raft leader's status before it returns its own view.
 const STATUS_MAX: Duration = Duration::from_millis(1200);
 /// How long a change may take, ...
-const CHANGE_MAX: Duration = Duration::from_secs(5);
+pub const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// ... and how long a node waits for the Raft leader to confirm it. The command line waits longer.
 const CHANGED_MAX: Duration = Duration::from_secs(7);
 
 const IN_CLUSTER: &str = "the node is already in a cluster";
 
 /// The error for a change that may still be committed.
-const UNKNOWN: &str =
+pub const UNKNOWN: &str =
     "the change was not confirmed, but may still take effect: check `ringlane cluster status`";
 
 /// A `watch` request, which is answered when the shard table is newer than `version` or at `until`.
@@ -81,12 +81,21 @@ impl Node {
                 }
                 return Ok(());
             }
+            // A Raft leader of protocol 2 would not understand the request, so this node refuses it.
+            Question::Layout { layout } if !self.old_nodes().is_empty() => {
+                self.change_layout(&layout, answer);
+                return Ok(());
+            }
             question if !is_leader && !passed_on => {
                 self.pass_on(question, answer);
                 return Ok(());
             }
             Question::Status | Question::Watch { .. } => {
                 self.send_status(answer);
+                return Ok(());
+            }
+            Question::Layout { layout } => {
+                self.change_layout(&layout, answer);
                 return Ok(());
             }
             Question::Drain { node } => {
@@ -171,14 +180,16 @@ impl Node {
         };
         let Some(leader) = leader else { return send_reply(answer, &mine) };
         let (links, asked) = (self.links.clone(), Asked { question, passed_on: true });
-        let me = self.record.identity;
+        let (me, layout) = (self.record.identity, self.layout_name());
         tokio::spawn(async move {
             let request = Request::Admin(write(&asked));
             let reply = timeout(longest, links.ask(leader.node, &request)).await;
             if let Ok(Some(Answer::Admin(reply))) = reply {
                 let known = |status: Status| {
                     let is_settled = status.is_settled && counts_with(me, &status.nodes);
-                    Status { is_settled, ..status }
+                    // A Raft leader of protocol 2 names no layout.
+                    let layout = status.layout.or(layout);
+                    Status { is_settled, layout, ..status }
                 };
                 send_reply(answer, &read_reply(&reply).map(known));
             } else {

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 use ringlane_cluster_core::census::Census;
 use ringlane_cluster_core::control::Control;
+use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::settings::SettingsChange;
-use ringlane_cluster_core::{Entry, Epoch, NodeFacts, NodeId, RowChange, Standing, Step, Topology};
+use ringlane_cluster_core::{
+    Entry, Layout, Member, NodeFacts, NodeId, Row, RowChange, Standing, Step, Topology,
+};
 
 use super::settings::words;
 use super::status::{broken_link, main_port};
@@ -59,19 +62,62 @@ fn log_node(node: NodeId, facts: &NodeFacts, before: Option<&NodeFacts>) {
 
 fn log_lost_shards(changes: &[RowChange], table: &Topology) {
     let is_lost = |change: &&RowChange| {
-        let had_primary = |version, epoch| version == change.version && epoch != Epoch::default();
-        matches!(change.step, Step::Begin(_))
-            && table.row(change.shard).is_some_and(|row| had_primary(row.version, row.epoch))
+        let had_primary = |row: &Row| row.version == change.version && !row.assignments.is_empty();
+        matches!(change.step, Step::Begin(_)) && table.row(change.shard).is_some_and(had_primary)
     };
     let lost: Vec<String> =
         changes.iter().filter(is_lost).map(|change| change.shard.number().to_string()).collect();
-    if !lost.is_empty() {
+    if !lost.is_empty() && table.is_single() {
+        tracing::warn!(
+            "data was lost: all shards start empty because none of their replicas is left"
+        );
+    } else if !lost.is_empty() {
         let more = if lost.len() > SHARDS_NAMED_MAX { " and others" } else { "" };
         tracing::warn!(
             "data was lost: {} shards start empty because none of their replicas is left (shards {}{more})",
             lost.len(),
             lost[..lost.len().min(SHARDS_NAMED_MAX)].join(", ")
         );
+    }
+}
+
+/// What the log reports about the layout. An entry may be refused, and a failover aborts a change, so the tables before
+/// and after an entry are compared.
+#[derive(Clone, Copy)]
+pub struct LayoutFacts {
+    current: Layout,
+    next: Option<Layout>,
+    /// The primary of the layout `single`.
+    primary: Option<Member>,
+}
+
+impl LayoutFacts {
+    pub fn of(table: &Topology) -> Self {
+        let primary = table.primary(STREAM_ROW).filter(|_| table.is_single());
+        Self { current: table.layout().current(), next: table.layout().next(), primary }
+    }
+
+    /// Logs how a later table differs.
+    pub fn log_changes(self, table: &Topology) {
+        let now = Self::of(table);
+        let layout = now.current.name();
+        match (self.next, now.next) {
+            _ if self.current != now.current => {
+                tracing::info!("the cluster now uses layout {layout}")
+            }
+            (None, Some(next)) => {
+                tracing::info!("the cluster is changing its layout to {}", next.name())
+            }
+            (Some(_), None) => {
+                tracing::warn!("the change of the layout was aborted, so it is still {layout}")
+            }
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+        if let Some(Member { node, .. }) = now.primary.filter(|it| self.primary != Some(*it))
+            && let Some(facts) = table.node(node)
+        {
+            tracing::info!("node {} at {} is now the primary", name(node), main_port(facts));
+        }
     }
 }
 

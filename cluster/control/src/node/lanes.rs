@@ -68,6 +68,7 @@ impl Node {
             return;
         }
         self.reported_at = now;
+        self.adopt_layout();
         let (usage, table) = (self.lanes.usage(), self.control.table());
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);

@@ -16,6 +16,7 @@
 //! | `guests.rs` | which peers are accepted |
 //! | `answers.rs` | the requests of `ringlane cluster` |
 //! | `takeover.rs` | whether this node may take over the cluster |
+//! | `layout.rs` | requests to change the layout |
 //! | `status.rs` | the cluster's status |
 
 mod answers;
@@ -25,6 +26,7 @@ mod generation;
 mod guests;
 mod joining;
 mod lanes;
+mod layout;
 mod leading;
 mod members;
 mod reading;
@@ -43,7 +45,7 @@ use ringlane_cluster_core::control::{Control, ControlInput, ControlOutput};
 use ringlane_cluster_core::election::{Election, TICK_MS};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Lanes;
-use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology};
+use ringlane_cluster_core::{Layout, NodeFacts, NodeId, Standing, Start, Topology};
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
@@ -59,6 +61,7 @@ use events::EventLog;
 use generation::Generation;
 use joining::Joining;
 pub use joining::names as names_of_join;
+use layout::LayoutRequest;
 use leading::StepDown;
 use settings::SettingsSync;
 
@@ -87,6 +90,9 @@ pub struct Node {
     version_base: u64,
     version: u64,
     watchers: Vec<Watcher>,
+    layout_request: Option<LayoutRequest>,
+    /// The cluster's layout as this node's settings show it.
+    adopted_layout: Option<Layout>,
     event_log: EventLog,
     settings: SettingsSync,
     reported_at: Millis,
@@ -159,6 +165,8 @@ impl Node {
             version_base: 1,
             version: 0,
             watchers: Vec::new(),
+            layout_request: None,
+            adopted_layout: None,
             event_log: EventLog::default(),
             settings: SettingsSync::new(options.live.timeouts()),
             reported_at: Millis(0),
@@ -269,6 +277,7 @@ impl Node {
         let voters = self.look_at_log().await?;
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
+        self.control.bootstrap_as(self.options.layout.unwrap_or_default());
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.look_at_lease();
@@ -276,6 +285,7 @@ impl Node {
         self.change_members();
         self.step_down_if_leaving(&voters);
         self.answer_watchers();
+        self.answer_layout_request();
         Ok(())
     }
 

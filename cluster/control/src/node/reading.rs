@@ -7,7 +7,7 @@ use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::{Entry, NodeId, Standing};
 
 use super::Node;
-use super::events::log_entry;
+use super::events::{LayoutFacts, log_entry};
 use crate::clock;
 use crate::raft::{News, index_of};
 use crate::transport::node_address;
@@ -24,10 +24,15 @@ impl Node {
                         continue;
                     };
                     // Without a lease the node may be replaying old entries, which should not be logged.
-                    if self.control.may_write(clock::now()) {
+                    let is_news = self.control.may_write(clock::now());
+                    if is_news {
                         log_entry(&entry, self.control.table());
                     }
+                    let before = LayoutFacts::of(self.control.table());
                     self.step(ControlInput::Committed(index, &entry)).await;
+                    if is_news {
+                        before.log_changes(self.control.table());
+                    }
                     match entry {
                         Entry::Node { node, .. } => self.learn_nodes(Some(node))?,
                         Entry::Settings(_) => self.learn_hash_seed(),

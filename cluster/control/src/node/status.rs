@@ -29,6 +29,9 @@ const NOT_CAUGHT_UP: &str = "this node has no keys and has not caught up with a 
                              list of nodes may be empty or outdated: start the other voters. If they are lost, run \
                              `ringlane cluster takeover` at one node, preferably one that has not restarted";
 
+const AWAITS_UPGRADE: &str = "the cluster cannot begin with the layout single while it has nodes of an older version: \
+                              upgrade them";
+
 impl Node {
     /// What this node knows of the cluster.
     pub fn status(&self) -> Status {
@@ -82,6 +85,9 @@ impl Node {
             warnings.push(NOT_CAUGHT_UP.to_owned());
         }
         let old_nodes = self.old_nodes();
+        if self.control.changes_layout() && !old_nodes.is_empty() {
+            warnings.push(AWAITS_UPGRADE.to_owned());
+        }
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
@@ -102,9 +108,17 @@ impl Node {
                 .collect(),
             protocol: table.settings().map_or(PROTOCOL_OLDEST, |settings| settings.protocol),
             old_nodes,
+            layout: self.layout_name(),
+            next_layout: table.layout().next().map(|it| it.name().to_owned()),
         };
         status.health = Some(status.judge());
         status
+    }
+
+    /// The name of the cluster's layout, once that is decided.
+    pub fn layout_name(&self) -> Option<String> {
+        let table = self.control.table();
+        table.has_begun().then(|| table.layout().current().name().to_owned())
     }
 
     /// Whether the applied shard table records the current start of this node.
@@ -137,7 +151,7 @@ impl Node {
     /// Answers how many shards have no replica besides this node's on a node that runs and stays.
     pub fn count_last_replicas(&self, answer: oneshot::Sender<usize>) {
         let (table, me) = (self.control.table(), self.me());
-        let holders = table.rows().map(|(_, row)| {
+        let holders = table.shards().map(|(_, row)| {
             row.in_sync().filter(|it| !table.is_gone(*it)).map(|it| it.node).collect::<Vec<_>>()
         });
         let mine: Vec<Vec<NodeId>> = holders.filter(|nodes| nodes.contains(&me)).collect();

@@ -1,4 +1,5 @@
 //! The pure state machines of a cluster.
 
 mod bootstrap;
+mod layout;
 mod topology;

@@ -33,6 +33,8 @@ pub struct LaneUsage {
     pub maxmemory: u64,
     pub primary_keys: u64,
     pub replica_keys: u64,
+    /// The keys in databases other than 0.
+    pub other_database_keys: u64,
     pub unreached: Vec<NodeId>,
     /// The primary of some shard is among the lanes that it cannot reach.
     pub misses_primary: bool,
@@ -117,6 +119,7 @@ impl SharedClusterState {
             all.maxmemory = usage.maxmemory;
             all.primary_keys += usage.primary_keys;
             all.replica_keys += usage.replica_keys;
+            all.other_database_keys += usage.other_database_keys;
             all.unreached.extend(&usage.unreached);
             all.misses_primary |= usage.misses_primary;
         }

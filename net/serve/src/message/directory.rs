@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, SLOTS_PER_SHARD, Shard};
+use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing};
@@ -84,7 +85,7 @@ impl Primaries {
         let Published { table, me, .. } = published;
         let mut primaries = Self::default();
         let mut found: BTreeMap<(NodeId, LaneId), Primary> = BTreeMap::new();
-        for (shard, row) in table.rows() {
+        for (shard, row) in table.shards() {
             primaries.epoch = primaries.epoch.max(row.epoch.0);
             let owner = table.primary(shard);
             match owner {
@@ -96,8 +97,8 @@ impl Primaries {
                 continue;
             };
             let holds = || {
-                let lane = ringlane_base::owners::lane_in_runs(shard, facts.lanes);
-                Member { node: me.node, start: me.start, lane }
+                let member = Member { node: me.node, start: me.start, lane: LaneId(0) };
+                Member { lane: table.layout().lane_of(member, facts.lanes, shard), ..member }
             };
             let member = owner.unwrap_or_else(holds);
             let lane = match unit {
@@ -206,7 +207,11 @@ impl Directory {
         let own = census.nodes.get(&me).copied().unwrap_or_default();
         let has_none = |node: NodeId| census.nodes.get(&node).is_none_or(|has| has.replicas == 0);
         let serving = table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves);
-        let missing = serving.filter(|(node, _)| has_none(*node)).count();
+        let (empty, holding): (Vec<_>, Vec<_>) = serving.partition(|(node, _)| has_none(*node));
+        // The spares of the layout `single` are meant to be empty.
+        let vacancies =
+            if table.is_single() { REPLICAS.saturating_sub(holding.len()) } else { usize::MAX };
+        let missing = empty.len().min(vacancies);
         let (shards, replica_nodes) = (census.shards, self.replica_nodes());
         Counts { nodes, missing, shards, unreached: 0, own, replica_nodes }
     }
@@ -218,7 +223,7 @@ impl Directory {
             return 0;
         }
         let table = &self.published.table;
-        let primaries = table.rows().filter_map(|(shard, _)| table.primary(shard));
+        let primaries = table.shards().filter_map(|(shard, _)| table.primary(shard));
         primaries.filter(|primary| nodes.contains(&primary.node)).count()
     }
 

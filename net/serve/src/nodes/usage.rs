@@ -1,6 +1,6 @@
 //! This file prepares the lane's periodic report to the control plane: its keys, and the nodes that it cannot reach.
 
-use ringlane_base::{Millis, Shard};
+use ringlane_base::{Database, Millis, Shard};
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Role, Store};
 
@@ -42,6 +42,7 @@ impl UsageReporter {
             maxmemory: maxmemory.unwrap_or(0),
             primary_keys,
             replica_keys,
+            other_database_keys: keys.saturating_sub(store.len(Database(0)) as u64),
             misses_primary: has_primary_among(topology, &missing),
             unreached: missing.iter().map(|member| member.node).collect(),
         })

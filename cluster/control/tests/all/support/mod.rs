@@ -151,6 +151,7 @@ impl Cluster {
                 lane_port: 0,
             };
             let options = Options {
+                layout: None,
                 dir: directory.path().join(at.to_string()),
                 listen: vec![switchboard.behind(at)],
                 source: Some(switchboard.source(at)),

@@ -1,0 +1,94 @@
+"""Tests the Sentinel port, with redis-py's Sentinel client and with raw bytes."""
+
+import socket
+
+import pytest
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+from cluster import PATIENCE_SECONDS, free_port, until
+from nodes import PASSWORD, Cluster, connect
+from server import Server
+
+
+def named_by(port):
+    with connect(port) as client:
+        address = client.execute_command("SENTINEL", "get-master-addr-by-name", "mymaster")
+    return address and int(address[1])
+
+
+def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
+    with Cluster(tmp_path, layout="single") as cluster:
+        for port in cluster.ports:
+            cluster.start(port, sentinel_port=port + 9)
+        cluster.wait_until_replicated(cluster.ports[0])
+        addresses = [("127.0.0.1", port + 9) for port in cluster.ports]
+        once = {"retry": Retry(ConstantBackoff(0), 0)}
+        sentinel = redis.Sentinel(addresses, min_other_sentinels=2, sentinel_kwargs=once)
+        retry = Retry(ConstantBackoff(0.1), 10 * PATIENCE_SECONDS)
+        client = sentinel.master_for("mymaster", password=PASSWORD, db=3, retry=retry)
+        assert client.pipeline().set("a", 1).set("b", 2).execute() == [True, True]
+        until(lambda: client.wait(2, 1000) == 2)
+
+        _, old = sentinel.discover_master("mymaster")
+        witness, other = (port for port in cluster.ports if port != old)
+        others = connect(witness + 9).sentinel_sentinels("mymaster")
+        assert {it["port"] for it in others} == {old + 9, other + 9}
+        events = connect(witness + 9).pubsub()
+        events.subscribe("+switch-master")
+        events.psubscribe("*")
+        assert [events.get_message(timeout=PATIENCE_SECONDS)["data"] for _ in range(2)] == [1, 2]
+
+        cluster.kill(old)
+        assert client.mget("a", "b") == [b"1", b"2"]
+        assert client.set("c", 3)
+        _, new = sentinel.discover_master("mymaster")
+        for kind in ("message", "pmessage"):
+            event = events.get_message(timeout=PATIENCE_SECONDS)
+            assert event["type"] == kind
+            assert event["data"].decode() == f"mymaster 127.0.0.1 {old} 127.0.0.1 {new}"
+
+        cluster.kill(other)
+        until(lambda: named_by(witness + 9) is None)
+
+
+@pytest.fixture(scope="module")
+def server():
+    port = free_port()
+    with Server(sentinel_port=port, sentinel_names="one,two") as server:
+        server.sentinel = ("127.0.0.1", port)
+        yield server
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_standalone_server_names_itself_under_each_name(server, protocol):
+    options = {"protocol": protocol, "password": "any", "client_name": "test"}
+    sentinel = redis.Sentinel([server.sentinel], sentinel_kwargs=options)
+    assert sentinel.discover_master("one") == ("127.0.0.1", server.port)
+    assert sentinel.slave_for("two").ping()
+    assert sentinel.sentinels[0].info()["redis_mode"] == "sentinel"
+
+
+@pytest.mark.parametrize(
+    ("sent", "reply"),
+    [
+        (b"\r\nPING\r\n" * 200, b"+PONG\r\n" * 200),
+        (b"ROLE", b"*2\r\n$8\r\nsentinel\r\n"),
+        (b"GET key", b"-ERR unknown command 'get'"),
+        (b"HELLO 4", b"-NOPROTO"),
+        (b"SENTINEL", b"-ERR"),
+        (b"SENTINEL FAILOVER one", b"-ERR unknown subcommand"),
+        (b"SENTINEL MASTER three", b"-ERR No such master with that name\r\n"),
+        (b"SENTINEL GET-MASTER-ADDR-BY-NAME three", b"*-1\r\n"),
+        (b"UNSUBSCRIBE", b"*3\r\n$11\r\nunsubscribe\r\n$-1\r\n:0\r\n"),
+        (b"SUBSCRIBE " + b"x" * 129, b"-ERR the Sentinel port allows"),
+        (b"*1\r\n$5000", b"-ERR Protocol error"),
+        (b"*1000", b"-ERR Protocol error"),
+    ],
+    ids=lambda text: text[:24].decode(),
+)
+def test_replies(server, sent, reply):
+    with socket.create_connection(server.sentinel, PATIENCE_SECONDS) as connection:
+        connection.sendall(sent + b"\r\nQUIT\r\n")
+        assert connection.makefile("rb").read().startswith(reply)
