@@ -17,6 +17,7 @@ use crate::ending::{PidFile, SignalHandler};
 use crate::limits;
 use crate::logs::Destination;
 use crate::mapped;
+use crate::sentinel;
 use crate::signals::Signals;
 use crate::systemd;
 
@@ -45,6 +46,10 @@ pub fn serve(
         None => HttpListeners::none(),
     };
     let (server, node) = start_server(settings)?;
+    if let Err(reason) = sentinel::start(settings, &server) {
+        end(server);
+        return Err(reason);
+    }
     let cluster = node.as_ref().map(Node::status);
     let http = match http.serve(settings, server.lanes(), cluster) {
         Ok(http) => http,

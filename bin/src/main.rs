@@ -18,6 +18,7 @@ mod machine;
 mod manual;
 mod mapped;
 mod ping;
+mod sentinel;
 mod signals;
 mod systemd;
 mod top;
