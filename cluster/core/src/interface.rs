@@ -55,6 +55,8 @@ pub enum Report {
     /// A lane needs a connection to a remote one. Only the smaller member of the two connects, so the greater one sends
     /// it an invitation.
     Connect { lane: LaneId, to: Member, carries: Carries },
+    /// A lane needs one more connection to the primary, to relay a client over it.
+    Relay { lane: LaneId, to: Member },
 }
 
 /// How many reports are taken at a time.
@@ -77,6 +79,12 @@ pub trait Lanes: Send + Sync {
     fn reports(&self) -> Vec<Report>;
 
     fn connected(&self, link: Link);
+
+    /// Answers `Report::Relay` with an authenticated connection, or with `None` if there is none.
+    fn relay_opened(&self, lane: LaneId, to: Member, socket: Option<OwnedFd>);
+
+    /// Another node relays a client with this encoded session. None of the client's bytes has been read yet.
+    fn serve_relayed(&self, socket: OwnedFd, session: Vec<u8>);
 
     /// A lane of another node needs a connection for requests, which this lane is to make.
     fn invited(&self, lane: LaneId, by: Member);

@@ -315,7 +315,7 @@ impl Node {
                 Report::Told { shard, member, epoch, last } => {
                     ControlMessage::Told { shard, member, epoch, last }
                 }
-                Report::Connect { .. } => continue, // Every lane reaches every other.
+                Report::Connect { .. } | Report::Relay { .. } => continue, // Every lane reaches every other.
             };
             self.tell(ControlInput::Lane(message), now, outputs);
         }

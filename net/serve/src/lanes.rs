@@ -103,13 +103,13 @@ impl Lanes {
     /// # Errors
     /// The socket, if the lane with the fewest clients has no room for it.
     pub fn serve(&self, socket: OwnedFd, speaks_for: Option<SpeaksFor>) -> Result<(), OwnedFd> {
-        let clients = self.0.lines.iter().map(|line| line.main_connections.load(Ordering::Relaxed));
-        let fewest = clients.enumerate().min_by_key(|(_, clients)| *clients);
-        let lane = LaneId(fewest.map_or(0, |(lane, _)| lane) as u16);
+        let lane = self.emptiest();
         self.0.post(lane, Message::Serve(socket, speaks_for)).map_err(|message| match message {
             Message::Serve(socket, _) => socket,
             Message::Run(_)
             | Message::Linked(_)
+            | Message::RelayOpened(..)
+            | Message::Relayed(..)
             | Message::Invited(_)
             | Message::Outcome(_)
             | Message::Written(_)
@@ -204,6 +204,13 @@ impl Lanes {
         usage.primary_keys + usage.replica_keys > 0
     }
 
+    /// The lane with the fewest main-port clients.
+    fn emptiest(&self) -> LaneId {
+        let clients = self.0.lines.iter().map(|line| line.main_connections.load(Ordering::Relaxed));
+        let fewest = clients.enumerate().min_by_key(|(_, clients)| *clients);
+        LaneId(fewest.map_or(0, |(lane, _)| lane) as u16)
+    }
+
     fn call(
         &self,
         lane: LaneId,
@@ -277,6 +284,16 @@ impl interface::Lanes for Lanes {
             other_database_keys,
         };
         Usage { memory, unreached }
+    }
+
+    fn relay_opened(&self, lane: LaneId, to: Member, socket: Option<OwnedFd>) {
+        // Without room the socket closes, and the lane asks for another.
+        let _ = self.0.post(lane, Message::RelayOpened(to, socket));
+    }
+
+    fn serve_relayed(&self, socket: OwnedFd, session: Vec<u8>) {
+        // Without room the socket closes, and with it the client's connection.
+        let _ = self.0.post(self.emptiest(), Message::Relayed(socket, session));
     }
 
     fn connected(&self, link: Link) {

@@ -40,6 +40,7 @@ mod tracking;
 mod wait;
 
 pub use admin::renames::rename_commands;
+pub use execute::scope::Scope;
 pub use io::address::SpeaksFor;
 pub use io::listeners::listen;
 #[cfg(fuzzing)]

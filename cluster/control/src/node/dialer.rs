@@ -1,18 +1,26 @@
 //! Opens the connections that lanes request. A lane that gets none asks again.
 
 use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{Carries, Link};
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::transport::{Links, Purpose, Request, Shared};
 
 /// The limits on connections that are being opened, and on those that are being opened or are queued.
 const DIALING_MAX: usize = 64;
 const WANTED_MAX: usize = 4096;
+
+/// The limit on relays that are being opened. It leaves room for other nodes among the primary's unproven connections.
+const RELAYS_DIALING_MAX: usize = 16;
+/// How long a relay waits for its turn to be opened.
+const RELAY_QUEUED_MAX: Duration = Duration::from_millis(500);
 
 type Wanted = BTreeSet<(LaneId, Member, Carries)>;
 
@@ -21,13 +29,15 @@ pub struct Dialer {
     shared: Arc<Shared>,
     links: Links,
     dialing: Arc<Semaphore>,
+    dialing_relays: Arc<Semaphore>,
     wanted: Arc<Mutex<Wanted>>,
 }
 
 impl Dialer {
     pub fn new(shared: Arc<Shared>, links: Links) -> Self {
         let dialing = Arc::new(Semaphore::new(DIALING_MAX));
-        Self { shared, links, dialing, wanted: Arc::default() }
+        let dialing_relays = Arc::new(Semaphore::new(RELAYS_DIALING_MAX));
+        Self { shared, links, dialing, dialing_relays, wanted: Arc::default() }
     }
 
     /// Connects a lane of this node with one elsewhere. Only the smaller member of the two calls, so that two
@@ -46,6 +56,25 @@ impl Dialer {
             }
             dialer.wanted().remove(&key);
         });
+    }
+
+    /// Opens a connection to the primary for a lane, which is told of a failure too.
+    pub fn open_relay(&self, lane: LaneId, to: Member) {
+        let dialer = self.clone();
+        tokio::spawn(async move {
+            let socket = dialer.dial_relay(to).await;
+            dialer.shared.lanes.relay_opened(lane, to, socket);
+        });
+    }
+
+    async fn dial_relay(&self, to: Member) -> Option<OwnedFd> {
+        let address = self.links.address_of(to.node)?;
+        let _turn = timeout(RELAY_QUEUED_MAX, self.dialing_relays.acquire()).await.ok()?;
+        let introduction = self.shared.introduction(Purpose::Relay { to });
+        let connected = self.shared.caller.connect(&address, &introduction).await;
+        let (stream, _) =
+            connected.inspect_err(|error| self.links.complain(to.node, error)).ok()?;
+        stream.into_std().ok().map(OwnedFd::from)
     }
 
     async fn dial(&self, lane: LaneId, to: Member, carries: Carries) {

@@ -25,7 +25,7 @@ impl Node {
                 .err()
                 .filter(|refusal| matches!(refusal, Refusal::OtherCluster(_))),
             Purpose::Speak { to } => self.refuses(introduction, to),
-            Purpose::Lane { to, .. } => {
+            Purpose::Lane { to, .. } | Purpose::Relay { to } => {
                 self.refuses(introduction, to.node).or_else(|| self.has_no_lane(to))
             }
         };

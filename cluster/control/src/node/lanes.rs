@@ -49,6 +49,7 @@ impl Node {
                     let told = ControlMessage::Told { shard, member, epoch, last };
                     self.step(ControlInput::Lane(told)).await;
                 }
+                Report::Relay { lane, to } => self.dialer.open_relay(lane, to),
                 Report::Connect { lane, to, carries } => {
                     let Identity { node, start } = self.record.identity;
                     self.dialer.connect(Member { node, start, lane }, to, carries);

@@ -26,6 +26,8 @@ pub enum Purpose {
     Speak { to: NodeId },
     /// To connect a lane of the calling node to a lane of the called one.
     Lane { from: LaneId, to: Member, carries: Carries },
+    /// To relay a client to the primary of the layout `single`. It exists from protocol 3 on.
+    Relay { to: Member },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,7 +134,7 @@ fields! {
 }
 
 choices! {
-    Purpose { 0 Ask 1 Speak { to } 2 Lane { from, to, carries } }
+    Purpose { 0 Ask 1 Speak { to } 2 Lane { from, to, carries } 3 Relay { to } }
     Refusal {
         1 NoCluster
         2 OtherCluster(cluster)

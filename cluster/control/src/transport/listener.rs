@@ -30,6 +30,9 @@ const CONNECTIONS_MAX: usize = 4096;
 /// An introduction: a host's name and some numbers.
 const INTRODUCTION_BYTES_MAX: usize = 1024;
 
+/// The session of a relayed client, which includes the names that the client has chosen.
+const SESSION_BYTES_MAX: usize = 1 << 20;
+
 /// The maximum number of concurrent requests on one connection.
 const OPEN_MAX: usize = 64;
 
@@ -128,7 +131,7 @@ async fn judge(
     verdict.await.map_err(|_| TransportError::Silent)
 }
 
-async fn serve(stream: TcpStream, introduction: Introduction, shared: Arc<Shared>) {
+async fn serve(mut stream: TcpStream, introduction: Introduction, shared: Arc<Shared>) {
     let Introduction { from, cluster, purpose } = introduction;
     let from = from.map(|peer| peer.identity);
     match (purpose, from, cluster) {
@@ -141,8 +144,14 @@ async fn serve(stream: TcpStream, introduction: Introduction, shared: Arc<Shared
             let peer = Member { node: from.node, start: from.start, lane };
             shared.lanes.connected(Link { lane: to.lane, peer, carries, socket: stream.into() });
         }
+        (Purpose::Relay { .. }, Some(_), _) => {
+            let session = timeout(IDLE_MAX, frame::read(&mut stream, SESSION_BYTES_MAX)).await;
+            if let (Ok(Ok(session)), Ok(stream)) = (session, stream.into_std()) {
+                shared.lanes.serve_relayed(stream.into(), session);
+            }
+        }
         // A peer without an identity is never accepted for these purposes.
-        (Purpose::Speak { .. } | Purpose::Lane { .. }, ..) => {}
+        (Purpose::Speak { .. } | Purpose::Lane { .. } | Purpose::Relay { .. }, ..) => {}
     }
 }
 

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use ringlane_command::{Access, Flags, Run, ServeCommand, renames, table};
 use ringlane_resp::limits::ARGS_MAX;
 use ringlane_resp::write_command;
+use ringlane_serve::Scope;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -18,6 +19,7 @@ const USUAL_BYTES: usize = 128;
 
 /// Commands encoded in RESP.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
 pub struct Batch {
     bytes: Vec<u8>,
     commands: usize,
@@ -29,6 +31,8 @@ pub struct Batch {
     unavailable: Option<String>,
     /// A command reports on what its connection did earlier, as WAIT does on its writes.
     looks_back: bool,
+    /// A command makes a replica in the layout `single` relay the connection to the primary.
+    needs_primary: bool,
 }
 
 impl Batch {
@@ -65,6 +69,7 @@ impl Batch {
             self.marks = true;
             return;
         };
+        self.needs_primary |= Scope::of(spec) == Scope::Primary;
         match spec.run {
             Run::Serve(ServeCommand::Multi) => self.in_transaction = true,
             Run::Serve(ServeCommand::Exec | ServeCommand::Discard) => self.in_transaction = false,
@@ -119,11 +124,16 @@ impl Batch {
         self.looks_back
     }
 
+    pub fn needs_primary(&self) -> bool {
+        self.needs_primary
+    }
+
     /// Adds the commands of another batch.
     pub fn append(&mut self, other: &Self) {
         self.bytes.extend_from_slice(&other.bytes);
         self.commands += other.commands;
         self.marks |= other.marks;
+        self.needs_primary |= other.needs_primary;
         self.unavailable = self.unavailable.take().or_else(|| other.unavailable.clone());
         self.looks_back |= other.looks_back;
         self.in_transaction = other.in_transaction;

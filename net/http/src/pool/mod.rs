@@ -27,7 +27,7 @@ tokio::task_local! {
     pub static CLIENT: SocketAddr;
 }
 
-/// The maximum number of idle connections.
+/// The maximum number of idle connections in each list.
 const IDLE_MAX: usize = 64;
 /// How long an idle connection is kept, unless `timeout` would make the lanes close it earlier.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -38,6 +38,8 @@ pub struct Pool {
     lanes: Lanes,
     memory: Arc<Memory>,
     idle: Arc<Mutex<Idle>>,
+    /// The connections for commands about this node. They are kept apart, because the others may be relayed.
+    idle_local: Arc<Mutex<Idle>>,
 }
 
 #[derive(Default)]
@@ -53,7 +55,7 @@ fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
 
 impl Pool {
     pub fn new(settings: Arc<Settings>, lanes: Lanes, memory: Arc<Memory>) -> Self {
-        Self { settings, lanes, memory, idle: Arc::default() }
+        Self { settings, lanes, memory, idle: Arc::default(), idle_local: Arc::default() }
     }
 
     /// Runs the commands in order and returns their replies.
@@ -62,12 +64,16 @@ impl Pool {
     /// There was no connection, it broke, or the answers took too long or too much memory. Some of the commands may
     /// have run.
     pub async fn ask(&self, batch: &Batch) -> Result<Answers, Problem> {
+        let idle = if batch.needs_primary() { &self.idle } else { &self.idle_local };
         self.in_time(async {
-            let mut connection =
-                if batch.needs_new_connection() { self.open().await? } else { self.take().await? };
+            let mut connection = if batch.needs_new_connection() {
+                self.open().await?
+            } else {
+                self.take(idle).await?
+            };
             let answers = connection.exchange(batch, &self.memory).await?;
             if batch.leaves_no_trace() {
-                self.keep(connection);
+                self.keep(idle, connection);
             }
             Ok(answers)
         })
@@ -94,10 +100,10 @@ impl Pool {
         LaneConnection::open(&self.lanes, &self.settings, &self.memory).await
     }
 
-    async fn take(&self) -> Result<LaneConnection, Problem> {
+    async fn take(&self, idle: &Mutex<Idle>) -> Result<LaneConnection, Problem> {
         let time = self.idle_time();
         loop {
-            let last = lock(&self.idle).connections.pop();
+            let last = lock(idle).connections.pop();
             match last {
                 Some((since, connection)) if since.elapsed() < time && connection.is_open() => {
                     connection.name_client();
@@ -109,14 +115,14 @@ impl Pool {
         }
     }
 
-    fn keep(&self, connection: LaneConnection) {
-        let mut idle = lock(&self.idle);
+    fn keep(&self, list: &Arc<Mutex<Idle>>, connection: LaneConnection) {
+        let mut idle = lock(list);
         if idle.connections.len() >= IDLE_MAX {
             return;
         }
         idle.connections.push((Instant::now(), connection));
         if !std::mem::replace(&mut idle.is_watched, true) {
-            tokio::spawn(watch(Arc::clone(&self.idle), self.idle_time()));
+            tokio::spawn(watch(Arc::clone(list), self.idle_time()));
         }
     }
 

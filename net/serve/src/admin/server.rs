@@ -95,6 +95,12 @@ fn parse_shutdown(args: Args<'_>) -> Result<Ending, CommandError> {
 /// as in Redis. In a cluster the other nodes take over first, unless it is to be NOW.
 pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let ending = parse_shutdown(args)?;
+    if state.connections.get(id).is_some_and(|connection| connection.session.is_relayed) {
+        return Err(CommandError::Fixed(
+            "ERR This connection is relayed to the primary, so SHUTDOWN would stop another node than \
+             the one you connected to. Send it on a new connection",
+        ));
+    }
     let cluster_state = state.shared.cluster_state.as_ref();
     let hands_over = cluster_state.is_some_and(SharedClusterState::resigns);
     if ending == Ending::Abort {

@@ -8,6 +8,7 @@ use ringlane_command::{CommandSpec, Flags, Run};
 
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
 use crate::clients::replies::{PendingSend, Replies, SendState};
+use crate::clients::upstream::Upstream;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::{ConnectionId, GENERATION_MASK};
@@ -105,6 +106,8 @@ pub struct Connection {
     pub tracking: Option<Box<Tracking>>,
     /// Another connection has its invalidations sent here.
     pub pinned: bool,
+    /// Set once the client is relayed to the primary.
+    pub upstream: Option<Box<Upstream>>,
 }
 
 impl Connection {
@@ -136,6 +139,7 @@ impl Connection {
             monitor: false,
             tracking: None,
             pinned: false,
+            upstream: None,
         }
     }
 
@@ -179,6 +183,20 @@ impl Connection {
             || self.transaction.is_some()
             || self.tracking.is_some()
             || !self.session.watched.is_empty()
+    }
+
+    /// In the layout `single`, whether the connection has to close when this node is not the primary.
+    pub fn depends_on_primary(&self) -> bool {
+        self.session.uses_primary
+            || self.is_bound()
+            || self.transaction.is_some()
+            || !self.session.watched.is_empty()
+    }
+
+    /// Whether the client is relayed, and the primary is not read until output has left.
+    #[inline]
+    pub fn has_paused_upstream(&self) -> bool {
+        self.upstream.as_ref().is_some_and(|upstream| !upstream.is_receiving())
     }
 
     pub fn socket(&self) -> RawFd {
@@ -263,6 +281,7 @@ impl Connection {
             + self.input.parser.pending_bytes()
             + self.buffers().map(|buffer| buffer.bytes.capacity()).sum::<usize>()
             + self.replies.place_bytes()
+            + self.upstream.as_ref().map_or(0, |it| it.buffer_bytes())
             + self.transaction.as_ref().map_or(0, |it| it.bytes());
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }
     }
@@ -332,7 +351,7 @@ impl Connection {
     /// Whether commands of the connection may be parsed and executed now.
     pub fn may_execute(&self) -> bool {
         self.phase == Phase::Open
-            && !self.waits_for.intersects(WaitsFor::COMMAND | WaitsFor::ANSWERS)
+            && !self.waits_for.intersects(WaitsFor::PRIMARY | WaitsFor::COMMAND | WaitsFor::ANSWERS)
             && self.leaving_for.is_none()
             && !self.is_owed_enough()
     }

@@ -95,6 +95,14 @@ impl Input {
         self.len() == 0
     }
 
+    /// Exchanges an empty buffer for the first piece of the input. Returns where the input begins in it.
+    pub fn take_piece(&mut self, buffer: &mut Vec<u8>) -> usize {
+        std::mem::swap(&mut self.bytes, buffer);
+        self.seen = 0;
+        self.take_from_backlog();
+        std::mem::take(&mut self.start)
+    }
+
     /// Takes back the bytes that a batch has parsed as far as `from`; `starved`: it needs more.
     pub fn take_back(&mut self, mut bytes: Vec<u8>, from: usize, starved: bool) {
         let mut from = from;

@@ -5,9 +5,11 @@ use bitflags::bitflags;
 bitflags! {
     /// Reasons why a connection's next commands are not executed, or its next bytes not read.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct WaitsFor: u8 {
+    pub struct WaitsFor: u16 {
         /// A command is under way that later ones of this connection must wait for.
         const COMMAND = 1;
+        /// Its next command waits at the gate for a primary, or all its input is relayed to one.
+        const PRIMARY = 1 << 8;
         /// That command runs on a helper thread. Commands that CLIENT PAUSE has held back wait for
         /// it, too.
         const HELPER = 1 << 1;

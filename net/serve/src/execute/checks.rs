@@ -53,6 +53,8 @@ impl ClientChecks {
 pub(super) struct LaneChecks {
     /// Some slots are locked, and commands for them must wait.
     pub has_locks: bool,
+    /// The node is not the primary, or has to hold commands back.
+    pub has_closed_gate: bool,
     /// `CLIENT PAUSE` may hold the command back.
     pub has_pause: bool,
     /// The command must be shown to the clients that have sent MONITOR.
@@ -66,6 +68,7 @@ impl LaneChecks {
     pub fn of(lane: &LaneState) -> Self {
         Self {
             has_locks: lane.locks.any(),
+            has_closed_gate: !lane.gate.is_open(),
             has_pause: lane.pause.is_some(),
             has_monitors: lane.monitors.any(),
             has_full_replica: lane.nodes.is_some() && !lane.pacer.refused().is_empty(),

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
+use crate::execute::admission::{Admission, admit};
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
@@ -36,6 +37,7 @@ use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
 use crate::nodes::required_acks::NO_REPLICAS;
+use crate::nodes::role::Role;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 
@@ -96,6 +98,13 @@ impl LaneState {
     fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &course.batch.commands[index];
+        if self.gate.role() != Role::Unrestricted {
+            match admit(self, call, false) {
+                Admission::Run => {}
+                Admission::Keep => return self.cut_before(command, course.batch, course.ring),
+                Admission::Drop => return,
+            }
+        }
         let connection = self.connections.get(id).expect("looked up by the caller");
         let queued = connection.transaction.is_some() && spec.is_queued();
         let owed = connection.replies.places_waiting() > 0;
@@ -306,7 +315,7 @@ impl LaneState {
 
     /// Refuses a command that may be one of a transaction, which then cannot run.
     #[cold]
-    fn turn_down(&mut self, id: ConnectionId, spec: &CommandSpec, error: CommandError) {
+    pub(super) fn turn_down(&mut self, id: ConnectionId, spec: &CommandSpec, error: CommandError) {
         self.stats.rejected(spec.id);
         let error = self.spoil_transaction(id, Some(spec), error);
         self.refuse(id, &error);

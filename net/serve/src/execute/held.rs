@@ -11,6 +11,7 @@ use crate::io::ring::ConnectionId;
 
 /// A command that is held back: by a pause, or behind a command of its connection that the pause
 /// had held and that takes its time.
+#[derive(Clone)]
 pub struct Held {
     pub connection: ConnectionId,
     pub spec: &'static CommandSpec,

@@ -3,6 +3,7 @@
 //! merged (`gather`). `refusals` and `pause` handle commands that are refused or held back on the way. Most commands
 //! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can.
 
+mod admission;
 pub mod batch;
 pub mod call;
 mod checks;
@@ -16,6 +17,7 @@ pub mod plain;
 pub mod plan;
 pub mod refusals;
 pub mod run;
+pub mod scope;
 pub mod served;
 pub mod visit;
 pub mod web_guard;

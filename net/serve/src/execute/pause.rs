@@ -6,6 +6,7 @@ use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_script::writes_nothing;
 
 use crate::clients::waits::WaitsFor;
+use crate::execute::admission::{Admission, admit};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::held::Held;
@@ -135,11 +136,17 @@ impl LaneState {
         } else {
             (target, routed)
         };
+        let call = Call { connection: id, spec, target, routed, args };
+        match admit(self, &call, true) {
+            Admission::Run => {}
+            Admission::Keep => return self.offloads.hold_back_first(held.clone()),
+            Admission::Drop => return self.mark_ready(id),
+        }
         let connection = self.connections.get(id).expect("is open");
         let begun = clock::ticks();
         let queued = connection.transaction.is_some() && spec.is_queued();
         let is_muted = ClientChecks::of(connection).is_muted;
-        self.execute_now(&Call { connection: id, spec, target, routed, args }, is_muted);
+        self.execute_now(&call, is_muted);
         self.own_begun_bulk(args);
         let later = self.offloads.take_begun();
         if !self.counts_elsewhere(target) && !queued && !later {

@@ -22,6 +22,7 @@ use crate::message::exec_options::{ExecOptions, Outcome};
 use crate::message::outbox::Outbox;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::metrics::stats::LaneStats;
+use crate::nodes::role::Role;
 use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
@@ -147,7 +148,10 @@ impl LaneState {
     fn look_at_client(&mut self, id: ConnectionId) -> Looked {
         let connection = self.connections.get(id).filter(|it| !ClientChecks::of(it).any());
         let limits = self.handler_limits;
-        let usual = connection.map(|connection| options_of(&connection.session, None, limits));
+        let usual = connection.map(|connection| {
+            connection.session.uses_primary |= self.gate.role() == Role::Primary;
+            options_of(&connection.session, None, limits)
+        });
         Looked { connection: id, usual }
     }
 

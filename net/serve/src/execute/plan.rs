@@ -382,7 +382,7 @@ impl LaneState {
             return matches!(action, Action::Malformed(_));
         };
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
-            return target == Target::Slices;
+            return target == Target::Slices || (is_long && !self.gate.is_open());
         }
         if is_long {
             return true; // It may have to come again (`cut_before`), with nothing parsed behind it.

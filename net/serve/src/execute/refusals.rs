@@ -16,14 +16,14 @@ use crate::lane::state::LaneState;
 use crate::message::shared::LaneLine;
 
 const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in other slots: use \
-    the sorted key's hash tag in each pattern";
+    the sorted key's hash tag in each pattern. Or lift this limit with `ringlane cluster layout single`";
 const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all nodes and cannot be \
-    part of a transaction: send them before MULTI or after EXEC";
+    part of a transaction: send them before MULTI or after EXEC. Or lift this limit with `ringlane cluster layout single`";
 /// The error on a lane port for keys of several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The same error on the main port of a cluster, whose clients may not know about slots.
 pub const OF_ONE_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
-     hash tag, as in {user:1}:cart {user:1}:name";
+     hash tag, as in {user:1}:cart {user:1}:name. Or lift this limit with `ringlane cluster layout single`";
 
 impl LaneState {
     /// Answers a request that is no command, or has a wrong number of arguments. A web request ends

@@ -4,6 +4,7 @@
 pub mod address;
 pub mod clock;
 pub mod listeners;
+pub mod relayed_session;
 pub mod reply;
 pub mod reply_buffer;
 pub mod ring;

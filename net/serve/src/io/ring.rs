@@ -50,6 +50,23 @@ pub struct ConnectionId {
 /// Places from here on are of links to other nodes: no client has one so high. Both rows have no gaps.
 pub const LINKS_FROM: u32 = 1 << 31;
 
+/// The upstream of a relayed client has the client's place plus this.
+const UPSTREAMS_FROM: u32 = 1 << 30;
+
+impl ConnectionId {
+    /// The id of this client's connection to the primary.
+    pub fn upstream(self) -> Self {
+        Self { index: self.index + UPSTREAMS_FROM, ..self }
+    }
+
+    /// The client, if this is the id of an upstream.
+    pub fn relayed_client(self) -> Option<Self> {
+        (UPSTREAMS_FROM..LINKS_FROM)
+            .contains(&self.index)
+            .then(|| Self { index: self.index - UPSTREAMS_FROM, ..self })
+    }
+}
+
 /// Bits of a generation; the rest of the upper half is the kind.
 pub const GENERATION_MASK: u32 = 0x00FF_FFFF;
 

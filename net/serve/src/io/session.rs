@@ -49,6 +49,10 @@ pub struct Session {
     /// Set if the connection is a proxy for other clients.
     pub speaks_for: Option<SpeaksFor>,
     pub authenticated: bool,
+    /// Another node relays the client to this one. `relayed_session` lists the fields that came with it.
+    pub is_relayed: bool,
+    /// The client has used this node as the primary of the layout `single`.
+    pub uses_primary: bool,
     pub database: Database,
     pub version: Version,
     pub reply_mode: ReplyMode,
@@ -96,6 +100,8 @@ impl Session {
             local,
             speaks_for: None,
             authenticated: false,
+            is_relayed: false,
+            uses_primary: false,
             database: Database(0),
             version: Version::Resp2,
             reply_mode: ReplyMode::On,

@@ -112,6 +112,7 @@ impl LaneState {
             let movable = connection.is_quiet()
                 && connection.session.port_kind == PortKind::Main
                 && !connection.is_bound()
+                && connection.upstream.is_none()
                 && connection.transaction.is_none()
                 && connection.session.watched.is_empty()
                 && connection.receiving;
@@ -152,6 +153,9 @@ impl LaneState {
         let limits = if listens { classes.pubsub } else { classes.normal };
         if connection.phase == Phase::Closing {
             return false; // Decided already; a closed connection counts once.
+        }
+        if connection.upstream.is_some() {
+            return false; // The primary applies its limits.
         }
         let waiting = connection.output_len();
         if !connection.session.authenticated && waiting > UNAUTHENTICATED_OUTPUT_BYTES_MAX {
@@ -250,7 +254,7 @@ impl LaneState {
         let waits = |connection: &mut Connection| {
             connection.phase == Phase::Open
                 && !connection.waits_for.contains(WaitsFor::COMMAND)
-                && !connection.waits_for.contains(WaitsFor::TURN)
+                && !connection.waits_for.intersects(WaitsFor::TURN | WaitsFor::PRIMARY)
                 && connection.replies.places_waiting() == 0
                 && !connection.is_restricted()
         };

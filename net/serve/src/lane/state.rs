@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::Stream;
@@ -15,6 +15,7 @@ use ringlane_settings::{LiveSettings, Settings};
 use ringlane_store::{DATABASES_MAX, Options, Store};
 
 use crate::clients::connection::{Connection, Connections, Phase};
+use crate::clients::gate::Gate;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::openings::Openings;
 use crate::io::clock;
@@ -35,6 +36,7 @@ use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::locks::Locks;
 use crate::multi::slot_access::LaneSlotAccess;
+use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
 use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::DiskJobs;
@@ -63,6 +65,19 @@ fn log_of_script(level: u8, words: &[u8]) {
     }
 }
 
+/// Logs the first refusal that the layout `single` would not give. Such errors end by naming it.
+#[cold]
+fn suggest_single_layout(error: &str) {
+    static LOGGED: Once = Once::new();
+    if error.ends_with("`ringlane cluster layout single`") {
+        LOGGED.call_once(|| {
+            tracing::info!(
+                "The layout spread has refused a command: {error}. This is logged only once."
+            )
+        });
+    }
+}
+
 /// Everything a lane owns but its ring.
 // Not `pub`, or all its functions would be exported: compiled even where they are inlined, and inlined less.
 pub(crate) struct LaneState {
@@ -75,6 +90,7 @@ pub(crate) struct LaneState {
     /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
     pub is_spread: bool,
     pub stream: Stream,
+    pub gate: Gate,
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
     live_version: u64,
@@ -221,6 +237,7 @@ impl LaneState {
             lane,
             owners,
             is_spread: nodes.is_some(),
+            gate: Gate::new(if nodes.is_some() { Role::Unknown } else { Role::Unrestricted }),
             stream: Stream::new(lane, lanes as u16, counter.unwrap_or_default()),
             nodes,
             settings,
@@ -423,7 +440,11 @@ impl LaneState {
 
     /// Answers with an error.
     pub fn refuse(&mut self, id: ConnectionId, error: &CommandError) {
-        self.stats.note_error(error.to_string().as_bytes());
+        let text = error.to_string();
+        self.stats.note_error(text.as_bytes());
+        if self.is_spread && matches!(error, CommandError::Fixed(_)) {
+            suggest_single_layout(&text);
+        }
         self.reply(id, |reply| reply.error_line(error));
     }
 

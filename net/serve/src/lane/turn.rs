@@ -4,11 +4,13 @@
 mod activities;
 #[cfg(test)]
 mod cluster_tests;
+mod gate;
 #[cfg(any(test, fuzzing))]
 mod harness;
 mod inbox;
 mod links;
 mod push_barrier;
+mod relay;
 mod sends;
 #[cfg(test)]
 mod simulation;
@@ -26,12 +28,15 @@ use std::time::Duration;
 
 use activities::{BETWEEN_TURNS, EACH_TICK};
 use push_barrier::PushBarrier;
+use relay::Relays;
 use ringlane_base::LaneId;
 use ringlane_store::Budget;
 use sends::Tried;
 use sources::{Arrival, DeferredInput};
 
+use crate::admin::config;
 use crate::clients::connection::Phase;
+use crate::clients::dials::Dials;
 use crate::clients::replies::SendState;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::batch::Batch;
@@ -95,6 +100,8 @@ pub struct Lane {
     push_barrier: PushBarrier,
     batch: Batch,
     tried: Tried,
+    relays: Relays,
+    dials: Dials,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
     /// Connections of `withheld` that have been there for a tick.
@@ -146,6 +153,8 @@ impl Lane {
             push_barrier: PushBarrier::default(),
             batch: Batch::default(),
             tried: Tried::default(),
+            relays: Relays::default(),
+            dials: Dials::default(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),
             store_is_due: false,
@@ -411,7 +420,12 @@ impl Lane {
         let Some(session) = self.state.open_session(listener.port_kind, ends, &socket) else {
             return;
         };
-        if listener.port_kind == PortKind::Main {
+        self.place_connection(socket, session);
+    }
+
+    /// Serves a new connection here or, if it is of the main port, on the lane that has fewest.
+    fn place_connection(&mut self, socket: OwnedFd, session: Session) {
+        if session.port_kind == PortKind::Main {
             let to = self.state.lane_with_fewest();
             let line = &self.state.shared.lines[to.index()];
             line.main_connections.fetch_add(1, Ordering::Relaxed);
@@ -439,7 +453,10 @@ impl Lane {
     /// Bytes have arrived, or the peer has shut down its side.
     fn received(&mut self, id: ConnectionId, completion: Completion) {
         let Some(connection) = self.state.connections.get(id) else {
-            return self.link_received(id, completion);
+            return match id.relayed_client() {
+                Some(client) => self.upstream_received(client, completion),
+                None => self.link_received(id, completion),
+            };
         };
         if !completion.more {
             connection.receiving = false;
@@ -573,6 +590,9 @@ impl Lane {
                 self.state.on_answer(gather, part, *answer);
             }
             LaneMessage::Notes(notes) => self.state.on_notes(envelope.from, notes),
+            LaneMessage::KeyspaceEvents(value) => {
+                config::on_keyspace_events(&mut self.state, envelope.from, &value)
+            }
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
         }
     }
@@ -720,6 +740,9 @@ impl Lane {
         if connection.leaving_for.is_some() {
             return self.state.leaving.push(id);
         }
+        if connection.input.ended && connection.upstream.is_some() {
+            return self.relays.due.push(id);
+        }
         if connection.input.ended && connection.blocked.is_some() {
             // A blocked client that shut down its write side counts as disconnected.
             return self.state.close(id);
@@ -778,6 +801,14 @@ impl Lane {
     /// Ends receiving and sending, then drops the connection when the kernel has let go of both.
     fn finish_closing(&mut self, id: ConnectionId) {
         let Some(connection) = self.state.connections.get(id) else { return };
+        if let Some(upstream) = &mut connection.upstream {
+            if !upstream.release(&mut self.ring) {
+                self.tried.is_awaited = true;
+                return;
+            }
+            connection.upstream = None;
+            self.state.gate.note_relay_ended();
+        }
         let send_state = connection.pending_send.send_state;
         if matches!(send_state, SendState::Tried | SendState::Waiting) || connection.receiving {
             if !connection.cancelled {
@@ -836,8 +867,9 @@ impl Lane {
     fn drain_all(&mut self) {
         if !std::mem::replace(&mut self.draining, true) {
             self.listeners.listeners.iter().for_each(Listener::stop);
-            let ids: Vec<ConnectionId> =
-                self.state.connections.iter().map(|connection| connection.id).collect();
+            self.end_connections(|connection| connection.upstream.is_some());
+            let local = self.state.connections.iter().filter(|it| it.upstream.is_none());
+            let ids: Vec<ConnectionId> = local.map(|connection| connection.id).collect();
             for id in ids {
                 self.state.drain(id);
             }

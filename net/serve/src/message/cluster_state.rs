@@ -46,6 +46,8 @@ pub struct SharedClusterState {
     version: AtomicU64,
     writes_until: AtomicU64,
     lanes: Vec<LaneNews>,
+    /// The value of `notify-keyspace-events`, if a client has set it for all nodes.
+    keyspace_events: Mutex<Option<Box<[u8]>>>,
     reports: Mutex<Vec<Report>>,
     /// Reports for which there was no room. Their lanes make them again.
     reports_dropped: AtomicU64,
@@ -69,6 +71,7 @@ impl SharedClusterState {
             version: AtomicU64::new(0),
             writes_until: AtomicU64::new(0),
             lanes: (0..lanes).map(|_| LaneNews::default()).collect(),
+            keyspace_events: Mutex::default(),
             reports: Mutex::default(),
             reports_dropped: AtomicU64::new(0),
             bell: OnceLock::new(),
@@ -208,6 +211,14 @@ impl SharedClusterState {
         if any {
             self.ring();
         }
+    }
+
+    pub fn keyspace_events(&self) -> Option<Box<[u8]>> {
+        lock(&self.keyspace_events).clone()
+    }
+
+    pub fn set_keyspace_events(&self, value: &[u8]) {
+        *lock(&self.keyspace_events) = Some(value.into());
     }
 
     pub fn reports_dropped(&self) -> u64 {

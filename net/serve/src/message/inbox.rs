@@ -60,6 +60,10 @@ pub enum Message {
     Invited(ringlane_cluster_core::Member),
     /// A connection to a lane of another node.
     Linked(Link),
+    /// The answer to a request for a connection to this primary, which is None if it has failed.
+    RelayOpened(ringlane_cluster_core::Member, Option<OwnedFd>),
+    /// A client that another node relays, with its encoded session.
+    Relayed(OwnedFd, Vec<u8>),
     /// A helper has run a command of the lane.
     Outcome(Box<Done>),
     Written(Box<Written>),

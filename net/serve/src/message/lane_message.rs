@@ -150,6 +150,8 @@ pub enum LaneMessage {
     },
     /// Changes to scripts and functions, for a lane of another node.
     News(Bytes),
+    /// A client has set `notify-keyspace-events` to this value in the layout `single`.
+    KeyspaceEvents(Box<[u8]>),
     /// The answer to this request of the receiver will take its time.
     Late(ReturnTo),
     /// Commands of a connection of the receiver were slow here.

@@ -20,11 +20,11 @@ use crate::nodes::table::Table;
 use crate::nodes::work::Work;
 
 /// How long work is held before its client gets CLUSTERDOWN. redis-py gives up after 5 seconds and sends it again.
-const HELD_MS_MAX: u64 = 4500;
+pub const HELD_MS_MAX: u64 = 4500;
 
 /// Work that was held for less than this runs even if its client has left. A client may close its sending side and wait
 /// for the replies, or not want any, and a planned handover must not fail its commands.
-const ABANDONED_MS_MIN: u64 = 100;
+pub const ABANDONED_MS_MIN: u64 = 100;
 
 /// One piece of held work.
 pub struct Held {

@@ -147,6 +147,7 @@ impl InFlight {
                 let keys = Words(keys.into_iter().map(|key| Word(key.into())).collect());
                 PeerMessage::Watch { gather, connection, id, keys }
             }
+            LaneMessage::KeyspaceEvents(value) => PeerMessage::KeyspaceEvents(Word(value.into())),
             LaneMessage::News(news) => PeerMessage::News(Word(news.into())),
             LaneMessage::Await(wanted) => {
                 self.waits.insert(wanted.gather);
@@ -264,6 +265,7 @@ impl InFlight {
             PeerMessage::Close => return Some(Received::CloseOffer),
             PeerMessage::Closed { agrees } => return Some(Received::CloseResponse { agrees }),
             // `Transport` handles these.
+            PeerMessage::KeyspaceEvents(value) => LaneMessage::KeyspaceEvents(value.0.into()),
             PeerMessage::Ping | PeerMessage::Pong | PeerMessage::News(_) => return None,
         }))
     }

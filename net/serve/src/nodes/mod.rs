@@ -17,6 +17,7 @@
 //! | `adapter/` | passes the lane's events to the parts, and applies their outputs |
 //! | `outputs.rs` | what the parts ask the lane to do |
 //! | `table.rs` | the cluster's table, the lease, handovers, and the owner of each shard |
+//! | `role.rs` | whether the node runs, holds back or relays commands |
 //! | `work.rs` | the units that are routed, and the slots of their keys |
 //! | `routing.rs` | decides where work runs |
 //! | `held.rs` | work whose shard has no owner at present |
@@ -42,14 +43,15 @@ mod demand;
 mod everywhere;
 #[cfg(test)]
 mod fixtures;
-mod held;
+pub mod held;
 mod in_flight;
 pub mod link;
-mod outputs;
+pub mod outputs;
 mod peers;
 mod replica_waits;
 pub mod replication;
 pub mod required_acks;
+pub mod role;
 mod routing;
 mod scripts;
 mod sent;

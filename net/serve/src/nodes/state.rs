@@ -10,11 +10,12 @@ use ringlane_store::Supply;
 
 use crate::io::ring::ConnectionId;
 use crate::message::shared::Shared;
-use crate::nodes::held::HeldWork;
+use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::replica_waits::{ReplicaWaits, WaitDeadlines};
 use crate::nodes::replication::{Parts, Replication};
 use crate::nodes::required_acks::PendingReplies;
+use crate::nodes::role::Role;
 use crate::nodes::scripts::ScriptSync;
 use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
@@ -128,6 +129,15 @@ impl Nodes {
     #[inline]
     pub fn is_single(&self) -> bool {
         self.table.is_single()
+    }
+
+    pub fn role(&self, is_stream_open: bool) -> Role {
+        Role::of(&self.table, is_stream_open)
+    }
+
+    /// How long a command may wait for a primary.
+    pub fn wait_ms_max(&self) -> u64 {
+        self.table.failure_timeout().stretch(HELD_MS_MAX)
     }
 
     /// Whether every shard has an in-sync replica besides its primary.

@@ -87,6 +87,8 @@ pub enum PeerMessage {
     },
     /// A change to scripts or functions, encoded by `ringlane_script`.
     News(Word),
+    /// The value of `notify-keyspace-events`. It exists from protocol 3 on.
+    KeyspaceEvents(Word),
     /// The client of this request has left. This and the following messages require protocol 3.
     Abandoned(RequestId),
     RemoteTransactionAbandoned {
@@ -174,6 +176,7 @@ choices! {
         13 Await(wanted)
         14 Awaited { gather, replicas }
         15 News(news)
+        32 KeyspaceEvents(value)
         16 Enough { gather }
         17 Abandoned(id)
         18 RemoteTransactionAbandoned { number }

@@ -288,6 +288,11 @@ impl Offloads {
         self.held_back.push_back(held);
     }
 
+    /// Holds a command back in front of the others of its connection.
+    pub fn hold_back_first(&mut self, held: Held) {
+        self.held_back.push_front(held);
+    }
+
     /// Commands of all lanes that wait for a helper.
     pub fn queued(&self) -> usize {
         self.helpers.as_ref().map_or(0, OffloadHelpers::waiting)

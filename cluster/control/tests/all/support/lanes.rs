@@ -96,7 +96,7 @@ impl Double {
             let report = self.report(*shard, row, &published);
             let step = report.and_then(|report| match report {
                 Report::Ask(change) => Some(change.step),
-                Report::Told { .. } | Report::Connect { .. } => None,
+                Report::Told { .. } | Report::Connect { .. } | Report::Relay { .. } => None,
             });
             leads && !matches!(step, Some(Step::Promote(_)))
         };
@@ -216,6 +216,10 @@ impl Lanes for Double {
     fn usage(&self) -> ringlane_cluster_core::usage::Usage {
         ringlane_cluster_core::usage::Usage::default()
     }
+
+    fn relay_opened(&self, _: ringlane_base::LaneId, _: Member, _: Option<std::os::fd::OwnedFd>) {}
+
+    fn serve_relayed(&self, _: std::os::fd::OwnedFd, _: Vec<u8>) {}
 
     fn connected(&self, link: Link) {
         self.state().links.push(link);

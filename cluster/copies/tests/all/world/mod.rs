@@ -260,7 +260,7 @@ impl World {
                 Report::Told { shard, member, epoch, last } => {
                     self.told.entry(shard).or_default().insert((epoch, member), last);
                 }
-                Report::Connect { .. } => panic!("links are the lane's"),
+                Report::Connect { .. } | Report::Relay { .. } => panic!("links are the lane's"),
             }
         }
     }

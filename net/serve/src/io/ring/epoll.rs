@@ -80,8 +80,8 @@ pub struct Epoll {
     has_doorbell: bool,
     /// The listening sockets by their numbers.
     listeners: Vec<RawFd>,
-    /// Sockets of clients, and of links, by their places.
-    sockets: [Vec<Option<Socket>>; 2],
+    /// Sockets of clients, of links and of upstreams, by their places.
+    sockets: [Vec<Option<Socket>>; 3],
     /// Sockets to be read into each group of buffers, those that have waited longest first.
     readable: [VecDeque<ConnectionId>; 2],
     /// Free buffers of each group. The last that was used comes first: it is in the processor's cache.
@@ -105,7 +105,7 @@ impl Epoll {
             )?,
             has_doorbell: false,
             listeners: Vec::new(),
-            sockets: [Vec::new(), Vec::new()],
+            sockets: [Vec::new(), Vec::new(), Vec::new()],
             readable: [VecDeque::new(), VecDeque::new()],
             free: [Brings::Usual, Brings::LongValues]
                 .map(|brings| brings.numbers().rev().collect()),
@@ -521,7 +521,7 @@ impl Socket {
 #[inline]
 fn place_of(id: ConnectionId) -> (usize, usize) {
     match id.index.checked_sub(LINKS_FROM) {
-        None => (0, id.index as usize),
+        None => id.relayed_client().map_or((0, id.index as usize), |it| (2, it.index as usize)),
         Some(place) => (1, place as usize),
     }
 }

@@ -104,6 +104,7 @@ activities! {
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
             slice |lane| lane.state.look_at_table();
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
+        "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
         // Before notices and replicas are told what this turn has changed.
@@ -129,6 +130,7 @@ activities! {
         "letters" within MAILBOX_MESSAGES_MAX "messages per lane",
             due |lane| !lane.state.outbox.is_empty(), slice Lane::send_parcels;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
+        "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays;
         "replies" within LISTENERS_A_TURN_MAX "subscribed connections",
             due Lane::has_replies, slice Lane::send_replies;
         "connections" within CLOSED_A_TURN "closing connections",

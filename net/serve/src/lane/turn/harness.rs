@@ -211,7 +211,7 @@ impl Nodes {
         let reports = self.nodes.iter().flat_map(|node| node.cluster_state().take_reports());
         let asked = reports.filter_map(|report| match report {
             Report::Ask(change) => Some(change),
-            Report::Told { .. } | Report::Connect { .. } => None,
+            Report::Told { .. } | Report::Connect { .. } | Report::Relay { .. } => None,
         });
         let asked: Vec<RowChange> = asked.collect();
         if asked.is_empty() {

@@ -10,11 +10,11 @@ use super::Lane;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::clients::waits::WaitsFor;
-use crate::io::listeners;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
+use crate::io::{clock, listeners};
 use crate::lane::state::LaneState;
 use crate::message::inbox::{Call, Message};
 use crate::metrics::report::LaneReport;
@@ -35,7 +35,11 @@ impl Lane {
                 Message::Outcome(done) => self.state.finish_order(*done),
                 Message::Written(written) => self.state.on_disk_job_done(*written),
                 // No new client is served any more.
-                Message::Run(_) | Message::Serve(..) if self.draining => {}
+                Message::Run(_) | Message::Serve(..) | Message::Relayed(..) if self.draining => {}
+                Message::Relayed(socket, session) => self.adopt_relayed(socket, &session),
+                Message::RelayOpened(to, socket) => {
+                    self.dials.on_answer(to, socket, clock::since_boot())
+                }
                 Message::Invited(by) => self.state.on_invited(by),
                 Message::Linked(link) => self.linked(link),
                 Message::Report(asked) => {

@@ -158,6 +158,7 @@ impl Lane {
                 Due::End => self.lose_link(id),
             }
         }
+        self.tend_gate();
         self.state.tend_nodes();
         false
     }

@@ -25,7 +25,9 @@ impl Lane {
         let Some(connection) = self.state.connections.get(id) else { return };
         let socket = connection.socket();
         // The end of a connection waits for success, too, and must learn of it at once.
-        let waits = !connection.input.is_empty() || connection.phase == Phase::Draining;
+        let waits = !connection.input.is_empty()
+            || connection.phase == Phase::Draining
+            || connection.has_paused_upstream();
         let pending_send = &mut connection.pending_send;
         pending_send.send_state = send_state;
         if pending_send.buffer.has_blobs() {
@@ -64,7 +66,12 @@ impl Lane {
 
     /// Completes a tried send for which the kernel reported nothing, which means that all its bytes were sent.
     pub(super) fn completed_whole(&mut self, id: ConnectionId) {
-        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(connection) = self.state.connections.get(id) else {
+            if let Some(client) = id.relayed_client() {
+                self.upstream_sent_whole(client);
+            }
+            return;
+        };
         if connection.pending_send.send_state == SendState::Tried {
             let pending_send = &connection.pending_send;
             let taken =
@@ -76,7 +83,10 @@ impl Lane {
     /// Handles the completion of a send that waited for space, or of a tried send that left bytes unsent.
     pub(super) fn sent(&mut self, id: ConnectionId, result: i32) {
         let Some(connection) = self.state.connections.get(id) else {
-            return self.link_sent(id, result);
+            return match id.relayed_client() {
+                Some(client) => self.upstream_sent(client, result),
+                None => self.link_sent(id, result),
+            };
         };
         if connection.pending_send.send_state == SendState::Tried && self.tried.unsettled {
             self.tried.connections.retain(|other| *other != id);
@@ -123,6 +133,9 @@ impl Lane {
         let Some(connection) = self.state.connections.get(id) else { return };
         if !connection.replies.output.is_empty() || connection.phase == Phase::Draining {
             LaneState::mark_dirty(&mut self.state.dirty, connection);
+        }
+        if connection.has_paused_upstream() {
+            self.relays.due.push(id);
         }
         let may_go_on = connection.output_len() <= connection.output_pause_bytes() / 2;
         if may_go_on && (!connection.input.is_empty() || !connection.receiving) {

@@ -141,6 +141,9 @@ impl Lane {
             connection.lists.remove(Lists::READY);
             self.state.client_memory.tell(connection);
             if connection.input.is_empty() || !connection.may_execute() {
+                if connection.upstream.is_some() {
+                    self.relays.due.push(id);
+                }
                 if connection.waits_for.contains(WaitsFor::ROOM) {
                     // It may wait for its client now, and must then be read again.
                     self.state.resume.push(id);

@@ -38,10 +38,12 @@ pub const NODES: &[Metric] = metrics! {
         "Commands that reached the lane when it no longer owned their keys, or did not own them yet.";
     "unknown" Counter Count Sum(|lane| of(lane, |it| it.counts().unknown)),
         "UNKNOWN replies, for commands that may or may not have run.";
-    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64)),
+    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.gate.waiting()),
         "Commands that are waiting for their shard to have a reachable primary.";
-    "held_too_long" Counter Count Sum(|lane| of(lane, Nodes::held_too_long)),
+    "held_too_long" Counter Count Sum(|lane| of(lane, Nodes::held_too_long) + lane.gate.refusals()),
         "Commands that waited too long for a primary and were answered with CLUSTERDOWN.";
+    "relayed_connections" Gauge Count Sum(|lane| lane.gate.relayed()),
+        "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),

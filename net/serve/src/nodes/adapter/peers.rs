@@ -115,6 +115,13 @@ impl LaneState {
         };
         nodes.table.on_link_opened();
         if carries != Carries::Requests {
+            // A replica that was away has missed the setting.
+            if let Some(cluster_state) =
+                self.shared.cluster_state.as_ref().filter(|_| self.stream.is_open())
+                && let Some(value) = cluster_state.keyspace_events()
+            {
+                self.outbox.post(peer, LaneMessage::KeyspaceEvents(value));
+            }
             return;
         }
         let outputs = nodes.transport.write_unsent(peer, &mut self.outbox, nodes.now);

@@ -1,0 +1,65 @@
+//! This module counts the connections to the primary that a lane has asked the control plane for. They are all alike
+//! until a session is sent, so each goes to the client that has waited longest.
+
+use std::collections::VecDeque;
+use std::os::fd::OwnedFd;
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::Member;
+
+/// Requests that one lane may have outstanding.
+const DIALS_MAX: usize = 16;
+/// A request without an answer counts as lost after this time.
+const ANSWER_MS_MAX: u64 = 1500;
+/// The pause after a failure.
+const RETRY_MS: u64 = 100;
+
+#[derive(Default)]
+pub struct Dials {
+    primary: Option<Member>,
+    /// When each outstanding request was made.
+    requested: VecDeque<Millis>,
+    opened: Vec<OwnedFd>,
+    failed_at: Option<Millis>,
+}
+
+impl Dials {
+    /// Forgets all requests, because they were for another primary.
+    pub fn restart(&mut self, primary: Option<Member>) {
+        *self = Self { primary, ..Self::default() };
+    }
+
+    pub fn on_answer(&mut self, to: Member, socket: Option<OwnedFd>, now: Millis) {
+        if self.primary == Some(to) {
+            self.requested.pop_front();
+            self.failed_at = socket.is_none().then_some(now);
+            self.opened.extend(socket);
+        }
+    }
+
+    #[inline]
+    pub fn has_opened(&self) -> bool {
+        !self.opened.is_empty()
+    }
+
+    pub fn take_opened(&mut self) -> Option<OwnedFd> {
+        self.opened.pop()
+    }
+
+    pub fn has_just_failed(&self, now: Millis) -> bool {
+        self.failed_at.is_some_and(|at| now.since(at) < RETRY_MS)
+    }
+
+    /// Returns how many requests to make now for this many waiting clients. Unused connections are closed.
+    pub fn request(&mut self, clients: usize, now: Millis) -> usize {
+        self.opened.clear();
+        self.requested.retain(|at| now.since(*at) < ANSWER_MS_MAX);
+        let limit = match self.failed_at {
+            Some(_) => usize::from(!self.has_just_failed(now)),
+            None => DIALS_MAX,
+        };
+        let count = clients.min(limit).saturating_sub(self.requested.len());
+        self.requested.extend(std::iter::repeat_n(now, count));
+        count
+    }
+}

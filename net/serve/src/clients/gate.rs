@@ -1,0 +1,200 @@
+//! The gate decides whether a command may begin on this node, and lists the connections that wait for a primary. A
+//! waiting command stays in its connection's input, so it can still run here, be relayed or be refused.
+//!
+//! `execute/admission.rs` applies the verdicts, and `lane/turn/gate.rs` ends the waits.
+
+use indexmap::IndexSet;
+use ringlane_base::Millis;
+use ringlane_cluster_core::Member;
+use ringlane_command::{Flags, Run, ServeCommand};
+
+use crate::clients::connection::Connection;
+use crate::execute::call::Call;
+use crate::execute::scope::Scope;
+use crate::io::ring::ConnectionId;
+use crate::io::session::PortKind;
+use crate::nodes::role::Role;
+
+/// What happens to a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Run,
+    /// It waits until this node may run it, or until its connection is relayed.
+    Wait,
+    /// It is answered with MOVED.
+    Redirect,
+    /// It is answered with CLUSTERDOWN.
+    Refuse,
+    /// Its connection has state on this node, which is no longer the primary.
+    Close,
+}
+
+/// The wait of one connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Wait {
+    pub since: Millis,
+    /// CLIENT PAUSE has taken the command out of the input, and it is among the commands that are held back.
+    pub was_paused: bool,
+    /// There has been no reachable primary at some time during the wait.
+    pub has_stalled: bool,
+}
+
+/// One lane's gate.
+pub struct Gate {
+    role: Role,
+    /// Since when the node has had no lease, or the cluster no primary.
+    down_since: Option<Millis>,
+    /// In the order of their arrival.
+    waiting: Vec<(ConnectionId, Wait)>,
+    /// Connections whose wait has timed out. The rest of their input is refused without another wait.
+    overdue: IndexSet<ConnectionId>,
+    has_new_waits: bool,
+    refusals: u64,
+    relayed: u64,
+}
+
+impl Gate {
+    pub fn new(role: Role) -> Self {
+        let (down_since, waiting, overdue) = Default::default();
+        Self { role, down_since, waiting, overdue, has_new_waits: false, refusals: 0, relayed: 0 }
+    }
+
+    /// Whether every command may begin.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        matches!(self.role, Role::Unrestricted | Role::Primary)
+    }
+
+    #[inline]
+    pub fn role(&self) -> Role {
+        self.role
+    }
+
+    pub fn set_role(&mut self, role: Role, now: Millis) {
+        self.role = role;
+        self.down_since = (role == Role::Down).then_some(now);
+    }
+
+    /// Returns true once when the node has been down for this long.
+    pub fn take_outage(&mut self, limit_ms: u64, now: Millis) -> bool {
+        self.down_since.take_if(|since| now.since(*since) >= limit_ms).is_some()
+    }
+
+    /// Decides on a command, and notes in the session if it uses this node as the primary.
+    pub fn judge(&self, connection: &mut Connection, call: &Call<'_>) -> Verdict {
+        let session = &connection.session;
+        if !session.authenticated || (session.uses_primary && self.is_open()) {
+            return Verdict::Run;
+        }
+        let is_local = match Scope::of(call.spec) {
+            // The number of databases depends on the layout.
+            Scope::Node => {
+                !(call.spec.flags.contains(Flags::SELECTS_DATABASE)
+                    && matches!(self.role, Role::Unknown | Role::Changing { .. })
+                    && call.args.get(1) != Some(b"0"))
+            }
+            Scope::Clients => {
+                self.relay_target(connection).is_none() || session.speaks_for.is_some()
+            }
+            Scope::Primary => false,
+        };
+        if is_local {
+            return Verdict::Run;
+        }
+        let verdict = match self.verdict_for_primary(connection) {
+            // If MULTI failed, the commands behind it could run one by one. They fail instead, and abort it.
+            Verdict::Redirect | Verdict::Refuse
+                if matches!(call.spec.run, Run::Serve(ServeCommand::Multi)) =>
+            {
+                Verdict::Run
+            }
+            verdict => verdict,
+        };
+        connection.session.uses_primary |= self.role == Role::Primary;
+        verdict
+    }
+
+    /// The verdict on a command that only a primary may run.
+    pub fn verdict_for_primary(&self, connection: &Connection) -> Verdict {
+        let is_in_transaction =
+            connection.transaction.is_some() || !connection.session.watched.is_empty();
+        match self.role {
+            Role::Unrestricted | Role::Primary => Verdict::Run,
+            Role::Changing { can_finish: true } if is_in_transaction => Verdict::Run,
+            Role::Replica(_) if is_redirected(connection) => Verdict::Redirect,
+            _ if self.overdue.contains(&connection.id) => Verdict::Refuse,
+            Role::Replica(_) if connection.depends_on_primary() => Verdict::Close,
+            Role::Replica(_)
+            | Role::Changing { .. }
+            | Role::Unknown
+            | Role::Parked
+            | Role::Down => Verdict::Wait,
+        }
+    }
+
+    /// The primary to which this connection can be relayed. A relayed connection is never relayed again.
+    pub fn relay_target(&self, connection: &Connection) -> Option<Member> {
+        let stays = is_redirected(connection) || connection.session.is_relayed;
+        self.role.other_primary().filter(|_| !stays)
+    }
+
+    pub fn begin_wait(&mut self, id: ConnectionId, was_paused: bool, now: Millis) {
+        let has_stalled = self.role.other_primary().is_none();
+        self.waiting.push((id, Wait { since: now, was_paused, has_stalled }));
+        self.has_new_waits |= !has_stalled;
+    }
+
+    /// Whether a connection has begun to wait for a relay since the last `take_waits`.
+    #[inline]
+    pub fn has_new_waits(&self) -> bool {
+        self.has_new_waits
+    }
+
+    /// Takes all waits. Those that go on are given back with `keep_waiting`.
+    pub fn take_waits(&mut self) -> Vec<(ConnectionId, Wait)> {
+        self.has_new_waits = false;
+        std::mem::take(&mut self.waiting)
+    }
+
+    pub fn keep_waiting(&mut self, id: ConnectionId, wait: Wait) {
+        self.waiting.push((id, wait));
+    }
+
+    pub fn note_overdue(&mut self, id: ConnectionId) {
+        self.overdue.insert(id);
+    }
+
+    #[inline]
+    pub fn retain_overdue(&mut self, has_input: impl FnMut(&ConnectionId) -> bool) {
+        self.overdue.retain(has_input);
+    }
+
+    pub fn note_refusal(&mut self) {
+        self.refusals += 1;
+    }
+
+    pub fn note_relay_begun(&mut self) {
+        self.relayed += 1;
+    }
+
+    pub fn note_relay_ended(&mut self) {
+        self.relayed -= 1;
+    }
+
+    pub fn waiting(&self) -> u64 {
+        self.waiting.len() as u64
+    }
+
+    pub fn refusals(&self) -> u64 {
+        self.refusals
+    }
+
+    pub fn relayed(&self) -> u64 {
+        self.relayed
+    }
+}
+
+/// Cluster clients find the primary themselves, and a thread's command has no socket to relay.
+fn is_redirected(connection: &Connection) -> bool {
+    connection.session.port_kind == PortKind::Lane || connection.caller.is_some()
+}

@@ -1,0 +1,195 @@
+//! An upstream is the connection to the primary over which one client is relayed. It sends the client's input without
+//! parsing it. What it receives becomes the client's output. Neither side is read while the other is behind.
+
+use std::net::Shutdown;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use ringlane_cluster_core::Member;
+
+use crate::clients::input::Input;
+use crate::clients::replies::SendState;
+use crate::io::ring::{Brings, ConnectionId, Ring};
+
+/// A send buffer that has grown beyond this is not kept for reuse.
+const KEEP_BYTES_MAX: usize = 8 << 10;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Receiving {
+    Idle,
+    Active,
+    Cancelled,
+}
+
+/// Whether the client's input is still passed on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Forwarding {
+    Open,
+    /// The socket is shut down for writing once the buffer has been sent.
+    Ending,
+    Ended,
+}
+
+pub struct Upstream {
+    id: ConnectionId,
+    socket: OwnedFd,
+    primary: Member,
+    /// Bytes to send, from `sent` on. They do not change while the kernel has them.
+    buffer: Vec<u8>,
+    sent: usize,
+    send_state: SendState,
+    /// The last send has left bytes behind, so the next one waits for room.
+    is_full: bool,
+    receiving: Receiving,
+    forwarding: Forwarding,
+}
+
+impl Upstream {
+    /// Registers the socket. `session` is the frame that precedes the client's bytes.
+    pub fn new(
+        client: ConnectionId,
+        socket: OwnedFd,
+        primary: Member,
+        session: Vec<u8>,
+        ring: &mut Ring,
+    ) -> Self {
+        let id = client.upstream();
+        ring.register_socket(id, socket.as_raw_fd());
+        Self {
+            id,
+            socket,
+            primary,
+            buffer: session,
+            sent: 0,
+            send_state: SendState::Completed,
+            is_full: false,
+            receiving: Receiving::Idle,
+            forwarding: Forwarding::Open,
+        }
+    }
+
+    pub fn primary(&self) -> Member {
+        self.primary
+    }
+
+    pub fn buffer_bytes(&self) -> usize {
+        self.buffer.capacity()
+    }
+
+    /// Sends the next piece of the input, unless a send is in progress. Returns true for a tried send, which has no
+    /// completion if it succeeds.
+    pub fn send(&mut self, input: &mut Input, ring: &mut Ring) -> bool {
+        if self.send_state != SendState::Completed {
+            return false;
+        }
+        if self.buffer.is_empty() && self.forwarding == Forwarding::Open && !input.is_empty() {
+            self.sent = input.take_piece(&mut self.buffer);
+        }
+        if self.buffer.is_empty() {
+            if self.forwarding == Forwarding::Ending {
+                self.forwarding = Forwarding::Ended;
+                // If the connection has failed, its receive reports that.
+                let _ = socket2::SockRef::from(&self.socket).shutdown(Shutdown::Write);
+            }
+            return false;
+        }
+        let (socket, bytes) = (self.socket.as_raw_fd(), &self.buffer[self.sent..]);
+        if self.is_full {
+            self.send_state = SendState::Waiting;
+            // SAFETY: the buffer is not touched, and `release` fails, until `on_sent`.
+            unsafe { ring.send(self.id, socket, bytes.as_ptr(), bytes.len()) };
+        } else {
+            self.send_state = SendState::Tried;
+            // SAFETY: the same holds until `on_sent` or `on_sent_whole`.
+            unsafe { ring.try_send(self.id, socket, bytes.as_ptr(), bytes.len()) };
+        }
+        !self.is_full
+    }
+
+    /// Whether `send` has something to do after the send in progress.
+    pub fn has_more(&self, input: &Input) -> bool {
+        match self.forwarding {
+            Forwarding::Open => !input.is_empty() || input.ended,
+            Forwarding::Ending => true,
+            Forwarding::Ended => false,
+        }
+    }
+
+    pub fn is_trying(&self) -> bool {
+        self.send_state == SendState::Tried
+    }
+
+    /// Completes a tried send, unless the kernel has reported on it.
+    pub fn on_sent_whole(&mut self) {
+        if self.is_trying() {
+            self.advance(self.buffer.len() - self.sent);
+        }
+    }
+
+    pub fn on_sent(&mut self, result: i32) {
+        if result >= 0 || matches!(-result, libc::EINTR | libc::EAGAIN) {
+            self.advance(usize::try_from(result).unwrap_or(0));
+        } else {
+            // Replies that have already arrived are still received.
+            self.end_forwarding();
+            self.advance(self.buffer.len() - self.sent);
+        }
+    }
+
+    fn advance(&mut self, taken: usize) {
+        self.send_state = SendState::Completed;
+        self.sent += taken;
+        self.is_full = self.sent < self.buffer.len();
+        if !self.is_full {
+            self.sent = 0;
+            self.buffer.clear();
+            if self.buffer.capacity() > KEEP_BYTES_MAX {
+                self.buffer = Vec::new();
+            }
+        }
+    }
+
+    /// Passes on no more input. The primary answers what it has, and then closes the connection.
+    pub fn end_forwarding(&mut self) {
+        if self.forwarding == Forwarding::Open {
+            self.forwarding = Forwarding::Ending;
+        }
+    }
+
+    pub fn is_receiving(&self) -> bool {
+        self.receiving == Receiving::Active
+    }
+
+    /// Starts to receive: continuously, or one buffer if memory is short.
+    pub fn receive(&mut self, is_thrifty: bool, ring: &mut Ring) {
+        if self.receiving == Receiving::Idle {
+            self.receiving = Receiving::Active;
+            let receive = if is_thrifty { Ring::receive_one } else { Ring::receive };
+            receive(ring, self.id, self.socket.as_raw_fd(), Brings::Usual);
+        }
+    }
+
+    pub fn stop_receiving(&mut self, ring: &mut Ring) {
+        if self.is_receiving() {
+            self.receiving = Receiving::Cancelled;
+            ring.cancel_receive(self.id);
+        }
+    }
+
+    pub fn on_receive_ended(&mut self) {
+        self.receiving = Receiving::Idle;
+    }
+
+    /// Cancels all I/O. Returns true if the kernel has let go of the upstream, which may then be dropped.
+    pub fn release(&mut self, ring: &mut Ring) -> bool {
+        self.stop_receiving(ring);
+        if self.send_state == SendState::Waiting {
+            ring.cancel_send(self.id);
+        }
+        let is_released =
+            self.receiving == Receiving::Idle && self.send_state == SendState::Completed;
+        if is_released {
+            ring.forget_socket(self.id);
+        }
+        is_released
+    }
+}

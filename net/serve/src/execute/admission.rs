@@ -1,0 +1,63 @@
+//! This module applies the verdicts of the gate (`clients/gate.rs`) to the commands of a cluster node.
+
+use ringlane_base::Slot;
+
+use crate::clients::gate::Verdict;
+use crate::clients::waits::WaitsFor;
+use crate::execute::call::Call;
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::nodes::outputs::Failure;
+
+/// What the caller does with a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Run,
+    /// It keeps the command, which comes up again when its connection may go on.
+    Keep,
+    /// It drops the command, which has been answered or whose connection is closing.
+    Drop,
+}
+
+/// Decides whether a command begins now. `was_paused` is true if it does not come from its connection's input.
+#[inline(never)]
+pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
+    let Call { connection: id, spec, args, .. } = *call;
+    let Some(connection) = state.connections.get(id) else { return Admission::Drop };
+    // A read that this node's replica answers needs no verdict, and is admitted before this point.
+    let verdict = state.gate.judge(connection, call);
+    let is_owed = connection.replies.places_waiting() > 0;
+    let is_busy = is_owed || connection.waits_for.contains(WaitsFor::COMMAND);
+    let error = match verdict {
+        Verdict::Run => return Admission::Run,
+        // Earlier commands finish first, so that their replies precede those of a relay.
+        _ if is_busy && !was_paused => {
+            connection.waits_for.set(WaitsFor::ANSWERS, is_owed);
+            return Admission::Keep;
+        }
+        Verdict::Wait => {
+            connection.waits_for.insert(WaitsFor::PRIMARY);
+            if was_paused {
+                connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::PAUSE);
+            }
+            state.gate.begin_wait(id, was_paused, clock::since_boot());
+            return Admission::Keep;
+        }
+        Verdict::Close => {
+            state.drain(id);
+            return Admission::Drop;
+        }
+        Verdict::Redirect => {
+            let key = spec.keys_of(args).next().and_then(|index| args.get(index));
+            state.moved(id, Slot::of(key.unwrap_or_default()))
+        }
+        Verdict::Refuse => {
+            state.gate.note_refusal();
+            None
+        }
+    };
+    state.mute(id);
+    state.turn_down(id, spec, error.unwrap_or_else(|| Failure::Down.error()));
+    state.unmute(id);
+    Admission::Drop
+}

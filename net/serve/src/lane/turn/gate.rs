@@ -1,0 +1,135 @@
+//! This file keeps the gate in step with the node's role. It ends the waits for a primary, and closes the connections
+//! that a change of the primary has made invalid.
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::interface::Report;
+
+use super::Lane;
+use crate::clients::connection::{Connection, Phase};
+use crate::clients::gate::{Verdict, Wait};
+use crate::clients::waits::WaitsFor;
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::nodes::held::ABANDONED_MS_MIN;
+use crate::nodes::role::Role;
+
+impl Lane {
+    #[inline]
+    pub(super) fn is_gate_due(&self) -> bool {
+        self.state.gate.has_new_waits() || self.dials.has_opened()
+    }
+
+    /// Runs in each turn before any command.
+    #[inline]
+    pub(super) fn update_gate(&mut self) {
+        let state = &mut self.state;
+        let Some(nodes) = &state.nodes else { return };
+        let role = nodes.role(state.stream.is_open());
+        state
+            .gate
+            .retain_overdue(|id| state.connections.get(*id).is_some_and(|it| !it.input.is_empty()));
+        if role != state.gate.role() {
+            self.change_role(role);
+        } else if self.is_gate_due() {
+            self.review_waits();
+        }
+    }
+
+    /// Runs with each tick, and applies the time limits.
+    pub(super) fn tend_gate(&mut self) {
+        let Some(nodes) = &self.state.nodes else { return };
+        let now = clock::since_boot();
+        if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
+            self.end_connections(|it| it.depends_on_primary() || it.upstream.is_some());
+        }
+        self.close_retired_relays(now);
+        self.review_waits();
+    }
+
+    #[cold]
+    fn change_role(&mut self, role: Role) {
+        self.state.gate.set_role(role, clock::since_boot());
+        self.dials.restart(role.other_primary());
+        match role {
+            Role::Replica(primary) => self.end_connections(|it| {
+                it.depends_on_primary()
+                    || it.upstream.as_ref().is_some_and(|it| it.primary() != primary)
+            }),
+            Role::Primary | Role::Parked => self.end_connections(|it| it.upstream.is_some()),
+            Role::Unrestricted | Role::Unknown => {
+                self.end_connections(|it| it.upstream.is_some() || it.session.is_relayed);
+                for connection in self.state.connections.iter_mut() {
+                    connection.session.uses_primary = false;
+                }
+            }
+            Role::Down | Role::Changing { .. } => {}
+        }
+        self.review_waits();
+    }
+
+    /// Closes connections after the replies to their finished commands.
+    pub(super) fn end_connections(&mut self, ends: impl Fn(&Connection) -> bool) {
+        let ending = self.state.connections.iter().filter(|it| ends(it));
+        let ending: Vec<_> =
+            ending.map(|it| (it.id, it.upstream.is_some(), it.blocked.is_some())).collect();
+        for (id, is_relayed, is_blocked) in ending {
+            if is_relayed {
+                self.retire_relay(id);
+            } else if is_blocked {
+                self.state.close(id);
+            } else {
+                self.state.drain(id);
+            }
+        }
+    }
+
+    /// Ends the waits that can end, and asks for the relays that the others need.
+    fn review_waits(&mut self) {
+        let now = clock::since_boot();
+        let mut unrelayed = 0;
+        for (id, wait) in self.state.gate.take_waits() {
+            unrelayed += usize::from(self.review_wait(id, wait, now));
+        }
+        let count = self.dials.request(unrelayed, now);
+        if let Some(to) = self.state.gate.role().other_primary().filter(|_| count > 0)
+            && let Some(cluster_state) = &self.state.shared.cluster_state
+        {
+            cluster_state
+                .report(std::iter::repeat_n(Report::Relay { lane: self.state.lane, to }, count));
+        }
+    }
+
+    /// Returns true if the connection goes on waiting, and needs a connection to the primary.
+    fn review_wait(&mut self, id: ConnectionId, mut wait: Wait, now: Millis) -> bool {
+        let state = &mut self.state;
+        let connection = state.connections.get(id).filter(|it| it.phase == Phase::Open);
+        if let (Some(connection), Some(nodes)) = (connection, &state.nodes) {
+            let (target, waited_ms) = (state.gate.relay_target(connection), now.since(wait.since));
+            wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
+            // A client that has only shut down its sending side looks the same, and is served if nothing is wrong.
+            let has_left =
+                connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
+            if has_left || (wait.was_paused && target.is_some()) {
+                state.drain(id);
+            } else if state.gate.verdict_for_primary(connection) == Verdict::Wait {
+                if let Some(primary) = target
+                    && let Some(socket) = self.dials.take_opened()
+                {
+                    self.begin_relay(id, socket, primary);
+                    return false;
+                }
+                if waited_ms < nodes.wait_ms_max() {
+                    state.gate.keep_waiting(id, wait);
+                    return target.is_some();
+                }
+                state.gate.note_overdue(id);
+            }
+        }
+        if let Some(connection) = state.connections.get(id) {
+            connection.waits_for.remove(WaitsFor::PRIMARY | WaitsFor::PAUSE);
+        }
+        state.lift_barrier(id);
+        state.resume.push(id);
+        false
+    }
+}

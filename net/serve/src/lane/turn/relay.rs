@@ -1,0 +1,195 @@
+//! This file does the I/O of relayed connections in the layout `single`, and adopts them at the primary.
+//!
+//! ```text
+//! client ─▶ input  ─▶ upstream ══ node port ══▶ an ordinary connection of the primary
+//! client ◀─ output ◀─ upstream ◀═══════════════
+//! ```
+//! Completions only record what has happened. All sends and receives of upstreams begin in `drive_relays`.
+
+use std::os::fd::OwnedFd;
+use std::sync::atomic::Ordering;
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::Member;
+
+use super::Lane;
+use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
+use crate::clients::upstream::Upstream;
+use crate::clients::waits::WaitsFor;
+use crate::io::address::Address;
+use crate::io::ring::{Completion, ConnectionId};
+use crate::io::session::PortKind;
+use crate::io::{clock, listeners, relayed_session};
+use crate::lane::state::LaneState;
+
+/// The primary is not read while a client has this much pending output.
+const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
+/// How long a relay that is to end waits for the primary's last replies.
+const RETIRING_MS_MAX: u64 = 500;
+
+/// The relayed connections that need attention.
+#[derive(Default)]
+pub(super) struct Relays {
+    /// Their upstreams may have to send or to receive.
+    pub(super) due: Vec<ConnectionId>,
+    /// They have been waiting for their last replies since these times.
+    retiring: Vec<(ConnectionId, Millis)>,
+}
+
+impl Lane {
+    /// Relays a waiting connection from now on. Its input begins with a whole command.
+    pub(super) fn begin_relay(&mut self, id: ConnectionId, socket: OwnedFd, primary: Member) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        if let Some(seconds) = self.state.live.tcp_keepalive_seconds {
+            listeners::keep_alive(&socket, seconds);
+        }
+        let session = relayed_session::frame_of(&connection.session);
+        connection.upstream =
+            Some(Box::new(Upstream::new(id, socket, primary, session, &mut self.ring)));
+        self.state.gate.note_relay_begun();
+        self.relays.due.push(id);
+    }
+
+    /// Serves a client that another node relays.
+    pub(super) fn adopt_relayed(&mut self, socket: OwnedFd, encoded: &[u8]) {
+        self.state.stats.connections_received += 1;
+        // The peer may have gone again already.
+        let Ok((peer, local)) = listeners::take_over(&socket) else { return };
+        // The other node has applied protected mode.
+        let session = self.state.open_session(PortKind::Main, (Address::LOCAL, local), &socket);
+        let Some(mut session) = session else { return };
+        session.peer = peer;
+        let refusal = match relayed_session::restore(encoded, &mut session) {
+            Err(error) => error.to_string(),
+            Ok(()) if session.database.0 >= self.state.live.databases => {
+                "its DB index is out of range. Give all nodes the same number of databases"
+                    .to_owned()
+            }
+            Ok(()) => return self.place_connection(socket, session),
+        };
+        self.state.shared.clients.fetch_sub(1, Ordering::Relaxed);
+        let line = format!("-ERR The primary cannot take over this connection: {refusal}\r\n");
+        // A new socket can always take one line. If the write fails, closing the socket is enough.
+        let _ = rustix::io::write(&socket, line.as_bytes());
+    }
+
+    /// Ends a relay once the primary has answered what it was sent.
+    pub(super) fn retire_relay(&mut self, id: ConnectionId) {
+        if let Some(upstream) = self.upstream(id) {
+            upstream.end_forwarding();
+            self.relays.due.push(id);
+            self.relays.retiring.push((id, clock::since_boot()));
+        }
+    }
+
+    pub(super) fn close_retired_relays(&mut self, now: Millis) {
+        for (id, _) in self.relays.retiring.extract_if(.., |it| now.since(it.1) >= RETIRING_MS_MAX)
+        {
+            self.state.drain(id);
+        }
+    }
+
+    #[inline]
+    pub(super) fn drive_relays(&mut self) {
+        while let Some(id) = self.relays.due.pop() {
+            self.drive_relay(id);
+        }
+    }
+
+    #[inline(never)]
+    fn drive_relay(&mut self, id: ConnectionId) {
+        let has_ended = self.state.connections.get(id).is_some_and(|it| it.input.ended)
+            && !self.has_arrivals_of(id);
+        let Some(connection) = self.state.connections.get(id) else { return };
+        let has_room = has_room(connection);
+        let Some(upstream) = &mut connection.upstream else { return };
+        match connection.phase {
+            Phase::Open => {}
+            Phase::Draining => return upstream.stop_receiving(&mut self.ring),
+            Phase::Closing => return self.state.closing.push(id),
+        }
+        if has_room {
+            upstream.receive(connection.thrifty, &mut self.ring);
+        }
+        let waiting = connection.input.len();
+        if has_ended && waiting == 0 {
+            upstream.end_forwarding();
+        }
+        if upstream.send(&mut connection.input, &mut self.ring) {
+            self.tried.connections.push(id.upstream());
+        }
+        self.tried.is_awaited |= upstream.is_trying() && upstream.has_more(&connection.input);
+        if connection.input.len() < waiting && connection.waits_for.contains(WaitsFor::ROOM) {
+            self.state.resume.push(id);
+        }
+        self.state.count_input(id);
+    }
+
+    /// Handles the completion of a receive on the upstream of this client.
+    pub(super) fn upstream_received(&mut self, id: ConnectionId, completion: Completion) {
+        let state = &mut self.state;
+        let mut is_full = true;
+        if let Some(buffer) = completion.buffer {
+            if let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open)
+            {
+                let length = usize::try_from(completion.result).unwrap_or(0);
+                connection
+                    .replies
+                    .output
+                    .bytes
+                    .extend_from_slice(self.ring.received(buffer, length));
+                connection.session.active_ms = state.store.now().steady.0;
+                LaneState::mark_dirty(&mut state.dirty, connection);
+                is_full = !has_room(connection);
+                state.stats.reads += 1;
+            }
+            self.ring.recycle(buffer);
+        }
+        let Some(upstream) = state.connections.get(id).and_then(|it| it.upstream.as_mut()) else {
+            return;
+        };
+        if !completion.more {
+            upstream.on_receive_ended();
+            self.relays.due.push(id);
+        } else if is_full {
+            upstream.stop_receiving(&mut self.ring);
+        }
+        let is_transient = matches!(
+            -completion.result,
+            libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN
+        );
+        if completion.result <= 0 && !is_transient {
+            state.drain(id);
+        }
+    }
+
+    /// Handles the completion of a send on the upstream of this client.
+    pub(super) fn upstream_sent(&mut self, id: ConnectionId, result: i32) {
+        if self.tried.unsettled {
+            self.tried.connections.retain(|other| *other != id.upstream());
+        }
+        if let Some(upstream) = self.upstream(id) {
+            upstream.on_sent(result);
+            self.relays.due.push(id);
+        }
+    }
+
+    /// Completes a tried send on the upstream of this client.
+    pub(super) fn upstream_sent_whole(&mut self, id: ConnectionId) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        let Some(upstream) = &mut connection.upstream else { return };
+        upstream.on_sent_whole();
+        if upstream.has_more(&connection.input) || connection.phase == Phase::Closing {
+            self.relays.due.push(id);
+        }
+    }
+
+    fn upstream(&mut self, id: ConnectionId) -> Option<&mut Upstream> {
+        self.state.connections.get(id)?.upstream.as_deref_mut()
+    }
+}
+
+fn has_room(connection: &Connection) -> bool {
+    connection.output_len()
+        < if connection.thrifty { OUTPUT_PAUSE_BYTES_THRIFTY } else { OUTPUT_PAUSE_BYTES }
+}
