@@ -43,6 +43,7 @@ const KNOWN: &[(&str, &str)] = &[
     ("bzpopmin", "Redis"),
     ("cf.*", "Redis 8.0"),
     ("client", "Redis"),
+    ("client|after", "Ringlane"),
     ("client|caching", "Redis"),
     ("client|capa", "Valkey 8"),
     ("client|consistency", "Ringlane"),
@@ -56,9 +57,11 @@ const KNOWN: &[(&str, &str)] = &[
     ("client|no-evict", "Redis"),
     ("client|no-touch", "Redis 7.2"),
     ("client|pause", "Redis"),
+    ("client|reads", "Ringlane"),
     ("client|reply", "Redis"),
     ("client|setinfo", "Redis 7.2"),
     ("client|setname", "Redis"),
+    ("client|token", "Ringlane"),
     ("client|tracking", "Redis"),
     ("client|trackinginfo", "Redis"),
     ("client|unblock", "Redis"),
@@ -562,7 +565,8 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "client|tracking",
         "SWAPDB, XSETID and changes to a stream's consumer groups also send invalidations. A write to a key of \
-         the same name in another database does not. In a cluster, only lane ports accept it.",
+         the same name in another database does not. In the layout `spread`, an invalidation from another \
+         node may arrive after the reply to a later command.",
     ),
     ("cluster|info", SINGLE),
     ("cluster|links", "The list is always empty, because nodes do not use Redis's cluster bus."),
@@ -658,7 +662,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ),
     (
         "readonly",
-        "The main port also accepts it. It has no effect, because all reads go to the primary.",
+        "It takes effect at the main port of a cluster node. Reads see the connection's own writes and lag by at most `reads-max-lag`, and writes are forwarded instead of redirected.",
     ),
     (
         "restore",

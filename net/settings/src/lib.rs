@@ -36,7 +36,8 @@ pub use renames::{Rename, RenameRules};
 pub use settings::{SetError, Settings};
 pub use sources::{Origin, SourceError, Sources, VARIABLE_PREFIX, nearest, variable};
 pub use table::{
-    ALIASES, Group, Id, Machine, Preset, ROWS, Row, When, all_rows, names_of, row_named,
+    ALIASES, Group, Id, Machine, Preset, READS_LAG_MS_MAX, ROWS, Row, When, all_rows, names_of,
+    row_named,
 };
 pub use units::parse_bytes;
 pub use web_address::WebAddress;

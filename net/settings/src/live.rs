@@ -135,6 +135,9 @@ pub struct LiveSettings {
     /// `hll-sparse-max-bytes`.
     pub hll_sparse_max_bytes: usize,
     pub advertise: Advertise,
+    /// The argument of `CLIENT READS` with which a connection starts.
+    pub default_reads: String,
+    pub reads_lag_ms_max: u32,
     pub log_level: LogLevel,
     /// How long a node that is told to stop may take to hand over its shards.
     pub shutdown_timeout_seconds: u32,
@@ -428,6 +431,8 @@ impl LiveSettings {
             keep_last_updated: values.flag(Id::KeepLastUpdated),
             pack_limits: pack_limits(values),
             hll_sparse_max_bytes: values.bytes(Id::HllSparseMaxBytes) as usize,
+            default_reads: values.choice(Id::DefaultReads).to_owned(),
+            reads_lag_ms_max: values.integer(Id::ReadsMaxLag) as u32,
             advertise: match values.choice(Id::Advertise) {
                 // There are no lane ports to redirect clients to.
                 _ if !listens_on_tcp(values) => Advertise::Off,

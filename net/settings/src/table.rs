@@ -175,6 +175,8 @@ use Preset::{Fixed, Machine as OfMachine};
 
 /// Longest time in seconds that a setting takes: 10 years.
 const SECONDS_MAX: i64 = 315_360_000;
+/// The greatest lag that a connection can allow its reads from replicas.
+pub const READS_LAG_MS_MAX: i64 = 3_600_000;
 const MB: u64 = 1 << 20;
 /// The most elements that a setting may allow in one packed block. A block never exceeds 16 KiB regardless.
 const PACKED_MAX: i64 = 1_000_000;
@@ -250,6 +252,10 @@ settings! {
         "Sets the password of the node port, which other nodes and `ringlane cluster` must give. If it is empty, `requirepass` is used. To rotate it, give two passwords: the node accepts either, and tries them in order when it connects to other nodes";
     FailureTimeout "failure-timeout" Cluster Live Integer { min: 1000, max: 60_000 }, Fixed("2500"),
         "Sets the milliseconds without contact after which a node stops serving and its shards fail over. CONFIG SET at any node changes it for the whole cluster. A value given at startup applies only if the cluster has none yet";
+    DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "replica", "causal"]), Fixed("primary"),
+        "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
+    ReadsMaxLag "reads-max-lag" Cluster Live Integer { min: 1, max: READS_LAG_MS_MAX }, Fixed("1000"),
+        "Sets how many milliseconds a replica may lag and still answer a read, for connections that give no `MAXLAG`";
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
 

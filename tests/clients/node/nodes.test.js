@@ -38,13 +38,25 @@ async function asking (node, work) {
 
 const ports = () => nodes.flatMap(node => node.lanePorts).sort()
 
+async function replicaReads () {
+  const infos = await Promise.all(nodes.map(node => asking(node, redis => redis.info('nodes'))))
+  return [...infos.join().matchAll(/replica_reads=(\d+)/g)].reduce((sum, match) => sum + Number(match[1]), 0)
+}
+
+// A cluster client writes on other connections than it reads on, so replicas may lag behind its writes.
+async function expectValues (read, expected, usesReplicas) {
+  if (!usesReplicas) return assert.deepEqual(await read(), expected)
+  const before = await replicaReads()
+  while (!isDeepStrictEqual(await read(), expected) || await replicaReads() === before) await setTimeout(50)
+}
+
 for (const scaleReads of ['master', 'slave']) {
   test(`ioredis, with reads from each ${scaleReads}`, async () => {
     const cluster = new Cluster([{ host: '127.0.0.1', port: nodes[0].port }], { scaleReads })
     try {
       await Promise.all(Array.from({ length: 500 }, (_, i) => cluster.set(`i:${i}`, i)))
-      const values = await Promise.all(Array.from({ length: 500 }, (_, i) => cluster.get(`i:${i}`)))
-      assert.deepEqual(values, Array.from({ length: 500 }, (_, i) => String(i)))
+      const read = () => Promise.all(Array.from({ length: 500 }, (_, i) => cluster.get(`i:${i}`)))
+      await expectValues(read, Array.from({ length: 500 }, (_, i) => String(i)), scaleReads === 'slave')
       assert.deepEqual(cluster.nodes('master').map(node => node.options.port).sort(), ports())
     } finally {
       cluster.disconnect()
@@ -58,8 +70,8 @@ for (const useReplicas of [false, true]) {
     await cluster.connect()
     try {
       await Promise.all(Array.from({ length: 500 }, (_, i) => cluster.set(`n:${i}`, `${i}`)))
-      const values = await Promise.all(Array.from({ length: 500 }, (_, i) => cluster.get(`n:${i}`)))
-      assert.deepEqual(values, Array.from({ length: 500 }, (_, i) => String(i)))
+      const read = () => Promise.all(Array.from({ length: 500 }, (_, i) => cluster.get(`n:${i}`)))
+      await expectValues(read, Array.from({ length: 500 }, (_, i) => String(i)), useReplicas)
       assert.deepEqual(cluster.masters.map(node => node.port).sort(), ports())
     } finally {
       cluster.destroy()

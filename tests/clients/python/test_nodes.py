@@ -80,7 +80,7 @@ def test_redis_py_goes_straight_to_the_lane_of_each_key(nodes, protocol):
     seed = ClusterNode("127.0.0.1", nodes[0].port)
     with RedisCluster(startup_nodes=[seed], protocol=protocol, decode_responses=True) as cluster:
         assert {node.port for node in cluster.get_primaries()} == lane_ports_of(nodes)
-        assert cluster.get_replicas() == []
+        assert {node.port for node in cluster.get_replicas()} == {server.port for server in nodes}
 
         def use():
             for number in range(500):

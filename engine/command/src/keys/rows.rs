@@ -85,7 +85,7 @@ commands! { KEYS;
         Generic "7.0.0" "O(N+M*log(M)) in the elements and those returned"
         "Sorts the elements of a list, set or sorted set.", forms sort::formed_keys;
     "touch" AtLeast(2) Read All Sum => Store(keys::touch_one), "key [key ...]"
-        [FAST] [KEYSPACE] ["RO"] [MULTI_SHARD SUM]
+        [FAST PRIMARY_ONLY] [KEYSPACE] ["RO"] [MULTI_SHARD SUM]
         Generic "3.2.1" "O(N) in the keys" "Marks keys as used and counts those that exist.";
     "ttl" Exactly(2) Read First Single => Store(expiry::ttl), "key"
         [FAST] [KEYSPACE] ["RO access"] [VARIES]
@@ -124,13 +124,13 @@ commands! { OBJECT;
         [] [KEYSPACE] ["RO"] [VARIES]
         Generic "2.2.3" "O(1)" "Returns the internal encoding of a value.";
     "object|freq" Exactly(3) Read Second Single => Store(object::freq), "key"
-        [] [KEYSPACE] ["RO"] [VARIES]
+        [PRIMARY_ONLY] [KEYSPACE] ["RO"] [VARIES]
         Generic "4.0.0" "O(1)" "Returns a rough estimate of how often a key is used.";
     "object|help" Exactly(2) Neither None Single => Store(introspect::help), ""
         [LOADING STALE] [KEYSPACE] [] []
         Generic "6.2.0" "O(1)" "Prints this help.";
     "object|idletime" Exactly(3) Read Second Single => Store(object::idletime), "key"
-        [] [KEYSPACE] ["RO"] [VARIES]
+        [PRIMARY_ONLY] [KEYSPACE] ["RO"] [VARIES]
         Generic "2.2.3" "O(1)" "Returns a rough estimate of the seconds since a key was last used.";
     "object|lastupdated" Exactly(3) Read Second Single => Store(object::last_updated), "key"
         [] [KEYSPACE] ["RO"] [VARIES]

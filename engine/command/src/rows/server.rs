@@ -35,7 +35,7 @@ commands! { SERVER;
         Connection "1.0.0" "O(1)" "Closes the connection.", instead "7.2.0" "closing the connection";
     "readonly" Exactly(1) Neither None Single => Serve(On::ReadOnly), ""
         [LOADING STALE FAST NO_BARRIER] [CONNECTION] [] []
-        Cluster "3.0.0" "O(1)" "Marks the connection as read-only for cluster clients. Reads still go to the primary.";
+        Cluster "3.0.0" "O(1)" "Lets replicas answer this connection's reads.";
     "readwrite" Exactly(1) Neither None Single => Serve(On::ReadWrite), ""
         [LOADING STALE FAST NO_BARRIER] [CONNECTION] [] []
         Cluster "3.0.0" "O(1)" "Reverses READONLY.";

@@ -40,6 +40,15 @@ commands! { CLIENT;
     "client|consistency" AtLeast(2) Neither None Single => Serve(On::Client), "[ASYNC | QUORUM | STRONG]"
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
         Connection "1.0.0" "O(1)" "Sets or returns the consistency level of this connection.";
+    "client|reads" AtLeast(2) Neither None Single => Serve(On::Client), "[PRIMARY | REPLICA | CAUSAL] [MAXLAG milliseconds]"
+        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
+        Connection "1.0.0" "O(1)" "Sets or returns whether replicas may answer this connection's reads.";
+    "client|token" Exactly(2) Neither None Single => Serve(On::Client), ""
+        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] [VARIES]
+        Connection "1.0.0" "O(1)" "Returns a token for everything that this connection has written or read.";
+    "client|after" Exactly(3) Neither None Single => Serve(On::Client), "token"
+        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
+        Connection "1.0.0" "O(1)" "Makes this connection's reads see everything that a token stands for.";
     "client|no-evict" Exactly(3) Neither None Single => Serve(On::Client), "ON | OFF"
         [ADMIN NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
         Connection "7.0.0" "O(1)" "Sets whether this connection is exempt from client eviction.";

@@ -19,7 +19,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ringlane_settings::LiveSettings;
 
-use crate::pool::{Batch, CLIENT};
+use crate::pool::{Batch, CLIENT, reads};
 use crate::problem::Problem;
 use crate::state::State;
 use credentials::{Credentials, Scheme};
@@ -27,7 +27,8 @@ use site::Source;
 
 const METHODS: HeaderValue =
     HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE, SET, INCREMENT");
-const SHOWN: HeaderValue = HeaderValue::from_static("ETag, Last-Modified, Location, Retry-After");
+const SHOWN: HeaderValue =
+    HeaderValue::from_static("ETag, Last-Modified, Location, Retry-After, Ringlane-Token");
 /// How long a browser remembers what an origin may do, in seconds.
 const REMEMBERED: HeaderValue = HeaderValue::from_static("600");
 const NO_PASSWORD: &[u8] = b"NOAUTH Authentication required.";
@@ -79,7 +80,14 @@ pub async fn guard(With(state): With<Arc<State>>, request: Request, next: Next) 
         match admit(&state, &live, &mut parts, source).await {
             Ok(permission) => {
                 parts.extensions.insert(permission);
-                next.run(Request::from_parts(parts, body)).await
+                let preparation = reads::preparation(&parts.headers);
+                let serve = next.run(Request::from_parts(parts, body));
+                match preparation {
+                    Some(preparation) => {
+                        Box::pin(state.pool.serve_prepared(preparation, serve)).await
+                    }
+                    None => serve.await,
+                }
             }
             Err(problem) => problem.into_response(),
         }

@@ -31,6 +31,8 @@ pub struct Batch {
     unavailable: Option<String>,
     /// A command reports on what its connection did earlier, as WAIT does on its writes.
     looks_back: bool,
+    /// The number of commands that only read.
+    reads: usize,
     /// A command makes a replica in the layout `single` relay the connection to the primary.
     needs_primary: bool,
 }
@@ -70,6 +72,7 @@ impl Batch {
             return;
         };
         self.needs_primary |= Scope::of(spec) == Scope::Primary;
+        self.reads += usize::from(spec.access == Access::Read);
         match spec.run {
             Run::Serve(ServeCommand::Multi) => self.in_transaction = true,
             Run::Serve(ServeCommand::Exec | ServeCommand::Discard) => self.in_transaction = false,
@@ -128,10 +131,15 @@ impl Batch {
         self.needs_primary
     }
 
+    pub fn only_reads(&self) -> bool {
+        self.reads == self.commands
+    }
+
     /// Adds the commands of another batch.
     pub fn append(&mut self, other: &Self) {
         self.bytes.extend_from_slice(&other.bytes);
         self.commands += other.commands;
+        self.reads += other.reads;
         self.marks |= other.marks;
         self.needs_primary |= other.needs_primary;
         self.unavailable = self.unavailable.take().or_else(|| other.unavailable.clone());

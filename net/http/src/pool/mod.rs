@@ -5,11 +5,15 @@
 mod answers;
 mod batch;
 mod connection;
+pub mod reads;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use axum::http::HeaderValue;
+use axum::response::Response;
+use ringlane_resp::Value;
 use ringlane_serve::Lanes;
 use ringlane_settings::Settings;
 use tokio::time::{sleep, timeout};
@@ -40,6 +44,10 @@ pub struct Pool {
     idle: Arc<Mutex<Idle>>,
     /// The connections for commands about this node. They are kept apart, because the others may be relayed.
     idle_local: Arc<Mutex<Idle>>,
+    /// The connections for requests that choose their kind of reads. Those that only read are kept apart for the same
+    /// reason.
+    idle_prepared: Arc<Mutex<Idle>>,
+    idle_readers: Arc<Mutex<Idle>>,
 }
 
 #[derive(Default)]
@@ -55,7 +63,8 @@ fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
 
 impl Pool {
     pub fn new(settings: Arc<Settings>, lanes: Lanes, memory: Arc<Memory>) -> Self {
-        Self { settings, lanes, memory, idle: Arc::default(), idle_local: Arc::default() }
+        let (idle, idle_local, idle_prepared, idle_readers) = Default::default();
+        Self { settings, lanes, memory, idle, idle_local, idle_prepared, idle_readers }
     }
 
     /// Runs the commands in order and returns their replies.
@@ -64,13 +73,26 @@ impl Pool {
     /// There was no connection, it broke, or the answers took too long or too much memory. Some of the commands may
     /// have run.
     pub async fn ask(&self, batch: &Batch) -> Result<Answers, Problem> {
-        let idle = if batch.needs_primary() { &self.idle } else { &self.idle_local };
+        let preparation =
+            reads::PREPARATION.try_with(Arc::clone).ok().filter(|_| batch.needs_primary());
+        let idle = match preparation {
+            Some(_) if batch.only_reads() => &self.idle_readers,
+            Some(_) => &self.idle_prepared,
+            None if batch.needs_primary() => &self.idle,
+            None => &self.idle_local,
+        };
         self.in_time(async {
             let mut connection = if batch.needs_new_connection() {
                 self.open().await?
             } else {
                 self.take(idle).await?
             };
+            if let Some(preparation) = preparation {
+                connection
+                    .exchange(&preparation, &self.memory)
+                    .await?
+                    .success(preparation.commands())?;
+            }
             let answers = connection.exchange(batch, &self.memory).await?;
             if batch.leaves_no_trace() {
                 self.keep(idle, connection);
@@ -78,6 +100,30 @@ impl Pool {
             Ok(answers)
         })
         .await
+    }
+
+    /// Serves a request that has chosen its kind of reads, and adds a token to the response.
+    pub async fn serve_prepared(
+        &self,
+        preparation: Batch,
+        serve: impl Future<Output = Response>,
+    ) -> Response {
+        let mut response = reads::PREPARATION.scope(Arc::new(preparation), serve).await;
+        // The request has run, so its response must not be replaced by an error.
+        if let Ok(Value::Bulk(token)) = self.in_time(self.token()).await
+            && let Ok(token) = HeaderValue::from_bytes(&token)
+        {
+            response.headers_mut().insert(reads::TOKEN, token);
+        }
+        response
+    }
+
+    /// A token covers everything that its node has answered, on any connection.
+    async fn token(&self) -> Result<Value, Problem> {
+        let mut connection = self.take(&self.idle_local).await?;
+        let answers = connection.exchange(&Batch::of(&[b"CLIENT", b"TOKEN"]), &self.memory).await?;
+        self.keep(&self.idle_local, connection);
+        answers.success(1)
     }
 
     /// Limits exchanges with the lanes to `http-timeout`.

@@ -7,6 +7,7 @@ use ringlane_resp::Version;
 
 use super::client::{NAME_REFUSED, is_printable_name};
 use super::cluster;
+use crate::admin::reads::default_reader;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
@@ -161,6 +162,8 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     session.no_evict = false;
     session.knows_single = false;
     session.read_only = false;
+    let reader = default_reader(&state.live);
+    session.reader.choose(reader.reads(), reader.lag_ms_max());
     session.name.clear();
     done(state, id, |reply| reply.simple("RESET"))
 }

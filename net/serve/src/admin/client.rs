@@ -8,7 +8,7 @@ use ringlane_base::{LaneId, Millis, number};
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_resp::Version;
 
-use crate::admin::consistency;
+use crate::admin::{consistency, reads};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session, sum};
@@ -25,6 +25,7 @@ use crate::metrics::names::command_name;
 use crate::tracking::commands as tracking;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
+    ("after", reads::after),
     ("caching", tracking::caching),
     ("capa", |state, id, _| ok(state, id)),
     ("consistency", consistency::consistency),
@@ -37,10 +38,12 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
     ("no-evict", no_evict),
     ("no-touch", no_touch),
     ("pause", pause),
+    ("reads", reads::reads),
     ("reply", reply_mode),
     ("setinfo", set_info),
     ("setname", set_name),
     ("unblock", unblock),
+    ("token", reads::token),
     ("tracking", tracking::tracking),
     ("trackinginfo", tracking::info),
     ("unpause", |state, _, _| {

@@ -7,6 +7,7 @@
 //! server. `tests/all/handshakes.rs` lists the questions of each client.
 
 use ringlane_base::{LaneId, Slot};
+use ringlane_cluster_copies::fresh::Reads;
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_settings::Advertise;
 
@@ -202,10 +203,14 @@ pub fn asking(state: &mut LaneState, id: ConnectionId) -> Served {
     ok(state, id)
 }
 
-/// `READONLY`: replicas are not advertised, but some clients send this to every primary.
+/// `READONLY`: as `CLIENT READS replica`, unless the connection reads from replicas already.
 pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
     check_enabled(state)?;
-    session(state, id).read_only = true;
+    let (lag_ms_max, session) = (state.live.reads_lag_ms_max, session(state, id));
+    session.read_only = true;
+    if session.reader.reads() == Reads::Primary {
+        session.reader.choose(Reads::Replica, lag_ms_max);
+    }
     ok(state, id)
 }
 
@@ -213,6 +218,7 @@ pub fn read_only(state: &mut LaneState, id: ConnectionId) -> Served {
 pub fn read_write(state: &mut LaneState, id: ConnectionId) -> Served {
     check_enabled(state)?;
     session(state, id).read_only = false;
+    session(state, id).reader.choose(Reads::Primary, 0);
     ok(state, id)
 }
 

@@ -1,5 +1,5 @@
 //! This module builds one client's view of the cluster and formats it for CLUSTER. A standalone server shows its lanes
-//! as a cluster. A cluster node shows the primaries of all nodes.
+//! as a cluster. A cluster node shows the primaries and replicas of all nodes.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -119,7 +119,7 @@ impl View {
         )
     }
 
-    /// `CLUSTER SLOTS`: first and last slot, then host, port, id and (no) metadata of the primary.
+    /// `CLUSTER SLOTS`: first and last slot, then host, port, id and (no) metadata of the primary and of each replica.
     pub fn write_slots(&self, reply: &mut RespReply<'_>) {
         // The same in both versions of the protocol.
         let encoded = self.primaries.slots_reply.get_or_init(|| {
@@ -131,16 +131,18 @@ impl View {
     }
 
     fn encode_slots(&self, reply: &mut RespReply<'_>) {
-        let runs = self.primaries.runs();
+        let runs = self.primaries.runs_with_replicas();
         reply.array(runs.len());
-        for (run, primary) in runs {
-            reply.array(3);
-            write_run(reply, run);
-            reply.array(4);
-            reply.bulk(self.host_of(primary).as_bytes());
-            reply.integer(i64::from(primary.port));
-            reply.bulk(primary.id.as_bytes());
-            reply.array(0);
+        for (run, nodes) in runs {
+            reply.array(2 + nodes.len());
+            write_run(reply, &run);
+            for node in nodes {
+                reply.array(4);
+                reply.bulk(self.host_of(node).as_bytes());
+                reply.integer(i64::from(node.port));
+                reply.bulk(node.id.as_bytes());
+                reply.array(0);
+            }
         }
     }
 
@@ -148,7 +150,19 @@ impl View {
     pub fn write_shards(&self, reply: &mut RespReply<'_>) {
         reply.array(self.all().count());
         for primary in self.all() {
-            write_shard(reply, primary, self.host_of(primary));
+            reply.map(2);
+            reply.bulk(b"slots");
+            reply.array(2 * primary.runs.len());
+            for run in &primary.runs {
+                write_run(reply, run);
+            }
+            let replicas = self.primaries.replicas_of(&primary.runs);
+            reply.bulk(b"nodes");
+            reply.array(1 + replicas.len());
+            write_node(reply, primary, self.host_of(primary), "master");
+            for replica in replicas {
+                write_node(reply, replica, self.host_of(replica), "replica");
+            }
         }
     }
 }
@@ -189,27 +203,19 @@ fn write_run(reply: &mut RespReply<'_>, run: &Range<u16>) {
     reply.integer(i64::from(run.end) - 1);
 }
 
-fn write_shard(reply: &mut RespReply<'_>, primary: &Primary, host: &str) {
-    reply.map(2);
-    reply.bulk(b"slots");
-    reply.array(2 * primary.runs.len());
-    for run in &primary.runs {
-        write_run(reply, run);
-    }
-    reply.bulk(b"nodes");
-    reply.array(1);
+fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str) {
     reply.map(7);
     let text = |reply: &mut RespReply<'_>, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     };
-    text(reply, "id", &primary.id);
+    text(reply, "id", &node.id);
     reply.bulk(b"port");
-    reply.integer(i64::from(primary.port));
+    reply.integer(i64::from(node.port));
     text(reply, "ip", host);
     text(reply, "endpoint", host);
-    text(reply, "role", "master");
-    // Replicas are not advertised, so there is no offset to compare this one with.
+    text(reply, "role", role);
+    // Each shard counts its changes separately, so a node has no single offset.
     reply.bulk(b"replication-offset");
     reply.integer(0);
     text(reply, "health", "online");

@@ -14,6 +14,7 @@ pub mod info;
 pub mod latency;
 pub mod memory;
 pub mod mrc;
+pub mod reads;
 pub mod renames;
 pub mod script;
 pub mod server;

@@ -351,7 +351,9 @@ impl Connection {
     /// Whether commands of the connection may be parsed and executed now.
     pub fn may_execute(&self) -> bool {
         self.phase == Phase::Open
-            && !self.waits_for.intersects(WaitsFor::PRIMARY | WaitsFor::COMMAND | WaitsFor::ANSWERS)
+            && !self.waits_for.intersects(
+                WaitsFor::PRIMARY | WaitsFor::COMMAND | WaitsFor::ANSWERS | WaitsFor::REPLICA,
+            )
             && self.leaving_for.is_none()
             && !self.is_owed_enough()
     }

@@ -24,6 +24,8 @@ bitflags! {
         const MEMORY = 1 << 5;
         /// Other lanes owe it replies, and its next command may overtake what they still have to run.
         const ANSWERS = 1 << 6;
+        /// Its next command is a read that waits for a replica to be fresh enough.
+        const REPLICA = 1 << 7;
     }
 }
 

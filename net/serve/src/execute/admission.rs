@@ -24,7 +24,9 @@ pub(super) enum Admission {
 pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
     let Call { connection: id, spec, args, .. } = *call;
     let Some(connection) = state.connections.get(id) else { return Admission::Drop };
-    // A read that this node's replica answers needs no verdict, and is admitted before this point.
+    if connection.session.at_replica {
+        return Admission::Run;
+    }
     let verdict = state.gate.judge(connection, call);
     let is_owed = connection.replies.places_waiting() > 0;
     let is_busy = is_owed || connection.waits_for.contains(WaitsFor::COMMAND);

@@ -20,6 +20,7 @@ use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::plain::Course;
 use crate::execute::refusals::{NOAUTH, forbidden};
+use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::Step;
 use crate::execute::visit::{Counted, Visit};
@@ -87,7 +88,19 @@ impl LaneState {
         match command.action {
             Action::Command { spec, target, routed } => {
                 let call = Call { connection: command.connection, spec, target, routed, args };
-                self.run_command(course, index, &call);
+                if !(self.nodes.is_some()
+                    && replica_reads::concerns(&connection.session, &self.gate))
+                {
+                    return self.run_command(course, index, &call);
+                }
+                match replica_reads::place(self, &call) {
+                    Placement::Usual => self.run_command(course, index, &call),
+                    Placement::Replica(target) => {
+                        self.run_command(course, index, &Call { target, ..call });
+                        replica_reads::finish(self, call.connection);
+                    }
+                    Placement::Waits => self.cut_before(command, batch, ring),
+                }
             }
             Action::Unresolved => self.refuse_unresolved(command.connection, args),
             Action::Malformed(error) => self.refuse_malformed(command.connection, error),
@@ -499,8 +512,11 @@ impl LaneState {
             let key_of = self.store.key(options.database, key);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
-            let request = Request::new(return_to, spec, Some(routed), options);
-            let lane = self.owners.lane_of(key_of.slot);
+            let mut request = Request::new(return_to, spec, Some(routed), options);
+            let holder =
+                if options.at_replica { self.replica_reads.holder(key_of.slot) } else { None };
+            request.at_replica = holder.is_some();
+            let lane = holder.unwrap_or_else(|| self.owners.lane_of(key_of.slot));
             if lane == self.lane {
                 local.push(request, &[key], &[]);
             } else {
@@ -756,7 +772,7 @@ impl LaneState {
                 let visit = Visit { counted: Counted::Part, ..visit };
                 // In a cluster the lane of the client does not know whether there is memory here.
                 let is_refused = self.is_spread && spec.flags.contains(Flags::DENYOOM);
-                self.tracking.begin_part(spec.merge == Merge::SpreadOk);
+                self.tracking.begin_part(spec.merge == Merge::SpreadOk && !self.is_spread);
                 let ran = self.visit_store(&visit, (replies, ticks), |store, _, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
@@ -858,8 +874,8 @@ pub(super) fn options_of(
     mark: Option<Mark>,
     limits: HandlerLimits,
 ) -> ExecOptions {
-    let Session { database, version, traces, level, .. } = *session;
-    ExecOptions { database, version, traces, level, mark, limits }
+    let Session { database, version, traces, level, at_replica, .. } = *session;
+    ExecOptions { database, version, traces, level, at_replica, mark, limits }
 }
 
 /// True if the command publishes a message, which may join the messages just before it.

@@ -16,6 +16,7 @@ pub mod pause;
 pub mod plain;
 pub mod plan;
 pub mod refusals;
+pub mod replica_reads;
 pub mod run;
 pub mod scope;
 pub mod served;

@@ -12,6 +12,7 @@ use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::options_of;
+use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
 use crate::io::clock;
 use crate::io::ring::{ConnectionId, Ring};
@@ -132,7 +133,12 @@ impl LaneState {
         if self.is_spread && !runs_here(command) {
             return None;
         }
-        if LaneChecks::of(self).any() || !self.cuts.is_empty() && self.is_cut(command) {
+        // A replica's gate is closed, but it may answer reads.
+        let checks = LaneChecks::of(self);
+        let has_closed_gate = checks.has_closed_gate && self.gate.role().other_primary().is_none();
+        if (LaneChecks { has_closed_gate, ..checks }).any()
+            || !self.cuts.is_empty() && self.is_cut(command)
+        {
             return None;
         }
         if self.pubsub.has_run() {
@@ -165,13 +171,19 @@ impl LaneState {
     ) -> usize {
         let Course { batch, ring, .. } = *course;
         let first = &batch.commands[from];
+        let is_node = self.nodes.is_some();
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
         let (keeps_latency, is_spread) = (self.live.latency_tracking, self.is_spread);
         let Self { store, connections, client_memory, stats, dirty, key_watchers, outbox, .. } =
             self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
-        if connection.phase != Phase::Open || connection.thrifty {
+        let router = (is_node && concerns(&connection.session, &self.gate))
+            .then(|| Router::new(&mut self.replica_reads, self.lane, &self.gate));
+        if connection.phase != Phase::Open
+            || connection.thrifty
+            || !(self.gate.is_open() || router.is_some())
+        {
             return 0;
         }
         let longest = if client_memory.is_bounded() {
@@ -187,6 +199,7 @@ impl LaneState {
         let (source, mut room) = (first.source, ArgumentRoom::new());
         let input = batch.input(source, ring);
         let mut client = Client {
+            router,
             store,
             connection,
             stats,
@@ -253,6 +266,8 @@ impl LaneState {
 
 /// One client, with the parts of the lane that its plain commands need.
 struct Client<'a> {
+    /// Set if the client reads from replicas.
+    router: Option<Router<'a>>,
     store: &'a mut Store,
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
@@ -289,7 +304,20 @@ impl<'a> Client<'a> {
                 return before_it(End::OfAlike);
             }
             let words = self.batch.small_arguments(self.input, command, room);
-            match *target {
+            let mut target = *target;
+            if let (Some(router), Some(key)) = (&mut self.router, routed) {
+                match router.place_plain(connection, spec, key.slot, words[1]) {
+                    Placement::Usual => {}
+                    Placement::Replica(Target::Lane(lane)) => {
+                        let options = ExecOptions { at_replica: true, ..**options };
+                        forward(self.outbox, connection, lane, (spec, *routed), &options, words);
+                        continue;
+                    }
+                    Placement::Replica(here) => target = here,
+                    Placement::Waits => return before_it(End::NeedsMore),
+                }
+            }
+            match target {
                 Target::Here => {}
                 Target::Lane(lane)
                     if connection.session.port_kind != PortKind::Lane && !self.is_spread =>

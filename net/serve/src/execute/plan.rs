@@ -34,6 +34,8 @@ struct PlainRun<'a> {
     input: &'a [u8],
     from: usize,
     room: Room,
+    /// The connection reads from replicas of shards that other nodes own.
+    reads_replicas: bool,
 }
 
 impl LaneState {
@@ -48,6 +50,7 @@ impl LaneState {
         if !connection.may_execute() {
             return;
         }
+        let reads_replicas = self.is_spread && connection.session.reader.is_active();
         let authenticated = connection.session.authenticated;
         let limits = if authenticated { self.limits } else { Limits::unauthenticated() };
         // While buffer memory is short, a batch parses only one command of a connection, because no more are likely to
@@ -61,7 +64,8 @@ impl LaneState {
             let begins = authenticated && parser.is_idle();
             let known = if begins { self.openings.find(rest) } else { None };
             if !one_by_one && known.is_some_and(|known| known.spec.flags.contains(Flags::PLAIN)) {
-                let run = PlainRun { connection: id, source, input, from, room: *room };
+                let run =
+                    PlainRun { connection: id, source, input, from, room: *room, reads_replicas };
                 from = self.plan_plain(run, commands, args, keys, asked);
                 if from > run.from {
                     continue;
@@ -100,7 +104,9 @@ impl LaneState {
                 action,
             });
             self.store.fetch(asked, keys, Named::place);
-            if one_by_one || self.holds_up(id, &action, blobs.len() > first_blob) {
+            // Any command of a connection that reads from replicas may have to come again.
+            let is_long = blobs.len() > first_blob;
+            if one_by_one || (is_long && reads_replicas) || self.holds_up(id, &action, is_long) {
                 break;
             }
         }
@@ -122,7 +128,7 @@ impl LaneState {
         keys: &mut Vec<Named>,
         asked: &mut Asked,
     ) -> usize {
-        let PlainRun { connection, source, input, mut from, room } = run;
+        let PlainRun { connection, source, input, mut from, room, reads_replicas } = run;
         while !is_full(room, commands, args)
             && let (rest, first_arg) = (&input[from..], args.len())
             && let Some(&Known { opening, spec, .. }) = self.openings.find(rest)
@@ -132,6 +138,12 @@ impl LaneState {
             let key = args[first_arg + 1].resolve(rest, &[]);
             let mut naming = Naming { keys, command: commands.len() as u32, member: spec.member };
             let (target, routed) = self.locate(1, key, &mut naming);
+            if reads_replicas
+                && let Some(routed) = routed
+                && self.replica_reads.holder(routed.slot) == Some(self.lane)
+            {
+                naming.add(routed);
+            }
             commands.push(Planned {
                 connection,
                 source,

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use ringlane_base::{Database, Slot};
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::fresh::Reader;
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 
@@ -69,8 +70,12 @@ pub struct Session {
     /// The client has read in INFO that this is a single server, and gets the same answer from then
     /// on.
     pub knows_single: bool,
-    /// The client has sent `READONLY`. It has no effect, because replicas serve no reads.
+    /// The client has sent `READONLY`.
     pub read_only: bool,
+    /// What its reads must see (`CLIENT READS`).
+    pub reader: Reader,
+    /// The command that is being dispatched reads from replicas.
+    pub at_replica: bool,
     pub name: Vec<u8>,
     pub library_name: Vec<u8>,
     pub library_version: Vec<u8>,
@@ -112,6 +117,8 @@ impl Session {
             no_evict: false,
             knows_single: false,
             read_only: false,
+            reader: Reader::default(),
+            at_replica: false,
             name: Vec::new(),
             library_name: Vec::new(),
             library_version: Vec::new(),

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use ringlane_base::LaneId;
 use tracing::{debug, warn};
 
+use crate::admin::reads::default_reader;
 use crate::clients::connection::{Connection, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX};
 use crate::clients::waits::WaitsFor;
 use crate::io::address::Address;
@@ -66,6 +67,7 @@ impl LaneState {
         let id = self.shared.next_client_id();
         let mut session = Session::new(id, port_kind, peer, local, self.store.now().steady.0);
         session.authenticated = open;
+        session.reader = default_reader(&self.live);
         Some(session)
     }
 

@@ -2,6 +2,7 @@
 
 use ringlane_base::LaneId;
 
+use crate::execute::replica_reads::use_keys;
 use crate::lane::state::LaneState;
 use crate::message::notes::{Note, cost_of_redirected};
 use crate::pubsub::flow::Publication;
@@ -47,7 +48,7 @@ impl LaneState {
                 }
                 Note::TrackerGone(id) => self.tracking.forget_reader(from, id),
                 Note::Relay(relay) => self.tracking.queue().push_relay(relay),
-                Note::Invalidate(invalid) => self.tracking.queue().receive(from, invalid),
+                Note::Invalidate(invalid) => self.tracking.receive(from, invalid),
                 Note::InvalidateAll(sweep) => self.tracking.queue().push_all(sweep),
                 Note::Redirect { to, of, keys } => {
                     if !self.write_redirected(to, keys.as_deref()) {
@@ -57,6 +58,11 @@ impl LaneState {
                         self.pubsub.flow().written(from, cost_of_redirected(&keys));
                     }
                 }
+                Note::Used(keys) => {
+                    use_keys(self, keys);
+                    self.hand_out_changes();
+                }
+                Note::Wake => {}
                 Note::RedirectBroken { of } => self.break_redirect(of),
             }
         }

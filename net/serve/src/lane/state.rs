@@ -36,6 +36,7 @@ use crate::multi::bulk_commands::BulkCommands;
 use crate::multi::coordinator::coordinators::Coordinators;
 use crate::multi::locks::Locks;
 use crate::multi::slot_access::LaneSlotAccess;
+use crate::nodes::reads::ReplicaReads;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
 use crate::offload::backer::Backer;
@@ -90,6 +91,7 @@ pub(crate) struct LaneState {
     /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
     pub is_spread: bool,
     pub stream: Stream,
+    pub replica_reads: ReplicaReads,
     pub gate: Gate,
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
@@ -241,6 +243,7 @@ impl LaneState {
             stream: Stream::new(lane, lanes as u16, counter.unwrap_or_default()),
             nodes,
             settings,
+            replica_reads: ReplicaReads::new(lane, &shared),
             live_version: u64::MAX,
             limits: limits_of(&live),
             limits_set: None,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlane_base::{LaneId, Millis};
+use ringlane_cluster_copies::fresh::Board;
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
@@ -57,6 +58,7 @@ pub struct SharedClusterState {
     /// The node is about to stop, so its lanes hand over their primary roles.
     resigns: AtomicBool,
     stream_queues: StreamQueues,
+    freshness: Arc<Board>,
 }
 
 fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -78,6 +80,7 @@ impl SharedClusterState {
             end: OnceLock::new(),
             resigns: AtomicBool::new(false),
             stream_queues: StreamQueues::new(lanes),
+            freshness: Arc::new(Board::new(lanes)),
         }
     }
 
@@ -160,6 +163,10 @@ impl SharedClusterState {
     #[inline]
     pub fn stream_queues(&self) -> &StreamQueues {
         &self.stream_queues
+    }
+
+    pub fn freshness(&self) -> &Arc<Board> {
+        &self.freshness
     }
 
     /// Until when primaries may take writes.

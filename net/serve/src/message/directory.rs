@@ -4,20 +4,18 @@
 //! While a slot has no primary, as during a failover, a node names itself, and its ports hold commands until there is a
 //! primary. Clients such as redis-py refuse to work with a slot map that has gaps.
 //!
-//! Only primaries are listed. A replica has no port of its own, and a client that read from it would be redirected to
-//! the primary each time. Redisson reads from replicas by default, and other clients do so on request; if none are
-//! listed, they all read from the primaries.
+//! Where the primaries are lane ports, the replicas are listed at the main ports of their nodes, so no address is both.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, SLOTS_PER_SHARD, Shard};
+use ringlane_base::{LaneId, SLOTS_PER_SHARD, Shard, ShardSet, Slot};
 use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::interface::Published;
-use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing};
+use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing, Topology};
 
 /// What clients take for a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +26,7 @@ pub enum Unit {
     Node,
 }
 
-/// One primary as clients see it. Its shard has no other member, and the same id.
+/// One primary as clients see it. Its shard has the same id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Primary {
     /// 40 hexadecimal digits.
@@ -69,6 +67,8 @@ impl Primary {
 #[derive(Debug, Default)]
 pub struct Primaries {
     pub all: Vec<Primary>,
+    /// The main ports of the nodes that have in-sync replicas, each with the shards of those.
+    pub replicas: Vec<(Primary, ShardSet)>,
     /// The newest epoch that a slot has had.
     pub epoch: u64,
     /// The number of slots that have a primary.
@@ -112,7 +112,43 @@ impl Primaries {
             primary.add(shard);
         }
         primaries.all = found.into_values().collect();
+        if unit == Unit::Lane && table.is_upgraded() {
+            primaries.replicas = replicas_by_node(table);
+        }
         primaries
+    }
+
+    /// The nodes that have replicas of all these slots, if there are any slots.
+    pub fn replicas_of(&self, runs: &[Range<u16>]) -> Vec<&Primary> {
+        let shards = || {
+            runs.iter()
+                .flat_map(|run| run.clone().step_by(SLOTS_PER_SHARD))
+                .filter_map(Slot::new)
+                .map(Shard::of)
+        };
+        let nodes = self
+            .replicas
+            .iter()
+            .filter(|(_, held)| !runs.is_empty() && shards().all(|shard| held.has(shard)));
+        nodes.map(|(node, _)| node).collect()
+    }
+
+    /// All runs of slots that have the same nodes, ascending. The primary is the first of the nodes.
+    pub fn runs_with_replicas(&self) -> Vec<(Range<u16>, Vec<&Primary>)> {
+        let mut all: Vec<(Range<u16>, Vec<&Primary>)> = Vec::new();
+        for (run, primary) in self.runs() {
+            for start in run.clone().step_by(SLOTS_PER_SHARD) {
+                let slots = start..run.end.min(start + SLOTS_PER_SHARD as u16);
+                let replicas = self.replicas_of(std::slice::from_ref(&slots));
+                match all.last_mut() {
+                    Some((last, nodes)) if start > run.start && nodes[1..] == replicas => {
+                        last.end = slots.end
+                    }
+                    Some(_) | None => all.push((slots, [vec![primary], replicas].concat())),
+                }
+            }
+        }
+        all
     }
 
     /// All runs of slots with their primaries, ascending.
@@ -124,6 +160,21 @@ impl Primaries {
         runs.sort_unstable_by_key(|(run, _)| run.start);
         runs
     }
+}
+
+fn replicas_by_node(table: &Topology) -> Vec<(Primary, ShardSet)> {
+    let mut nodes: BTreeMap<NodeId, (Primary, ShardSet)> = BTreeMap::new();
+    for shard in Shard::all() {
+        let (Some(row), Some(primary)) = (table.row_of(shard), table.primary(shard)) else {
+            continue;
+        };
+        for member in row.in_sync().filter(|it| it.node != primary.node && !table.is_gone(*it)) {
+            let Some(facts) = table.node(member.node) else { continue };
+            let new = || (Primary::new(member, facts, Unit::Node), ShardSet::default());
+            nodes.entry(member.node).or_insert_with(new).1.insert(shard);
+        }
+    }
+    nodes.into_values().collect()
 }
 
 /// The counts that the cluster metrics report.

@@ -31,6 +31,8 @@ pub struct ExecOptions {
     pub traces: Traces,
     /// The consistency level of the command.
     pub level: Level,
+    /// The command is a read that a replica on this node answers.
+    pub at_replica: bool,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
     pub limits: HandlerLimits,
@@ -44,6 +46,7 @@ impl Default for ExecOptions {
             version: Version::Resp2,
             traces: Traces::default(),
             level: Level::Async,
+            at_replica: false,
             mark: None,
             limits,
         }

@@ -1,4 +1,5 @@
-//! Notes are messages between lanes on behalf of clients that use Pub/Sub, MONITOR or client-side caching.
+//! Notes are messages between lanes on behalf of clients that use Pub/Sub, MONITOR or client-side caching, or
+//! that read from replicas.
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
@@ -103,6 +104,10 @@ pub enum Note {
         of: ConnectionId,
         keys: Option<Vec<Bytes>>,
     },
+    /// These keys of the receiver were read at replicas.
+    Used(Vec<(Database, Vec<u8>)>),
+    /// Gives the receiver a turn, because a read waits for a replica or can stop waiting.
+    Wake,
     /// The redirect of this connection has gone.
     RedirectBroken {
         of: ConnectionId,

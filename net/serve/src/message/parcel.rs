@@ -51,6 +51,8 @@ pub struct Request {
     pub traces: Traces,
     /// The consistency level of the command.
     pub level: Level,
+    /// The command is a read that a replica on this node answers.
+    pub at_replica: bool,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
     /// In a cluster, the epoch of the key's shard when the request was routed.
@@ -66,7 +68,7 @@ impl Request {
         routed: Option<RoutedKey>,
         options: ExecOptions,
     ) -> Self {
-        let ExecOptions { database, version, traces, level, mark, limits: _ } = options;
+        let ExecOptions { database, version, traces, level, at_replica, mark, limits: _ } = options;
         let name = names::small(spec);
         Self {
             return_to,
@@ -78,6 +80,7 @@ impl Request {
             version,
             traces,
             level,
+            at_replica,
             mark,
             epoch: Epoch(0),
         }
@@ -93,8 +96,8 @@ impl Request {
     /// How the request's handler is to run, within the limits of this lane or thread.
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
-        let Self { database, version, traces, level, mark, .. } = *self;
-        ExecOptions { database, version, traces, level, mark, limits }
+        let Self { database, version, traces, level, at_replica, mark, .. } = *self;
+        ExecOptions { database, version, traces, level, at_replica, mark, limits }
     }
 
     /// The acknowledgements that the reply must wait for, if any.

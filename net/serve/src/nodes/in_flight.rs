@@ -16,6 +16,7 @@ use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::waits::{Unblock, WatchId, WatchRequest};
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
+use crate::nodes::notes::PeerNote;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::sent::{RequestId, Sent};
 use crate::nodes::wire::{self, Ended, PeerMessage, Word, Words, id_of};
@@ -30,6 +31,7 @@ pub enum Received {
     Message(LaneMessage),
     /// A client of the peer's node has published this.
     Publish(Message),
+    Note(PeerNote),
     /// Changes to scripts and functions.
     ScriptNews(Vec<u8>),
     /// The client of this request has left.
@@ -39,7 +41,9 @@ pub enum Received {
     /// The peer offers to close the request link.
     CloseOffer,
     /// The peer responds to this lane's offer to close the request link.
-    CloseResponse { agrees: bool },
+    CloseResponse {
+        agrees: bool,
+    },
     /// A transaction came back with the wrong number of replies. Its outcome is unknown, and the link is to be closed.
     MalformedTransaction(Box<RemoteTransaction>),
 }
@@ -94,7 +98,12 @@ impl InFlight {
             }
             LaneMessage::Notes(notes) => {
                 for note in notes {
-                    let Note::Announce(Message { kind, channel, payload }) = note else { continue };
+                    let Note::Announce(Message { kind, channel, payload }) = note else {
+                        if let Some(note) = PeerNote::of(note) {
+                            frame_message(&PeerMessage::Note(note), out);
+                        }
+                        continue;
+                    };
                     let (channel, payload) = (Word(channel.into()), Word(payload.into()));
                     frame_message(&PeerMessage::Publish { kind, channel, payload }, out);
                 }
@@ -262,6 +271,7 @@ impl InFlight {
             PeerMessage::RemoteTransactionAbandoned { number } => {
                 return Some(Received::TransactionAbandoned(number));
             }
+            PeerMessage::Note(note) => return Some(Received::Note(note)),
             PeerMessage::Close => return Some(Received::CloseOffer),
             PeerMessage::Closed { agrees } => return Some(Received::CloseResponse { agrees }),
             // `Transport` handles these.

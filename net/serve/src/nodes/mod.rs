@@ -30,6 +30,8 @@
 //! | `sent.rs` | the unanswered requests among those |
 //! | `link.rs` | the buffers and the life cycle of each connection |
 //! | `wire.rs` | the encoding of frames |
+//! | `notes.rs` | the encoding of notes for client-side caching and reads from replicas |
+//! | `reads.rs` | routes reads to the replicas on this node |
 //! | `replication.rs` | drives the lane's replicas |
 //! | `required_acks.rs` | replies that wait for acknowledgements from replicas |
 //! | `unconfirmed.rs` | the same for the output of connections in the layout `single` |
@@ -46,8 +48,10 @@ mod fixtures;
 pub mod held;
 mod in_flight;
 pub mod link;
+mod notes;
 pub mod outputs;
 mod peers;
+pub mod reads;
 mod replica_waits;
 pub mod replication;
 pub mod required_acks;

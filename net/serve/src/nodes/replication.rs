@@ -179,6 +179,11 @@ impl Replication {
         self.replicas.as_ref()
     }
 
+    #[inline]
+    pub fn replicas_mut(&mut self) -> Option<&mut Replicas> {
+        self.replicas.as_mut()
+    }
+
     /// Whether this lane is the shard's primary and is ready for writes.
     pub fn takes_writes(&self, shard: Shard) -> bool {
         self.replicas().is_some_and(|replicas| replicas.takes_writes(shard))

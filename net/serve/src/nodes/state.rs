@@ -109,6 +109,12 @@ impl Nodes {
         self.table.number_of(member, self.transport.peers())
     }
 
+    /// Returns the peers to which this lane has a request link.
+    pub fn linked_peers(&self) -> impl Iterator<Item = LaneId> {
+        let peers = self.transport.peers().iter();
+        peers.filter(|(_, peer)| !peer.has_nothing()).map(|(number, _)| number)
+    }
+
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
         self.transport.peers().one_lane_each(self.is_upgraded())

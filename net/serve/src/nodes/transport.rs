@@ -14,6 +14,7 @@ use crate::message::outbox::Outbox;
 use crate::nodes::demand::{Need, Pair};
 use crate::nodes::in_flight::{self, Received};
 use crate::nodes::link::{Due, Link, Links, write_frame};
+use crate::nodes::notes::shorten;
 use crate::nodes::outputs::Output;
 use crate::nodes::peers::Peers;
 use crate::nodes::table::Table;
@@ -71,7 +72,11 @@ impl Transport {
                 self.open_link(to, now).into_iter().collect()
             }
             Some(demand) if demand.link(Carries::Requests).is_some() => {
-                self.write(to, outbox.take_messages(to), outbox, now)
+                let mut messages = outbox.take_messages(to);
+                if !is_upgraded {
+                    messages.iter_mut().for_each(drop_marks);
+                }
+                self.write(to, messages, outbox, now)
             }
             // Work for a peer can finish after the peer has gone.
             Some(_) | None => self.take_back_unsent(to, outbox),
@@ -93,10 +98,15 @@ impl Transport {
     ) -> Vec<Output> {
         let mut outputs = Vec::new();
         let Some(peer) = self.peers.get_mut(to) else { return outputs };
-        for message in messages {
+        for mut message in messages {
             let place = peer.demand.link(Carries::Requests);
             let Some(link) = place.and_then(|place| self.links.at(place)) else { break };
             peer.demand.on_used(now);
+            if let LaneMessage::Notes(notes) = &mut message
+                && link.is_full()
+            {
+                shorten(notes);
+            }
             if let LaneMessage::Slow { commands, .. } = message {
                 outputs.push(Output::LogSlow(commands));
             } else {
@@ -373,6 +383,18 @@ fn forwarded(message: &LaneMessage) -> u64 {
         return parcel.requests.len() as u64;
     }
     u64::from(matches!(message, LaneMessage::RemoteTransaction(_)))
+}
+
+/// Protocol 2 cannot say that a request's client uses client-side caching.
+fn drop_marks(message: &mut LaneMessage) {
+    let parcel = if let LaneMessage::Requests(parcel) = message {
+        parcel
+    } else if let LaneMessage::RemoteTransaction(transaction) = message {
+        &mut transaction.commands
+    } else {
+        return;
+    };
+    parcel.requests.iter_mut().for_each(|request| request.mark = None);
 }
 
 #[cfg(test)]

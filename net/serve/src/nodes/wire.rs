@@ -14,12 +14,13 @@ use smallvec::SmallVec;
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Slices};
+use crate::message::exec_options::{ExecOptions, Mark, Slices};
 use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
 use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::{Unblock, WatchId};
+use crate::nodes::notes::PeerNote;
 use crate::nodes::sent::RequestId;
 
 /// The longest word, which equals the highest `proto-max-bulk-len`.
@@ -32,6 +33,8 @@ const WATCHED_KEYS_MAX: usize = crate::io::session::WATCHED_KEYS_MAX;
 /// encoded directly from their parcels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
+    /// Only under protocol 3.
+    Note(PeerNote),
     /// The reply to this request will be delayed.
     Late(RequestId),
     /// The sender does not own this request's keys. `left_ms` is the remaining timeout of a blocking command.
@@ -152,6 +155,7 @@ fields! {
     RequestId { parcel, position }
     ConnectionId { index, generation }
     WatchId { client, round }
+    Mark { connection, remember, noloop }
     Returned { version, is_late }
 }
 
@@ -182,6 +186,7 @@ choices! {
         18 RemoteTransactionAbandoned { number }
         19 Close
         20 Closed { agrees }
+        48 Note(note)
     }
 }
 
@@ -260,7 +265,8 @@ impl RequestFlags {
     const LEVEL: u32 = 4;
     /// The keys that it writes record the time of the write.
     const UPDATED: u8 = 64;
-    const ALL: u8 = 127;
+    /// Its client uses client-side caching, and its `Mark` follows. Only under protocol 3.
+    const TRACKED: u8 = 128;
 
     fn of(request: &Request, left_ms: Option<u64>) -> Self {
         let is_part = !matches!(request.return_to, ReturnTo::Place { .. });
@@ -269,6 +275,7 @@ impl RequestFlags {
             (!request.traces.used, Self::UNUSED),
             (request.traces.updated, Self::UPDATED),
             (is_part, Self::PART),
+            (request.mark.is_some(), Self::TRACKED),
             (left_ms.is_some(), Self::WAITED),
         ];
         let bits: u8 = bits.into_iter().filter(|(is, _)| *is).map(|(_, bit)| bit).sum();
@@ -291,6 +298,9 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     RequestFlags::of(request, left_ms).0.write(out);
     if let Some(left_ms) = left_ms {
         left_ms.write(out);
+    }
+    if let Some(mark) = request.mark {
+        mark.write(out);
     }
     request.epoch.write(out);
     let mut words = Slices::new();
@@ -338,12 +348,11 @@ fn read_request(
     parcel: &mut Parcel,
 ) -> Result<(), Malformed> {
     let flags = RequestFlags(u8::read(from)?);
-    if flags.0 & !RequestFlags::ALL != 0 {
-        return Err(Malformed::Meaningless);
-    }
+
     if flags.has(RequestFlags::WAITED) {
         parcel.left_ms = Some(u64::read(from)?);
     }
+    let mark = flags.has(RequestFlags::TRACKED).then(|| Mark::read(from)).transpose()?;
     let epoch = Wire::read(from)?;
     let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
     for _ in 0..u32::read(from)? {
@@ -372,7 +381,8 @@ fn read_request(
         used: !flags.has(RequestFlags::UNUSED),
         updated: flags.has(RequestFlags::UPDATED),
     };
-    let options = ExecOptions { version, traces, level: flags.level()?, ..ExecOptions::default() };
+    let options =
+        ExecOptions { version, traces, level: flags.level()?, mark, ..ExecOptions::default() };
     let mut request = Request::new(return_to, spec, routed, options).named(words[0]);
     request.epoch = epoch;
     parcel.push(request, &words[1..], &[]);

@@ -9,9 +9,10 @@ use ringlane_store::{Key, Store};
 
 use crate::clients::connection::Phase;
 use crate::io::ring::ConnectionId;
+use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::Mark;
-use crate::message::notes::Sweep;
+use crate::message::notes::{Note, Sweep};
 use crate::tracking::client::{Push, Redirect, encode_invalidation};
 use crate::tracking::options::Options;
 use crate::tracking::queue::{INVALIDATIONS_A_SLICE, Invalidation, Output};
@@ -47,6 +48,9 @@ impl LaneState {
         let Some(connection) = self.connections.get(id) else { return };
         let added =
             self.tracking.start(id, &mut connection.tracking, (options, redirect), &self.shared);
+        if self.is_spread && connection.session.port_kind == PortKind::Main {
+            self.tracking.share(id, &added, &self.owners, &mut self.outbox);
+        }
         self.announce_prefixes(&added, true);
     }
 
@@ -54,7 +58,13 @@ impl LaneState {
     pub fn stop_tracking(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(id) else { return };
         let Some(client) = connection.tracking.take() else { return };
+        let is_shared = self.tracking.unshare(id, &client, &mut self.outbox);
         if connection.phase == Phase::Closing {
+            for peer in
+                self.nodes.iter().filter(|_| is_shared).flat_map(|nodes| nodes.linked_peers())
+            {
+                self.outbox.post_note(peer, Note::TrackerGone(id));
+            }
             self.tracking.disconnect(id, &mut self.outbox);
         }
         self.tracking.stop(id, &client, &self.shared);

@@ -17,9 +17,10 @@ use crate::tracking::options::Options;
 const NO_SUCH_CLIENT: CommandError =
     CommandError::Fixed("ERR The client ID you want redirect to does not exist");
 
-/// The main port also serves the keys of other nodes, and nodes do not share which clients have read what.
+/// The main port also serves the keys of other nodes, and protocol 2 cannot tell them which clients have read what.
 const LANE_PORTS_ONLY: CommandError = CommandError::Fixed(
-    "ERR In a cluster, CLIENT TRACKING is not available on the main port. Use a cluster client, which connects to \
+    "ERR CLIENT TRACKING is not available on the main port until this node has joined its cluster and all nodes \
+     have been upgraded. Until then, use a cluster client, which connects to \
      the lane ports that CLUSTER SLOTS lists.",
 );
 
@@ -30,7 +31,9 @@ pub fn tracking(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         return ok(state, id);
     };
     let connection = state.connections.get(id).expect("its command is running");
-    if state.is_spread && connection.session.port_kind != PortKind::Lane {
+    if state.nodes.as_ref().is_some_and(|nodes| !nodes.is_upgraded())
+        && connection.session.port_kind != PortKind::Lane
+    {
         return Err(LANE_PORTS_ONLY);
     }
     if let Some(tracking) = &connection.tracking {

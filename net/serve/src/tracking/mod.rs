@@ -15,11 +15,12 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `state.rs` | `Trackings`, which combines the next four parts; start here |
+//! | `state.rs` | `Trackings`, which combines the next five parts; start here |
 //! | `table.rs` | which connections have read which keys of this lane |
 //! | `prefixes.rs` | which lanes track which prefixes |
 //! | `outgoing.rs` | the invalidations that this turn has produced |
 //! | `queue.rs` | this lane's tracking clients, and the invalidations that wait for them |
+//! | `peers.rs` | what is shared with the lanes of other nodes |
 //! | `client.rs` | the tracking state of one connection, and the pushes that it gets |
 //! | `options.rs` | the parser for `CLIENT TRACKING` |
 //! | `commands.rs` | the command handlers |
@@ -32,6 +33,7 @@ pub mod client;
 pub mod commands;
 mod options;
 mod outgoing;
+mod peers;
 mod prefixes;
 pub mod queue;
 pub mod state;

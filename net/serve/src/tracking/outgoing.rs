@@ -112,7 +112,12 @@ impl Outgoing {
             }
         }
         let prefixed = take(&mut self.prefixed).into_iter().map(|(lane, keys)| {
-            let keys = keys.into_iter().map(|(key, writer)| Changed { key, writer });
+            // A peer cannot name the clients of other lanes.
+            let is_known =
+                |(of, _): &(LaneId, ConnectionId)| *of == lane || lane.index() < shared.lanes();
+            let keys = keys
+                .into_iter()
+                .map(|(key, writer)| Changed { key, writer: writer.filter(is_known) });
             (lane, Invalid::Changed(keys.collect()))
         });
         let mut sent: SmallVec<[LaneId; 8]> = SmallVec::new();
@@ -120,6 +125,8 @@ impl Outgoing {
         for (lane, invalid) in take(&mut self.read).into_iter().chain(prefixed) {
             if lane == self.lane {
                 local.push(invalid);
+            } else if lane.index() >= shared.lanes() {
+                outbox.post_note(lane, Note::Invalidate(invalid));
             } else if !behind.contains(&lane) {
                 let cost = invalid.cost();
                 let is_sent = flow.try_send(lane, Note::Invalidate(invalid), cost, outbox);
@@ -149,7 +156,7 @@ fn send_flush(lane: LaneId, sweep: Option<Sweep>, outbox: &mut Outbox, shared: &
 
 /// If clients use REDIRECT, the lane may have to pass invalidations on to a third lane. Push barriers must wait for it.
 fn cover_redirects(lane: LaneId, outbox: &mut Outbox, shared: &Shared) {
-    if shared.redirects.load(Ordering::Acquire) > 0 {
+    if lane.index() < shared.lanes() && shared.redirects.load(Ordering::Acquire) > 0 {
         outbox.post_relay(lane, &shared.relays);
     }
 }

@@ -4,18 +4,19 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Owners, Shard};
 use ringlane_store::Key;
 
 use crate::io::ring::ConnectionId;
 use crate::message::backlog::End;
-use crate::message::notes::{Note, Sweep, Writer};
+use crate::message::notes::{Invalid, Note, Sweep, Writer};
 use crate::message::outbox::Outbox;
 use crate::message::shared::Shared;
 use crate::pubsub::flow::Flow;
 use crate::tracking::client::{Redirect, Tracking};
 use crate::tracking::options::Options;
 use crate::tracking::outgoing::{Outgoing, Readers};
+use crate::tracking::peers::{OwnClients, PeerClients};
 use crate::tracking::prefixes::Prefixes;
 use crate::tracking::queue::Queue;
 use crate::tracking::table::{KEYS_A_SLICE, Table, Tracker};
@@ -37,6 +38,10 @@ pub struct Trackings {
     prefixes: Prefixes,
     outgoing: Outgoing,
     queue: Queue,
+    own_clients: OwnClients,
+    peer_clients: PeerClients,
+    /// The last prefixes were those of a lost peer, so upkeep has to stop watching all keys.
+    has_lost_prefixes: bool,
     origin: Origin,
     /// The number of sweeps so far, which is the same on every lane.
     sweeps: u64,
@@ -65,6 +70,9 @@ impl Trackings {
             prefixes: Prefixes::default(),
             outgoing: Outgoing::new(lane),
             queue: Queue::default(),
+            own_clients: OwnClients::default(),
+            peer_clients: PeerClients::default(),
+            has_lost_prefixes: false,
             origin: Origin::default(),
             sweeps: 0,
         }
@@ -195,8 +203,12 @@ impl Trackings {
         changes: &[(Bytes, bool)],
         watch: &mut impl KeyWatch,
     ) {
-        let was_empty = self.prefixes.is_empty();
-        self.prefixes.change(from, changes);
+        let was_empty = self.prefixes.is_empty() && !std::mem::take(&mut self.has_lost_prefixes);
+        if self.is_peer(from) {
+            self.prefixes.change(from, &self.peer_clients.change_prefixes(from, changes));
+        } else {
+            self.prefixes.change(from, changes);
+        }
         if self.prefixes.is_empty() != was_empty {
             watch.watch_all(was_empty);
         }
@@ -208,6 +220,72 @@ impl Trackings {
 
     fn other_lanes(&self) -> impl Iterator<Item = LaneId> {
         (0..self.lanes as u16).map(LaneId).filter(|lane| *lane != self.lane)
+    }
+}
+
+/// The lanes of other nodes.
+impl Trackings {
+    /// Lets a client cache the keys of all nodes. Its prefixes reach each owner before its next command does.
+    pub fn share(
+        &mut self,
+        id: ConnectionId,
+        added: &[Bytes],
+        owners: &Owners,
+        outbox: &mut Outbox,
+    ) {
+        self.own_clients.add(id, added, outbox);
+        self.inform_owners(owners, outbox);
+    }
+
+    /// Reverses `share`. Returns false if that was not called for this client.
+    pub fn unshare(&mut self, id: ConnectionId, client: &Tracking, outbox: &mut Outbox) -> bool {
+        self.own_clients.remove(id, client.prefixes(), outbox)
+    }
+
+    /// Flushes the caches of this lane's clients if an owner does not know what they hold.
+    pub fn on_new_owners(&mut self, old: &Owners, new: &Owners, outbox: &mut Outbox) {
+        let has_moved = |shard| old.lane_of_shard(shard) != new.lane_of_shard(shard);
+        if !self.own_clients.is_empty()
+            && (self.inform_owners(new, outbox) || Shard::all().any(has_moved))
+        {
+            self.flush_lane(self.lane);
+        }
+    }
+
+    /// The request link to a peer was lost, possibly with invalidations.
+    pub fn on_peer_lost(&mut self, peer: LaneId) {
+        let changes = self.peer_clients.forget(peer);
+        self.prefixes.change(peer, &changes);
+        self.has_lost_prefixes |= !changes.is_empty() && self.prefixes.is_empty();
+        self.own_clients.forget(peer);
+        if !self.own_clients.is_empty() {
+            self.flush_lane(self.lane);
+        }
+    }
+
+    /// Whether clients of a peer may rely on this lane's invalidations.
+    pub fn needs_link(&self, peer: LaneId) -> bool {
+        self.peer_clients.has(peer)
+            && !(self.table.is_empty() && self.prefixes.is_empty() && self.outgoing.is_empty())
+    }
+
+    /// Queues invalidations from another lane. Those of a peer are not acknowledged, because its link limits them.
+    pub fn receive(&mut self, from: LaneId, invalid: Invalid) {
+        if self.is_peer(from) {
+            self.queue.push(invalid);
+        } else {
+            self.queue.receive(from, invalid);
+        }
+    }
+
+    fn inform_owners(&mut self, owners: &Owners, outbox: &mut Outbox) -> bool {
+        let mut peers = owners.lanes();
+        peers.retain(|lane| self.is_peer(*lane) && *lane != LaneId::NOBODY);
+        self.own_clients.inform(peers.into_iter(), outbox)
+    }
+
+    fn is_peer(&self, lane: LaneId) -> bool {
+        lane.index() >= self.lanes
     }
 }
 
@@ -257,6 +335,9 @@ impl Trackings {
         random: &mut fastrand::Rng,
         watch: &mut impl KeyWatch,
     ) -> u64 {
+        if self.is_peer(reader.lane) {
+            self.peer_clients.add_reader(reader.lane);
+        }
         self.table.add(key, reader);
         watch.watch(key);
         self.evict(u64::MAX, random, watch)
@@ -286,7 +367,7 @@ impl Trackings {
         let concerns_others = !self.table.is_empty() || !self.prefixes.is_empty();
         self.outgoing.clear_keys();
         self.table.clear();
-        for lane in (0..self.lanes as u16).map(LaneId) {
+        for lane in (0..self.lanes as u16).map(LaneId).chain(self.peer_clients.lanes()) {
             if concerns_others || lane == self.lane {
                 self.outgoing.add_flush(lane, sweep);
             }
@@ -306,7 +387,10 @@ impl Trackings {
     /// Whether `upkeep` has work.
     #[inline]
     pub fn needs_upkeep(&self, shared: &Shared) -> bool {
-        self.table.has_slices() || self.table.keys() > self.keys_max || self.is_unused(shared)
+        self.has_lost_prefixes
+            || self.table.has_slices()
+            || self.table.keys() > self.keys_max
+            || self.is_unused(shared)
     }
 
     /// Does one slice of cleaning the table: it evicts keys above the limit, removes closed connections, and frees
@@ -317,6 +401,9 @@ impl Trackings {
         random: &mut fastrand::Rng,
         watch: &mut impl KeyWatch,
     ) -> u64 {
+        if std::mem::take(&mut self.has_lost_prefixes) {
+            watch.watch_all(false);
+        }
         let evicted = self.evict(KEYS_A_SLICE.into(), random, watch);
         if self.is_unused(shared) {
             self.table.clear();
@@ -330,7 +417,9 @@ impl Trackings {
 
     #[inline]
     fn is_unused(&self, shared: &Shared) -> bool {
-        !self.table.is_empty() && shared.trackings.load(Ordering::Acquire) == 0
+        !self.table.is_empty()
+            && self.peer_clients.is_empty()
+            && shared.trackings.load(Ordering::Acquire) == 0
     }
 
     /// Evicts at most `max` random keys while the table is above its limit, invalidating them as if they had changed.

@@ -87,7 +87,7 @@ fn a_cluster_client_reaches_all_nodes() {
     let seed = [format!("redis://127.0.0.1:{}", nodes[0].port)];
     let from_replicas = ClusterClient::builder(seed.clone())
         .read_routing_strategy(redis::cluster_read_routing::RandomReplicaStrategy);
-    // No client is told of a replica, so those that want one read from the primaries, too.
+    // The second client writes the same values, so it reads them even if the replicas lag behind its writes.
     for client in [ClusterClient::new(seed), from_replicas.build()] {
         let client = client.expect("a URL");
         let mut cluster = client.get_connection().expect("the slots are covered");

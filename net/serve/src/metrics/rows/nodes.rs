@@ -46,6 +46,12 @@ pub const NODES: &[Metric] = metrics! {
         "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
+    "replica_reads" Counter Count Sum(|lane| lane.replica_reads.counts().keys),
+        "Keys that the lane's clients have read from replicas on this node.";
+    "replica_read_waits" Counter Count Sum(|lane| lane.replica_reads.counts().waits),
+        "Times that a read has waited for its replica to be fresh enough.";
+    "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),
+        "Reads that waited for their replica in vain and went to the primary.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),
         "Replicas that needed a new full sync because a replicated change could not be applied.";
 };

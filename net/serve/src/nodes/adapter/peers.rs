@@ -63,6 +63,9 @@ impl LaneState {
         };
         match received {
             Received::Message(message) => return Ok(Some(message)),
+            Received::Note(note) => {
+                return Ok(Some(LaneMessage::Notes(vec![note.into_note(self.lane)])));
+            }
             Received::Publish(message) => self.publish_of_other_node(message),
             Received::ScriptNews(news) => {
                 if !self.scripts.hear(&news) {
@@ -172,10 +175,11 @@ impl LaneState {
         }
     }
 
-    /// Whether a message in the outbox, a handover or a watch depends on the request link to a peer.
+    /// Whether a message in the outbox, a handover, a watch or a cached key depends on the request link to a peer.
     fn needs_link(&self, peer: LaneId) -> bool {
         self.outbox.has_messages(peer)
             || self.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
+            || self.tracking.needs_link(peer)
             || self.watches.ids().any(|id| is_of_peer(id, peer))
     }
 
@@ -197,6 +201,7 @@ impl LaneState {
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
         nodes.table.on_peer_lost(peer);
+        self.tracking.on_peer_lost(peer);
         let owners = Arc::clone(&self.owners);
         self.touch_watches(|slot| owners.lane_of(slot) == peer);
         self.apply_outputs(owed);

@@ -1,10 +1,12 @@
 //! This file connects `Replication`, `PendingReplies` and `ReplicaWaits` to the lane.
 
 use ringlane_base::LaneId;
+use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_command::{Args, CommandError, Reply};
 
+use crate::clients::waits::WaitsFor;
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
@@ -25,6 +27,7 @@ impl LaneState {
     pub fn flush_replication(&mut self) {
         if self.nodes.is_some() {
             self.end_replication_turn();
+            end_reads_turn(self);
         }
     }
 
@@ -255,5 +258,22 @@ impl LaneState {
             nodes.wait_deadlines.forget(gather);
         }
         self.finish_gather(gather);
+    }
+}
+
+/// Resumes the reads that have waited for replicas, and tells primaries of the keys that were read.
+fn end_reads_turn(state: &mut LaneState) {
+    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    if nodes.replication.replicas_mut().is_some_and(Replicas::take_freshened) {
+        state.replica_reads.wake_lanes(&mut state.outbox);
+    }
+    let (table, peers) = (&nodes.table, nodes.transport.peers());
+    let primary_of = |shard| Some(table.number_of(table.topology()?.primary(shard)?, peers));
+    state.replica_reads.send_uses(primary_of, &mut state.outbox);
+    for id in state.replica_reads.take_resumed() {
+        if let Some(connection) = state.connections.get(id) {
+            connection.waits_for.remove(WaitsFor::REPLICA);
+        }
+        state.mark_ready(id);
     }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
+use ringlane_cluster_core::Epoch;
 use ringlane_cluster_core::interface::Published;
-use ringlane_command::Args;
+use ringlane_command::{Args, CommandError};
 
 use crate::clients::connection::Phase;
 use crate::io::clock;
@@ -15,10 +16,14 @@ use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Re
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::Unblock;
 use crate::nodes::everywhere::{self, Withdrawn};
+use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
+
+const REPLICA_LOST: CommandError =
+    CommandError::Fixed("TRYAGAIN This node's replica has just begun a full sync");
 
 /// The table and the owners.
 impl LaneState {
@@ -36,7 +41,11 @@ impl LaneState {
             return;
         };
         nodes.now = clock::since_boot();
+        self.replica_reads.begin_turn(nodes.now);
         nodes.table.set_lease(nodes.now < cluster_state.writes_until());
+        if let Some(replicas) = nodes.replication.replicas_mut() {
+            replicas.set_lease(nodes.table.has_lease());
+        }
         let resigns = cluster_state.resigns() && !nodes.replication.has_resigned();
         if let Some(table) = cluster_state.newer_than(nodes.table.version()) {
             self.adopt_table(table);
@@ -77,7 +86,11 @@ impl LaneState {
         if is_new_identity {
             let log_bytes = replication::log_bytes_max(self.live.maxmemory, shared.lanes());
             nodes.replication.start(me, log_bytes, Parts { stream, store, pacer });
+            if let Some(replicas) = nodes.replication.replicas_mut() {
+                replicas.use_board(Arc::clone(self.replica_reads.board()));
+            }
         }
+        self.replica_reads.read_table(topology, me, shared.lanes() as u16);
         nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
         if has_new_layout {
             nodes.unconfirmed.clear();
@@ -123,6 +136,7 @@ impl LaneState {
             self.invalidate_all(None);
         }
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
+        self.tracking.on_new_owners(&old, &new, &mut self.outbox);
         self.set_owners(Arc::new(new));
     }
 
@@ -231,6 +245,9 @@ impl LaneState {
     #[inline]
     pub fn may_run_here(&mut self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
         let Some(nodes) = &self.nodes else { return true };
+        if request.at_replica {
+            return request.routed.is_some_and(|key| self.replica_reads.is_readable(key.slot));
+        }
         Router::new(&nodes.table, &self.owners).may_run(from, request, words)
             || self.scans_alone(from, request)
     }
@@ -247,7 +264,19 @@ impl LaneState {
 
     /// Takes work that this lane may not run. It is held if the lane may own its keys soon, and returned otherwise.
     #[cold]
-    pub fn turn_away(&mut self, from: LaneId, work: Work) {
+    pub fn turn_away(&mut self, from: LaneId, mut work: Work) {
+        if let Work::Request(parcel) = &mut work
+            && std::mem::take(&mut parcel.requests[0].at_replica)
+        {
+            // The replica has just lost its data. Without an epoch, the read is routed again at once.
+            parcel.requests[0].epoch = Epoch(0);
+            if !self.is_spread {
+                let (Request { return_to, version, .. }, mut refusal) =
+                    (parcel.requests[0], self.outbox.fresh());
+                refusal.refuse(return_to, version, &REPLICA_LOST);
+                return self.apply_output(Output::Deliver { to: from, parcel: refusal });
+            }
+        }
         let Some(nodes) = &mut self.nodes else { return };
         let router = Router::new(&nodes.table, &self.owners);
         if let Some(work) = nodes.held.turn_away(from, work, router, &mut self.outbox) {

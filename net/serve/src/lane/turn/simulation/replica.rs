@@ -50,8 +50,15 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
         let lane = node.lanes[0].state.owners.lane_of(Slot::of(words[1]));
         let (state, mut out) = (&mut node.lanes[lane.index()].state, ReplyBuffer::default());
         let (database, traces, level, mark, limits) = Default::default();
-        let options =
-            ExecOptions { database, version: Version::Resp2, traces, level, mark, limits };
+        let options = ExecOptions {
+            database,
+            version: Version::Resp2,
+            traces,
+            level,
+            at_replica: false,
+            mark,
+            limits,
+        };
         let spec = table::resolve(&words).ok()?;
         run_here(&mut state.store, spec, Args::new(&words, &[]), None, &options, None, &mut out);
         Some(Value::parse(&out.bytes).ok()??.0)

@@ -1,0 +1,177 @@
+//! This module routes the commands of a connection that reads from replicas, before `dispatch` or the fast path runs
+//! them. A command that has to wait is returned to its connection's input, and is routed again later.
+
+use ringlane_base::{Database, LaneId, Slot};
+use ringlane_cluster_copies::fresh::Route;
+use ringlane_command::{Access, CommandSpec, Flags, Group, Keys, Run, ServeCommand};
+use ringlane_store::KEY_BYTES_MAX;
+
+use crate::clients::connection::Connection;
+use crate::clients::gate::Gate;
+use crate::clients::waits::WaitsFor;
+use crate::execute::call::{Call, Target};
+use crate::execute::checks::ClientChecks;
+use crate::io::ring::ConnectionId;
+use crate::io::session::{PortKind, Session};
+use crate::lane::state::LaneState;
+use crate::nodes::reads::ReplicaReads;
+use crate::nodes::role::Role;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Placement {
+    /// The command runs as it would for any other connection.
+    Usual,
+    Replica(Target),
+    Waits,
+}
+
+/// Whether a connection's commands have to pass this module.
+#[inline]
+pub(super) fn concerns(session: &Session, gate: &Gate) -> bool {
+    session.reader.is_active()
+        && session.port_kind == PortKind::Main
+        && gate.role() != Role::Primary
+}
+
+/// Routes any command, and begins its wait if it has to wait. `finish` must follow the dispatch of a read at a replica.
+pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
+    let Call { connection: id, spec, target, routed, args } = *call;
+    let Some(connection) = state.connections.get(id) else {
+        return Placement::Usual;
+    };
+    let checks = ClientChecks::of(connection);
+    let uses_data = spec.access != Access::Neither || may_write(spec);
+    if !uses_data || checks.needs_password || (checks.in_transaction && spec.is_queued()) {
+        return Placement::Usual;
+    }
+    let needs_no_locks = match target {
+        Target::Here | Target::Lane(_) => routed.is_some(),
+        Target::Several => spec.merge.is_by_key(),
+        Target::Slices => false,
+    };
+    let is_possible = needs_no_locks
+        && !checks.is_tracking
+        && !checks.needs_acks
+        && state.pause.is_none()
+        && !matches!(state.gate.role(), Role::Changing { .. });
+    let keys =
+        || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
+    let mut router = Router::new(&mut state.replica_reads, state.lane, &state.gate);
+    match router.route(connection, spec, keys().map(Slot::of)) {
+        Route::Primary => return Placement::Usual,
+        Route::Replica => {
+            for key in keys() {
+                if router.reads.holder(Slot::of(key)).is_some() {
+                    router.note_read(&connection.session, spec, key);
+                }
+            }
+            connection.session.at_replica = true;
+            return match routed.filter(|_| !spec.merge.is_by_key()) {
+                Some(key) => router.at_holder(key.slot),
+                None => Placement::Replica(Target::Several),
+            };
+        }
+        Route::AwaitReplies => connection.waits_for.insert(WaitsFor::ANSWERS),
+        Route::AwaitFresh { source, floor, deadline } => {
+            connection.waits_for.insert(WaitsFor::REPLICA);
+            router.reads.wait(id, (source, floor, deadline), &mut state.outbox);
+        }
+    }
+    Placement::Waits
+}
+
+pub(super) fn finish(state: &mut LaneState, id: ConnectionId) {
+    if let Some(connection) = state.connections.get(id) {
+        connection.session.at_replica = false;
+    }
+}
+
+/// Counts keys that were read at replicas as used. Those that have expired are removed.
+pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
+    for (database, key) in keys {
+        if database.0 < state.handler_limits.databases && key.len() <= KEY_BYTES_MAX {
+            let key = state.store.key(database, &key);
+            if state.owns(key.slot) && !state.locks.is_closed(key.slot) {
+                state.store.get_to_change(&key);
+            }
+        }
+    }
+}
+
+/// The parts of the lane that route a read during one turn.
+pub(super) struct Router<'a> {
+    reads: &'a mut ReplicaReads,
+    lane: LaneId,
+    is_gate_open: bool,
+}
+
+impl<'a> Router<'a> {
+    pub fn new(reads: &'a mut ReplicaReads, lane: LaneId, gate: &Gate) -> Self {
+        Self { reads, lane, is_gate_open: gate.is_open() }
+    }
+
+    /// Routes a command of the fast path. It begins no wait, so a command that has to wait must go on to `place`.
+    #[inline(never)]
+    pub fn place_plain(
+        &mut self,
+        connection: &mut Connection,
+        spec: &CommandSpec,
+        slot: Slot,
+        key: &[u8],
+    ) -> Placement {
+        match self.route(connection, spec, std::iter::once(slot)) {
+            Route::Primary if self.is_gate_open => Placement::Usual,
+            Route::Replica => {
+                self.note_read(&connection.session, spec, key);
+                self.at_holder(slot)
+            }
+            Route::Primary | Route::AwaitReplies | Route::AwaitFresh { .. } => Placement::Waits,
+        }
+    }
+
+    #[inline]
+    fn route(
+        &self,
+        connection: &mut Connection,
+        spec: &CommandSpec,
+        slots: impl Iterator<Item = Slot>,
+    ) -> Route {
+        let (is_owed, session) = (connection.replies.places_waiting() > 0, &mut connection.session);
+        if may_write(spec) {
+            return session.reader.route_write(is_owed);
+        }
+        // WATCH protects only values that were current when they were read.
+        let is_possible = runs_at_replicas(spec) && session.watched.is_empty();
+        self.reads.route(&mut session.reader, slots.filter(|_| is_possible), is_owed)
+    }
+
+    #[inline]
+    fn note_read(&mut self, session: &Session, spec: &CommandSpec, key: &[u8]) {
+        // Commands such as EXISTS and TTL are no use of their key.
+        let is_use = session.traces.used && !matches!(spec.group, Group::Generic | Group::Server);
+        self.reads.note_read(session.database, key, is_use && key.len() <= KEY_BYTES_MAX);
+    }
+
+    #[inline]
+    fn at_holder(&self, slot: Slot) -> Placement {
+        let target = |lane| if lane == self.lane { Target::Here } else { Target::Lane(lane) };
+        self.reads.holder(slot).map(target).map_or(Placement::Usual, Placement::Replica)
+    }
+}
+
+/// This includes PFCOUNT, which stores its result in the key.
+#[inline]
+fn may_write(spec: &CommandSpec) -> bool {
+    match spec.run {
+        Run::Store(_) => spec.may_replicate() || spec.runs_script(),
+        Run::Serve(command) => matches!(command, ServeCommand::Exec | ServeCommand::With),
+    }
+}
+
+#[inline]
+fn runs_at_replicas(spec: &CommandSpec) -> bool {
+    matches!(spec.run, Run::Store(_))
+        && spec.keys != Keys::None
+        && spec.formed_keys.is_none()
+        && !spec.flags.intersects(Flags::BLOCKING | Flags::PRIMARY_ONLY)
+}
