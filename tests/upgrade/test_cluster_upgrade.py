@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from cluster import until
-from nodes import Cluster, connect
+from nodes import Cluster, cluster_command, connect
 from samples import content, fill
 from server import BINARY
 
@@ -117,6 +117,7 @@ def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_th
     with connect(early[0]) as client:
         with pytest.raises(redis.ResponseError, match=f"127.0.0.1:{last}"):
             client.config_set("failure-timeout", 5000)
+        assert f"127.0.0.1:{last}" in cluster_command(early[0], "layout", "single").stderr
         cluster.stop(last)
         cluster.start(last)
         until(lambda: cluster.status()["protocol"] == 3)

@@ -47,7 +47,7 @@ def count(port, prefix, stop):
 
 
 def test_changes_under_load_lose_no_write(tmp_path):
-    with Cluster(tmp_path) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+    with Cluster(tmp_path, failure_timeout=5000) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
         for lanes, port in enumerate(cluster.ports, 1):
             cluster.start(port, lanes=lanes)
         assert cluster.wait_until_replicated(cluster.ports[0])["layout"] == "spread"

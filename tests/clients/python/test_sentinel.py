@@ -26,8 +26,7 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
         addresses = [("127.0.0.1", port + 9) for port in cluster.ports]
         once = {"retry": Retry(ConstantBackoff(0), 0)}
         sentinel = redis.Sentinel(addresses, min_other_sentinels=2, sentinel_kwargs=once)
-        retry = Retry(ConstantBackoff(0.1), 10 * PATIENCE_SECONDS)
-        client = sentinel.master_for("mymaster", password=PASSWORD, db=3, retry=retry)
+        client = sentinel.master_for("mymaster", password=PASSWORD, db=3, **once)
         assert client.pipeline().set("a", 1).set("b", 2).execute() == [True, True]
         until(lambda: client.wait(2, 1000) == 2)
 
@@ -41,7 +40,9 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
         assert [events.get_message(timeout=PATIENCE_SECONDS)["data"] for _ in range(2)] == [1, 2]
 
         cluster.kill(old)
-        assert client.mget("a", "b") == [b"1", b"2"]
+        # redis-py's own retries of a command stay with the old address. Only a new command asks again.
+        retry = Retry(ConstantBackoff(0.1), 10 * PATIENCE_SECONDS)
+        assert retry.call_with_retry(lambda: client.mget("a", "b"), lambda _: None) == [b"1", b"2"]
         assert client.set("c", 3)
         _, new = sentinel.discover_master("mymaster")
         for kind in ("message", "pmessage"):
