@@ -344,6 +344,7 @@ fn refusals_name_the_way_out() {
         ("MULTI\nDBSIZE\nDISCARD".to_owned(), "before MULTI"),
         (format!("SORT {far} BY weight_*"), "hash tag in each pattern"),
         (script(&format!("'get', '{near}'")), "give it the hash tag"),
+        ("CLIENT TRACKING ON".to_owned(), "CLUSTER SLOTS"),
     ] {
         let answer = nodes.ask(&mut client, &command);
         assert!(answer.contains('-') && answer.contains(way_out), "{command}: {answer}");

@@ -83,3 +83,22 @@ fn a_write_that_waited_for_a_link_in_vain_does_not_run_after_its_client_has_gone
     let mut other = nodes.client_of(0, LaneId(1), PortKind::Main);
     assert_eq!(nodes.ask(&mut other, &format!("GET {key}")), "$-1");
 }
+
+#[test]
+fn a_cached_key_keeps_its_link_open_and_a_lost_link_flushes_the_cache() {
+    let (mut nodes, mut client, key) = upgraded();
+    let mut writer = nodes.client(1);
+    assert!(
+        nodes
+            .ask(&mut client, &format!("HELLO 3\nCLIENT TRACKING ON\nGET {key}"))
+            .ends_with("+OK _")
+    );
+    offer_to_close(&mut nodes);
+    nodes.come_to_rest();
+    assert_eq!(nodes.ask(&mut writer, &format!("SET {key} 1")), "+OK");
+    assert_eq!(client.hear(), format!(">2 $10 invalidate *1 ${} {key}", key.len()));
+    assert_eq!(nodes.ask(&mut client, &format!("GET {key}")), "$1 1");
+    nodes.cut(0, 1);
+    nodes.come_to_rest();
+    assert!(client.hear().starts_with(">2 $10 invalidate _"));
+}

@@ -18,4 +18,8 @@ fn a_client_gets_an_invalidation_for_every_key_that_it_may_not_cache() {
     nodes.hand_over(&key, member(0, 1));
     nodes.come_to_rest();
     assert_eq!(reader.hear(), ">2 $10 invalidate _", "nobody there hears of changes now");
+
+    let refusal = nodes.ask(&mut writer, "CLIENT TRACKING ON");
+    assert!(refusal.starts_with("-ERR") && refusal.contains("CLUSTER SLOTS"), "{refusal}");
+    assert_eq!(nodes.ask(&mut writer, "CLIENT TRACKING OFF"), "+OK");
 }
