@@ -69,7 +69,7 @@ stage_epoll() {
     rust_tests "${workspace[@]}" --test all -- \
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
-    stage_python --ignore=test_{containers,first_use,full_cluster,import,operations,report}.py || code=1
+    stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,operations,report}.py || code=1
     stage_node || code=1
     return $code
 }
@@ -80,11 +80,21 @@ stage_python() {
     need php:php-cli
     php -m | grep -qx redis || need no-such-command:php-redis
     [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
+    need sidekiq:ruby-sidekiq
     # One example in docs/clients.md is for Node.
     from_npm tests/clients/node && with_python_clients tests/clients/python "$@"
 }
 
 stage_node() { with_node tests/clients/node; }
+
+# The client tests of a standalone server, at the main port of a replica in the layout single.
+stage_replica() {
+    local -x TEST_AT_REPLICA=1
+    with_python_clients tests/clients/python -m 'not standalone' \
+        test_{applications,patterns,pubsub,redis_py,scripts_of_libraries,transactions,types,upstash}.py &&
+        from_npm tests/clients/node &&
+        node --test --test-reporter=tap tests/clients/node/{applications,ioredis,node-redis,upstash*}.test.js
+}
 
 # The console in a real browser, and the types in its files.
 stage_browser() {

@@ -4,10 +4,10 @@ import { once } from 'node:events'
 import { after, before, test } from 'node:test'
 import { Queue, QueueEvents, Worker, FlowProducer } from 'bullmq'
 import { Redis } from 'ioredis'
-import { start } from './server.js'
+import { serve } from './server.js'
 
 let server
-before(async () => { server = await start() })
+before(async () => { server = await serve() })
 after(() => server.stop())
 
 const connection = () => ({ host: '127.0.0.1', port: server.port })

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { Redis, Cluster } from 'ioredis'
-import { detours, start } from './server.js'
+import { detours, atReplica, serve } from './server.js'
 
 let server
-before(async () => { server = await start() })
+before(async () => { server = await serve() })
 after(() => server.stop())
 
 async function using (work, options = {}) {
@@ -111,7 +111,8 @@ test('transactions, waiting, channels and commands made of scripts', () => using
   }
 }))
 
-test('a cluster client reaches the owning lanes', async () => {
+// A cluster client does not use the main port.
+if (!atReplica) test('a cluster client reaches the owning lanes', async () => {
   const cluster = new Cluster([{ host: '127.0.0.1', port: server.port }])
   const front = new Redis({ port: server.port })
   try {

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { createClient, createCluster } from 'redis'
-import { detours, start } from './server.js'
+import { detours, atReplica, serve } from './server.js'
 
 let server
-before(async () => { server = await start() })
+before(async () => { server = await serve() })
 after(() => server.stop())
 
 for (const RESP of [2, 3]) {
@@ -122,7 +122,8 @@ test('a copy at the client is dropped when the key changes', async () => {
   }
 })
 
-test('a cluster client reaches the owning lanes', async () => {
+// A cluster client does not use the main port.
+if (!atReplica) test('a cluster client reaches the owning lanes', async () => {
   const cluster = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${server.port}` }] })
   const front = createClient({ url: `redis://127.0.0.1:${server.port}` })
   await cluster.connect()

@@ -1,7 +1,9 @@
 // Runs a real server for a test. It picks a free port and prints it, and is stopped by its process id.
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import fs from 'node:fs/promises'
 import net from 'node:net'
+import os from 'node:os'
 import path from 'node:path'
 import readline from 'node:readline'
 import { fileURLToPath } from 'node:url'
@@ -37,6 +39,27 @@ export async function start (settings = {}) {
       child.kill('SIGTERM')
       const [code] = await exited
       if (code !== 0) throw new Error(`the server ended with ${code}`)
+    }
+  }
+}
+
+/** Whether the tests of a standalone server run at the main port of a replica instead. */
+export const atReplica = Boolean(process.env.TEST_AT_REPLICA)
+
+/** Starts a standalone server, or returns a replica of a new cluster with the layout `single`. */
+export async function serve (settings = {}) {
+  if (!atReplica) return start(settings)
+  const dir = await fs.mkdtemp(path.join(os.tmpdir(), 'ringlane-'))
+  const ports = [await freePort(), await freePort(), await freePort()]
+  const join = ports.map(port => `127.0.0.1:${port}`).join()
+  const nodes = await Promise.all(ports.map(port => start({ ...settings, port, join, dir, layout: 'single' })))
+  const words = ['cluster', 'status', '--wait=180', '--json', '-p', String(ports[0]), '-a', settings.requirepass ?? '']
+  const { address } = JSON.parse(execFileSync(binary, words)).nodes.find(node => !node.leads)
+  return {
+    ...nodes.find(node => address.endsWith(`:${node.port}`)),
+    async stop () {
+      await Promise.all(nodes.map(node => node.kill()))
+      await fs.rm(dir, { recursive: true })
     }
   }
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { Ratelimit } from '@upstash/ratelimit'
 import { Redis } from '@upstash/redis'
-import { start } from './server.js'
+import { serve } from './server.js'
 
 const token = 'a-token'
 // Windows are counted from 1970, so none of this length ends during a test.
@@ -20,7 +20,7 @@ for (const lanes of [1, 2, 4]) {
   describe(`with ${lanes} lanes`, () => {
     let server, redis
     before(async () => {
-      server = await start({ lanes, requirepass: token })
+      server = await serve({ lanes, requirepass: token })
       redis = new Redis({ url: server.url, token, enableTelemetry: false })
     })
     after(() => server.stop())

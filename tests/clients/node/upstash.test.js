@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { Redis } from '@upstash/redis'
-import { start } from './server.js'
+import { serve } from './server.js'
 
 const token = 'a-token'
 let server, client
 
 before(async () => {
-  server = await start({ requirepass: token })
+  server = await serve({ requirepass: token })
   client = new Redis({ url: server.url, token, enableTelemetry: false })
 })
 

@@ -1,12 +1,12 @@
 import pytest
 import redis
 
-from server import Server
+from replica import CLUSTERS, serve
 
 
 @pytest.fixture(scope="module")
 def server():
-    with Server() as server:
+    with serve() as server:
         yield server
 
 
@@ -17,3 +17,8 @@ def client(server, request):
     client.flushall()
     yield client
     client.close()
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "standalone: is about the node itself, and does not run at a replica")
+    config.add_cleanup(CLUSTERS.close)

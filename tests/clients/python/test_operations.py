@@ -339,7 +339,9 @@ def lose_majority(cluster):
     cluster.kill(restarted, *lost)
     cluster.start(restarted)
     for port in survivor, restarted:
-        until(lambda port=port: json.loads(cluster_command(port, "status", "--json").stdout)["leader"] is None)
+        until(
+            lambda port=port: json.loads(cluster_command(port, "status", "--json").stdout)["leader"] is None
+        )
     return survivor, restarted
 
 

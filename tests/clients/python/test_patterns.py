@@ -8,12 +8,13 @@ import uuid
 import pytest
 import redis
 
+from replica import serve
 from server import Server
 
 
 @pytest.fixture(scope="module", params=[1, 4], ids=["one lane", "four lanes"])
 def port(request):
-    with Server(lanes=request.param) as server:
+    with serve(lanes=request.param) as server:
         yield server.port
 
 
@@ -225,6 +226,7 @@ def test_rate_limits(connect):
             assert pipeline.execute() == [expected, expected == 1]
 
 
+@pytest.mark.standalone
 def test_a_lock_over_three_servers_as_redlock_takes_it():
     with Server(lanes=1) as one, Server(lanes=2) as two, Server(lanes=1) as three:
         clients = [redis.Redis(port=server.port, decode_responses=True) for server in (one, two, three)]

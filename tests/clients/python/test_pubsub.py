@@ -6,7 +6,7 @@ import pytest
 import redis
 from redis.cache import CacheConfig
 
-from server import Server
+from replica import serve
 
 # Only a message that was lost waits this long.
 PATIENCE_SECONDS = 30
@@ -14,7 +14,7 @@ PATIENCE_SECONDS = 30
 
 @pytest.fixture(params=[1, 2, 4], ids=["1 lane", "2 lanes", "4 lanes"])
 def port(request):
-    with Server(lanes=request.param) as server:
+    with serve(lanes=request.param) as server:
         yield server.port
 
 

@@ -115,6 +115,7 @@ def test_expiry_commands(client):
         client.set("k", "v", ex=0)
 
 
+@pytest.mark.standalone
 def test_settings_as_clients_ask_for_them(client):
     assert client.config_get("save") == {"save": ""}
     assert client.config_get("appendonly") == {"appendonly": "no"}
@@ -143,6 +144,7 @@ def test_settings_as_clients_ask_for_them(client):
     assert client.config_resetstat() is True
 
 
+@pytest.mark.standalone
 def test_introspection(client, server):
     assert client.ping() is True
     assert client.echo("hello") == "hello"
@@ -177,6 +179,7 @@ def test_introspection(client, server):
         client.execute_command("NOSUCH", "a")
 
 
+@pytest.mark.standalone
 def test_a_password_is_asked_for():
     with Server(requirepass="open sesame", protected_mode="yes") as server:
         with redis.Redis(port=server.port) as stranger:
@@ -220,6 +223,7 @@ def test_threads_of_one_pool(server):
     pool.disconnect()
 
 
+@pytest.mark.standalone
 def test_connections_are_spread_over_the_lanes(server):
     clients = [redis.Redis(port=server.port) for _ in range(40)]
     for client in clients:
@@ -231,6 +235,7 @@ def test_connections_are_spread_over_the_lanes(server):
     assert max(counts) - min(counts) <= 4, counts
 
 
+@pytest.mark.standalone
 def test_memory_keeps_to_its_limit():
     with Server(maxmemory="64mb") as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000

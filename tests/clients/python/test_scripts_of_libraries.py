@@ -6,7 +6,8 @@ import sys
 import pytest
 import redis
 
-from server import PATIENCE_SECONDS, Server
+from replica import serve
+from server import PATIENCE_SECONDS
 
 CACHEOPS = """
 import sys
@@ -57,7 +58,7 @@ print("cached and invalidated")
 
 @pytest.fixture(params=[1, 2, 4])
 def url(request):
-    with Server(lanes=request.param) as server:
+    with serve(lanes=request.param) as server:
         yield f"redis://127.0.0.1:{server.port}/0"
 
 

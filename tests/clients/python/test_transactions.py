@@ -5,13 +5,13 @@ import threading
 import pytest
 import redis
 
-from server import Server
+from replica import serve
 
 
 @pytest.fixture(params=[1, 2, 4], scope="module")
 def server(request):
     """In place of the usual one: the same with one lane, two and four."""
-    with Server(lanes=request.param) as server:
+    with serve(lanes=request.param) as server:
         yield server
 
 

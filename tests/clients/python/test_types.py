@@ -91,6 +91,7 @@ def test_bitmaps_hyperloglogs_and_geo(client):
 def test_blocking_commands(client, server):
     def bring():
         with redis.Redis(port=server.port) as other:
+            other.delete("z")
             while not other.info("clients")["blocked_clients"]:
                 pass
             other.zadd("z", {"m": 1})

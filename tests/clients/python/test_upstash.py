@@ -7,14 +7,14 @@ from upstash_redis import Redis
 from upstash_redis.asyncio import Redis as AsyncRedis
 from upstash_redis.errors import UpstashError
 
-from server import Server
+from replica import serve
 
 PASSWORD = "a token"
 
 
 @pytest.fixture(scope="module")
 def server():
-    with Server(requirepass=PASSWORD) as server:
+    with serve(requirepass=PASSWORD) as server:
         yield server
 
 
