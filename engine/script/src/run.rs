@@ -579,7 +579,8 @@ impl Reach {
         let advice = match self.place {
             StoreKind::Lane => {
                 "name it in KEYS, or give it the hash tag of a key that is named there; outside of a \
-                 cluster, script-allow-undeclared-keys can allow any key"
+                 cluster, or after `ringlane cluster layout single`, script-allow-undeclared-keys \
+                 can allow any key"
             }
             StoreKind::Scratch => "keys of several lanes must all be named in KEYS",
         };

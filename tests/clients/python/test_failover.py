@@ -2,6 +2,8 @@
 
 Each application in `failover/` doubles the numbers on its input by means of its framework. Neither it nor its worker
 handles errors or is restarted. They all share one cluster and one kill.
+
+The failure timeout is raised so that a busy machine causes no CLUSTERDOWN, and the clients' timeouts are raised with it.
 """
 
 import contextlib
@@ -14,9 +16,9 @@ import sys
 
 import pytest
 
-from cluster import PATIENCE_SECONDS
+from cluster import PATIENCE_SECONDS, until
 from nodes import PASSWORD, connect
-from test_relay import roles
+from test_relay import metric, roles
 from test_single_stream import single
 
 DIRECTORY = pathlib.Path(__file__).with_name("failover")
@@ -56,8 +58,9 @@ def applications(tmp_path_factory):
         for database, (name, (command, *workers)) in enumerate(PROGRAMS.items()):
             if name == "sidekiq" and not shutil.which("sidekiq"):
                 continue
+            options = f"?socket_timeout={PATIENCE_SECONDS}" if name in ("rq", "django") else ""
             # One of the two replicas becomes the primary, and the other relays to it.
-            one, other = (f"redis://:{PASSWORD}@127.0.0.1:{port}/{database}" for port in replicas)
+            one, other = (f"redis://:{PASSWORD}@127.0.0.1:{port}/{database}{options}" for port in replicas)
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
             started[name] = stack.enter_context(running(command, one, **pipes))
             started[name].stdin.write(b"1\n")
@@ -67,6 +70,14 @@ def applications(tmp_path_factory):
         with connect(primary) as client:
             assert client.wait(2, 0) == 2
         cluster.kill(primary)
+        # A command that is sent before the dead process's sockets have closed is lost, as with any server.
+        survivors = list(cluster.servers.values())
+        until(
+            lambda: (
+                metric(survivors[0], "relayed_connections") == 0
+                or any(metric(server, "shards_led") for server in survivors)
+            )
+        )
         for application in started.values():
             application.stdin.write(b"2\n")
         yield started

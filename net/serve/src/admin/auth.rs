@@ -169,7 +169,8 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
 }
 
 const ONE_DATABASE: CommandError = CommandError::Fixed(
-    "ERR DB index is out of range: a cluster has only database 0. Use key names that begin with a prefix instead. Or lift this limit with `ringlane cluster layout single`",
+    "ERR DB index is out of range: a cluster has only database 0. Use key names that begin with a prefix \
+     instead. Or lift this limit with `ringlane cluster layout single`",
 );
 
 /// `SELECT index`.

@@ -16,9 +16,11 @@ use crate::lane::state::LaneState;
 use crate::message::shared::LaneLine;
 
 const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in other slots: use \
-    the sorted key's hash tag in each pattern. Or lift this limit with `ringlane cluster layout single`";
+    the sorted key's hash tag in each pattern. Or lift this limit with \
+    `ringlane cluster layout single`";
 const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all nodes and cannot be \
-    part of a transaction: send them before MULTI or after EXEC. Or lift this limit with `ringlane cluster layout single`";
+    part of a transaction: send them before MULTI or after EXEC. Or lift this limit with \
+    `ringlane cluster layout single`";
 /// The error on a lane port for keys of several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The same error on the main port of a cluster, whose clients may not know about slots.

@@ -1,5 +1,7 @@
 require "sidekiq"
 
+Sidekiq.configure_client { |config| config.redis = {network_timeout: 180} }
+
 class Double
   include Sidekiq::Worker
 
