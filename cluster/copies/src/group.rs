@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use ringlane_base::Millis;
-use ringlane_cluster_core::replication::{Body, FRAME_BYTES, Message, Payload};
+use ringlane_cluster_core::replication::{Body, BorrowedGroup, FRAME_BYTES, Message, Payload};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, write_bytes};
 
 /// The maximum size of a group, which leaves room for the longest string.
@@ -80,6 +80,10 @@ impl Group {
 impl Payload for Group {
     fn bytes(&self) -> usize {
         BOOKS_BYTES + self.bytes.len()
+    }
+
+    fn copy_of(group: BorrowedGroup<'_>) -> Self {
+        Self::short(group.bytes, group.made_at)
     }
 
     fn is_long(&self) -> bool {

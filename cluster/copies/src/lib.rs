@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `group.rs` | an effect group in transit |
 //! | `links.rs` | batching and flow control for each remote lane |
+//! | `steady.rs` | the short path of writes to replicas that are in sync |
 //! | `outgoing.rs` | full syncs that this lane sends |
 //! | `shadow.rs` | full syncs that this lane receives while its old data stays in sync |
 //! | `stream/` | the layout `single`, in which all lanes of a node share one ordered stream |
@@ -25,12 +26,14 @@ mod memory;
 mod outgoing;
 mod pending_ack;
 mod shadow;
+mod steady;
 pub mod stream;
 
 pub use group::{GROUP_BYTES_MAX, Group};
 pub use links::MESSAGE_BYTES_MAX;
 pub use pending_ack::{ACK_MS_MAX, Kept, Level, PendingAck};
 pub use ringlane_cluster_core::lane::TURN_MS_MAX;
+pub use steady::DELAY_MS;
 
 use std::collections::VecDeque;
 
@@ -38,7 +41,7 @@ use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::batch::{Batch, ReplicationMessage};
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping};
-use ringlane_cluster_core::replication::{Output, Replica};
+use ringlane_cluster_core::replication::{BorrowedGroup, Output, Replica};
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology, Version};
 use ringlane_store::{Detail, Listener, Pacer, Role, Store, Supply};
@@ -70,6 +73,8 @@ pub struct Replicas {
     /// This lane's share of the node's replication logs.
     log_bytes_max: usize,
     stats: Stats,
+    /// The time of the latest turn or batch.
+    now: Millis,
 }
 
 /// What a step asks of the lane.
@@ -90,6 +95,8 @@ pub struct Outputs {
 pub struct Stats {
     /// The effect groups that this lane has produced for replication.
     pub written: u64,
+    /// The groups that its replicas have taken as appends.
+    pub appended: u64,
     /// The groups that could not be applied to a complete replica, which then needs a full sync.
     pub misfits: u64,
     /// The shadow copies that have replaced a replica's old data.
@@ -122,6 +129,7 @@ impl Replicas {
             layout_since: Version::default(),
             log_bytes_max,
             stats: Stats::default(),
+            now: Millis(0),
         }
     }
 
@@ -199,7 +207,10 @@ impl Replicas {
         let mut batch = Batch::open(message)?;
         let ahead_ms = (store.now().steady.0 as i64).wrapping_sub(batch.steady.0 as i64);
         self.memory.heard_from(from, false);
-        while let Some(replication_message) = batch.take() {
+        self.now = now;
+        loop {
+            self.hear_steady((from, ahead_ms), &mut batch, (store, now), outputs)?;
+            let Some(replication_message) = batch.take() else { break };
             let input = match replication_message? {
                 ReplicationMessage::Ask(sent) => {
                     self.links.asked(from, sent);
@@ -268,6 +279,7 @@ impl Replicas {
     /// Ends a turn: takes the store's new effect groups and sends what is due. It is cheap if there is nothing to do.
     /// An idle lane wakes up for it every `TURN_MS_MAX`.
     pub fn turn(&mut self, store: &mut Store, now: Millis, outputs: &mut Outputs) {
+        self.now = now;
         self.note(store);
         self.lane.step(LaneInput::Turn, now, &mut self.out);
         outputs.more |= self.lane.has_more();
@@ -286,6 +298,8 @@ impl Replicas {
         for (to, shard) in self.links.go_on(store.now().steady, outputs) {
             self.lane.step(LaneInput::Gone { to, shard }, now, &mut self.out);
         }
+        let ack_of = |shard| self.lane.replica(shard)?.ack();
+        self.links.send_delayed(ack_of, (store.now().steady, now), outputs);
     }
 
     /// Gives the pacer the demands of replicas, and sends this node's demand and this lane's supplies where they are
@@ -374,10 +388,13 @@ impl Replicas {
             return;
         }
         let made_at = store.now().steady;
-        let Self { lane, stats, .. } = self;
+
         store.take_groups(&mut |shard, bytes| {
-            stats.written += 1;
-            let Some(replica) = lane.replica_mut(shard) else { return };
+            self.stats.written += 1;
+            if self.append(shard, BorrowedGroup { bytes, made_at }, self.now) {
+                return;
+            }
+            let Some(replica) = self.lane.replica_mut(shard) else { return };
             // If the group is not recorded, the whole shard is about to be deleted.
             let is_too_long = bytes.len() > GROUP_BYTES_MAX;
             replica.write(Group::take(bytes, made_at));
@@ -396,6 +413,10 @@ impl Replicas {
             }
             let mut misfits = Vec::new();
             for (shard, output) in out.shards.drain(..) {
+                // A handover waits for the replicas.
+                if matches!(output, Output::Rest) {
+                    self.hurry(shard);
+                }
                 // This progress report was made before a group failed to apply, so it is wrong.
                 if matches!(output, Output::Send { .. }) && misfits.contains(&shard) {
                     continue;

@@ -1,13 +1,16 @@
 //! Batches the messages to remote lanes and applies flow control, so that the backlog of a slow link stays short. Long
-//! groups are sent in parts, between which other messages can travel.
+//! groups are sent in parts, between which other messages can travel. Appends and their acknowledgements are
+//! delayed, but no other message overtakes an append.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringlane_base::{Millis, Shard};
+use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::Member;
-use ringlane_cluster_core::batch::{self, MemoryNote, PART_BYTES_MAX, Part, ReplicationMessage};
+use ringlane_cluster_core::batch::{
+    self, MemoryNote, PART_BYTES_MAX, Part, ReplicationMessage, SteadyMessage,
+};
 use ringlane_cluster_core::lane::Ping;
-use ringlane_cluster_core::replication::{FRAME_BYTES, Message};
+use ringlane_cluster_core::replication::{Ack, Append, FRAME_BYTES, Message};
 use ringlane_cluster_core::wire::{Malformed, Wire};
 
 use crate::Outputs;
@@ -27,7 +30,16 @@ pub const MESSAGE_BYTES_MAX: usize = 512 << 10;
 const _: () = assert!(BATCH_BYTES + FRAME_BYTES + LONG_BYTES + (64 << 10) < MESSAGE_BYTES_MAX);
 
 #[derive(Default)]
-pub struct Links(BTreeMap<Member, Link>);
+pub struct Links {
+    peers: BTreeMap<Member, Link>,
+    delay_ms: u64,
+    /// When all delayed messages were last sent.
+    flushed_at: Millis,
+    /// Some link may have delayed messages.
+    has_delayed: bool,
+    /// The links whose delayed messages leave with this turn.
+    urgent: Vec<Member>,
+}
 
 #[derive(Default)]
 struct Link {
@@ -44,6 +56,14 @@ struct Link {
     number: u32,
     /// The parts received for the next long message, with its number.
     parts: (u32, Vec<u8>),
+    /// The batches that have not left yet, and the size of the last one that has.
+    delayed: Vec<Vec<u8>>,
+    usual_bytes: usize,
+    /// The shards whose appends have not been acknowledged to the peer.
+    unacknowledged: ShardSet,
+    /// Appends were written since the last `SteadyMessage::Hurry`.
+    has_unhurried: bool,
+    must_hurry: bool,
 }
 
 impl Link {
@@ -60,6 +80,7 @@ impl Link {
         steady: Millis,
         outputs: &mut Outputs,
     ) {
+        self.release(to, steady, outputs);
         let sends = &mut outputs.sends;
         let last = sends.iter().rposition(|send| send.0 == to);
         let last = last.filter(|at| sends[*at].1.len() < BATCH_BYTES).unwrap_or_else(|| {
@@ -75,6 +96,52 @@ impl Link {
         }
     }
 
+    /// Adds a message to the delayed batches. Returns whether it has filled one.
+    #[inline]
+    fn delay(&mut self, message: &SteadyMessage<'_>) -> bool {
+        if self.delayed.last().is_none_or(|batch| batch.len() >= BATCH_BYTES) {
+            let mut batch = batch::begin(Millis(0));
+            batch.reserve(self.usual_bytes + self.usual_bytes / 4);
+            self.delayed.push(batch);
+        }
+        let batch = self.delayed.last_mut().expect("there is one now");
+        let before = batch.len();
+        message.write(batch);
+        self.sent += (batch.len() - before) as u64;
+        batch.len() >= BATCH_BYTES
+    }
+
+    fn release(&mut self, to: Member, steady: Millis, outputs: &mut Outputs) {
+        for mut batch in self.delayed.drain(..) {
+            batch::set_time(&mut batch, steady);
+            self.usual_bytes = batch.len();
+            outputs.sends.push((to, batch));
+        }
+    }
+
+    /// Sends the delayed batches, with the acknowledgements that are owed.
+    fn flush(
+        &mut self,
+        to: Member,
+        ack_of: impl Fn(Shard) -> Option<Ack>,
+        steady: Millis,
+        outputs: &mut Outputs,
+    ) {
+        if !self.unacknowledged.is_empty() {
+            for ack in std::mem::take(&mut self.unacknowledged).iter().filter_map(ack_of) {
+                self.delay(&SteadyMessage::Ack { ack });
+            }
+        }
+        if std::mem::take(&mut self.must_hurry) {
+            self.has_unhurried = false;
+            self.delay(&SteadyMessage::Hurry {});
+        }
+        self.release(to, steady, outputs);
+        if self.sent - self.asked > ASK_BYTES {
+            self.ask(to, steady, outputs);
+        }
+    }
+
     fn ask(&mut self, to: Member, steady: Millis, outputs: &mut Outputs) {
         self.asked = self.sent;
         self.append(to, &ReplicationMessage::Ask(self.sent), steady, outputs);
@@ -83,7 +150,7 @@ impl Link {
 
 impl Links {
     pub fn ping(&mut self, to: Member, ping: Ping, steady: Millis, outputs: &mut Outputs) {
-        let link = self.0.entry(to).or_default();
+        let link = self.peers.entry(to).or_default();
         match ping {
             Ping::Ask => link.ask(to, steady, outputs),
             Ping::Answer => {
@@ -99,7 +166,7 @@ impl Links {
         steady: Millis,
         outputs: &mut Outputs,
     ) {
-        let link = self.0.entry(to).or_default();
+        let link = self.peers.entry(to).or_default();
         if message.long().is_some() {
             link.long.push_back((shard, message));
         } else {
@@ -108,7 +175,7 @@ impl Links {
     }
 
     pub fn note(&mut self, to: Member, note: MemoryNote, steady: Millis, outputs: &mut Outputs) {
-        self.0.entry(to).or_default().append(
+        self.peers.entry(to).or_default().append(
             to,
             &ReplicationMessage::Memory(note),
             steady,
@@ -123,18 +190,18 @@ impl Links {
         steady: Millis,
         outputs: &mut Outputs,
     ) {
-        self.0.entry(to).or_default().append(to, message, steady, outputs);
+        self.peers.entry(to).or_default().append(to, message, steady, outputs);
     }
 
     /// The connection has closed, and everything in flight is lost.
     pub fn broke(&mut self, to: Member) {
-        self.0.remove(&to);
+        self.peers.remove(&to);
     }
 
     /// Sends the next parts of long messages. Returns those whose last part was sent.
     pub fn go_on(&mut self, steady: Millis, outputs: &mut Outputs) -> Vec<(Member, Shard)> {
         let mut gone = Vec::new();
-        for (to, link) in self.0.iter_mut().filter(|(_, link)| !link.long.is_empty()) {
+        for (to, link) in self.peers.iter_mut().filter(|(_, link)| !link.long.is_empty()) {
             while link.room() > 0
                 && let Some((_, message)) = link.long.front()
             {
@@ -167,19 +234,19 @@ impl Links {
 
     /// Notes the number in a ping, which the reply repeats.
     pub fn asked(&mut self, from: Member, sent: u64) {
-        self.0.entry(from).or_default().heard = sent;
+        self.peers.entry(from).or_default().heard = sent;
     }
 
     /// Notes how many bytes the peer has received. Returns how many more may be sent.
     pub fn answered(&mut self, from: Member, taken: u64) -> usize {
-        let link = self.0.entry(from).or_default();
+        let link = self.peers.entry(from).or_default();
         link.taken = link.taken.max(taken);
         link.room()
     }
 
     /// Stores a part of a long message. If an earlier part was lost, the rest is dropped too.
     pub fn take_part(&mut self, from: Member, part: &Part) -> Result<(), Malformed> {
-        let link = self.0.entry(from).or_default();
+        let link = self.peers.entry(from).or_default();
         if part.offset == 0 {
             link.parts = (part.number, Vec::new());
         }
@@ -192,9 +259,69 @@ impl Links {
 
     /// Fills a message with the parts that were sent ahead. Returns false if some are missing.
     pub fn complete(&mut self, from: Member, number: u32, message: &mut Message<Group>) -> bool {
-        let (of, bytes) = std::mem::take(&mut self.0.entry(from).or_default().parts);
+        let (of, bytes) = std::mem::take(&mut self.peers.entry(from).or_default().parts);
         let group = groups_of(message).find(|group| group.went_ahead() > 0);
         let group = group.filter(|group| (of, bytes.len()) == (number, group.went_ahead()));
         group.map(|group| group.complete(bytes)).is_some()
+    }
+}
+
+/// Delayed messages.
+impl Links {
+    pub fn set_delay_ms(&mut self, delay_ms: u64) {
+        self.delay_ms = delay_ms;
+    }
+
+    #[inline]
+    pub fn has_delayed(&self) -> bool {
+        self.has_delayed || !self.urgent.is_empty()
+    }
+
+    #[inline]
+    pub fn delay_append(&mut self, to: Member, append: &Append<'_>) {
+        let link = self.peers.entry(to).or_default();
+        (link.has_unhurried, self.has_delayed) = (true, true);
+        if link.delay(&SteadyMessage::Append { append: *append }) {
+            self.urgent.push(to);
+        }
+    }
+
+    /// Notes that appends to these shards have been taken. `is_urgent` means that their sender waits.
+    pub fn owe_acks(&mut self, to: Member, mut shards: ShardSet, is_urgent: bool) {
+        if is_urgent {
+            self.urgent.push(to);
+        } else {
+            self.has_delayed |= !shards.is_empty();
+        }
+        self.peers.entry(to).or_default().unacknowledged.append(&mut shards);
+    }
+
+    /// Notes that this lane waits for a peer to acknowledge the appends so far.
+    pub fn hurry(&mut self, to: Member) {
+        if let Some(link) = self.peers.get_mut(&to).filter(|it| it.has_unhurried && !it.must_hurry)
+        {
+            link.must_hurry = true;
+            self.urgent.push(to);
+        }
+    }
+
+    /// Sends what is urgent, and everything if that was last done a delay ago. A lone write therefore leaves at once.
+    pub fn send_delayed(
+        &mut self,
+        ack_of: impl Fn(Shard) -> Option<Ack>,
+        (steady, now): (Millis, Millis),
+        outputs: &mut Outputs,
+    ) {
+        if self.has_delayed && now.0.abs_diff(self.flushed_at.0) >= self.delay_ms {
+            (self.has_delayed, self.flushed_at) = (false, now);
+            for (to, link) in &mut self.peers {
+                link.flush(*to, &ack_of, steady, outputs);
+            }
+        }
+        for to in self.urgent.drain(..) {
+            if let Some(link) = self.peers.get_mut(&to) {
+                link.flush(to, &ack_of, steady, outputs);
+            }
+        }
     }
 }

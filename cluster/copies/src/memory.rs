@@ -24,6 +24,12 @@ pub const AGAIN_MS: u64 = 100;
 /// A primary that has met no demand and reported nothing for so long is not counted on.
 const SILENT_MS: u64 = 1000;
 
+/// While a node has at least this much room, a change of less than the room divided by `ROOM_DIVISOR` is reported only
+/// every `SLIGHT_MS`. The room of an idle node changes slightly all the time.
+const AMPLE_ROOM_BYTES: u64 = 64 << 20;
+const ROOM_DIVISOR: u64 = 64;
+const SLIGHT_MS: u64 = 1000;
+
 /// After so many turns every shard has had one in which to send its changes.
 const TURNS_TO_SEND: u8 = 16;
 
@@ -290,9 +296,13 @@ impl Primary {
         let is_urgent =
             Demand { room: sent.room, ..demand } != sent || (demand.room == 0) != (sent.room == 0);
         let is_unanswered = self.supply.is_none_or(|(supply, _)| supply.done != demand.laps);
+        let can_wait = !demand.is_nearly_full
+            && demand.room >= AMPLE_ROOM_BYTES
+            && demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR
+            && now.since(at) < SLIGHT_MS;
         is_urgent
             || self.wants_demand
-            || (self.has_spoken && demand != sent)
+            || (self.has_spoken && demand != sent && !can_wait)
             || (is_unanswered && now.since(at) >= AGAIN_MS)
     }
 }
@@ -343,6 +353,24 @@ fn read_pair(from: &mut Reader<'_>) -> Result<[u64; 2], Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slight_change_of_ample_room_waits() {
+        for (before, after, after_ms, is_due) in [
+            (900, 899, 1, false),
+            (900, 899, SLIGHT_MS, true),
+            (900, 800, 1, true),
+            (64, 63, 1, true),
+        ] {
+            let demand = |mebibytes: u64| Demand { room: mebibytes << 20, ..Demand::default() };
+            let primary = Primary {
+                sent: Some((demand(before), Millis(0))),
+                has_spoken: true,
+                ..Primary::default()
+            };
+            assert_eq!(primary.is_due(demand(after), Millis(after_ms)), is_due, "{before} {after}");
+        }
+    }
 
     #[test]
     fn demands_and_supplies_keep_their_bytes() {

@@ -69,6 +69,7 @@ impl Replicas {
         store: &mut Store,
     ) -> Option<PendingAck> {
         self.note(store);
+        self.hurry(shard);
         let replica = self.replica_mut(shard)?;
         let (epoch, place) = (replica.primary_epoch()?, replica.last()?);
         let mark = if by_majority { None } else { Some(replica.mark_read()?) };

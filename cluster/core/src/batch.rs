@@ -8,7 +8,7 @@
 use ringlane_base::{Millis, SHARD_COUNT};
 
 use crate::ids::{Epoch, Shard};
-use crate::replication::{GroupId, Message};
+use crate::replication::{Ack, Append, GroupId, Message};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_bytes, write_list};
 
 /// The format version that starts a batch. Other versions are refused, so nodes of two releases must use a format that
@@ -85,6 +85,18 @@ choices! {
     }
 }
 
+choices! {
+    /// The messages of the steady state, only under protocol 3. They share their tags with `ReplicationMessage`.
+    SteadyMessage<'a> {
+        6 Append { append: Append<'a> }
+        7 Ack { ack: Ack }
+        /// The sender waits for the acknowledgement of its appends.
+        8 Hurry {}
+    }
+}
+
+const STEADY_TAGS: std::ops::RangeInclusive<u8> = 6..=8;
+
 impl Wire<'_> for Part {
     fn write(&self, out: &mut Vec<u8>) {
         self.number.write(out);
@@ -105,6 +117,11 @@ pub fn begin(steady: Millis) -> Vec<u8> {
     batch
 }
 
+/// Replaces the time of a batch that has been delayed.
+pub fn set_time(batch: &mut [u8], steady: Millis) {
+    batch[1..9].copy_from_slice(&steady.0.to_le_bytes());
+}
+
 /// A received batch.
 pub struct Batch<'a> {
     /// The time on the sender's steady clock.
@@ -121,7 +138,14 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The next message, or `None` at the end of the batch.
+    /// The next message, if it is one of the steady state.
+    #[inline]
+    pub fn take_steady(&mut self) -> Option<Result<SteadyMessage<'a>, Malformed>> {
+        let mut ahead = self.rest;
+        STEADY_TAGS.contains(&u8::read(&mut ahead).ok()?).then(|| Wire::read(&mut self.rest))
+    }
+
+    /// The next message, or `None` at the end of the batch. `take_steady` must have returned `None`.
     pub fn take<P: Wire<'a>>(&mut self) -> Option<Result<ReplicationMessage<P>, Malformed>> {
         self.rest.end().is_err().then(|| Wire::read(&mut self.rest))
     }

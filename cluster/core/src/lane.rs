@@ -6,8 +6,12 @@ use std::collections::BTreeMap;
 use ringlane_base::{Millis, SHARD_COUNT, ShardSet};
 
 use crate::ids::{Member, NodeId, Shard, Start, Version};
-use crate::replication::{Input, Message, Output, Outputs, Payload, Read, Replica, SyncNumber};
+use crate::replication::{
+    Ack, Append, Backlog, BorrowedGroup, Input, Message, Output, Outputs, Payload, Reach, Read,
+    Replica, SyncNumber,
+};
 use crate::row::Row;
+use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
 
 /// A link without a reply for this long counts as broken. A longer `failure-timeout` stretches this time.
@@ -23,6 +27,12 @@ pub const TURN_MS_MAX: u64 = 50;
 /// The maximum number of replicas handled in one turn, at a few microseconds each. A new node or a change of primaries
 /// can affect all of them at once.
 const SHARDS_A_TURN_MAX: usize = 64;
+
+/// The backlog may always use the limit of the replication logs divided by this, and whatever else they leave.
+const BACKLOG_DIVISOR: usize = 4;
+
+/// The number of logs that are pruned every `TURN_MS_MAX`.
+const PRUNED_LOGS_MAX: usize = 32;
 
 /// Checks that a peer is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,10 +99,18 @@ pub enum LaneInput<'a, P> {
     Turn,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Clone, Debug)]
 pub struct Lane<P> {
     me: Member,
-    replicas: BTreeMap<Shard, Replica<P>>,
+    replicas: ShardMap<Replica<P>>,
+    backlog: Backlog,
+    /// The cluster uses protocol 3, which has appends.
+    may_append: bool,
+    /// The primaries that have sent appends or taken acknowledgements. They get a turn every `TURN_MS_MAX`.
+    appended: ShardSet,
+    /// The logs that are still to be pruned after a trim of the backlog.
+    unpruned: ShardSet,
     /// The versions that were last read from the table, so that unchanged rows are skipped.
     known: Known,
     /// For each lane, the number of local replicas whose shard it is a member of.
@@ -150,7 +168,11 @@ impl<P: Payload> Lane<P> {
     pub fn new(me: Member, limits: LaneLimits) -> Self {
         Self {
             me,
-            replicas: BTreeMap::new(),
+            replicas: ShardMap::new(),
+            backlog: Backlog::default(),
+            may_append: false,
+            appended: ShardSet::default(),
+            unpruned: ShardSet::default(),
             known: Known { versions: vec![Version::default(); SHARD_COUNT], nodes: Vec::new() },
             peers: BTreeMap::new(),
             log_bytes: vec![0; SHARD_COUNT],
@@ -183,7 +205,7 @@ impl<P: Payload> Lane<P> {
     }
 
     pub fn replicas(&self) -> impl Iterator<Item = (Shard, &Replica<P>)> {
-        self.replicas.iter().map(|(shard, replica)| (*shard, replica))
+        self.replicas.iter()
     }
 
     /// The peers of this lane's primaries, each with how long it has been silent, or 0 if its link works.
@@ -210,14 +232,66 @@ impl<P: Payload> Lane<P> {
     }
 
     pub fn replica(&self, shard: Shard) -> Option<&Replica<P>> {
-        self.replicas.get(&shard)
+        self.replicas.get(shard)
     }
 
     /// A replica that is about to be written or read. It is marked for the end of the turn.
     pub fn replica_mut(&mut self, shard: Shard) -> Option<&mut Replica<P>> {
-        let replica = self.replicas.get_mut(&shard)?;
+        let replica = self.replicas.get_mut(shard)?;
         self.touched.insert(shard);
         Some(replica)
+    }
+
+    /// Logs a local change, and passes it to `send` for the replicas that can take it as an append. Returns false and
+    /// does nothing if it has to go through `Replica::write`.
+    #[inline]
+    pub fn append(
+        &mut self,
+        shard: Shard,
+        group: BorrowedGroup<'_>,
+        now: Millis,
+        mut send: impl FnMut(Member, &Append<'_>),
+    ) -> bool {
+        let Some(replica) = self.replicas.get_mut(shard).filter(|_| self.may_append) else {
+            return false;
+        };
+        let reach = replica.append(group, &mut self.backlog, now, |to, append| {
+            let link =
+                self.links.get_mut(&to).filter(|it| it.room > 0 && !it.long.contains(&shard));
+            let Some(link) = link else { return false };
+            link.room = link.room.saturating_sub(group.bytes.len());
+            link.owed_since.get_or_insert(now);
+            send(to, append);
+            true
+        });
+        match reach {
+            Some(Reach::All) => self.appended.insert(shard),
+            Some(Reach::NotAll) => self.touched.insert(shard),
+            None => return false,
+        }
+        self.has_news = true;
+        true
+    }
+
+    /// See `Replica::take_append`. A lane that has not read the upgrade yet must answer in protocol 2, and so takes none.
+    #[inline]
+    pub fn take_append(&mut self, append: &Append<'_>) -> bool {
+        self.has_news = true;
+        let replica = self.replicas.get_mut(append.position.shard).filter(|_| self.may_append);
+        replica.is_some_and(|replica| replica.take_append(append, &mut self.backlog))
+    }
+
+    /// Takes an acknowledgement. The primary gets a turn at once only if its last turn has left it waiting.
+    #[inline]
+    pub fn take_ack(&mut self, from: Member, ack: &Ack, now: Millis) {
+        let shard = ack.position.shard;
+        let Some(replica) = self.replicas.get_mut(shard) else { return };
+        replica.take_ack(from, ack, now);
+        if self.waits.has(shard) {
+            self.touched.insert(shard);
+        } else {
+            self.appended.insert(shard);
+        }
     }
 
     pub fn step(&mut self, input: LaneInput<'_, P>, now: Millis, out: &mut LaneOutputs<P>) {
@@ -277,14 +351,15 @@ impl<P: Payload> Lane<P> {
     }
 
     fn tell_all(&mut self, input: &Input<'_, P>, now: Millis, out: &mut LaneOutputs<P>) {
-        for replica in self.replicas.values_mut() {
+        for (shard, replica) in self.replicas.iter_mut() {
+            self.touched.insert(shard);
             replica.step(input.clone(), now, &mut out.shards);
         }
-        self.touched.extend(self.replicas.keys().copied());
     }
 
     fn read(&mut self, table: &Topology, now: Millis, out: &mut LaneOutputs<P>) {
         self.silent_ms_max = table.failure_timeout().stretch(SILENT_MS);
+        self.may_append = table.is_upgraded();
         let nodes = table
             .nodes()
             .map(|(node, facts)| (node, facts.start, facts.standing == Standing::Removed));
@@ -308,15 +383,14 @@ impl<P: Payload> Lane<P> {
         now: Millis,
         out: &mut LaneOutputs<P>,
     ) {
-        if row.assignment(self.me).is_none() && !self.replicas.contains_key(&shard) {
+        if row.assignment(self.me).is_none() && self.replicas.get(shard).is_none() {
             return;
         }
         let members = row.assignments.iter().map(|assignment| assignment.member);
         let gone: Vec<Member> = members.filter(|member| table.is_gone(*member)).collect();
         let replica = self
             .replicas
-            .entry(shard)
-            .or_insert_with(|| Replica::new(shard, self.me, table.layout()));
+            .get_or_insert_with(shard, || Replica::new(shard, self.me, table.layout()));
         if replica.knows(row, &gone) {
             return;
         }
@@ -350,15 +424,16 @@ impl<P: Payload> Lane<P> {
     }
 
     fn forget_if_over(&mut self, shard: Shard) {
-        let is_over = self.replicas.get(&shard).is_some_and(Replica::is_over);
-        let Some(replica) = is_over.then(|| self.replicas.remove(&shard)).flatten() else { return };
+        let is_over = self.replicas.get(shard).is_some_and(Replica::is_over);
+        let Some(replica) = is_over.then(|| self.replicas.remove(shard)).flatten() else { return };
         self.log_bytes[shard.index()] = 0;
         for assignment in &replica.row().assignments {
             leave(&mut self.peers, assignment.member);
         }
     }
 
-    fn heard(&mut self, from: Member, now: Millis, out: &mut LaneOutputs<P>) {
+    /// Notes that a peer has sent something.
+    pub fn heard(&mut self, from: Member, now: Millis, out: &mut LaneOutputs<P>) {
         let Some(link) = self.links.get_mut(&from) else { return };
         (link.heard_at, link.owed_since) = (now, None);
         if !std::mem::replace(&mut link.works, true) {
@@ -375,8 +450,11 @@ impl<P: Payload> Lane<P> {
                 *since = now.min(since.plus(paused_ms));
             }
             self.touched.append(&mut self.waits);
+            self.touched.append(&mut self.appended);
             self.look_after_links(now, out);
-            if std::mem::take(&mut self.has_news) {
+            let has_news = std::mem::take(&mut self.has_news);
+            if has_news || !self.unpruned.is_empty() {
+                self.trim_backlog();
                 self.trim();
             }
         }
@@ -388,7 +466,7 @@ impl<P: Payload> Lane<P> {
     /// Lets the changed replicas send what is due, within the limits of flow control.
     fn send(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
         self.has_news = true;
-        let Self { replicas, links, held_up, waits, log_bytes, .. } = self;
+        let Self { replicas, links, held_up, waits, log_bytes, backlog, .. } = self;
         let is_full = |(to, link): (&Member, &Link)| (link.room == 0).then_some(*to);
         let mut full: Vec<Member> = links.iter().filter_map(is_full).collect();
         let mut left = std::mem::take(&mut self.touched);
@@ -398,14 +476,16 @@ impl<P: Payload> Lane<P> {
                 break;
             }
             left.remove(shard);
-            let Some(replica) = replicas.get_mut(&shard) else { continue };
+            let Some(replica) = replicas.get_mut(shard) else { continue };
             let said = out.shards.len();
             let gets_long = links.iter().filter(|(_, link)| link.long.contains(&shard));
             let mut wait: Vec<Member> = gets_long.map(|(to, _)| *to).collect();
             wait.extend(&full);
-            replica.step(Input::Turn { full: &wait }, now, &mut out.shards);
+            replica.step(Input::Turn { full: &wait, backlog }, now, &mut out.shards);
             log_bytes[shard.index()] = replica.log_bytes();
-            if !replica.is_calm() {
+            if replica.is_calm() {
+                waits.remove(shard);
+            } else {
                 waits.insert(shard);
             }
             if wait.iter().any(|to| replica.row().assignment(*to).is_some()) {
@@ -451,13 +531,30 @@ impl<P: Payload> Lane<P> {
         }
     }
 
+    fn trim_backlog(&mut self) {
+        let limit = self.limits.log_bytes;
+        let bytes_max =
+            limit.saturating_sub(self.log_bytes.iter().sum()).max(limit / BACKLOG_DIVISOR);
+        if self.backlog.bytes() > bytes_max && self.unpruned.is_empty() {
+            self.unpruned = ShardSet::ALL;
+        }
+        self.backlog.trim(bytes_max);
+        for shard in self.unpruned.iter().take(PRUNED_LOGS_MAX) {
+            self.unpruned.remove(shard);
+            if let Some(replica) = self.replicas.get_mut(shard) {
+                replica.prune(&self.backlog);
+                self.log_bytes[shard.index()] = replica.log_bytes();
+            }
+        }
+    }
+
     /// Trims the largest replication logs until their total fits the limit.
     fn trim(&mut self) {
-        let mut bytes: usize = self.log_bytes.iter().sum();
+        let mut bytes = self.backlog.bytes() + self.log_bytes.iter().sum::<usize>();
         while bytes > self.limits.log_bytes {
             let largest = Shard::all().max_by_key(|shard| self.log_bytes[shard.index()]);
             let Some(shard) = largest else { return };
-            let Some(replica) = self.replicas.get_mut(&shard) else { return };
+            let Some(replica) = self.replicas.get_mut(shard) else { return };
             let kept = &mut self.log_bytes[shard.index()];
             let before = *kept;
             replica.trim(before / 4); // It may have two logs.

@@ -52,6 +52,7 @@ pub mod ring;
 pub mod row;
 pub mod rules;
 pub mod settings;
+mod shard_map;
 pub mod topology;
 pub mod upgrade;
 pub mod usage;

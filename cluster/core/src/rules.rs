@@ -13,6 +13,8 @@ pub enum Rule {
     CompareEpochs,
     /// A group that merely sorts before a replica's last one is not assumed to be in its history.
     CompareHistories,
+    /// A replica takes an append only if it directly follows its last group.
+    AppendInOrder,
     /// A change applies to one version of a row, not to a whole epoch.
     CompareVersions,
     /// Each start of a node is a new member.
@@ -102,11 +104,12 @@ pub enum Rule {
 }
 
 impl Rule {
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::RefuseOlderEpochs,
         Self::PrimaryOfNewestEpoch,
         Self::CompareEpochs,
         Self::CompareHistories,
+        Self::AppendInOrder,
         Self::CompareVersions,
         Self::EachStartIsNew,
         Self::WaitForJoining,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use ringlane_base::{Database, Due, LaneId, Millis, Now};
-use ringlane_cluster_copies::{Level, Outputs, Replicas};
+use ringlane_cluster_copies::{DELAY_MS, Level, Outputs, Replicas};
 use ringlane_cluster_core::control::{Control, ControlInput, ControlMessage, ControlOutput};
 use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
@@ -153,6 +153,8 @@ impl Node {
         let mut store = names.store();
         let mut replicas = Replicas::new(me, plan.log_bytes_max, &mut store);
         replicas.set_slice_bytes(plan.slice_bytes);
+        // Writes are rare here, so only a long delay merges many of them.
+        replicas.set_delay_ms([DELAY_MS, 15 * DELAY_MS][at % 2]);
         Self {
             identity,
             up: true,
@@ -382,6 +384,10 @@ impl Node {
         now: Millis,
         outputs: &mut Vec<NodeOutput>,
     ) {
+        if request.level != Level::Async {
+            // As in a server, this tells replication that a reply waits.
+            self.replicas.pending_ack(shard, true, &mut self.store);
+        }
         self.turn(now, outputs);
         let replica = self.replicas.replica(shard);
         let place = replica.filter(|it| it.primary_epoch() == Some(epoch)).and_then(Replica::last);

@@ -3,7 +3,7 @@
 use ringlane_base::Millis;
 use ringlane_cluster_core::lane::LaneInput;
 use ringlane_cluster_core::layout::STREAM_ROW;
-use ringlane_cluster_core::replication::{Output, Replica};
+use ringlane_cluster_core::replication::{BorrowedGroup, Output, Replica};
 use ringlane_store::{Pacer, Store};
 
 use super::changes::Changes;
@@ -42,8 +42,13 @@ impl Context<'_> {
 
     pub(super) fn write(&mut self, changes: Changes) {
         let is_too_long = changes.len() > GROUP_BYTES_MAX;
-        let group = self.group_of(changes);
+        let made_at = self.store.now().steady;
+        let mut bytes = changes.into_group(made_at);
         self.replicas.stats.written += 1;
+        if self.replicas.append(STREAM_ROW, BorrowedGroup { bytes: &bytes, made_at }, self.now) {
+            return;
+        }
+        let group = Group::take(&mut bytes, made_at);
         let Some(replica) = self.replicas.replica_mut(STREAM_ROW) else { return };
         if replica.write(group).is_none() {
             self.report_misfit();

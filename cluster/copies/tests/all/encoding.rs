@@ -3,9 +3,10 @@
 
 use ringlane_base::{HashSeed, LaneId, Millis, SLOT_COUNT, Shard};
 use ringlane_cluster_copies::{Group, Outputs, Replicas};
-use ringlane_cluster_core::batch::{self, Batch, Part, ReplicationMessage};
+use ringlane_cluster_core::batch::{self, Batch, Part, ReplicationMessage, SteadyMessage};
 use ringlane_cluster_core::replication::{
-    Beat, Body, GroupId, Have, History, Message, Slice, Stage, SyncNumber,
+    Ack, Append, Beat, Body, BorrowedGroup, GroupId, Have, History, Message, Position, Slice,
+    Stage, SyncNumber,
 };
 use ringlane_cluster_core::topology::{Address, Entry, NodeFacts, RowChange, Standing, Topology};
 use ringlane_cluster_core::wire::{Malformed, Wire};
@@ -28,6 +29,9 @@ const FORMAT_1: &str = "\
     000308000000000000000400000070617274040800000007000300000000000000020000000000000000090000000000\
     00000100000000000000040000000000000001000300000000000000050000000000000005000000000000000a000000\
     0105000000000000000c";
+
+/// An append, its acknowledgement and a request to hurry.
+const STEADY: &str = "0607000203ac0205000000000000000261620707000203ac020100000008";
 
 const SHARD: u16 = 7;
 
@@ -121,6 +125,22 @@ fn a_batch_keeps_the_bytes_of_format_version_1() {
     );
 }
 
+#[test]
+fn steady_messages_keep_their_bytes() {
+    let position = Position { shard: shard(), assignment: Version(2), place: place(3, 300) };
+    let append = Append { position, group: BorrowedGroup { bytes: b"ab", made_at: Millis(5) } };
+    let ack = Ack { position, sync: SyncNumber(1) };
+    let messages =
+        [SteadyMessage::Append { append }, SteadyMessage::Ack { ack }, SteadyMessage::Hurry {}];
+    let mut bytes = batch::begin(Millis(0));
+    for message in &messages {
+        message.write(&mut bytes);
+    }
+    assert_eq!(hex(&bytes[9..]), STEADY);
+    let mut batch = Batch::open(&bytes).unwrap();
+    assert!(std::iter::from_fn(|| batch.take_steady()).eq(messages.map(Ok)));
+}
+
 /// A primary lane and a replica lane of one shard.
 fn lanes() -> [(Replicas, Store); 2] {
     let mut table = Topology::default();
@@ -138,6 +158,7 @@ fn lanes() -> [(Replicas, Store); 2] {
         let (shard, version) = (shard(), Version(version));
         assert_eq!(table.apply(&Entry::Rows(vec![RowChange { shard, version, step }])), []);
     }
+    table.apply(&crate::world::upgrade());
     [1, 2].map(|node| {
         let slots = 0..SLOT_COUNT as u16;
         let options = Options { hash_seed: HashSeed(7), random_seed: 7, databases: 1, slots };
@@ -151,7 +172,7 @@ fn lanes() -> [(Replicas, Store); 2] {
 #[test]
 fn no_bytes_do_harm() {
     let mut random = fastrand::Rng::with_seed(7);
-    let whole = from_hex(FORMAT_1);
+    let whole = from_hex(&[&FORMAT_1[..18], STEADY, &FORMAT_1[18..]].concat());
     let mut lanes = lanes();
     let mut now = 0;
     let mut refused = 0;

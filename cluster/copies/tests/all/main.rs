@@ -10,3 +10,4 @@ mod world;
 mod encoding;
 mod lanes;
 mod random;
+mod steady;

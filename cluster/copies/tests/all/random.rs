@@ -254,9 +254,14 @@ fn check(seeds: std::ops::Range<u64>, nodes: usize) {
     for seed in seeds {
         println!("seed {seed}, {nodes} nodes");
         let mut run = Run::new(seed, nodes);
-        for _ in 0..STEPS {
+        for step in 0..STEPS {
+            if step == STEPS / 4 {
+                assert_eq!(run.world.steady_batches, 0);
+                run.world.upgrade();
+            }
             run.step();
         }
+        assert!(run.world.steady_batches > 0);
         (equal, late) = (equal + run.equal, late + run.late);
         replaced += run.heal();
     }

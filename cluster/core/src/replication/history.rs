@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use super::backlog::{Backlog, BorrowedGroup, Offset};
 use super::message::{FRAME_BYTES, FRAME_GROUPS_MAX};
 use crate::ids::Epoch;
 use crate::rules::{Rule, holds};
@@ -19,7 +20,7 @@ pub struct GroupId {
 }
 
 /// No shard changes this often, and adding to such a number cannot overflow.
-const NUMBER_MAX: u64 = 1 << 60;
+pub(super) const NUMBER_MAX: u64 = 1 << 60;
 
 impl Wire<'_> for GroupId {
     fn write(&self, out: &mut Vec<u8>) {
@@ -44,6 +45,8 @@ pub struct Group<P> {
 pub trait Payload: Clone {
     /// Its size in memory.
     fn bytes(&self) -> usize;
+
+    fn copy_of(group: BorrowedGroup<'_>) -> Self;
 
     /// Whether it is too long to send at once, which implies more than `FRAME_BYTES`.
     fn is_long(&self) -> bool {
@@ -123,13 +126,15 @@ impl Wire<'_> for History {
 #[derive(Clone, Debug)]
 pub struct Log<P> {
     history: History,
+    /// Each retained group is either here, or in the lane's backlog with its number in `offsets`.
     groups: VecDeque<Group<P>>,
+    offsets: VecDeque<(u64, Offset)>,
     bytes: usize,
 }
 
 impl<P: Payload> Log<P> {
     pub fn new(history: History) -> Self {
-        Self { history, groups: VecDeque::new(), bytes: 0 }
+        Self { history, groups: VecDeque::new(), offsets: VecDeque::new(), bytes: 0 }
     }
 
     pub fn history(&self) -> &History {
@@ -140,7 +145,7 @@ impl<P: Payload> Log<P> {
         self.history.last()
     }
 
-    /// The size of the retained groups.
+    /// The size of the retained groups outside the backlog.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -166,31 +171,66 @@ impl<P: Payload> Log<P> {
         }
     }
 
-    /// The number just before the first retained group.
-    fn kept_after(&self) -> u64 {
-        self.last().number - self.groups.len() as u64
+    /// Takes the next group, whose bytes the backlog keeps.
+    #[inline]
+    pub fn push_to_backlog(
+        &mut self,
+        place: GroupId,
+        group: BorrowedGroup<'_>,
+        backlog: &mut Backlog,
+    ) {
+        self.history.push(place);
+        if self.offsets.len() == self.offsets.capacity() {
+            self.prune(backlog);
+            self.offsets.reserve(self.offsets.len() / 8);
+        }
+        self.offsets.push_back((place.number, backlog.push(group)));
     }
 
-    /// Whether all groups after this number are retained.
-    pub fn reaches(&self, number: u64) -> bool {
-        number >= self.kept_after()
+    /// Forgets the groups that the backlog has dropped, and all before them.
+    #[cold]
+    pub fn prune(&mut self, backlog: &Backlog) {
+        let dropped = self.offsets.partition_point(|(_, offset)| !backlog.has(*offset));
+        let Some((newest, _)) = self.offsets.drain(..dropped).next_back() else { return };
+        let older = self.groups.partition_point(|group| group.place.number < newest);
+        self.bytes -= self.groups.drain(..older).map(|group| group.payload.bytes()).sum::<usize>();
+        if self.offsets.len() < self.offsets.capacity() / 4 {
+            self.offsets.shrink_to(2 * self.offsets.len());
+        }
     }
 
-    /// One frame's worth of the groups after `number`, up to `until`, with the id of the group before them.
-    pub fn after(&self, number: u64, until: u64) -> Option<(GroupId, Vec<Group<P>>)> {
-        let from = number.checked_sub(self.kept_after())? as usize;
-        let wanted = (until.saturating_sub(number) as usize).min(FRAME_GROUPS_MAX);
+    /// One frame's worth of the groups after `number`, up to `until`, with the id of the group before them. Returns
+    /// `None` if one of them is no longer retained.
+    pub fn after(
+        &self,
+        number: u64,
+        until: u64,
+        backlog: &Backlog,
+    ) -> Option<(GroupId, Vec<Group<P>>)> {
         let before = self.place_of(number)?;
-        let mut bytes = 0;
-        let fits = |group: &&Group<P>| {
-            let fits = bytes < FRAME_BYTES;
+        let (mut groups, mut bytes) = (Vec::new(), 0);
+        for number in (number + 1..=until).take(FRAME_GROUPS_MAX) {
+            let group = self.get(number, backlog)?;
             bytes += group.payload.bytes();
-            fits
-        };
-        Some((
-            before,
-            self.groups.iter().skip(from).take(wanted).take_while(fits).cloned().collect(),
-        ))
+            groups.push(group);
+            if bytes >= FRAME_BYTES {
+                break;
+            }
+        }
+        Some((before, groups))
+    }
+
+    fn get(&self, number: u64, backlog: &Backlog) -> Option<Group<P>> {
+        // No search is needed unless later groups are in the backlog.
+        let later = self.last().number.checked_sub(number)? as usize;
+        let guess = self.groups.len().checked_sub(later + 1);
+        let guess = guess.filter(|at| self.groups[*at].place.number == number);
+        let search = || self.groups.binary_search_by_key(&number, |it| it.place.number).ok();
+        if let Some(at) = guess.or_else(search) {
+            return Some(self.groups[at].clone());
+        }
+        let at = self.offsets.binary_search_by_key(&number, |(number, _)| *number).ok()?;
+        Some(Group { place: self.place_of(number)?, payload: backlog.get(self.offsets[at].1)? })
     }
 
     fn place_of(&self, number: u64) -> Option<GroupId> {
@@ -209,6 +249,10 @@ mod tests {
     impl Payload for u64 {
         fn bytes(&self) -> usize {
             10
+        }
+
+        fn copy_of(group: BorrowedGroup<'_>) -> Self {
+            group.made_at.0
         }
     }
 
@@ -243,12 +287,31 @@ mod tests {
     fn what_was_trimmed_is_not_given() {
         let mut log = log(&[(1, 1), (1, 2), (3, 3), (3, 4)]);
         log.trim(25);
-        assert!(log.reaches(2) && !log.reaches(1) && log.after(1, 4).is_none());
-        let (before, groups) = log.after(2, 4).unwrap();
+        let backlog = &Backlog::default();
+        assert!(log.after(1, 4, backlog).is_none());
+        let (before, groups) = log.after(2, 4, backlog).unwrap();
         assert_eq!((before, groups.len(), groups[0].payload), (place(1, 2), 2, 3));
-        assert_eq!(log.after(3, 4).unwrap().0, place(3, 3));
-        assert_eq!(log.after(2, 3).unwrap().1.len(), 1);
-        assert!(log.after(4, 4).unwrap().1.is_empty());
+        assert_eq!(log.after(3, 4, backlog).unwrap().0, place(3, 3));
+        assert_eq!(log.after(2, 3, backlog).unwrap().1.len(), 1);
+        assert!(log.after(4, 4, backlog).unwrap().1.is_empty());
+    }
+
+    #[test]
+    fn a_frame_joins_groups_from_the_backlog_with_the_others() {
+        let (mut log, backlog) = (log(&[(1, 1)]), &mut Backlog::default());
+        log.push_to_backlog(
+            place(1, 2),
+            BorrowedGroup { bytes: &[], made_at: ringlane_base::Millis(2) },
+            backlog,
+        );
+        log.push(Group { place: place(2, 3), payload: 3 });
+        let expected = [(1, 1), (1, 2), (2, 3)]
+            .map(|(epoch, it)| Group { place: place(epoch, it), payload: it });
+        assert_eq!(log.after(0, 3, backlog).unwrap().1, expected);
+        backlog.trim(0);
+        assert!(log.after(0, 3, backlog).is_none());
+        log.prune(backlog);
+        assert_eq!((log.bytes(), &log.after(2, 3, backlog).unwrap().1[..]), (10, &expected[2..]));
     }
 
     #[test]

@@ -6,18 +6,22 @@
 //!                       ◀───────── have ──           reports its progress
 //!          full sync: read a slice, send the groups up to it, send the slice, repeat
 //! ```
-//! Nothing is sent before `Input::Turn`. The lane gives that input to the changed replicas at the end of each turn, and
-//! to those with pending work from time to time.
+//! Except for the appends of `append.rs`, a primary sends nothing before `Input::Turn`. The lane gives that input to the
+//! changed replicas at the end of each turn, and to those with pending work from time to time.
 //!
 //! A shard is changed locally while this member *serves* it, and afterwards by work that began then, such as a script
 //! or a checked-out value. Once no such work is left, the shard *rests*. Only then can it be handed over, emptied, or
 //! changed by another primary.
 
+mod append;
+mod backlog;
 mod history;
 mod member;
 mod message;
 mod primary;
 
+pub use append::{APPEND_BYTES_MAX, Ack, Append, Position, Reach};
+pub use backlog::{Backlog, BorrowedGroup};
 pub use history::{Group, GroupId, History, Log, Payload};
 pub use message::{
     Beat, Body, FRAME_BYTES, FRAME_GROUPS_MAX, Have, Message, Slice, Stage, SyncNumber,
@@ -73,6 +77,7 @@ pub enum Input<'a, P> {
     /// Send what is due, except to these members.
     Turn {
         full: &'a [Member],
+        backlog: &'a Backlog,
     },
 }
 
@@ -227,7 +232,7 @@ impl<P: Payload> Replica<P> {
                     self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
                 }
             }
-            Input::Turn { full } => self.turn(full, now, out),
+            Input::Turn { full, backlog } => self.turn(full, backlog, now, out),
         }
         self.settle(now, out);
     }
@@ -483,7 +488,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    fn turn(&mut self, full: &[Member], now: Millis, out: &mut Outputs<P>) {
+    fn turn(&mut self, full: &[Member], backlog: &Backlog, now: Millis, out: &mut Outputs<P>) {
         if let (Some(primary), Some(log)) = (&mut self.primary, &self.held) {
             let shard = primary::Shared {
                 shard: self.shard,
@@ -495,6 +500,7 @@ impl<P: Payload> Replica<P> {
                 rests: self.rests,
                 full,
                 log,
+                backlog,
             };
             return primary.turn(&shard, now, out);
         }

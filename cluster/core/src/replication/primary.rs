@@ -8,7 +8,7 @@ use ringlane_base::Millis;
 
 use super::history::{Log, Payload};
 use super::message::{Beat, Body, Have, Message, Slice, Stage, SyncNumber};
-use super::{Output, Outputs, RESEND_MS, Read};
+use super::{Backlog, Output, Outputs, RESEND_MS, Reach, Read};
 use crate::ids::{Epoch, Member, Shard, Version};
 use crate::layout::Layout;
 use crate::row::{IN_SYNC_MIN, Row, Seal, Step};
@@ -75,6 +75,7 @@ enum Handover {
 struct Other<P> {
     member: Member,
     assignment: Version,
+    in_sync: bool,
     progress: Progress<P>,
     /// The full sync that its reports must refer to.
     sync: SyncNumber,
@@ -136,6 +137,7 @@ pub(super) struct Shared<'a, P> {
     /// The members that flow control currently blocks.
     pub full: &'a [Member],
     pub log: &'a Log<P>,
+    pub backlog: &'a Backlog,
 }
 
 impl<P> Shared<'_, P> {
@@ -195,6 +197,7 @@ impl<P: Payload> Primary<P> {
                 self.others.push(Other {
                     member: assignment.member,
                     assignment: assignment.since,
+                    in_sync: false,
                     progress: Progress::Unknown,
                     sync: SyncNumber::default(),
                     got: 0,
@@ -206,6 +209,9 @@ impl<P: Payload> Primary<P> {
                     ends: false,
                 });
             }
+        }
+        for other in &mut self.others {
+            other.in_sync = row.in_sync().any(|member| member == other.member);
         }
     }
 
@@ -277,6 +283,30 @@ impl<P: Payload> Primary<P> {
             let other = self.others.remove(at);
             self.others.insert(broken, other);
         }
+    }
+
+    /// Calls `send` for each in-sync replica that can be sent the group after `last`, with its assignment.
+    #[inline]
+    pub fn offer_next(
+        &mut self,
+        last: u64,
+        now: Millis,
+        mut send: impl FnMut(Member, Version) -> bool,
+    ) -> Reach {
+        let mut reach = Reach::All;
+        for other in &mut self.others {
+            let streams =
+                other.in_sync && other.works && matches!(other.progress, Progress::Streaming);
+            if streams && other.sent == last && send(other.member, other.assignment) {
+                if !other.owes() {
+                    other.since = Some(now);
+                }
+                other.sent += 1;
+            } else {
+                reach = Reach::NotAll;
+            }
+        }
+        reach
     }
 
     /// Handles a replica's progress report.
@@ -703,7 +733,7 @@ impl<P: Payload> Other<P> {
                 return;
             }
             frames += 1;
-            let Some((after, groups)) = shard.log.after(self.sent, until) else {
+            let Some((after, groups)) = shard.log.after(self.sent, until, shard.backlog) else {
                 return self.needs_sync();
             };
             self.sent += groups.len() as u64;

@@ -6,7 +6,7 @@
 mod adapter;
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
-use ringlane_base::{Millis, Shard, Slot};
+use ringlane_base::{Millis, SHARD_COUNT, Shard, Slot};
 
 use crate::memory::ROOM_BYTES_MAX;
 
@@ -20,6 +20,9 @@ pub const GROUP_HEAD_BYTES: usize = GROUP_FORMAT_VERSION_BYTES + 8;
 
 /// Buffers that are kept: a command changes one shard, and few begin before others have ended.
 const SPARE_MAX: usize = 4;
+/// More buffers are kept if they are small, because each command of a turn may change another shard.
+const SMALL_SPARE_MAX: usize = 256;
+const SMALL_BYTES_MAX: usize = 4 << 10;
 
 /// A group that takes effects.
 pub(crate) fn begin_group(now: Millis) -> Vec<u8> {
@@ -39,6 +42,8 @@ pub fn begin_group_in(group: &mut Vec<u8>, now: Millis) {
 pub(crate) struct Groups {
     /// Those of a command or transaction, one for each shard.
     whole: Vec<(Shard, Vec<u8>)>,
+    /// For each shard, the index in `whole` that its latest group had.
+    indexes: Vec<u16>,
     /// The groups of pinned slots, whose users have not finished yet.
     open: Vec<(Slot, Vec<u8>)>,
     /// Buffers for the next ones.
@@ -54,19 +59,22 @@ impl Groups {
 
     /// Recycles the buffer of a group that has been handed out.
     fn end(&mut self, mut group: Vec<u8>) {
-        if group.capacity() <= ROOM_BYTES_MAX && self.spare.len() < SPARE_MAX {
+        let bytes_max = if self.spare.len() < SPARE_MAX { ROOM_BYTES_MAX } else { SMALL_BYTES_MAX };
+        if group.capacity() <= bytes_max && self.spare.len() < SMALL_SPARE_MAX {
             group.clear();
             self.spare.push(group);
         }
     }
 
     fn add(&mut self, shard: Shard, written: &[u8], now: Millis) {
-        // As a rule it is the same as that of the effect before.
-        let at = self.whole.iter().rposition(|group| group.0 == shard).unwrap_or_else(|| {
+        self.indexes.resize(SHARD_COUNT, 0);
+        let mut at = usize::from(self.indexes[shard.index()]);
+        if self.whole.get(at).is_none_or(|group| group.0 != shard) {
+            at = self.whole.len();
+            self.indexes[shard.index()] = at as u16;
             let group = self.begin(now);
             self.whole.push((shard, group));
-            self.whole.len() - 1
-        });
+        }
         self.whole[at].1.extend_from_slice(written);
     }
 

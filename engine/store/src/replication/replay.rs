@@ -46,7 +46,12 @@ impl Store {
     }
 
     /// Applies an effect to one shard. An effect on whole databases changes only the keys of that shard.
-    pub(crate) fn replay_in(&mut self, shard: Shard, effect: &Effect<'_>) -> Result<(), Misfit> {
+    pub(crate) fn replay_in<'k>(
+        &mut self,
+        shard: Shard,
+        effect: &Effect<'k>,
+        hashed: Option<&Key<'k>>,
+    ) -> Result<(), Misfit> {
         match effect {
             Effect::Flush { .. } => {
                 self.empty_shard(shard);
@@ -55,7 +60,7 @@ impl Store {
             Effect::Swap { .. } => Err(Misfit::Differs),
             effect => {
                 let first = shard.index() * SLOTS_PER_SHARD;
-                self.replay(effect, None, first..first + SLOTS_PER_SHARD)
+                self.replay(effect, hashed, first..first + SLOTS_PER_SHARD)
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::replication::groups::open_group;
 use crate::{Asked, Effect, Key, Misfit, Name, Store};
 
 /// The number of effects whose memory is prefetched together.
-const EFFECTS_TOGETHER: usize = 32;
+pub(super) const EFFECTS_TOGETHER: usize = 32;
 
 /// What an effect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! This is the fast path for single-key commands (`Flags::PLAIN`) outside transactions and tracking, which are nearly
 //! all commands. They run on this lane or go into the parcel for their key's lane. The checks on a client are made once
 //! for a run of its commands. `dispatch` would treat each of them the same way, and handles everything else in a batch.
-//! In a cluster, this path takes only the commands for shards of which this lane is the primary.
+//! In a cluster, that lane may be on another node.
 
 use ringlane_base::{LaneId, Shard};
 use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
@@ -24,6 +24,7 @@ use crate::message::outbox::Outbox;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::metrics::stats::LaneStats;
 use crate::nodes::role::Role;
+use crate::nodes::state::Nodes;
 use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
@@ -129,10 +130,6 @@ impl LaneState {
     /// How a plain command runs, unless something about its client or the lane concerns it.
     #[inline]
     fn usual(&mut self, command: &Planned, course: &mut Course<'_>) -> Option<ExecOptions> {
-        // In a cluster, other lanes need the shard's epoch with a request.
-        if self.is_spread && !runs_here(command) {
-            return None;
-        }
         // A replica's gate is closed, but it may answer reads.
         let checks = LaneChecks::of(self);
         let has_closed_gate = checks.has_closed_gate && self.gate.role().other_primary().is_none();
@@ -174,8 +171,17 @@ impl LaneState {
         let is_node = self.nodes.is_some();
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
         let (keeps_latency, is_spread) = (self.live.latency_tracking, self.is_spread);
-        let Self { store, connections, client_memory, stats, dirty, key_watchers, outbox, .. } =
-            self;
+        let Self {
+            store,
+            connections,
+            client_memory,
+            stats,
+            dirty,
+            key_watchers,
+            outbox,
+            nodes,
+            ..
+        } = self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
         let router = (is_node && concerns(&connection.session, &self.gate))
@@ -210,7 +216,7 @@ impl LaneState {
             source,
             input,
             longest,
-            is_spread,
+            spread: nodes.as_deref().filter(|_| is_spread),
         };
         let (mut next, mut interrupted) = (from, None);
         while let rest @ [command, ..] = &batch.commands[next..]
@@ -280,7 +286,8 @@ struct Client<'a> {
     input: &'a [u8],
     /// Bytes of output from which on it is counted.
     longest: usize,
-    is_spread: bool,
+    /// The lane's part in its cluster, if the layout is `spread`.
+    spread: Option<&'a Nodes>,
 }
 
 impl<'a> Client<'a> {
@@ -310,7 +317,14 @@ impl<'a> Client<'a> {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane)) => {
                         let options = ExecOptions { at_replica: true, ..**options };
-                        forward(self.outbox, connection, lane, (spec, *routed), &options, words);
+                        forward(
+                            self.outbox,
+                            connection,
+                            (lane, None),
+                            (spec, *routed),
+                            &options,
+                            words,
+                        );
                         continue;
                     }
                     Placement::Replica(here) => target = here,
@@ -320,9 +334,16 @@ impl<'a> Client<'a> {
             match target {
                 Target::Here => {}
                 Target::Lane(lane)
-                    if connection.session.port_kind != PortKind::Lane && !self.is_spread =>
+                    if connection.session.port_kind != PortKind::Lane && lane != LaneId::NOBODY =>
                 {
-                    forward(self.outbox, connection, lane, (spec, *routed), options, words);
+                    forward(
+                        self.outbox,
+                        connection,
+                        (lane, self.spread),
+                        (spec, *routed),
+                        options,
+                        words,
+                    );
                     continue;
                 }
                 Target::Lane(_) | Target::Several | Target::Slices => {
@@ -332,7 +353,7 @@ impl<'a> Client<'a> {
             if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
                 return before_it(End::NeedsMore);
             }
-            if self.is_spread
+            if self.spread.is_some()
                 && spec.may_replicate()
                 && let Some(routed) = routed
             {
@@ -361,17 +382,19 @@ impl<'a> Client<'a> {
 fn forward(
     outbox: &mut Outbox,
     connection: &mut Connection,
-    lane: LaneId,
+    (lane, spread): (LaneId, Option<&Nodes>),
     (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
     options: &ExecOptions,
     words: &[&[u8]],
 ) {
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
-    let request = Request::new(return_to, spec, routed, *options).named(words[0]);
+    let mut request = Request::new(return_to, spec, routed, *options).named(words[0]);
+    if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
+        request.epoch = nodes.epoch(slot);
+        if spec.may_replicate() {
+            connection.session.written.insert(Shard::of(slot));
+        }
+    }
     outbox.request(lane, request, &words[1..], &[]);
-}
-
-fn runs_here(command: &Planned) -> bool {
-    matches!(command.action, Action::Command { target: Target::Here, .. })
 }

@@ -20,6 +20,9 @@ use uring::Uring;
 /// The tick that wakes an idle lane for its clock.
 pub const TICK_MS: u64 = 50;
 
+/// The alarm that wakes a lane for its delayed replication messages.
+const ALARM_MS: u64 = ringlane_cluster_copies::DELAY_MS;
+
 /// The request that a completion belongs to. Packed into the 64 bits of user data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token {
@@ -35,6 +38,8 @@ pub enum Token {
     Doorbell,
     /// The clock's tick.
     Tick,
+    /// The report that `set_alarm` has asked for.
+    Alarm,
     /// A completion that needs no handling, such as that of a cancellation.
     Ignore,
 }
@@ -83,6 +88,7 @@ impl Token {
             Self::Wake => 4 << 56,
             Self::Doorbell => 5 << 56,
             Self::Tick => 6 << 56,
+            Self::Alarm => 7 << 56,
         }
     }
 
@@ -96,6 +102,7 @@ impl Token {
             4 => Self::Wake,
             5 => Self::Doorbell,
             6 => Self::Tick,
+            7 => Self::Alarm,
             _ => Self::Ignore,
         }
     }
@@ -312,6 +319,11 @@ impl Ring {
         ask!(self, kernel => kernel.set_tick());
     }
 
+    /// Reports once, after `ALARM_MS` at the latest. It must not be set again before that.
+    pub fn set_alarm(&mut self) {
+        ask!(self, kernel => kernel.set_alarm());
+    }
+
     /// Has the kernel do what was asked, and waits for at least one completion if `wait`; else only fetches
     /// those that are due. Nothing completes outside of this call.
     ///
@@ -494,6 +506,8 @@ mod tests {
                 else {
                     panic!("one tick");
                 };
+                ring.set_alarm();
+                assert!(matches!(next(&mut ring)[..], [Completion { token: Token::Alarm, .. }]));
                 assert!(begun.elapsed() >= Duration::from_millis(TICK_MS - 1));
             }
         }

@@ -192,6 +192,9 @@ impl ThreadSetup {
         state.disk_jobs = DiskJobs::new(Some(plan.disk_thread));
         state.offloads = Offloads::new(Some(plan.offloads));
         state.backer = Some(plan.backer);
+        if let Some(nodes) = &mut state.nodes {
+            nodes.allow_delays();
+        }
         match Lane::new(state, ring, plan.listeners, plan.peers) {
             Ok(mut lane) => {
                 lane.start_ticks();

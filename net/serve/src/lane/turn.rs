@@ -27,6 +27,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use activities::{BETWEEN_TURNS, EACH_TICK};
+use links::LinkSends;
 use push_barrier::PushBarrier;
 use relay::Relays;
 use ringlane_base::LaneId;
@@ -102,6 +103,7 @@ pub struct Lane {
     tried: Tried,
     relays: Relays,
     dials: Dials,
+    link_sends: LinkSends,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
     /// Connections of `withheld` that have been there for a tick.
@@ -155,6 +157,7 @@ impl Lane {
             tried: Tried::default(),
             relays: Relays::default(),
             dials: Dials::default(),
+            link_sends: LinkSends::default(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),
             store_is_due: false,
@@ -358,6 +361,7 @@ impl Lane {
                 Token::Receive(id) => self.received(id, completion),
                 Token::Send(id) => self.sent(id, completion.result),
                 Token::Wake | Token::Ignore => {}
+                Token::Alarm => self.link_sends.has_alarm = false,
                 Token::Doorbell => {
                     let mut count = [0; 8];
                     let _ = rustix::io::read(&self.doorbell, &mut count);
@@ -377,6 +381,9 @@ impl Lane {
             }
         }
         self.completions = completions;
+        if !self.link_sends.tried.is_empty() && !self.tried.unsettled {
+            self.complete_tried_links();
+        }
         for id in tried.drain(..) {
             self.completed_whole(id);
         }

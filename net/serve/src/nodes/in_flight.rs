@@ -12,7 +12,7 @@ use crate::io::ring::ConnectionId;
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use crate::message::notes::{Message, Note};
 use crate::message::outbox::Outbox;
-use crate::message::parcel::{Parcel, ReturnTo};
+use crate::message::parcel::ReturnTo;
 use crate::message::waits::{Unblock, WatchId, WatchRequest};
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
@@ -186,7 +186,7 @@ impl InFlight {
         answers: Vec<(RequestId, Stretch)>,
         outbox: &mut Outbox,
     ) -> Received {
-        let mut parcel = Box::<Parcel>::default();
+        let mut parcel = outbox.fresh();
         for (id, stretch) in answers {
             // The client of a request that is not owed has its reply already, for example after a lost link.
             let Some(return_to) = self.requests.return_to(id) else { continue };

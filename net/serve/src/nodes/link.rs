@@ -21,6 +21,10 @@ const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// The most bytes in one send, because the lane waits while the kernel copies them.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
+/// While a lane has more requests to run, less output than this may wait for so many turns, to share one send.
+const CORK_BYTES_MAX: usize = 32 << 10;
+const CORK_TURNS_MAX: u8 = 4;
+
 /// Buffers that have grown beyond this are not kept.
 const KEEP_BYTES_MAX: usize = 1 << 20;
 
@@ -72,7 +76,12 @@ pub struct Link {
     /// Bytes that the kernel is sending. They stay untouched until the send completes.
     pending_send: Vec<u8>,
     sent_bytes: usize,
+    /// For how many more turns `output` may wait.
+    cork_turns: u8,
     is_sending: bool,
+    /// The pending send does not wait for room in the socket. If it succeeds it has no completion, which would keep the
+    /// lane from sleeping.
+    is_trying: bool,
     /// The kernel has a pending receive on the socket.
     is_receiving: bool,
     /// The socket closes as soon as the kernel has released it.
@@ -222,6 +231,22 @@ impl Link {
         &mut self.output
     }
 
+    /// Notes whether the frame that is about to be appended may wait for the output of later turns.
+    pub fn allow_corking(&mut self, is_allowed: bool) {
+        if !is_allowed {
+            self.cork_turns = 0;
+        } else if self.output.is_empty() {
+            self.cork_turns = CORK_TURNS_MAX;
+        }
+    }
+
+    /// Lets the output wait for another turn, if it may. Returns whether it does.
+    pub fn cork(&mut self) -> bool {
+        let waits = self.cork_turns > 0 && self.waiting() < CORK_BYTES_MAX;
+        self.cork_turns -= u8::from(waits);
+        waits
+    }
+
     /// Whether the peer has fallen behind in reading.
     pub fn is_full(&self) -> bool {
         self.waiting() > OUTPUT_BYTES_MAX
@@ -241,8 +266,9 @@ impl Link {
         if self.sent_bytes == self.pending_send.len() {
             self.pending_send.clear();
             self.pending_send.shrink_to(KEEP_BYTES_MAX);
-            self.sent_bytes = 0;
+            (self.sent_bytes, self.cork_turns) = (0, 0);
             std::mem::swap(&mut self.pending_send, &mut self.output);
+            self.is_trying = (1..=SEND_BYTES_MAX).contains(&self.pending_send.len());
         }
         let rest = &self.pending_send[self.sent_bytes..];
         let length = rest.len().min(SEND_BYTES_MAX);
@@ -250,18 +276,37 @@ impl Link {
         self.is_sending.then_some((rest.as_ptr(), length))
     }
 
+    /// Whether the send that has just begun is to be a `Ring::try_send`.
+    pub fn is_trying(&self) -> bool {
+        self.is_trying
+    }
+
+    /// Completes a tried send, unless it has had a completion.
+    pub fn on_settled(&mut self) -> Option<Next> {
+        if self.is_trying { self.on_sent(self.pending_send.len() as i32) } else { None }
+    }
+
     /// Takes the result of a send.
     pub fn on_sent(&mut self, result: i32) -> Option<Next> {
         self.is_sending = false;
         self.sent_bytes += usize::try_from(result).unwrap_or(0);
-        if self.is_closing { Some(Next::Remove) } else { (result <= 0).then_some(Next::Lose) }
+        let lacked_room = std::mem::take(&mut self.is_trying)
+            && matches!(-result, 0 | libc::EAGAIN | libc::EINTR);
+        if self.is_closing {
+            Some(Next::Remove)
+        } else {
+            (result <= 0 && !lacked_room).then_some(Next::Lose)
+        }
     }
 
     /// Whether bytes wait for a send to begin.
     fn has_output(&self) -> bool {
-        !self.is_closing
-            && !self.is_sending
-            && (self.sent_bytes < self.pending_send.len() || !self.output.is_empty())
+        let has_more = if self.is_sending {
+            self.is_trying && !self.output.is_empty()
+        } else {
+            self.waiting() > 0
+        };
+        has_more && !self.is_closing
     }
 }
 
@@ -316,7 +361,9 @@ impl Links {
             output: Vec::new(),
             pending_send: Vec::new(),
             sent_bytes: 0,
+            cork_turns: 0,
             is_sending: false,
+            is_trying: false,
             is_receiving: false,
             is_closing: false,
             is_retired: false,
@@ -451,6 +498,40 @@ mod tests {
         assert_eq!(link.on_sent(-libc::EPIPE), Some(Next::Lose));
         links.remove(id);
         assert!(links.get(id).is_none());
+    }
+
+    #[test]
+    fn a_tried_send_is_repeated_as_a_waiting_one_if_the_socket_is_full() {
+        let mut links = Links::default();
+        let id = link(&mut links);
+        let link = links.get(id).expect("just made");
+        link.output().extend_from_slice(b"abc");
+        assert!(link.begin_send().is_some() && link.is_trying() && !link.has_output());
+        link.output().extend_from_slice(b"de");
+        assert!(link.has_output(), "no completion will wake the lane");
+        assert_eq!((link.on_settled(), link.waiting()), (None, 2));
+        assert!(link.begin_send().is_some() && link.is_trying());
+        assert_eq!(
+            (link.on_sent(-libc::EAGAIN), link.on_settled(), link.waiting()),
+            (None, None, 2)
+        );
+        assert!(link.begin_send().is_some() && !link.is_trying());
+    }
+
+    #[test]
+    fn output_is_corked_for_a_few_turns_and_only_if_all_of_it_may_wait() {
+        for (frames, turns) in
+            [([true, true], CORK_TURNS_MAX), ([true, false], 0), ([false, true], 0)]
+        {
+            let mut links = Links::default();
+            let id = link(&mut links);
+            let link = links.get(id).expect("just made");
+            for may_wait in frames {
+                link.allow_corking(may_wait);
+                link.output().push(0);
+            }
+            assert_eq!((0..100).filter(|_| link.cork()).count(), usize::from(turns));
+        }
     }
 
     #[test]

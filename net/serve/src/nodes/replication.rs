@@ -36,6 +36,8 @@ pub struct Replication {
     /// The replicas have more to do at once.
     is_due: bool,
     has_resigned: bool,
+    /// See `Replicas::set_delay_ms`.
+    delay_ms: u64,
     /// A message of the stream that was sent under a table which this lane has not adopted yet.
     early: Option<Queued>,
 }
@@ -55,8 +57,14 @@ impl Replication {
             pacer.stop(store);
         }
         let mut replicas = Replicas::new(me, log_bytes_max, store);
+        replicas.set_delay_ms(self.delay_ms);
         replicas.count_from(stats.unwrap_or_default());
         self.replicas = Some(replicas);
+    }
+
+    /// Takes effect with `start`.
+    pub fn set_delay_ms(&mut self, delay_ms: u64) {
+        self.delay_ms = delay_ms;
     }
 
     pub fn read_table(&mut self, topology: &Topology, parts: Parts<'_>, now: Millis) {

@@ -1,7 +1,7 @@
 //! This file keeps the requests that were sent to one peer until they are answered. A request that the peer returns, or
 //! that is lost with the link, is taken from here to be sent again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ringlane_base::Millis;
 use ringlane_command::Flags;
@@ -30,7 +30,8 @@ struct Waiting {
 
 #[derive(Default)]
 pub struct Sent {
-    parcels: HashMap<u32, Waiting>,
+    /// There are usually so few that a search takes less time than a hash.
+    parcels: BTreeMap<u32, Waiting>,
     /// Each client's command that may be blocked at the peer.
     blocked: HashMap<ConnectionId, RequestId>,
     last: u32,
@@ -50,8 +51,8 @@ impl Sent {
             }
         }
         let waiting = Waiting { parcel, owed, sent_at: now };
-        let waiting = self.parcels.entry(self.last).insert_entry(waiting).into_mut();
-        (self.last, &waiting.parcel)
+        self.parcels.insert(self.last, waiting);
+        (self.last, &self.parcels[&self.last].parcel)
     }
 
     pub fn is_empty(&self) -> bool {

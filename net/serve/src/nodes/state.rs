@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard};
+use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::interface::Carries;
-use ringlane_cluster_core::{Member, NodeId, Topology};
+use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_store::Supply;
 
 use crate::io::ring::ConnectionId;
@@ -97,6 +97,17 @@ impl Nodes {
     /// Whether the next turn has to compute the owners or route held work.
     pub fn is_due(&self) -> bool {
         self.table.is_stale() || self.held.is_due()
+    }
+
+    /// Lets replication delay what nobody waits for. This needs a lane that runs in real time.
+    pub fn allow_delays(&mut self) {
+        self.replication.set_delay_ms(ringlane_cluster_copies::DELAY_MS);
+    }
+
+    /// Returns the epoch that a request for this slot has to name.
+    #[inline]
+    pub fn epoch(&self, slot: Slot) -> Epoch {
+        self.table.epoch(slot)
     }
 
     /// Whether replication has more to do at once.

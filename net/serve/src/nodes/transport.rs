@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use ringlane_base::{HashSeed, LaneId, Millis};
+use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{self, Carries, Report};
 use ringlane_cluster_core::wire::Malformed;
@@ -111,6 +112,7 @@ impl Transport {
                 outputs.push(Output::LogSlow(commands));
             } else {
                 self.traffic.sent += forwarded(&message);
+                link.allow_corking(is_bulk(&message));
                 peer.in_flight.send(message, now, link.output(), outbox);
             }
         }
@@ -173,7 +175,7 @@ impl Transport {
         outbox: &mut Outbox,
         now: Millis,
     ) -> Result<Option<Received>, Malformed> {
-        let frame = wire::read(frame, seed)?;
+        let frame = wire::read_with(frame, seed, || outbox.fresh())?;
         let is_probe = matches!(frame, Frame::Message(PeerMessage::Ping | PeerMessage::Pong));
         let in_flight = self.peers.get_mut(from).map(|peer| {
             if !is_probe {
@@ -375,6 +377,15 @@ impl Transport {
             peer.got_scripts = false;
         }
     }
+}
+
+/// Whether a message has several requests or replies, of which none waits for replicas. A reply that does travels alone.
+fn is_bulk(message: &LaneMessage) -> bool {
+    if let LaneMessage::Requests(parcel) = message {
+        return parcel.requests.len() > 1
+            && parcel.requests.iter().all(|it| it.level == Level::Async);
+    }
+    matches!(message, LaneMessage::Answers(parcel) if parcel.answers.len() > 1)
 }
 
 /// Counts the requests and transactions in a message.

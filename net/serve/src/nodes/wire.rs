@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Mark, Slices};
+use crate::message::exec_options::{ExecOptions, Mark};
 use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
 use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
@@ -303,14 +303,11 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
         mark.write(out);
     }
     request.epoch.write(out);
-    let mut words = Slices::new();
-    parcel.slices(request, &mut words);
-    if renames::are_installed() {
-        // The other node may have other renames. Those of the client's node have been applied.
-        words[0] = renames::own_name(request.spec).as_bytes();
-    }
-    (words.len() as u32).write(out);
-    words.iter().for_each(|word| write_bytes(word, out));
+    (request.arguments() as u32 + 1).write(out);
+    // The other node may have other renames. Those of the client's node have been applied.
+    let own_name = renames::are_installed().then(|| renames::own_name(request.spec).as_bytes());
+    write_bytes(own_name.unwrap_or(request.name), out);
+    (0..request.arguments()).for_each(|index| write_bytes(parcel.argument(request, index), out));
 }
 
 /// Writes the requests of a parcel with this number. `left_ms` is the remaining timeout of its one request, if that
@@ -389,9 +386,13 @@ fn read_request(
     Ok(())
 }
 
-fn read_requests(from: &mut Reader<'_>, seed: HashSeed) -> Result<Box<Parcel>, Malformed> {
+fn read_requests(
+    from: &mut Reader<'_>,
+    seed: HashSeed,
+    mut parcel: Box<Parcel>,
+) -> Result<Box<Parcel>, Malformed> {
     let number = u32::read(from)?;
-    let mut parcel = Box::<Parcel>::default();
+
     for position in 0..count(from, PARCEL_REQUESTS_MAX)? {
         let id = RequestId { parcel: number, position: position as u8 };
         read_request(from, (id, seed), &mut parcel)?;
@@ -479,17 +480,24 @@ pub fn write_message(message: &PeerMessage, out: &mut Vec<u8>) {
     message.write(out);
 }
 
-/// Reads a frame.
+/// Reads a frame. `fresh` provides an empty parcel, whose buffers are reused.
 ///
 /// # Errors
 /// This version cannot decode the frame, and no part of it may be acted on.
-pub fn read(frame: &[u8], seed: HashSeed) -> Result<Frame, Malformed> {
+pub fn read_with(
+    frame: &[u8],
+    seed: HashSeed,
+    fresh: impl FnOnce() -> Box<Parcel>,
+) -> Result<Frame, Malformed> {
     let mut from = Reader::new(frame);
     let received = match u8::read(&mut from)? {
-        REQUESTS => Frame::Requests(read_requests(&mut from, seed)?),
+        REQUESTS => Frame::Requests(read_requests(&mut from, seed, fresh())?),
         ANSWERS => {
             let (mut replies, mut answers) = (ReplyBuffer::default(), Vec::new());
-            for _ in 0..u32::read(&mut from)? {
+            let count = u32::read(&mut from)? as usize;
+            replies.bytes.reserve(from.left());
+            answers.reserve(count.min(PARCEL_REQUESTS_MAX));
+            for _ in 0..count {
                 let id = Wire::read(&mut from)?;
                 answers.push((id, read_reply(&mut from, &mut replies)?));
             }
@@ -509,6 +517,12 @@ pub fn read(frame: &[u8], seed: HashSeed) -> Result<Frame, Malformed> {
     };
     from.end()?;
     Ok(received)
+}
+
+/// Like `read_with`, with a new parcel.
+#[cfg(any(test, fuzzing))]
+pub fn read(frame: &[u8], seed: HashSeed) -> Result<Frame, Malformed> {
+    read_with(frame, seed, Box::default)
 }
 
 /// Decodes a frame, and checks that encoding it again preserves its meaning.
@@ -545,6 +559,7 @@ mod tests {
     use ringlane_command::HandlerLimits;
 
     use super::*;
+    use crate::message::exec_options::Slices;
 
     const SEED: HashSeed = HashSeed(3);
 

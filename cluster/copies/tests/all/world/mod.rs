@@ -5,9 +5,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::{Database, HashSeed, LaneId, Millis, Now, SLOT_COUNT, Shard, Slot};
-use ringlane_cluster_copies::{MESSAGE_BYTES_MAX, Outputs, Replicas};
+use ringlane_cluster_copies::{DELAY_MS, MESSAGE_BYTES_MAX, Outputs, Replicas};
+use ringlane_cluster_core::batch::Batch;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::replication::GroupId;
+use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
 use ringlane_cluster_core::topology::{Address, RowChange};
 use ringlane_cluster_core::{
     Entry, Epoch, Member, NodeFacts, NodeId, Row, Standing, Start, Step, Topology,
@@ -55,6 +57,8 @@ pub struct World {
     pub lost: u8,
     /// Changes that may not fit.
     pub misfits: u64,
+    /// The batches that began with a message of the steady state.
+    pub steady_batches: usize,
     random: fastrand::Rng,
 }
 
@@ -80,7 +84,8 @@ impl Node {
             stream_node_max_entries: 5,
             ..PackLimits::default()
         });
-        let replicas = Replicas::new(me, LOG_BYTES_MAX, &mut store);
+        let mut replicas = Replicas::new(me, LOG_BYTES_MAX, &mut store);
+        replicas.set_delay_ms(DELAY_MS);
         let limits = HandlerLimits { databases: 1, ..HandlerLimits::default() };
         let lane = Lane { store, limits, ..Lane::default() };
         let table = Topology::default();
@@ -136,8 +141,13 @@ impl World {
             cuts: Vec::new(),
             lost: 0,
             misfits: 0,
+            steady_batches: 0,
             random: fastrand::Rng::with_seed(7),
         }
+    }
+
+    pub fn upgrade(&mut self) {
+        self.table.apply(&upgrade());
     }
 
     pub fn member(&self, node: usize) -> Member {
@@ -244,6 +254,8 @@ impl World {
         let me = self.nodes[from].me;
         for (to, message) in outputs.sends {
             assert!(message.len() <= MESSAGE_BYTES_MAX, "{}", message.len());
+            self.steady_batches +=
+                usize::from(Batch::open(&message).unwrap().take_steady().is_some());
             let is_cut =
                 |(a, b, _): &(Member, Member, Millis)| [(*a, *b), (*b, *a)].contains(&(me, to));
             let is_lost = self.random.u8(..100) < self.lost || self.cuts.iter().any(is_cut);
@@ -318,6 +330,10 @@ impl World {
         }
         equal.len()
     }
+}
+
+pub fn upgrade() -> Entry {
+    Entry::Settings(SettingsChange::Upgrade { protocol: PROTOCOL_NEWEST, hash_seed: 7 })
 }
 
 fn starts(me: Member) -> Entry {

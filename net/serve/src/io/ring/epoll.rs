@@ -17,7 +17,7 @@ use rustix::time::{
 };
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES};
-use super::{Completion, ConnectionId, LINKS_FROM, TICK_MS, Token, Waker};
+use super::{ALARM_MS, Completion, ConnectionId, LINKS_FROM, TICK_MS, Token, Waker};
 
 /// The most events taken at once. The rest come with the next `enter`.
 const EVENTS_MAX: usize = 512;
@@ -78,6 +78,7 @@ pub struct Epoll {
     waker: Arc<OwnedFd>,
     timer: OwnedFd,
     has_doorbell: bool,
+    has_alarm: bool,
     /// The listening sockets by their numbers.
     listeners: Vec<RawFd>,
     /// Sockets of clients, of links and of upstreams, by their places.
@@ -104,6 +105,7 @@ impl Epoll {
                 TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
             )?,
             has_doorbell: false,
+            has_alarm: false,
             listeners: Vec::new(),
             sockets: [Vec::new(), Vec::new(), Vec::new()],
             readable: [VecDeque::new(), VecDeque::new()],
@@ -334,6 +336,11 @@ impl Epoll {
         timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once).expect("a timer of ours");
     }
 
+    /// The alarm is the timeout of the next `enter`, which saves a system call.
+    pub fn set_alarm(&mut self) {
+        self.has_alarm = true;
+    }
+
     /// Asks epoll what has come, and reads it.
     pub fn enter(&mut self, wait: bool, buffers: &Buffers) -> io::Result<()> {
         let has_work = !self.completions.is_empty()
@@ -342,7 +349,11 @@ impl Epoll {
                 .iter()
                 .zip(&self.free)
                 .any(|(queue, free)| !queue.is_empty() && !free.is_empty());
-        let timeout_ms = if wait && !has_work { -1 } else { 0 };
+        let sleep_ms = if self.has_alarm { ALARM_MS as i32 } else { -1 };
+        let timeout_ms = if wait && !has_work { sleep_ms } else { 0 };
+        if std::mem::take(&mut self.has_alarm) {
+            self.complete(Token::Alarm, 0);
+        }
         let (epoll, events) = (self.descriptor.as_raw_fd(), self.events.as_mut_ptr());
         // SAFETY: there is room for so many events; as many as it answers are written.
         let count = unsafe {
@@ -361,7 +372,7 @@ impl Epoll {
                 Token::Receive(id) => self.on_socket(id, events),
                 Token::Accept(listener_index) => self.accept_some(listener_index),
                 told @ (Token::Wake | Token::Doorbell | Token::Tick) => self.complete(told, 0),
-                Token::Send(_) | Token::Ignore => {}
+                Token::Send(_) | Token::Ignore | Token::Alarm => {}
             }
         }
         self.read_sockets(Brings::Usual, buffers);

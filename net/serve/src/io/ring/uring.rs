@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering, fence};
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES, map, unmap};
-use super::{Completion, ConnectionId, TICK_MS, Token, Waker};
+use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
 
 /// How many entries a ring holds. The kernel counts their memory as locked, of which users may have
 /// little.
@@ -266,6 +266,11 @@ impl Uring {
             .build()
             .user_data(Token::Tick.pack());
         self.push(&entry);
+    }
+
+    pub fn set_alarm(&mut self) {
+        static AFTER: types::Timespec = types::Timespec::new().nsec(ALARM_MS as u32 * 1_000_000);
+        self.push(&opcode::Timeout::new(&raw const AFTER).build().user_data(Token::Alarm.pack()));
     }
 
     /// With `DEFER_TASKRUN` nothing completes outside of this call.

@@ -4,6 +4,7 @@
 use std::os::fd::AsRawFd;
 
 use ringlane_base::LaneId;
+use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::interface::{self, Carries};
 use ringlane_cluster_core::wire::Malformed;
 
@@ -15,6 +16,15 @@ use crate::nodes::link::{Due, Frames, Link, Links, Next};
 
 /// How many frames are read from one link before the others have their turn.
 const FRAMES_MAX: usize = 64;
+
+/// What the ring still owes for the output of links.
+#[derive(Default)]
+pub(super) struct LinkSends {
+    /// The links whose sends have no completion if they succeed.
+    pub tried: Vec<ConnectionId>,
+    /// The alarm for delayed replication messages is set.
+    pub has_alarm: bool,
+}
 
 impl Lane {
     /// Takes a new connection to a lane of another node.
@@ -49,6 +59,14 @@ impl Lane {
     pub(super) fn link_sent(&mut self, id: ConnectionId, result: i32) {
         let next = self.link(id).and_then(|link| link.on_sent(result));
         self.advance_link(id, next);
+    }
+
+    /// Completes the tried sends for which the kernel has reported nothing. The ring must be settled.
+    pub(super) fn complete_tried_links(&mut self) {
+        while let Some(id) = self.link_sends.tried.pop() {
+            let next = self.link(id).and_then(Link::on_settled);
+            self.advance_link(id, next);
+        }
     }
 
     fn advance_link(&mut self, id: ConnectionId, next: Option<Next>) {
@@ -138,10 +156,24 @@ impl Lane {
             return;
         }
         self.state.flush_to_peers();
-        let Some(links) = self.state.nodes.as_mut().map(|it| it.all_links_mut()) else { return };
+        let has_requests = self.has_requests();
+        let Some(nodes) = &mut self.state.nodes else { return };
+        if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {
+            self.link_sends.has_alarm = true;
+            self.ring.set_alarm();
+        }
+        let links = nodes.all_links_mut();
         for at in 0.. {
             let Some(link) = links.busy_link(at) else { break };
-            if let Some((bytes, length)) = link.begin_send() {
+            if has_requests && link.cork() {
+                continue;
+            }
+            let Some((bytes, length)) = link.begin_send() else { continue };
+            if link.is_trying() {
+                self.link_sends.tried.push(link.id());
+                // SAFETY: the link keeps these bytes, and is not removed, until a completion or `on_settled`.
+                unsafe { self.ring.try_send(link.id(), link.socket(), bytes, length) };
+            } else {
                 // SAFETY: the link does not touch these bytes, and is not removed, until the completion.
                 unsafe { self.ring.send(link.id(), link.socket(), bytes, length) };
             }

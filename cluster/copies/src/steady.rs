@@ -1,0 +1,113 @@
+//! Carries writes in the steady state of protocol 3: as appends, which are applied in runs and acknowledged together.
+//! What nobody waits for leaves at most once per delay. The reasons are in `docs/decisions/cluster-copies.md`.
+
+use arrayvec::ArrayVec;
+use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_cluster_core::Member;
+use ringlane_cluster_core::batch::{Batch, SteadyMessage};
+use ringlane_cluster_core::lane::LaneInput;
+use ringlane_cluster_core::replication::{BorrowedGroup, Output, Payload};
+use ringlane_cluster_core::wire::Malformed;
+use ringlane_store::Store;
+
+use crate::group::Group;
+use crate::{Outputs, Replicas};
+
+/// How long a server delays the appends and acknowledgements that nobody waits for.
+pub const DELAY_MS: u64 = 1;
+
+/// The number of groups that are applied together.
+const RUN_GROUPS_MAX: usize = 64;
+
+/// Groups that are logged and not applied yet, as `Store::follow_all` takes them.
+type Run<'a> = ArrayVec<(Shard, &'a [u8], Millis), RUN_GROUPS_MAX>;
+
+impl Replicas {
+    /// Lets appends and acknowledgements wait for this long, instead of leaving with their turn. The lane must then
+    /// have a turn within that time whenever `has_delayed` holds.
+    pub fn set_delay_ms(&mut self, delay_ms: u64) {
+        self.links.set_delay_ms(delay_ms);
+    }
+
+    /// Whether appends or acknowledgements wait for a later turn.
+    #[inline]
+    pub fn has_delayed(&self) -> bool {
+        self.links.has_delayed()
+    }
+
+    /// Logs and sends a local change. Returns false and does nothing if it has to go through `Replica::write`.
+    #[inline]
+    pub(crate) fn append(&mut self, shard: Shard, group: BorrowedGroup<'_>, now: Millis) -> bool {
+        self.lane.append(shard, group, now, |to, append| self.links.delay_append(to, append))
+    }
+
+    /// Has this turn send the shard's appends, and ask its replicas to acknowledge them at once.
+    pub(crate) fn hurry(&mut self, shard: Shard) {
+        for assignment in self.lane.replica(shard).iter().flat_map(|it| &it.row().assignments) {
+            self.links.hurry(assignment.member);
+        }
+    }
+
+    /// Handles the steady messages at the front of a batch. The local steady clock is `ahead_ms` ahead of the sender's.
+    pub(crate) fn hear_steady(
+        &mut self,
+        (from, ahead_ms): (Member, i64),
+        batch: &mut Batch<'_>,
+        (store, now): (&mut Store, Millis),
+        outputs: &mut Outputs,
+    ) -> Result<(), Malformed> {
+        let mut next = batch.take_steady();
+        if next.is_none() {
+            return Ok(());
+        }
+        self.lane.heard(from, now, &mut self.out);
+        self.act(store, now, outputs);
+        let (mut run, mut taken, mut is_urgent) = (Run::new(), ShardSet::default(), false);
+        while let Some(Ok(message)) = next {
+            match message {
+                SteadyMessage::Append { mut append } => {
+                    let (shard, group) = (append.position.shard, &mut append.group);
+                    group.made_at = Millis(group.made_at.0.saturating_add_signed(ahead_ms));
+                    if !self.shadow.moves() && self.lane.take_append(&append) {
+                        run.push((shard, append.group.bytes, append.group.made_at));
+                        taken.insert(shard);
+                    } else {
+                        self.apply_run(&mut run, store, now);
+                        let input = LaneInput::Message { from, shard, message: append.expand() };
+                        self.lane.step(input, now, &mut self.out);
+                        self.act(store, now, outputs);
+                    }
+                }
+                SteadyMessage::Ack { ack } => self.lane.take_ack(from, &ack, now),
+                SteadyMessage::Hurry {} => is_urgent = true,
+            }
+            if run.is_full() {
+                self.apply_run(&mut run, store, now);
+            }
+            next = batch.take_steady();
+        }
+        self.apply_run(&mut run, store, now);
+        self.links.owe_acks(from, taken, is_urgent);
+        next.transpose().map(drop)
+    }
+
+    fn apply_run(&mut self, run: &mut Run<'_>, store: &mut Store, now: Millis) {
+        self.stats.appended += run.len() as u64;
+        if let Some(queue) = &mut self.for_stream {
+            queue.extend(run.iter().map(|&(_, bytes, made_at)| {
+                let payload = Group::copy_of(BorrowedGroup { bytes, made_at });
+                Output::Apply { payload, shadow: false, may_lack: false }
+            }));
+        } else if !run.is_empty() {
+            for (shard, ..) in &*run {
+                self.rounds.note_change(*shard);
+            }
+            for shard in store.follow_all(run).iter() {
+                self.rounds.withdraw(shard);
+                self.stats.misfits += 1;
+                self.lane.step(LaneInput::Misfit { shard, shadow: false }, now, &mut self.out);
+            }
+        }
+        run.clear();
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests appends and their acknowledgements, with the delay that a server uses.
+
+use ringlane_cluster_copies::Kept;
+use ringlane_cluster_core::Step;
+use ringlane_store::{Effect, Removal};
+
+use crate::world::{DATABASE, World, shard_of};
+
+/// Three nodes that hold a list under `key`, with the first as the primary.
+fn world(is_upgraded: bool) -> World {
+    let mut world = World::new(3);
+    if is_upgraded {
+        world.upgrade();
+    }
+    world.change(shard_of("key"), Step::Begin(world.member(0)));
+    (1..3).for_each(|node| world.change(shard_of("key"), Step::Add(world.member(node))));
+    world.settle();
+    push(&mut world, 0);
+    world.settle();
+    world
+}
+
+/// Writes in a turn that comes after this time.
+fn push(world: &mut World, after_ms: u64) {
+    world.nodes[0].lane.say("RPUSH key element");
+    world.turns(after_ms);
+}
+
+fn appended(world: &World) -> u64 {
+    world.nodes[1].replicas.stats().appended
+}
+
+#[test]
+fn a_lone_write_leaves_at_once_and_later_ones_within_a_millisecond() {
+    let mut world = world(true);
+    (0..5).for_each(|_| push(&mut world, 0));
+    assert!(appended(&world) == 1 && world.nodes[0].replicas.has_delayed());
+    world.turns(1);
+    assert_eq!((appended(&world), world.compare(&["key"])), (5, 2));
+    assert!(world.nodes.iter().all(|node| !node.replicas.has_delayed()));
+}
+
+#[test]
+fn protocol_2_has_neither_appends_nor_delays() {
+    let mut world = world(false);
+    (0..5).for_each(|_| push(&mut world, 0));
+    assert_eq!((world.steady_batches, world.compare(&["key"])), (0, 2));
+}
+
+#[test]
+fn a_reply_that_waits_for_replicas_is_not_delayed() {
+    for (by_majority, has_left) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut world = world(true);
+        push(&mut world, 0);
+        if has_left {
+            // Only the acknowledgement is delayed.
+            world.nodes[0].replicas.set_delay_ms(0);
+        }
+        push(&mut world, 0);
+        assert_eq!((appended(&world), world.compare(&["key"])), (1 + u64::from(has_left), 0));
+        let node = &mut world.nodes[0];
+        let ack =
+            node.replicas.pending_ack(shard_of("key"), by_majority, &mut node.lane.store).unwrap();
+        world.turns(0);
+        let replicas = &world.nodes[0].replicas;
+        assert_eq!((replicas.is_kept(&ack), replicas.replicas_caught_up(&ack)), (Kept::Yes, 2));
+    }
+}
+
+#[test]
+fn a_lost_append_is_retransmitted_without_a_full_sync() {
+    for later_writes in [0, 2] {
+        let mut world = world(true);
+        let version = world.row(shard_of("key")).version;
+        world.lost = 100;
+        push(&mut world, 1);
+        world.lost = 0;
+        (0..later_writes).for_each(|_| push(&mut world, 1));
+        world.settle();
+        assert_eq!((appended(&world), world.compare(&["key"])), (0, 2));
+        assert_eq!(world.row(shard_of("key")).version, version);
+    }
+}
+
+#[test]
+fn an_append_that_cannot_be_applied_is_not_acknowledged() {
+    let mut world = world(true);
+    let store = &mut world.nodes[1].lane.store;
+    let key = store.key(DATABASE, b"key").into();
+    store.apply(&Effect::Remove { key, cause: Removal::Deleted }).unwrap();
+    world.nodes[0].lane.check("LSET key 0 other", "+OK");
+    world.misfits = 1;
+    world.turns(1);
+    assert_eq!((appended(&world), world.compare(&["key"])), (1, 1));
+    world.settle();
+    assert_eq!(world.compare(&["key"]), 2);
+}
