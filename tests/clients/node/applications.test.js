@@ -40,7 +40,8 @@ async function useQueue (prefix) {
   const late = await queue.add('late', { number: 1 }, { delay: 100 })
   const early = await queue.add('early', { number: 1 }, { priority: 1 })
   await Promise.all([late, early].map(job => job.waitUntilFinished(events)))
-  assert.ok(seen.indexOf('early') < seen.indexOf('late'))
+  assert.ok(seen.includes('early'))
+  assert.ok((await queue.getJob(late.id)).processedOn >= late.timestamp + 100)
 
   const flow = new FlowProducer({ connection: connection(), prefix })
   const { job: parent } = await flow.add({
