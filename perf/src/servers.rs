@@ -203,6 +203,11 @@ pub struct Server {
 impl Server {
     /// Starts a server on a free loopback port and waits until it answers.
     pub fn start(setup: &Setup) -> Result<Self> {
+        Self::start_on(setup, free_ports(1)?)
+    }
+
+    /// The same on a given port.
+    pub fn start_on(setup: &Setup, port: u16) -> Result<Self> {
         if !setup.binary.is_file() {
             bail!("there is no {} at {}", setup.kind.name(), setup.binary.display());
         }
@@ -210,7 +215,6 @@ impl Server {
             .prefix("ringlane-perf-")
             .tempdir()
             .context("creating a temporary directory")?;
-        let port = free_ports(1)?;
         let lane_ports = free_ports(setup.lanes as u16)?;
         let log = fs::File::create(directory.path().join("log"))?;
         let mut command = Command::new(&setup.binary);

@@ -1,6 +1,8 @@
 //! `perf/compare` measures Ringlane and other servers in alternating rounds of one run.
 
+mod groups;
 mod ratios;
+mod replicated;
 mod rows;
 mod scenarios;
 
@@ -50,6 +52,9 @@ struct Options {
     /// Only these rows of single commands, 16 deep [default: all scenarios and all rows]
     #[arg(long, value_delimiter = ',', value_name = "NAMES", ignore_case = true, value_parser = row_names())]
     commands: Vec<String>,
+    /// Compare three nodes, in both layouts, with a Valkey primary that has two replicas
+    #[arg(long, conflicts_with_all = ["scenario", "commands", "starts"])]
+    replicated: bool,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -197,6 +202,9 @@ fn run() -> Result<()> {
     let server_cores = options.server_cores.clone().unwrap_or(Cores(vec![first]));
     let load_cores = options.load_cores.clone().unwrap_or(Cores(vec![last]));
 
+    if options.replicated {
+        return replicated::run(&options, &server_cores, &load_cores);
+    }
     let mut results = Results {
         starts: options.starts,
         rounds: options.rounds,
