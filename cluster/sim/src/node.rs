@@ -198,6 +198,11 @@ impl Node {
         Some(!is_refused && self.store.set(&key, NewValue::Text(&FILLER), expiry).is_ok())
     }
 
+    /// The number of keys of which this node is the primary.
+    pub fn key_count(&self) -> usize {
+        self.store.len(Database(0))
+    }
+
     pub fn has(&self, key: &str) -> bool {
         self.store.exists(&self.store.key(Database(0), key.as_bytes()))
     }

@@ -10,6 +10,7 @@ use ringlane_store::Policy;
 
 use crate::Report;
 use crate::clock::{MS, SECOND};
+use crate::node::Node;
 use crate::plan::Operation;
 use crate::world::World;
 
@@ -197,8 +198,9 @@ impl World {
         self.write_for(&mut writer, 12 * SECOND)?;
         if policy != Policy::NoEviction {
             let kept = writer.recent.iter().filter(|key| self.has_key(key)).count();
-            if kept * 100 < RECENT * 95 {
-                return Err(format!("{kept} of the last {RECENT} keys are there"));
+            let held = self.nodes.iter().map(Node::key_count).sum();
+            if RECENT - kept > recent_lost_max(policy, held) {
+                return Err(format!("{kept} of the last {RECENT} keys are among the {held} there"));
             }
         }
         let dead = self.rng.usize(..self.running().len());
@@ -246,6 +248,18 @@ impl World {
     fn has_key(&self, key: &str) -> bool {
         self.primary_of(key).is_some_and(|at| self.nodes[at].has(key))
     }
+}
+
+/// How many of the newest keys a cluster that holds `held` keys may have evicted.
+///
+/// Under ideal random eviction each write evicts a given key with probability `1 / held`, and the newest keys have seen
+/// `RECENT / 2` writes on average. Their loss is close to a Poisson variable, which exceeds twice its mean by more than
+/// ten in fewer than one of 100,000 runs.
+fn recent_lost_max(policy: Policy, held: usize) -> usize {
+    let is_random = matches!(policy, Policy::AllkeysRandom | Policy::VolatileRandom);
+    // The cap keeps a nearly empty cluster from passing.
+    let twice_the_mean = (RECENT * RECENT / held.max(1)).min(RECENT / 10);
+    RECENT / 20 + if is_random { twice_the_mean } else { 0 }
 }
 
 /// Makes up new keys, spread over the shards of a run.

@@ -36,6 +36,13 @@ fn operations_lose_nothing_and_end_fully_replicated() {
     }
 }
 
+#[test]
+fn random_eviction_does_not_prefer_new_keys() {
+    for seed in [154, 1_798_347_647_074] {
+        assert_eq!(operate(seed, None, false).err(), None, "seed {seed}");
+    }
+}
+
 /// The rules that only operations on a large cluster need.
 const OF_OPERATIONS: [Rule; 9] = [
     Rule::PromiseKnownFounder,

@@ -13,6 +13,9 @@ const LOOKAHEAD: usize = 8;
 /// Slots of one word of the bitmap of occupied ones.
 const WORD_SLOTS: usize = 64;
 
+/// How many buckets are drawn in search of an entry, before the next entry after the last of them has to do.
+const DRAWS_MAX: usize = 16;
+
 /// Where a hand stands.
 #[derive(Clone, Copy, Debug)]
 pub struct Hand {
@@ -126,6 +129,27 @@ impl Hand {
     pub fn jump(&mut self, slot: usize) {
         self.slot = slot;
         self.position = Position::default();
+    }
+
+    /// Moves to a random entry of a few slots, so that each entry is about equally likely. The entry after a random
+    /// place is too often a new one, because old entries collect in full slots and behind other entries.
+    pub fn jump_to_entry(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
+        let entries: usize = slots.iter().map(SlotTable::len).sum();
+        let (drawn, mut passed) = (rng.usize(..entries.max(1)), 0);
+        let slot = slots.iter().position(|slot_table| {
+            passed += slot_table.len();
+            drawn < passed
+        });
+        let Some(slot) = slot else { return };
+        self.jump(slot);
+        for _ in 0..DRAWS_MAX {
+            self.jump_bucket(slots, rng);
+            let Some(piece) = slots[slot].at(self.position) else { return };
+            let bucket = self.position.bucket as usize;
+            if slots[slot].segment(piece).table.get_bucket(bucket).is_some() {
+                return;
+            }
+        }
     }
 
     /// Moves to another bucket of the slot it stands in.

@@ -263,8 +263,7 @@ impl Store {
         let hands = &mut self.dials.all[dial].hands;
         let hand = if hand == MAIN { &mut hands.main } else { &mut hands.probation };
         if jumps {
-            hand.jump(self.rng.usize(..SLOTS_PER_SHARD));
-            hand.jump_bucket(slots, &mut self.rng);
+            hand.jump_to_entry(slots, &mut self.rng);
         }
         let entries =
             Entries { slots, occupied: &occupied, slab: &self.slab, now: self.now.steady };
