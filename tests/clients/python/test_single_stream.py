@@ -5,6 +5,7 @@ import os
 import random
 import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -58,8 +59,7 @@ def transfer(port, level, has_begun):
             commands += [["MULTI"], ["DECR", one], ["INCR", other], ["INCR", level], ["EXEC"]]
             client.connection.send_packed_command(client.connection.pack_commands(commands))
             done = [client.connection.read_response() for _ in commands][-1][-1]
-            if random.random() < 0.05:
-                has_begun.set()
+            has_begun.set()
     return done
 
 
@@ -70,6 +70,7 @@ def test_no_sum_is_off_after_a_kill(tmp_path):
             begun = [threading.Event() for _ in levels]
             writers = [pool.submit(transfer, primary, *each) for each in zip(levels, begun, strict=True)]
             have_begun = all(event.wait(60) for event in begun)
+            time.sleep(random.random() / 5)
             cluster.kill(primary)
             acknowledged = dict(zip(levels, (writer.result() for writer in writers), strict=True))
             assert have_begun
@@ -161,7 +162,7 @@ def test_a_small_replica_bounds_the_cache(tmp_path, policy):
 def test_a_replica_that_hangs_does_not_stall_the_primary(tmp_path):
     with single(tmp_path, maxmemory="200mb") as cluster:
         primary, status = primary_of(cluster), cluster.status()
-        others = (node for node in status["nodes"] if node["id"] != status["leader"] and not node["leads"])
+        others = (node for node in status["nodes"] if node["node"] != status["leader"] and not node["leads"])
         slow = int(next(others)["address"].split(":")[1])
         cluster.servers[slow].process.send_signal(signal.SIGSTOP)
         with connect(primary) as client:
