@@ -179,7 +179,7 @@ impl Comparison<'_> {
             Route::Primary | Route::Relayed => (&self.single, None),
         };
         let reads = if route == Route::LocalReplica { "replica" } else { "primary" };
-        group.servers[0].client()?.command(&format!("CONFIG SET READSETTING {reads}"))?;
+        group.servers[0].client()?.command(&format!("CONFIG SET default-reads {reads}"))?;
         for _ in 0..*rounds {
             cost.ringlane.push(measure(group, route)?);
             cost.before.extend(before.map(|group| measure(group, route)).transpose()?);
