@@ -69,7 +69,7 @@ stage_epoll() {
     rust_tests "${workspace[@]}" --test all -- \
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
-    stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,operations,report}.py \
+    stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code

@@ -535,7 +535,7 @@ const SCRIPTS: &str = "While a script runs, other clients are served or wait for
      has not written is aborted after `script-time-limit`. TIME advances and keys expire while it runs. PUBLISH \
      counts only the subscribers that the script's lane knows of, which for a channel in another lane's slot are \
      the pattern subscribers. A script cannot call INFO, SLOWLOG, PUBSUB, CLUSTER, ACL, MODULE, or MEMORY other \
-     than MEMORY USAGE. `os.clock` is not available. In a cluster, or with `script-allow-undeclared-keys no`, a \
+     than MEMORY USAGE. `os.clock` is not available. In the layout `spread`, or with `script-allow-undeclared-keys no`, a \
      script may use only the keys in KEYS and other keys of their slots.";
 const FLUSHES: &str = "SYNC and ASYNC behave alike: the keys disappear at once, and their memory is freed incrementally. A tracking \
      client may get one invalidation from each lane, or none if it has read nothing since the last flush. At the \
@@ -543,7 +543,7 @@ const FLUSHES: &str = "SYNC and ASYNC behave alike: the keys disappear at once, 
 const LISTENERS: &str = "It also works when memory is full, whereas Redis 8.8 refuses it then.";
 const KILLS: &str =
     "It aborts all running scripts on this node that have not written, however long they have run.";
-const PATTERNS: &str = "At a lane port and in a cluster, the patterns of BY and GET must have the hash tag of the sorted key. With \
+const PATTERNS: &str = "At a lane port and in the layout `spread`, the patterns of BY and GET must have the hash tag of the sorted key. With \
      `script-allow-undeclared-keys no`, the patterns in a script may name only keys that the script may use. The \
      number of keys that the patterns name is limited ([limits.md](limits.md)).";
 const ONLY_USER: &str = "The only user is `default`, and the hash of its password is not shown.";
@@ -638,8 +638,8 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("monitor", "The `pubsub` class of `client-output-buffer-limit` applies to it."),
     (
         "mset",
-        "In a transaction, a key without a value is refused when the command is queued, not when it runs. In a \
-         cluster it is not atomic across slots, or with more than 256 keys ([cluster.md](cluster.md#atomicity)).",
+        "In a transaction, a key without a value is refused when the command is queued, not when it runs. In the \
+         layout `spread` it is not atomic across slots, or with more than 256 keys ([cluster.md](cluster.md#atomicity)).",
     ),
     (
         "msetnx",
@@ -658,7 +658,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "publish",
         "In a script, it counts only the subscribers that the script's lane knows of, and the message is sent \
-         after the script ends. In a cluster, it counts only the subscribers on this node.",
+         after the script ends. In the layout `spread`, it counts only the subscribers on this node.",
     ),
     (
         "readonly",
@@ -716,7 +716,7 @@ generated from the command table, and a test keeps it current.
 
 These differences apply to many commands:
 
-- In a cluster there is one database, the keys of a command must usually be in one slot, and most administrative
+- In a cluster with the layout `spread` there is one database, the keys of a command must usually be in one slot, and most administrative
   commands cover only one node ([cluster.md](cluster.md#clients)).
 - The number of arguments is limited ([limits.md](limits.md)).
 - A relative expiry (EX, PX, EXPIRE, HPEXPIRE, the TTL of RESTORE, …) keeps its duration when the system clock is

@@ -320,7 +320,7 @@ settings! {
     ScriptMemoryLimit "script-memory-limit" Scripts Live Memory { min: MB, max: u64::MAX }, Fixed("64mb"),
         "Limits the memory of one Lua interpreter, including its compiled scripts. A script that needs more fails. Each lane has one interpreter, plus one for each paused script";
     ScriptAllowUndeclaredKeys "script-allow-undeclared-keys" Scripts Live Flag, Fixed("yes"),
-        "Allows scripts to use any key and to call commands on whole databases, as in Redis. With `no`, and always in a cluster, a script may use only the keys in KEYS and other keys of their slots";
+        "Allows scripts to use any key and to call commands on whole databases, as in Redis. With `no`, and always in the layout `spread`, a script may use only the keys in KEYS and other keys of their slots";
 
     Requirepass "requirepass" Access Live Text, Fixed(""),
         "Sets the password that clients must give with AUTH or HELLO. If it is empty, no password is required";
