@@ -29,7 +29,7 @@ const READ_BYTES_MAX: usize = 512;
 const SEND_MAX: Duration = Duration::from_secs(10);
 
 /// After this idle time, the system checks whether a client still exists.
-const KEEPALIVE: Duration = Duration::from_mins(5);
+const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// How often the primary is looked up for subscribers, and how soon a failed `accept` is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -112,7 +112,7 @@ impl Session {
             for (kind, topic) in &self.subscriptions {
                 match kind {
                     Kind::Channel if topic == SWITCH_CHANNEL => {
-                        push(&[b"message", topic, text.as_bytes()], out)
+                        push(&[b"message", topic, text.as_bytes()], out);
                     }
                     Kind::Pattern if glob::matches(topic, SWITCH_CHANNEL) => {
                         push(&[b"pmessage", topic, SWITCH_CHANNEL, text.as_bytes()], out);

@@ -195,9 +195,9 @@ impl LayoutState {
                 (inherited.collect(), vec![row_on(&|_| STREAM_LANE)])
             }
             Layout::Spread => {
-                let row_of =
+                let shard_row =
                     |shard| row_on(&|it| self.lane_of(it, lanes_of(it).unwrap_or(1), shard));
-                (Vec::new(), Shard::all().take(self.shards.into()).map(row_of).collect())
+                (Vec::new(), Shard::all().take(self.shards.into()).map(shard_row).collect())
             }
         };
         (self.current, self.next, self.since) = (layout, None, since);

@@ -379,6 +379,7 @@ impl LiveSettings {
         }
     }
 
+    #[allow(clippy::too_many_lines, reason = "it has one entry for each setting")]
     pub(crate) fn of(values: &Values) -> Self {
         let seconds = |id| u32::try_from(values.integer(id)).ok().filter(|seconds| *seconds > 0);
         Self {

@@ -103,13 +103,13 @@ impl LayoutFacts {
         let layout = now.current.name();
         match (self.next, now.next) {
             _ if self.current != now.current => {
-                tracing::info!("the cluster now uses layout {layout}")
+                tracing::info!("the cluster now uses layout {layout}");
             }
             (None, Some(next)) => {
-                tracing::info!("the cluster is changing its layout to {}", next.name())
+                tracing::info!("the cluster is changing its layout to {}", next.name());
             }
             (Some(_), None) => {
-                tracing::warn!("the change of the layout was aborted, so it is still {layout}")
+                tracing::warn!("the change of the layout was aborted, so it is still {layout}");
             }
             (None, None) | (Some(_), Some(_)) => {}
         }

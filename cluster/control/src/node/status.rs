@@ -32,6 +32,8 @@ const NOT_CAUGHT_UP: &str = "this node has no keys and has not caught up with a 
 const AWAITS_UPGRADE: &str = "the cluster cannot begin with the layout single while it has nodes of an older version: \
                               upgrade them";
 
+const IS_FULL: &str = "has no memory for more replicas and can evict nothing: raise maxmemory, delete keys, or add a node";
+
 impl Node {
     /// What this node knows of the cluster.
     pub fn status(&self) -> Status {
@@ -74,13 +76,7 @@ impl Node {
         let full = obstacles.replicas_max.iter().filter(|(node, most)| {
             whole < total && (is_full(**node) || replicas(**node) >= **most)
         });
-        warnings.extend(full.map(|(node, _)| {
-            format!(
-                "{} has no memory for more replicas and can evict nothing: raise maxmemory, delete keys, or \
-                 add a node",
-                address(*node)
-            )
-        }));
+        warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
         if self.generation.is_some() && !hears_leader && !self.has_caught_up() {
             warnings.push(NOT_CAUGHT_UP.to_owned());
         }

@@ -104,10 +104,10 @@ impl Hub {
                 Output::Serve => self.roles.promote(outbox),
                 Output::Rest => self.roles.demote(outbox),
                 Output::Apply { payload, may_lack, shadow: false } => {
-                    self.deal(&payload, may_lack, outbox)
+                    self.deal(&payload, may_lack, outbox);
                 }
                 Output::Empty { shadow: false } | Output::Forget => {
-                    outbox.send_to_all(&ToLane::Empty)
+                    outbox.send_to_all(&ToLane::Empty);
                 }
                 Output::Read { to, sync, from } => {
                     self.want_slice(SyncJob { shard: STREAM_ROW, to, sync }, from, context);

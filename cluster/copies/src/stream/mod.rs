@@ -380,7 +380,7 @@ impl Stream {
                     self.sequencer.push(ticket, piece);
                 }
                 (Body::ToHub(message), Some(hub)) if is_current => {
-                    hub.receive(message, context, &mut self.outbox)
+                    hub.receive(message, context, &mut self.outbox);
                 }
                 (Body::ToLane(message), _) if is_current => self.obey(message, context),
                 (Body::ToHub(_) | Body::ToLane(_), _) => {}

@@ -661,6 +661,18 @@ impl<P: Payload> Other<P> {
         asked || self.sent > self.got || self.beat_sent > self.beat
     }
 
+    /// Prepares to resend what it has not acknowledged in time. Returns whether there is any.
+    fn rewind_if_late(&mut self, now: Millis) -> bool {
+        let late = self.owes() && self.since.is_none_or(|since| now.since(since) >= RESEND_MS);
+        if late {
+            self.sent = self.got;
+        }
+        if late || !self.owes() {
+            self.since = Some(now);
+        }
+        late
+    }
+
     /// Sends what it lacks. `is_full` means that flow control blocks it.
     fn send(
         &mut self,
@@ -677,13 +689,7 @@ impl<P: Payload> Other<P> {
             self.since = Some(now); // What it has not answered is still on its way.
             return;
         }
-        let late = self.owes() && self.since.is_none_or(|since| now.since(since) >= RESEND_MS);
-        if late {
-            self.sent = self.got;
-        }
-        if late || !self.owes() {
-            self.since = Some(now);
-        }
+        let late = self.rewind_if_late(now);
         let mut until = shard.log.last().number;
         let mut ask = beat > self.beat_sent || (late && beat > self.beat);
         let mut slices = None;

@@ -90,7 +90,7 @@ impl World {
             if rows.insert(self.source(0, key).row) {
                 self.change(key, Step::Begin(self.member(key, key)));
                 (1..NODES).for_each(|it| {
-                    self.change(key, Step::Add(self.member((key + it) % NODES, key)))
+                    self.change(key, Step::Add(self.member((key + it) % NODES, key)));
                 });
             }
         }

@@ -126,7 +126,7 @@ impl World {
         for node in &mut self.nodes {
             for lane in 0..node.lanes.len() {
                 node.step(lane, self.now, |stream, context| {
-                    stream.read_table(&self.table, context)
+                    stream.read_table(&self.table, context);
                 });
             }
         }
@@ -176,7 +176,7 @@ impl World {
                 && let Some(batch) = link.pop_front()
             {
                 node.step(lane, *now, |stream, context| {
-                    stream.hear(from, &batch, context).expect("a lane wrote it")
+                    stream.hear(from, &batch, context).expect("a lane wrote it");
                 });
             }
         }

@@ -247,15 +247,11 @@ impl LaneState {
     fn dispatch(&mut self, call: &Call<'_>) -> bool {
         let Call { connection: id, spec, target, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
-        let ClientChecks {
-            in_transaction,
-            is_tracking,
-            is_restricted,
-            needs_password,
-            mut needs_acks,
-            ..
-        } = ClientChecks::of(connection);
-        if is_restricted && let Some(error) = forbidden(connection, spec) {
+        let checks = ClientChecks::of(connection);
+        let ClientChecks { in_transaction, is_tracking, needs_password, .. } = checks;
+        if checks.is_restricted
+            && let Some(error) = forbidden(connection, spec)
+        {
             self.turn_down(id, spec, error);
             return false;
         }
@@ -283,7 +279,7 @@ impl LaneState {
             self.turn_down(id, spec, CommandError::OutOfMemory);
             return false;
         }
-        if needs_acks && !self.is_spread {
+        if checks.needs_acks && !self.is_spread {
             let has_replica = self.nodes.as_ref().is_some_and(|nodes| nodes.has_in_sync_replica());
             let connection = self.connections.get(id).expect("looked up by the caller");
             if let Some(by_majority) = connection.required_acks(spec) {
@@ -293,7 +289,7 @@ impl LaneState {
                 }
                 connection.replies.require_acks(by_majority);
             }
-            (needs_acks, options.level) = (false, Level::Async);
+            options.level = Level::Async;
         }
         if in_transaction && spec.is_queued() {
             self.queue_command(call, options);
@@ -301,17 +297,13 @@ impl LaneState {
         }
         let may_wait = spec.flags.contains(Flags::BLOCKING);
         if may_wait {
-            let lane = match target {
-                Target::Here | Target::Several | Target::Slices => self.lane,
-                Target::Lane(lane) => lane,
-            };
-            self.expect_to_wait(id, lane);
+            self.expect_to_wait(id, if let Target::Lane(lane) = target { lane } else { self.lane });
         }
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
             (Run::Store(_), Target::Here) => {
                 if may_wait
-                    || needs_acks
+                    || options.level != Level::Async
                     || (LaneChecks::of(self).has_locks && self.touches_held_slot(spec, args))
                 {
                     self.execute_here_later(call, options);

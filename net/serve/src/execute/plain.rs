@@ -168,28 +168,16 @@ impl LaneState {
     ) -> usize {
         let Course { batch, ring, .. } = *course;
         let first = &batch.commands[from];
-        let is_node = self.nodes.is_some();
+
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
-        let (keeps_latency, is_spread) = (self.live.latency_tracking, self.is_spread);
-        let Self {
-            store,
-            connections,
-            client_memory,
-            stats,
-            dirty,
-            key_watchers,
-            outbox,
-            nodes,
-            ..
-        } = self;
+        let keeps_latency = self.live.latency_tracking;
+        let Self { store, connections, client_memory, stats, dirty, .. } = self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
-        let router = (is_node && concerns(&connection.session, &self.gate))
+        let router = (self.nodes.is_some() && concerns(&connection.session, &self.gate))
             .then(|| Router::new(&mut self.replica_reads, self.lane, &self.gate));
-        if connection.phase != Phase::Open
-            || connection.thrifty
-            || !(self.gate.is_open() || router.is_some())
-        {
+        let may_run = self.gate.is_open() || router.is_some();
+        if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
         let longest = if client_memory.is_bounded() {
@@ -203,20 +191,20 @@ impl LaneState {
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
         store.set_traces(options.traces);
         let (source, mut room) = (first.source, ArgumentRoom::new());
-        let input = batch.input(source, ring);
+
         let mut client = Client {
             router,
             store,
             connection,
             stats,
-            outbox,
-            key_watchers,
+            outbox: &mut self.outbox,
+            key_watchers: &self.key_watchers,
             options,
             batch,
             source,
-            input,
+            input: batch.input(source, ring),
             longest,
-            spread: nodes.as_deref().filter(|_| is_spread),
+            spread: self.nodes.as_deref().filter(|_| self.is_spread),
         };
         let (mut next, mut interrupted) = (from, None);
         while let rest @ [command, ..] = &batch.commands[next..]

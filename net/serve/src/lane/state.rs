@@ -74,7 +74,7 @@ fn suggest_single_layout(error: &str) {
         LOGGED.call_once(|| {
             tracing::info!(
                 "The layout spread has refused a command: {error}. This is logged only once."
-            )
+            );
         });
     }
 }
@@ -223,6 +223,7 @@ fn store_of(shared: &Shared, databases: u8, slots: Range<u16>, now: Now) -> Stor
 }
 
 impl LaneState {
+    #[allow(clippy::too_many_lines, reason = "it has one line for each field")]
     pub fn new(lane: LaneId, shared: Arc<Shared>, settings: Arc<Settings>, now: Now) -> Self {
         let live = settings.live();
         let lanes = shared.lanes();

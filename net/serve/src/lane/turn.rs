@@ -598,7 +598,7 @@ impl Lane {
             }
             LaneMessage::Notes(notes) => self.state.on_notes(envelope.from, notes),
             LaneMessage::KeyspaceEvents(value) => {
-                config::on_keyspace_events(&mut self.state, envelope.from, &value)
+                config::on_keyspace_events(&mut self.state, envelope.from, &value);
             }
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
         }

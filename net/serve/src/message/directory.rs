@@ -142,7 +142,7 @@ impl Primaries {
                 let replicas = self.replicas_of(std::slice::from_ref(&slots));
                 match all.last_mut() {
                     Some((last, nodes)) if start > run.start && nodes[1..] == replicas => {
-                        last.end = slots.end
+                        last.end = slots.end;
                     }
                     Some(_) | None => all.push((slots, [vec![primary], replicas].concat())),
                 }

@@ -120,7 +120,7 @@ impl Store {
     /// Replicates the store shard by shard again, as a replica of its shards. Only database 0 keeps its keys.
     pub fn end_whole(&mut self) {
         self.replaying(|store| {
-            (1..store.databases()).for_each(|it| store.flush(Some(Database(it))))
+            (1..store.databases()).for_each(|it| store.flush(Some(Database(it))));
         });
         // The accounts of the shards do not distinguish databases.
         while self.databases.dead() > 0 {

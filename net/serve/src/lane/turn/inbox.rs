@@ -38,7 +38,7 @@ impl Lane {
                 Message::Run(_) | Message::Serve(..) | Message::Relayed(..) if self.draining => {}
                 Message::Relayed(socket, session) => self.adopt_relayed(socket, &session),
                 Message::RelayOpened(to, socket) => {
-                    self.dials.on_answer(to, socket, clock::since_boot())
+                    self.dials.on_answer(to, socket, clock::since_boot());
                 }
                 Message::Invited(by) => self.state.on_invited(by),
                 Message::Linked(link) => self.linked(link),
