@@ -62,16 +62,9 @@ def frozen(cluster, *ports):
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory):
+def cluster(tmp_path_factory):
     with single(tmp_path_factory.mktemp("nodes"), failure_timeout=2000) as cluster:
         yield cluster
-
-
-@pytest.fixture
-def cluster(shared):
-    for port in shared.ports:
-        shared.wait_until_replicated(port)
-    return shared
 
 
 def test_a_burst_of_connections_is_relayed_and_counted(cluster):
@@ -163,6 +156,7 @@ def test_keyspace_events_are_set_on_all_nodes(cluster):
     cluster.kill(other)
     cluster.start(other)
     until(lambda: flags(other) == "gE")
+    cluster.wait_until_replicated(other)
 
 
 def users_of_the_primary(port):
