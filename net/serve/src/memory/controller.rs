@@ -45,9 +45,6 @@ const HOLES_OF_PAGES_PART: usize = 3;
 /// The time until the next check: short if the last one found the limit near and memory use changing, otherwise long.
 const CHECK_INTERVAL_SHORT: Duration = Duration::from_millis(2);
 const CHECK_INTERVAL_LONG: Duration = Duration::from_millis(50);
-/// The time after `IDLE_CHECKS` checks in a row have found neither. A lane that allocates much still asks for a check.
-const CHECK_INTERVAL_IDLE: Duration = Duration::from_millis(500);
-const IDLE_CHECKS: u64 = 20;
 /// The limit is near when less than this part of it is left.
 const NEAR_PART: usize = 8;
 /// Memory use counts as changing when it has moved by this part of the limit since the last check.
@@ -74,7 +71,7 @@ pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<
     let thread = std::thread::Builder::new().name("memory".to_owned()).spawn({
         let shared = Arc::clone(&shared);
         move || {
-            let (mut before, mut quiet_checks) = (0, 0);
+            let mut before = 0;
             while shared.running() != Running::Stopped {
                 shared.begin_memory_check();
                 let limit = settings.live().maxmemory;
@@ -83,12 +80,9 @@ pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<
                 let near = resident > limit - limit / NEAR_PART;
                 let moves = resident.abs_diff(before) > limit / MOVE_PART;
                 before = resident;
-                quiet_checks = if near || moves { 0 } else { quiet_checks + 1 };
                 finish_look(&shared);
                 std::thread::park_timeout(if near && moves {
                     CHECK_INTERVAL_SHORT
-                } else if quiet_checks >= IDLE_CHECKS {
-                    CHECK_INTERVAL_IDLE
                 } else {
                     CHECK_INTERVAL_LONG
                 });
