@@ -141,6 +141,7 @@ impl LaneState {
         self.claim_room(visit.from, visit.spec, visit.args);
         self.store.set_replica_full(self.lacks_replica_memory(visit.spec, visit.args));
         self.tracking.set_writer(visit.options.mark.map(|mark| (visit.from, mark.connection)));
+        self.pubsub.set_tracked(visit.options.mark.is_some());
         self.store.set_traces(visit.options.traces);
     }
 

@@ -1,7 +1,7 @@
 //! Counts subscribers by lane, for the names that this lane must know: channels whose home or sequencer it is, all
 //! patterns, and the channels of keyspace notifications. It does not know individual connections.
 
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -91,11 +91,18 @@ pub struct SharedRegistry {
     registry: RefCell<Registry>,
     /// The number of clients on all lanes that use client-side caching.
     trackings: Arc<AtomicUsize>,
+    /// The client of the running command uses it too. It may be connected to another node.
+    is_tracked: Cell<bool>,
 }
 
 impl SharedRegistry {
     pub fn new(trackings: Arc<AtomicUsize>) -> Self {
-        Self { registry: RefCell::default(), trackings }
+        Self { registry: RefCell::default(), trackings, is_tracked: Cell::new(false) }
+    }
+
+    #[inline]
+    pub fn set_tracked(&self, is_tracked: bool) {
+        self.is_tracked.set(is_tracked);
     }
 
     pub fn borrow(&self) -> Ref<'_, Registry> {
@@ -115,7 +122,7 @@ impl Listeners for SharedRegistry {
     }
 
     fn keep_copies(&self) -> bool {
-        self.trackings.load(Ordering::Acquire) > 0
+        self.is_tracked.get() || self.trackings.load(Ordering::Acquire) > 0
     }
 }
 

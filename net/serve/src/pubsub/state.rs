@@ -41,6 +41,12 @@ pub struct PubSub {
 }
 
 impl PubSub {
+    /// Sets whether the client of the next command uses client-side caching, so that a script records its reads.
+    #[inline]
+    pub fn set_tracked(&self, is_tracked: bool) {
+        self.registry.set_tracked(is_tracked);
+    }
+
     /// `trackings` counts the clients of all lanes that use client-side caching.
     pub fn new(lane: LaneId, lanes: usize, trackings: Arc<AtomicUsize>) -> Self {
         Self {
