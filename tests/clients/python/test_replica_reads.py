@@ -272,6 +272,14 @@ def test_each_change_by_another_client_is_invalidated_once(ports, options):
             assert invalidation() == [other.encode()]
 
 
+def test_the_reads_of_a_script_are_tracked_on_every_node(ports):
+    with tracking(ports[0]) as (client, invalidation), connect(ports[1]) as writer:
+        for key in (f"script:{number}" for number in range(30)):
+            client.eval("return redis.call('GET', KEYS[1])", 1, key)
+            writer.set(key, 1)
+            assert invalidation() == [key.encode()]
+
+
 def test_reads_and_tracking_survive_the_loss_of_a_node(tmp_path):
     with Cluster(tmp_path) as cluster:
         cluster.start_all()
@@ -301,3 +309,20 @@ def test_a_standalone_server_accepts_the_commands_and_checks_their_arguments():
                 client.execute_command("CLIENT", *words.split())
         replies = pipeline(client, [("CLIENT", "READS"), ("RESET",), ("AUTH", PASSWORD), ("CLIENT", "READS")])
         assert replies == [b"causal", b"RESET", b"OK", b"primary"]
+
+
+def test_pipelined_causal_reads_never_go_back_on_any_node(cluster):
+    transaction = [["MULTI"], *(["INCR", key] for key in KEYS), ["EXEC"]]
+    if cluster.status()["layout"] == "spread":
+        transaction = [["INCR", KEYS[0]]]
+    keys = [command[1] for command in transaction if command[0] == "INCR"] * 2
+    for port in cluster.ports:
+        write_all(port)
+        with connect(port) as writer, reader(port, "causal") as client:
+            client.execute_command("CLIENT", "AFTER", writer.execute_command("CLIENT", "TOKEN"))
+            writer.connection.send_packed_command(writer.connection.pack_commands(transaction * 200))
+            for _ in range(30):
+                values = [int(value) for value in pipeline(client, [["GET", key] for key in keys])]
+                assert values == sorted(values)
+            for _ in transaction * 200:
+                writer.connection.read_response()

@@ -88,9 +88,7 @@ impl LaneState {
         match command.action {
             Action::Command { spec, target, routed } => {
                 let call = Call { connection: command.connection, spec, target, routed, args };
-                if !(self.nodes.is_some()
-                    && replica_reads::concerns(&connection.session, &self.gate))
-                {
+                if !replica_reads::concerns(&connection.session, &self.gate, self.nodes.is_some()) {
                     return self.run_command(course, index, &call);
                 }
                 match replica_reads::place(self, &call) {

@@ -174,7 +174,7 @@ impl LaneState {
         let Self { store, connections, client_memory, stats, dirty, .. } = self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
-        let router = (self.nodes.is_some() && concerns(&connection.session, &self.gate))
+        let router = concerns(&connection.session, &self.gate, self.nodes.is_some())
             .then(|| Router::new(&mut self.replica_reads, self.lane, &self.gate));
         let may_run = self.gate.is_open() || router.is_some();
         if connection.phase != Phase::Open || connection.thrifty || !may_run {

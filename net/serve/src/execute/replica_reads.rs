@@ -2,7 +2,7 @@
 //! them. A command that has to wait is returned to its connection's input, and is routed again later.
 
 use ringlane_base::{Database, LaneId, Slot};
-use ringlane_cluster_copies::fresh::Route;
+use ringlane_cluster_copies::fresh::{Reads, Route};
 use ringlane_command::{Access, CommandSpec, Flags, Group, Keys, Run, ServeCommand};
 use ringlane_store::KEY_BYTES_MAX;
 
@@ -25,12 +25,14 @@ pub(super) enum Placement {
     Waits,
 }
 
-/// Whether a connection's commands have to pass this module.
+/// Whether a connection's commands have to pass this module. Causal reads have to even on a node without replicas,
+/// because a pipeline's reads would otherwise run on several lanes in any order.
 #[inline]
-pub(super) fn concerns(session: &Session, gate: &Gate) -> bool {
+pub(super) fn concerns(session: &Session, gate: &Gate, is_in_cluster: bool) -> bool {
     session.reader.is_active()
         && session.port_kind == PortKind::Main
-        && gate.role() != Role::Primary
+        && ((is_in_cluster && gate.role() != Role::Primary)
+            || session.reader.reads() == Reads::Causal)
 }
 
 /// Routes any command, and begins its wait if it has to wait. `finish` must follow the dispatch of a read at a replica.
