@@ -181,8 +181,8 @@ enum Claim {
     InSync,
     Syncing,
     Spare,
-    /// A member that is leaving or has too little memory stays only if no spare can replace it.
-    Unfit,
+    /// A member that is leaving stays only if no spare can replace it.
+    Leaving,
 }
 
 /// Chooses the members of the layout `single`, with the primary first. Members keep their roles for as long as they are
@@ -198,13 +198,13 @@ fn place_single(
         let is_its = |it: &&Assignment| it.member.node == node && !table.is_gone(it.member);
         let fits = !obstacles.replicas_max.contains_key(&node);
         let claim = match row.assignments.iter().find(is_its) {
-            Some(it) if it.leaves => Claim::Unfit,
+            Some(it) if it.leaves => Claim::Leaving,
             Some(it) if row.primary == Some(it.member) => Claim::Primary,
             Some(it) if it.in_sync => Claim::InSync,
             Some(_) if fits => Claim::Syncing,
-            Some(_) => Claim::Unfit,
             None if fits && stays_up(node, grants) => Claim::Spare,
-            None => return None,
+            // A full sync that cannot finish is given up. Its full node would make the primary refuse writes.
+            Some(_) | None => return None,
         };
         Some((
             claim,
