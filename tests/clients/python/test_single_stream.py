@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from cluster import until
-from nodes import Cluster, connect
+from nodes import Cluster, cluster_command, connect
 from test_full_cluster import MB, count, errors, peak_bytes, run, write
 
 KILLS = int(os.environ.get("TEST_KILLS", "3"))
@@ -159,6 +159,37 @@ def test_a_small_replica_bounds_the_cache(tmp_path, policy):
         assert peak_bytes(cluster.servers[small]) <= 1.05 * 110 * MB
 
 
+def test_a_node_that_is_too_small_for_a_full_sync_does_not_block_writes(tmp_path):
+    with single(tmp_path, maxmemory="200mb", maxmemory_policy="noeviction") as cluster:
+        primary = primary_of(cluster)
+        small = next(port for port in cluster.ports if port != primary)
+        cluster.stop(small)
+        with connect(primary) as client:
+            assert errors(write(client, range(20_000))) == []
+            cluster.start(small, lanes=3, maxmemory="50mb")
+            until(
+                lambda: any(f":{small} has no memory" in warning for warning in cluster.status()["warnings"])
+            )
+            time.sleep(3)
+            until(lambda: errors(write(client, range(100))) == [])
+
+
+def test_a_node_that_restarts_never_serves_an_earlier_layout(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        cluster.start_all()
+        first, *others = cluster.ports
+        until(lambda: cluster_command(first, "layout", "single").returncode == 0)
+        for port in others:
+            cluster.wait_until_replicated(first)
+            cluster.stop(port)
+            cluster.start(port)
+            reply = None
+            while reply != 0:
+                with connect(port) as client, contextlib.suppress(redis.ConnectionError):
+                    [reply] = run(client, [("SUNIONSTORE", "a", "b", "c")])
+                assert reply in (0, None) or isinstance(reply, redis.exceptions.ClusterDownError)
+
+
 def test_a_replica_that_hangs_does_not_stall_the_primary(tmp_path):
     with single(tmp_path, maxmemory="200mb") as cluster:
         primary, status = primary_of(cluster), cluster.status()
@@ -172,3 +203,12 @@ def test_a_replica_that_hangs_does_not_stall_the_primary(tmp_path):
             cluster.servers[slow].process.send_signal(signal.SIGCONT)
             assert client.wait(2, 0) == 2
         until(lambda: "8000" in next(line for line in cluster.page().splitlines()[1:] if f":{slow}" in line))
+
+
+def test_a_quorum_write_is_never_acknowledged_without_a_replica(tmp_path):
+    with single(tmp_path) as cluster, connect(primary := primary_of(cluster)) as client:
+        assert client.execute_command("WITH", "quorum", "MSET", "foo", 1, "bar", 1) == b"OK"
+        cluster.kill(*set(cluster.ports) - {primary})
+        # The connection is closed if the command has run. It is refused if the lease was lost first.
+        with pytest.raises((redis.ConnectionError, redis.exceptions.ClusterDownError)):
+            client.execute_command("WITH", "quorum", "MSET", "foo", 2, "bar", 2)

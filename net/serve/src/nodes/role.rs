@@ -36,7 +36,11 @@ impl Role {
         }
         if !topology.is_single() {
             let has_begun = topology.rows().any(|(_, row)| !row.assignments.is_empty());
-            return if has_begun { Self::Unrestricted } else { Self::Unknown };
+            // A node that restarts replays old tables, whose layout may have changed since.
+            let is_current = table
+                .me()
+                .is_some_and(|me| topology.node(me.node).is_some_and(|it| it.start >= me.start));
+            return if has_begun && is_current { Self::Unrestricted } else { Self::Unknown };
         }
         let primary = topology.row(STREAM_ROW).and_then(|row| row.primary);
         match primary.zip(table.me()) {
