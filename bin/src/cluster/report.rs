@@ -78,7 +78,8 @@ fn is_single(status: &Status) -> bool {
 
 fn layout_note(status: &Status) -> Option<String> {
     let layout = layout(status)?;
-    let primary = status.nodes.iter().find(|node| is_single(status) && node.leads > 0);
+    let mut running = status.nodes.iter().filter(|node| node.lives != Some(false));
+    let primary = running.find(|node| is_single(status) && node.leads > 0);
     Some(match (&status.next_layout, primary) {
         (Some(next), _) => format!("The layout is changing from {layout} to {next}."),
         (None, Some(node)) => {
