@@ -39,7 +39,7 @@ impl Client {
         while let Ok(count @ 1..) = self.0.read(&mut bytes) {
             said.extend_from_slice(&bytes[..count]);
         }
-        String::from_utf8(said).expect("text").replace("\r\n", " ").trim_end().to_owned()
+        String::from_utf8_lossy(&said).replace("\r\n", " ").trim_end().to_owned()
     }
 }
 
