@@ -167,9 +167,7 @@ def test_a_node_that_is_too_small_for_a_full_sync_does_not_block_writes(tmp_path
         with connect(primary) as client:
             assert errors(write(client, range(20_000))) == []
             cluster.start(small, lanes=3, maxmemory="50mb")
-            until(
-                lambda: any(f":{small} has no memory" in warning for warning in cluster.status()["warnings"])
-            )
+            until(lambda: f":{small} has no memory" in cluster.page())
             time.sleep(3)
             until(lambda: errors(write(client, range(100))) == [])
 

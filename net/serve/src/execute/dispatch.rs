@@ -255,13 +255,12 @@ impl LaneState {
         }
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
-        let session = &mut connection.session;
         if needs_password && !spec.flags.contains(Flags::NO_AUTH) {
             self.turn_down(id, spec, CommandError::Fixed(NOAUTH));
             return false;
         }
-        let mut options = options_of(session, mark, self.handler_limits);
-        if (session.port_kind == PortKind::Lane || self.is_spread)
+        let mut options = options_of(&connection.session, mark, self.handler_limits);
+        if (connection.session.port_kind == PortKind::Lane || self.is_spread)
             && (target != Target::Slices || in_transaction)
             && !self.is_at_right_port(call)
             && let Some(error) = self.wrong_port(id, spec, args)

@@ -305,14 +305,8 @@ impl<'a> Client<'a> {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane)) => {
                         let options = ExecOptions { at_replica: true, ..**options };
-                        forward(
-                            self.outbox,
-                            connection,
-                            (lane, None),
-                            (spec, *routed),
-                            &options,
-                            words,
-                        );
+                        let to = (lane, None);
+                        forward(self.outbox, connection, to, (spec, *routed), &options, words);
                         continue;
                     }
                     Placement::Replica(here) => target = here,
@@ -324,14 +318,8 @@ impl<'a> Client<'a> {
                 Target::Lane(lane)
                     if connection.session.port_kind != PortKind::Lane && lane != LaneId::NOBODY =>
                 {
-                    forward(
-                        self.outbox,
-                        connection,
-                        (lane, self.spread),
-                        (spec, *routed),
-                        options,
-                        words,
-                    );
+                    let to = (lane, self.spread);
+                    forward(self.outbox, connection, to, (spec, *routed), options, words);
                     continue;
                 }
                 Target::Lane(_) | Target::Several | Target::Slices => {
