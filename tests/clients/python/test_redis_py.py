@@ -237,7 +237,8 @@ def test_connections_are_spread_over_the_lanes(server):
 
 @pytest.mark.standalone
 def test_memory_keeps_to_its_limit():
-    with Server(maxmemory="64mb") as server, redis.Redis(port=server.port) as client:
+    # The limit covers the whole process only if it is at least three times the size of the empty process.
+    with Server(maxmemory="80mb") as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000
         for batch in range(200):
             with client.pipeline(transaction=False) as pipeline:
@@ -247,4 +248,4 @@ def test_memory_keeps_to_its_limit():
         info = client.info()
         assert info["evicted_keys"] > 100_000
         assert 20_000 < client.dbsize() < 70_000
-        assert info["used_memory_rss"] < 64 * 1024 * 1024 * 1.05
+        assert info["used_memory_rss"] < 80 * 1024 * 1024 * 1.05
