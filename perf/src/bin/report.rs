@@ -22,7 +22,7 @@ struct Options {
 /// Titles in the order of the page.
 const TOOLS: [(&str, &str); 12] = [
     ("compare", "Speed compared with other servers"),
-    ("replicated", "Three copies compared with Valkey"),
+    ("compare-replicated", "Three nodes compared with Valkey"),
     ("memory", "Memory per item"),
     ("memory-collections", "Memory of small collections"),
     ("stall", "Longest stalls"),

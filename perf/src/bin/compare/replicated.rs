@@ -119,7 +119,7 @@ pub fn run(options: &Options, Cores(cores): &Cores, load_cores: &Cores) -> Resul
     options
         .json
         .as_ref()
-        .map_or(Ok(()), |path| Saved::new("replicated", markdown, &costs)?.write(path))
+        .map_or(Ok(()), |path| Saved::new("compare-replicated", markdown, &costs)?.write(path))
 }
 
 impl Comparison<'_> {
