@@ -47,7 +47,7 @@ sum_of_counts() { awk '{ sum += $1 } END { print sum + 0 }'; }
 
 show_failure() {
     # The lines after a match hold the message of a panic, or what node expected.
-    grep -E -A 3 '^(error|warning|E  |FAILED|not ok|---- |Diff in|==[0-9]+==)|panicked at' "$1" | head -80 >&2
+    grep -E -A 3 '^(error|warning|E  |FAILED| *not ok| +error:|---- |Diff in|==[0-9]+==)|panicked at' "$1" | head -80 >&2
     say "-- the end of $1:"
     tail -n 40 "$1" >&2
     [ "$(free_mb)" -ge 200 ] || say "-- the disk is full: $(free_mb) MB are free for $target"

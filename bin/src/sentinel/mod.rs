@@ -34,6 +34,10 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 /// How often the primary is looked up for subscribers, and how soon a failed `accept` is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A new primary is announced this much later than it is named, so that clients which are already searching find it first.
+/// The failover detector of ioredis closes its client for good if the announcement interrupts a search.
+const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
+
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 const PROTECTED: &[u8] =
     b"-DENIED Ringlane is running in protected mode because no password is set: only this \
@@ -99,12 +103,17 @@ pub fn start(settings: &Arc<Settings>, server: &Server) -> Result<(), String> {
 }
 
 impl Sentinel {
+    fn primary(&self) -> Option<Endpoint> {
+        self.lanes.referral()?.primary
+    }
+
     async fn announce_switches(&self) {
         let mut known: Option<Endpoint> = None;
         loop {
-            if let Some(to) = self.lanes.referral().and_then(|it| it.primary)
+            if let Some(to) = self.primary()
                 && let Some(from) = known.replace(to.clone()).filter(|from| *from != to)
             {
+                sleep(ANNOUNCE_DELAY).await;
                 self.switches.send_replace(Some(Switch { from, to }));
             }
             sleep(POLL_INTERVAL).await;
@@ -140,6 +149,8 @@ impl Sentinel {
     async fn serve(&self, mut socket: TcpStream, mut session: Session) -> io::Result<()> {
         let (mut switches, local) = (self.switches.subscribe(), socket.local_addr()?);
         let mut input = [0; READ_BYTES_MAX];
+        // A client that connects during the delay has no reason to reconnect.
+        let mut first_primary = self.primary();
         while !session.has_ended() {
             let mut output = Vec::new();
             // Each reply is sent before the next command runs, which bounds the output.
@@ -150,7 +161,9 @@ impl Sentinel {
                         length => session.receive(&input[..length]),
                     },
                     Ok(()) = switches.changed() => {
-                        if let Some(switch) = &*switches.borrow_and_update() {
+                        if let Some(switch) = &*switches.borrow_and_update()
+                            && first_primary.take().is_none_or(|it| it != switch.to)
+                        {
                             session.announce(switch, &self.names, &mut output);
                         }
                     }

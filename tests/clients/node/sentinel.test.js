@@ -15,7 +15,7 @@ test('node-redis finds the primary, and ioredis keeps working when it is killed'
   const join = ports.map(port => `127.0.0.1:${port}`).join()
   const nodes = await Promise.all(ports.map(port => start({ port, join, dir, layout: 'single', 'sentinel-port': port + 9 })))
   const sentinels = () => ports.map(port => ({ host: '127.0.0.1', port: port + 9 }))
-  const redis = new Redis({ sentinels: sentinels(), name: 'mymaster', failoverDetector: true, maxRetriesPerRequest: null })
+  const redis = new Redis({ sentinels: sentinels(), name: 'mymaster', maxRetriesPerRequest: null })
   // It reports each attempt to connect while there is no primary.
   redis.on('error', () => {})
   try {

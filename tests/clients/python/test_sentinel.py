@@ -40,6 +40,9 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
         assert [events.get_message(timeout=PATIENCE_SECONDS)["data"] for _ in range(2)] == [1, 2]
 
         cluster.kill(old)
+        until(lambda: named_by(witness + 9) not in (old, None))
+        newcomer = connect(witness + 9).pubsub()
+        newcomer.subscribe("+switch-master")
         # redis-py's own retries of a command stay with the old address. Only a new command asks again.
         retry = Retry(ConstantBackoff(0.1), 10 * PATIENCE_SECONDS)
         assert retry.call_with_retry(lambda: client.mget("a", "b"), lambda _: None) == [b"1", b"2"]
@@ -49,6 +52,9 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
             event = events.get_message(timeout=PATIENCE_SECONDS)
             assert event["type"] == kind
             assert event["data"].decode() == f"mymaster 127.0.0.1 {old} 127.0.0.1 {new}"
+        newcomer.ping()
+        kinds = [newcomer.get_message(timeout=PATIENCE_SECONDS)["type"] for _ in range(2)]
+        assert kinds == ["subscribe", "pong"]
 
         cluster.kill(other)
         until(lambda: named_by(witness + 9) is None)
