@@ -509,6 +509,10 @@ impl Replicas {
             return;
         }
         self.note(store);
+        // A handover also waits for the changes of this work.
+        for at in 0..self.ending.len() {
+            self.hurry(self.ending[at]);
+        }
         let Self { lane, out, .. } = self;
         self.ending.retain(|shard| {
             let has_pinned_slot = store.has_pinned_slot(*shard);

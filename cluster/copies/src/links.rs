@@ -9,8 +9,8 @@ use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::{
     self, MemoryNote, PART_BYTES_MAX, Part, ReplicationMessage, SteadyMessage,
 };
-use ringlane_cluster_core::lane::Ping;
-use ringlane_cluster_core::replication::{Ack, Append, FRAME_BYTES, Message};
+use ringlane_cluster_core::lane::{Ping, TURN_MS_MAX};
+use ringlane_cluster_core::replication::{Ack, Append, FRAME_BYTES, Message, RESEND_MS};
 use ringlane_cluster_core::wire::{Malformed, Wire};
 
 use crate::Outputs;
@@ -21,6 +21,11 @@ pub const LINK_BYTES_MAX: usize = 1 << 20;
 
 /// After this many bytes, a lane is asked how much it has received.
 const ASK_BYTES: u64 = LINK_BYTES_MAX as u64 / 4;
+
+/// Acknowledgements that nobody waits for leave at most once in this time, so that each covers many appends of its shard.
+/// They set no alarm, because the lane's next turn comes before the primary retransmits.
+const ACK_DELAY_MS: u64 = 20;
+const _: () = assert!(ACK_DELAY_MS + TURN_MS_MAX < RESEND_MS);
 
 /// A batch of this size takes no more messages.
 const BATCH_BYTES: usize = 64 << 10;
@@ -37,6 +42,9 @@ pub struct Links {
     flushed_at: Millis,
     /// Some link may have delayed messages.
     has_delayed: bool,
+    /// When the acknowledgements that nobody waits for were last sent, and whether some link may owe more.
+    acknowledged_at: Millis,
+    owes_acks: bool,
     /// The links whose delayed messages leave with this turn.
     urgent: Vec<Member>,
 }
@@ -64,6 +72,8 @@ struct Link {
     /// Appends were written since the last `SteadyMessage::Hurry`.
     has_unhurried: bool,
     must_hurry: bool,
+    /// The next flush includes the acknowledgements.
+    must_acknowledge: bool,
 }
 
 impl Link {
@@ -119,7 +129,7 @@ impl Link {
         }
     }
 
-    /// Sends the delayed batches, with the acknowledgements that are owed.
+    /// Sends the delayed batches, with the acknowledgements that are due.
     fn flush(
         &mut self,
         to: Member,
@@ -127,7 +137,7 @@ impl Link {
         steady: Millis,
         outputs: &mut Outputs,
     ) {
-        if !self.unacknowledged.is_empty() {
+        if std::mem::take(&mut self.must_acknowledge) {
             for ack in std::mem::take(&mut self.unacknowledged).iter().filter_map(ack_of) {
                 self.delay(&SteadyMessage::Ack { ack });
             }
@@ -291,9 +301,11 @@ impl Links {
         if is_urgent {
             self.urgent.push(to);
         } else {
-            self.has_delayed |= !shards.is_empty();
+            self.owes_acks |= !shards.is_empty();
         }
-        self.peers.entry(to).or_default().unacknowledged.append(&mut shards);
+        let link = self.peers.entry(to).or_default();
+        link.unacknowledged.append(&mut shards);
+        link.must_acknowledge |= is_urgent;
     }
 
     /// Notes that this lane waits for a peer to acknowledge the appends so far.
@@ -312,6 +324,11 @@ impl Links {
         (steady, now): (Millis, Millis),
         outputs: &mut Outputs,
     ) {
+        let ack_delay_ms = if self.delay_ms == 0 { 0 } else { ACK_DELAY_MS };
+        if self.owes_acks && now.0.abs_diff(self.acknowledged_at.0) >= ack_delay_ms {
+            (self.owes_acks, self.acknowledged_at, self.has_delayed) = (false, now, true);
+            self.peers.values_mut().for_each(|link| link.must_acknowledge = true);
+        }
         if self.has_delayed && now.0.abs_diff(self.flushed_at.0) >= self.delay_ms {
             (self.has_delayed, self.flushed_at) = (false, now);
             for (to, link) in &mut self.peers {

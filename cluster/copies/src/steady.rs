@@ -6,24 +6,26 @@ use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::{Batch, SteadyMessage};
 use ringlane_cluster_core::lane::LaneInput;
-use ringlane_cluster_core::replication::{BorrowedGroup, Output, Payload};
+use ringlane_cluster_core::replication::{Ack, Append, BorrowedGroup, Output, Payload};
 use ringlane_cluster_core::wire::Malformed;
-use ringlane_store::Store;
+use ringlane_store::{Store, prefetch_value};
 
 use crate::group::Group;
 use crate::{Outputs, Replicas};
 
-/// How long a server delays the appends and acknowledgements that nobody waits for.
+/// How long a server delays the appends that nobody waits for.
 pub const DELAY_MS: u64 = 1;
 
 /// The number of groups that are applied together.
-const RUN_GROUPS_MAX: usize = 64;
+const RUN_GROUPS_MAX: usize = 32;
+
+type Messages<'a> = ArrayVec<SteadyMessage<'a>, RUN_GROUPS_MAX>;
 
 /// Groups that are logged and not applied yet, as `Store::follow_all` takes them.
 type Run<'a> = ArrayVec<(Shard, &'a [u8], Millis), RUN_GROUPS_MAX>;
 
 impl Replicas {
-    /// Lets appends and acknowledgements wait for this long, instead of leaving with their turn. The lane must then
+    /// Lets appends wait for this long, and acknowledgements longer, unless it is 0. The lane must then
     /// have a turn within that time whenever `has_delayed` holds.
     pub fn set_delay_ms(&mut self, delay_ms: u64) {
         self.links.set_delay_ms(delay_ms);
@@ -56,39 +58,60 @@ impl Replicas {
         (store, now): (&mut Store, Millis),
         outputs: &mut Outputs,
     ) -> Result<(), Malformed> {
-        let mut next = batch.take_steady();
-        if next.is_none() {
-            return Ok(());
+        let mut messages = Messages::new();
+        let mut result = self.read_ahead(batch, &mut messages);
+        if messages.is_empty() {
+            return result;
         }
         self.lane.heard(from, now, &mut self.out);
         self.act(store, now, outputs);
         let (mut run, mut taken, mut is_urgent) = (Run::new(), ShardSet::default(), false);
-        while let Some(Ok(message)) = next {
-            match message {
-                SteadyMessage::Append { mut append } => {
-                    let (shard, group) = (append.position.shard, &mut append.group);
-                    group.made_at = Millis(group.made_at.0.saturating_add_signed(ahead_ms));
-                    if !self.shadow.moves() && self.lane.take_append(&append) {
-                        run.push((shard, append.group.bytes, append.group.made_at));
-                        taken.insert(shard);
-                    } else {
-                        self.apply_run(&mut run, store, now);
-                        let input = LaneInput::Message { from, shard, message: append.expand() };
-                        self.lane.step(input, now, &mut self.out);
-                        self.act(store, now, outputs);
+        while !messages.is_empty() {
+            for message in messages.drain(..) {
+                match message {
+                    SteadyMessage::Append { mut append } => {
+                        let (shard, group) = (append.position.shard, &mut append.group);
+                        group.made_at = Millis(group.made_at.0.saturating_add_signed(ahead_ms));
+                        if !self.shadow.moves() && self.lane.take_append(&append) {
+                            run.push((shard, append.group.bytes, append.group.made_at));
+                            taken.insert(shard);
+                        } else {
+                            self.apply_run(&mut run, store, now);
+                            let input =
+                                LaneInput::Message { from, shard, message: append.expand() };
+                            self.lane.step(input, now, &mut self.out);
+                            self.act(store, now, outputs);
+                        }
                     }
+                    SteadyMessage::Ack { ack } => self.lane.take_ack(from, &ack, now),
+                    SteadyMessage::Hurry {} => is_urgent = true,
                 }
-                SteadyMessage::Ack { ack } => self.lane.take_ack(from, &ack, now),
-                SteadyMessage::Hurry {} => is_urgent = true,
             }
-            if run.is_full() {
-                self.apply_run(&mut run, store, now);
-            }
-            next = batch.take_steady();
+            self.apply_run(&mut run, store, now);
+            result = result.and_then(|()| self.read_ahead(batch, &mut messages));
         }
-        self.apply_run(&mut run, store, now);
         self.links.owe_acks(from, taken, is_urgent);
-        next.transpose().map(drop)
+        result
+    }
+
+    /// Decodes the next steady messages, and prefetches the state of their shards, which is rarely in the cache.
+    fn read_ahead<'a>(
+        &self,
+        batch: &mut Batch<'a>,
+        messages: &mut Messages<'a>,
+    ) -> Result<(), Malformed> {
+        while !messages.is_full()
+            && let Some(message) = batch.take_steady().transpose()?
+        {
+            if let SteadyMessage::Append { append: Append { position, .. } }
+            | SteadyMessage::Ack { ack: Ack { position, .. } } = message
+                && let Some(replica) = self.lane.replica(position.shard)
+            {
+                prefetch_value(replica);
+            }
+            messages.push(message);
+        }
+        Ok(())
     }
 
     fn apply_run(&mut self, run: &mut Run<'_>, store: &mut Store, now: Millis) {

@@ -43,6 +43,7 @@ pub use memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
 pub use memory::arena::Arena;
+pub use memory::prefetch_value;
 pub use memory::relocation::{DefragHooks, set_defrag};
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};

@@ -31,12 +31,14 @@ fn appended(world: &World) -> u64 {
 }
 
 #[test]
-fn a_lone_write_leaves_at_once_and_later_ones_within_a_millisecond() {
+fn later_writes_leave_within_a_millisecond_and_their_acknowledgements_within_twenty() {
     let mut world = world(true);
     (0..5).for_each(|_| push(&mut world, 0));
     assert!(appended(&world) == 1 && world.nodes[0].replicas.has_delayed());
     world.turns(1);
-    assert_eq!((appended(&world), world.compare(&["key"])), (5, 2));
+    assert_eq!((appended(&world), world.compare(&["key"])), (5, 0));
+    world.turns(19);
+    assert_eq!(world.compare(&["key"]), 2);
     assert!(world.nodes.iter().all(|node| !node.replicas.has_delayed()));
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the groups that all replicas of a lane have sent or received as appends, in one queue of bytes. A replication
-//! log holds only their offsets, so such a group needs no allocation. It is read again only for a retransmission.
+//! log holds only some offsets, so such a group needs no allocation. It is read again only for a retransmission.
 //!
-//! record: | made at 8 | length 4 | bytes |
+//! record: | offset of the shard's previous record 8 | made at 8 | length 4 | bytes |
 
 use std::collections::VecDeque;
 
@@ -11,10 +11,10 @@ use super::history::Payload;
 use crate::wire::{Reader, Wire};
 
 const BLOCK_BYTES: usize = 64 << 10;
-const HEAD_BYTES: usize = 12;
+const HEAD_BYTES: usize = 20;
 
-/// What a replication log needs for the offset of one group, including its unused capacity.
-const INDEX_BYTES: usize = 24;
+/// What a replication log needs to find one group, on average and including its unused capacity.
+const INDEX_BYTES: usize = 4;
 
 /// A group whose bytes are borrowed from a store or a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct BorrowedGroup<'a> {
 }
 
 /// The number of bytes that were written to a backlog before a record.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Offset(usize);
 
 #[derive(Clone, Debug, Default)]
@@ -41,11 +41,12 @@ pub struct Backlog {
 
 impl Backlog {
     #[inline]
-    pub fn push(&mut self, group: BorrowedGroup<'_>) -> Offset {
+    pub fn push(&mut self, group: BorrowedGroup<'_>, previous: Offset) -> Offset {
         let offset = Offset(self.end);
         let mut head = [0; HEAD_BYTES];
-        head[..8].copy_from_slice(&group.made_at.0.to_le_bytes());
-        head[8..].copy_from_slice(&(group.bytes.len() as u32).to_le_bytes());
+        head[..8].copy_from_slice(&(previous.0 as u64).to_le_bytes());
+        head[8..16].copy_from_slice(&group.made_at.0.to_le_bytes());
+        head[16..].copy_from_slice(&(group.bytes.len() as u32).to_le_bytes());
         let length = HEAD_BYTES + group.bytes.len();
         if let Some(block) = self.blocks.back_mut().filter(|it| it.len() + length <= BLOCK_BYTES) {
             block.extend_from_slice(&head);
@@ -64,10 +65,18 @@ impl Backlog {
         offset.0 >= self.start
     }
 
+    /// Returns the offset that a retained record was pushed with.
+    pub fn previous(&self, offset: Offset) -> Option<Offset> {
+        let byte =
+            |at: usize| self.blocks[at / BLOCK_BYTES - self.start / BLOCK_BYTES][at % BLOCK_BYTES];
+        let bytes = self.has(offset).then(|| std::array::from_fn(|at| byte(offset.0 + at)))?;
+        Some(Offset(u64::from_le_bytes(bytes) as usize))
+    }
+
     /// Returns a copy of a retained group.
     pub fn get<P: Payload>(&self, offset: Offset) -> Option<P> {
         let head = self.has(offset).then(|| self.read(offset.0, HEAD_BYTES))?;
-        let mut head = Reader::new(&head);
+        let mut head = Reader::new(&head[8..]);
         let (made_at, length) = (Wire::read(&mut head).ok()?, u32::read(&mut head).ok()?);
         let bytes = self.read(offset.0 + HEAD_BYTES, length as usize);
         Some(P::copy_of(BorrowedGroup { bytes: &bytes, made_at }))
@@ -139,12 +148,17 @@ mod tests {
         let lengths = [BLOCK_BYTES - HEAD_BYTES, BLOCK_BYTES - HEAD_BYTES - 5, 0, 30_000, 7];
         for (round, length) in lengths.into_iter().cycle().take(40).enumerate() {
             let (bytes, made_at) = (vec![round as u8; length], Millis(round as u64));
-            records
-                .push((backlog.push(BorrowedGroup { bytes: &bytes, made_at }), (bytes, made_at)));
+            records.push((
+                backlog.push(BorrowedGroup { bytes: &bytes, made_at }, Offset(round)),
+                (bytes, made_at),
+            ));
             let bytes_max = if round % 17 == 0 { 0 } else { 3 * BLOCK_BYTES };
             backlog.trim(bytes_max);
             assert!(backlog.bytes() <= bytes_max && backlog.blocks.len() <= 4);
-            assert_eq!(backlog.has(records[round].0), bytes_max > 0);
+            assert_eq!(
+                backlog.previous(records[round].0).map(|it| it.0),
+                (bytes_max > 0).then_some(round)
+            );
             for (offset, group) in &records {
                 assert_eq!(backlog.get(*offset), backlog.has(*offset).then(|| group.clone()));
             }

@@ -12,6 +12,9 @@ use crate::wire::{Malformed, Reader, Wire, write_short_length};
 /// The number of epochs that a replica remembers. A replica that is older than all of them needs a full sync.
 const EPOCHS_MAX: usize = 64;
 
+/// The length of a chain, which bounds the steps to find a group for a retransmission.
+const CHAIN_GROUPS_MAX: u64 = 16;
+
 /// Identifies a group. Numbers continue across epochs, and two epochs may use the same one, so both are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct GroupId {
@@ -57,24 +60,33 @@ pub trait Payload: Clone {
 /// The last number of each epoch, oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct History {
-    ends: VecDeque<GroupId>,
+    /// The end of the newest epoch, or the default before the first group. Every write reads it, so it is kept inline.
+    last: GroupId,
+    earlier: VecDeque<GroupId>,
     /// Numbers up to here are of epochs no longer remembered.
     forgotten: u64,
 }
 
 impl History {
+    #[inline]
     pub fn last(&self) -> GroupId {
-        self.ends.back().copied().unwrap_or_default()
+        self.last
+    }
+
+    fn ends(&self) -> impl Iterator<Item = &GroupId> {
+        self.earlier.iter().chain((self.last.number > 0).then_some(&self.last))
     }
 
     /// Takes the group that follows the last one.
+    #[inline]
     pub fn push(&mut self, place: GroupId) {
-        match self.ends.back_mut() {
-            Some(end) if end.epoch == place.epoch => end.number = place.number,
-            Some(_) | None => self.ends.push_back(place),
+        let previous = std::mem::replace(&mut self.last, place);
+        if previous.epoch == place.epoch || previous.number == 0 {
+            return;
         }
-        if self.ends.len() > EPOCHS_MAX
-            && let Some(oldest) = self.ends.pop_front()
+        self.earlier.push_back(previous);
+        if self.earlier.len() >= EPOCHS_MAX
+            && let Some(oldest) = self.earlier.pop_front()
         {
             self.forgotten = oldest.number;
         }
@@ -82,8 +94,9 @@ impl History {
 
     /// Marks this replica as diverged, by ending it with a group of this epoch that no other replica has.
     fn part(&mut self, epoch: Epoch) {
-        let last = self.last().number;
-        (self.forgotten, self.ends) = (last, [GroupId { epoch, number: last + 1 }].into());
+        let forgotten = self.last.number;
+        let last = GroupId { epoch, number: forgotten + 1 };
+        *self = Self { last, earlier: VecDeque::new(), forgotten };
     }
 
     /// Whether the replica has this very group. Two replicas that share a group also share all groups before it.
@@ -97,7 +110,7 @@ impl History {
         if place.number <= self.forgotten {
             return place == GroupId::default() && self.forgotten == 0;
         }
-        let end = self.ends.iter().find(|end| end.number >= place.number);
+        let end = self.ends().find(|end| end.number >= place.number);
         end.is_some_and(|end| end.epoch == place.epoch)
     }
 }
@@ -105,36 +118,53 @@ impl History {
 impl Wire<'_> for History {
     fn write(&self, out: &mut Vec<u8>) {
         self.forgotten.write(out);
-        write_short_length(self.ends.len(), out);
-        self.ends.iter().for_each(|end| end.write(out));
+        write_short_length(self.ends().count(), out);
+        self.ends().for_each(|end| end.write(out));
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         let forgotten = Wire::read(from)?;
-        let ends: Vec<GroupId> = from.list(EPOCHS_MAX)?;
+        let mut ends: Vec<GroupId> = from.list(EPOCHS_MAX)?;
         let in_order = ends.is_sorted_by(|a, b| a.epoch < b.epoch && a.number < b.number);
         let last = ends.last().copied().unwrap_or_default().number;
         let is_sound = in_order && ends.first().is_none_or(|end| end.number > forgotten);
         if !is_sound || last < forgotten {
             return Err(Malformed::Meaningless);
         }
-        Ok(Self { ends: ends.into(), forgotten })
+        Ok(Self { last: ends.pop().unwrap_or_default(), earlier: ends.into(), forgotten })
     }
+}
+
+/// Consecutive groups in the backlog, each of which points to the one before it.
+#[derive(Clone, Copy, Debug)]
+struct Chain {
+    first: u64,
+    last: u64,
+    /// The record of the last group.
+    newest: Offset,
 }
 
 /// A replica's history with its newest groups.
 #[derive(Clone, Debug)]
 pub struct Log<P> {
     history: History,
-    /// Each retained group is either here, or in the lane's backlog with its number in `offsets`.
+    /// Each retained group is either here, or in the lane's backlog as part of a chain.
     groups: VecDeque<Group<P>>,
-    offsets: VecDeque<(u64, Offset)>,
+    chains: VecDeque<Chain>,
+    /// The newest chain is kept inline, so that most writes touch no other memory of the log.
+    open_chain: Option<Chain>,
     bytes: usize,
 }
 
 impl<P: Payload> Log<P> {
     pub fn new(history: History) -> Self {
-        Self { history, groups: VecDeque::new(), offsets: VecDeque::new(), bytes: 0 }
+        Self {
+            history,
+            groups: VecDeque::new(),
+            chains: VecDeque::new(),
+            open_chain: None,
+            bytes: 0,
+        }
     }
 
     pub fn history(&self) -> &History {
@@ -180,22 +210,34 @@ impl<P: Payload> Log<P> {
         backlog: &mut Backlog,
     ) {
         self.history.push(place);
-        if self.offsets.len() == self.offsets.capacity() {
-            self.prune(backlog);
-            self.offsets.reserve(self.offsets.len() / 8);
+        let number = place.number;
+        if let Some(chain) = &mut self.open_chain
+            && chain.last + 1 == number
+            && number - chain.first < CHAIN_GROUPS_MAX
+        {
+            (chain.last, chain.newest) = (number, backlog.push(group, chain.newest));
+            return;
         }
-        self.offsets.push_back((place.number, backlog.push(group)));
+        if self.chains.len() == self.chains.capacity() {
+            self.prune(backlog);
+            self.chains.reserve(self.chains.len() / 8);
+        }
+        let newest = backlog.push(group, Offset::default());
+        self.chains.extend(self.open_chain.replace(Chain { first: number, last: number, newest }));
     }
 
     /// Forgets the groups that the backlog has dropped, and all before them.
     #[cold]
     pub fn prune(&mut self, backlog: &Backlog) {
-        let dropped = self.offsets.partition_point(|(_, offset)| !backlog.has(*offset));
-        let Some((newest, _)) = self.offsets.drain(..dropped).next_back() else { return };
-        let older = self.groups.partition_point(|group| group.place.number < newest);
+        let dropped = self.chains.partition_point(|chain| !backlog.has(chain.newest));
+        let open = self.open_chain.take_if(|chain| !backlog.has(chain.newest));
+        let Some(Chain { last, .. }) = self.chains.drain(..dropped).chain(open).next_back() else {
+            return;
+        };
+        let older = self.groups.partition_point(|group| group.place.number < last);
         self.bytes -= self.groups.drain(..older).map(|group| group.payload.bytes()).sum::<usize>();
-        if self.offsets.len() < self.offsets.capacity() / 4 {
-            self.offsets.shrink_to(2 * self.offsets.len());
+        if self.chains.len() < self.chains.capacity() / 4 {
+            self.chains.shrink_to(2 * self.chains.len());
         }
     }
 
@@ -229,15 +271,22 @@ impl<P: Payload> Log<P> {
         if let Some(at) = guess.or_else(search) {
             return Some(self.groups[at].clone());
         }
-        let at = self.offsets.binary_search_by_key(&number, |(number, _)| *number).ok()?;
-        Some(Group { place: self.place_of(number)?, payload: backlog.get(self.offsets[at].1)? })
+        let at = self.chains.partition_point(|chain| chain.last < number);
+        let chain = self
+            .chains
+            .get(at)
+            .or(self.open_chain.as_ref())
+            .filter(|it| (it.first..=it.last).contains(&number))?;
+        let offset =
+            (number..chain.last).try_fold(chain.newest, |later, _| backlog.previous(later))?;
+        Some(Group { place: self.place_of(number)?, payload: backlog.get(offset)? })
     }
 
     fn place_of(&self, number: u64) -> Option<GroupId> {
         if number == 0 {
             return Some(GroupId::default());
         }
-        let end = self.history.ends.iter().find(|end| end.number >= number)?;
+        let end = self.history.ends().find(|end| end.number >= number)?;
         (number > self.history.forgotten).then_some(GroupId { epoch: end.epoch, number })
     }
 }
@@ -312,6 +361,34 @@ mod tests {
         assert!(log.after(0, 3, backlog).is_none());
         log.prune(backlog);
         assert_eq!((log.bytes(), &log.after(2, 3, backlog).unwrap().1[..]), (10, &expected[2..]));
+    }
+
+    #[test]
+    fn logs_that_share_a_backlog_find_each_of_their_retained_groups() {
+        let (mut logs, backlog) = ([log(&[]), log(&[])], &mut Backlog::default());
+        for number in 1..=10 * CHAIN_GROUPS_MAX {
+            for (id, log) in (0..).zip(&mut logs) {
+                let (place, payload) = (place(1, number), 2 * number + id);
+                if payload % 41 == 0 {
+                    log.push(Group { place, payload });
+                } else {
+                    let made_at = ringlane_base::Millis(payload);
+                    log.push_to_backlog(
+                        place,
+                        BorrowedGroup { bytes: &[0; 999], made_at },
+                        backlog,
+                    );
+                }
+                backlog.trim(100_000);
+                for wanted in 1..=number {
+                    match log.get(wanted, backlog) {
+                        Some(group) => assert_eq!(group.payload, 2 * wanted + id),
+                        None => assert!(wanted + 45 < number, "{wanted} of {number}"),
+                    }
+                }
+            }
+        }
+        assert!(logs[0].get(1, backlog).is_none());
     }
 
     #[test]

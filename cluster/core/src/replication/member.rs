@@ -70,7 +70,7 @@ impl<P: Payload> Replica<P> {
     }
 
     pub(super) fn take_slice(&mut self, epoch: Epoch, slice: Slice<P>, out: &mut Outputs<P>) {
-        let building = self.building.as_ref().map(Building::id);
+        let building = self.building.as_deref().map(Building::id);
         let begun = building.into_iter().chain([self.held_sync, self.failed_sync]);
         let newest = begun.filter(|sync| sync.0 == epoch).map(|sync| sync.1).max();
         let may_change = self.may_change();
@@ -86,7 +86,7 @@ impl<P: Payload> Replica<P> {
             out.push((self.shard, Output::Empty { shadow: slice.shadow }));
             let log = Log::new(history);
             let (sync, shadow) = (slice.sync, slice.shadow);
-            self.building = Some(Building { epoch, sync, slices: 0, shadow, log });
+            self.building = Some(Box::new(Building { epoch, sync, slices: 0, shadow, log }));
         }
         let Some(building) = &mut self.building else { return };
         let fits = slice.sync == building.sync && slice.index == building.slices;

@@ -155,7 +155,7 @@ pub struct Replica<P> {
     held: Option<Log<P>>,
     /// The full sync that delivered that data, with its primary's epoch.
     held_sync: (Epoch, SyncNumber),
-    building: Option<Building<P>>,
+    building: Option<Box<Building<P>>>,
     /// The newest full sync that began here and failed.
     failed_sync: (Epoch, SyncNumber),
     /// A group could not be applied to the complete data, which has therefore diverged.

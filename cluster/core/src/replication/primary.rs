@@ -100,7 +100,7 @@ enum Progress<P> {
     Streaming,
     /// It has diverged, or lacks groups that are no longer retained.
     NeedsSync,
-    Syncing(Transfer<P>),
+    Syncing(Box<Transfer<P>>),
 }
 
 #[derive(Clone, Debug)]
@@ -648,7 +648,7 @@ impl<P: Payload> Other<P> {
             unacknowledged: VecDeque::new(),
             sent: 0,
         };
-        self.progress = Progress::Syncing(transfer);
+        self.progress = Progress::Syncing(Box::new(transfer));
     }
 
     /// Whether a reply from it is outstanding.

@@ -19,6 +19,14 @@ pub mod table_layout;
 /// The capacity that a reusable buffer keeps when it is empty.
 pub(crate) const ROOM_BYTES_MAX: usize = 64 << 10;
 
+/// Asks the processor to load all cache lines of a value.
+#[inline]
+pub fn prefetch_value<T>(value: &T) {
+    for offset in (0..size_of::<T>()).step_by(64) {
+        prefetch(std::ptr::from_ref(value).cast::<u8>().wrapping_add(offset));
+    }
+}
+
 /// Asks the processor to load a cache line.
 #[inline]
 pub fn prefetch(address: *const u8) {
