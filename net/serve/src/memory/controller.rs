@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlane_base::LaneId;
 use ringlane_settings::Settings;
@@ -62,6 +62,19 @@ const FREE_OF_MACHINE_PART: usize = 10;
 /// of need.
 const FIRST_KEY_BYTES: usize = 640 << 10;
 
+/// Far from the limit, and while memory use is not changing, the allocator's statistics are reused for this long.
+const READING_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The last time that the allocator's statistics were read.
+struct Reading {
+    at: Instant,
+    resident: usize,
+    /// What the lanes and the empty process accounted for.
+    counted: usize,
+    /// The resident bytes that the allocator kept unused.
+    free: usize,
+}
+
 /// Starts the thread that shares the memory. It ends with the server.
 ///
 /// # Errors
@@ -71,11 +84,11 @@ pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<
     let thread = std::thread::Builder::new().name("memory".to_owned()).spawn({
         let shared = Arc::clone(&shared);
         move || {
-            let mut before = 0;
+            let (mut before, mut reading) = (0, None);
             while shared.running() != Running::Stopped {
                 shared.begin_memory_check();
                 let limit = settings.live().maxmemory;
-                let resident = look(&shared, limit);
+                let resident = look(&shared, limit, &mut reading);
                 let limit = limit.map_or(usize::MAX, |limit| whole(&shared, bytes(limit)));
                 let near = resident > limit - limit / NEAR_PART;
                 let moves = resident.abs_diff(before) > limit / MOVE_PART;
@@ -99,7 +112,7 @@ fn bytes(bytes: u64) -> usize {
 
 /// Performs one check: returns unused pages if the limit is near, and then divides the memory among the lanes. Returns
 /// the resident bytes. It may take milliseconds.
-fn look(shared: &Shared, limit: Option<u64>) -> usize {
+fn look(shared: &Shared, limit: Option<u64>, reading: &mut Option<Reading>) -> usize {
     let Some(bytes_max) = limit.map(bytes) else {
         shared.defragmenting.store(false, Ordering::Relaxed);
         shared.look_after.store(usize::MAX, Ordering::Relaxed);
@@ -114,7 +127,7 @@ fn look(shared: &Shared, limit: Option<u64>) -> usize {
     for line in &shared.lines {
         line.taken_at_look.store(line.taken.load(Ordering::Relaxed), Ordering::Relaxed);
     }
-    let (resident, free) = find(shared, bytes_max);
+    let (resident, free) = find(shared, bytes_max, reading);
     share_rest(shared, limit, resident - free.min(resident));
     let least = bytes_max / CREDIT_PART_MIN;
     let credit = (bytes_max + least).saturating_sub(resident).max(least);
@@ -124,7 +137,7 @@ fn look(shared: &Shared, limit: Option<u64>) -> usize {
 
 /// Returns the resident bytes, and how many of them the allocator keeps unused. If too many are unused, they are purged
 /// first.
-fn find(shared: &Shared, bytes_max: usize) -> (usize, usize) {
+fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (usize, usize) {
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
     let counted: usize = shared.lines.iter().map(LaneLine::used).sum();
@@ -135,8 +148,16 @@ fn find(shared: &Shared, bytes_max: usize) -> (usize, usize) {
         shared.defragmenting.store(false, Ordering::Relaxed);
         return (resident, 0);
     };
-    let usage = (allocator.usage)();
     let is_defragmenting = shared.defragmenting.load(Ordering::Relaxed);
+    if let Some(last) = reading.as_ref().filter(|_| !near && !is_defragmenting)
+        && last.at.elapsed() < READING_AGE_MAX
+        && last.resident.abs_diff(resident).max(last.counted.abs_diff(counted))
+            < bytes_max / MOVE_PART
+    {
+        return (resident, last.free);
+    }
+    let usage = (allocator.usage)();
+    *reading = Some(Reading { at: Instant::now(), resident, counted, free: usage.free });
     let part = if is_defragmenting { HOLES_PART_LEFT } else { HOLES_PART };
     let holes = usage.active.saturating_sub(usage.allocated);
     let is_worth_it = near || holes > usage.active / HOLES_OF_PAGES_PART;
@@ -380,9 +401,9 @@ mod tests {
         shared.lines[1].buffers.store(0, Ordering::Relaxed);
         share_rest(&shared, 8000, resident);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(look(&shared, Some(1 << 60)) > 0);
+        assert!(look(&shared, Some(1 << 60), &mut None) > 0);
         assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        look(&shared, None);
+        look(&shared, None, &mut None);
         assert_eq!(budgets(), [0, 0]);
     }
 }
