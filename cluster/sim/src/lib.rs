@@ -65,20 +65,14 @@ pub struct Report {
 
 /// Runs a seed, without one of the rules if one is named. The error says what went wrong.
 pub fn run(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, String> {
-    leave_out(without);
-    let result = World::new(seed, None, trace).and_then(World::run);
-    leave_out(None);
-    result
+    run_without(without, || World::new(seed, None, trace).and_then(World::run))
 }
 
 /// The same for a seed's operation on a cluster with many shards.
 pub fn operate(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, String> {
     let operation = Operation::of(seed);
-    leave_out(without);
-    let result =
-        World::new(seed, Some(operation), trace).and_then(|world| world.operate(operation));
-    leave_out(None);
-    result.map_err(|fault| format!("{operation:?}: {fault}"))
+    run_without(without, || World::new(seed, Some(operation), trace)?.operate(operation))
+        .map_err(|fault| format!("{operation:?}: {fault}"))
 }
 
 impl World {
@@ -155,4 +149,12 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Runs a simulation without one of the rules, if one is named.
+fn run_without<T>(rule: Option<Rule>, simulate: impl FnOnce() -> T) -> T {
+    leave_out(rule);
+    let result = simulate();
+    leave_out(None);
+    result
 }

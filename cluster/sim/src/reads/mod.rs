@@ -11,15 +11,11 @@ use ringlane_base::{LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::fresh::{Board, Source};
 use ringlane_cluster_copies::stream::{Context, Stream};
 use ringlane_cluster_core::interface::Report;
-use ringlane_cluster_core::layout::{LayoutChange, LayoutStep, STREAM_LANE, STREAM_ROW};
-use ringlane_cluster_core::rules::{Rule, leave_out};
-use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
-use ringlane_cluster_core::topology::Address;
-use ringlane_cluster_core::{
-    Entry, Layout, Member, NodeFacts, NodeId, Row, RowChange, Standing, Start, Step, Topology,
-};
+use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
+use ringlane_cluster_core::rules::Rule;
+use ringlane_cluster_core::{Entry, Layout, Member, NodeId, Row, RowChange, Step, Topology};
 
-use crate::stream::node::Node;
+use crate::stream::node::{Node, empty_table};
 use clients::Clients;
 
 const NODES: usize = 3;
@@ -31,10 +27,7 @@ const SETTLING_MOVES_MAX: usize = 200_000;
 
 /// Runs a seed, without one of the rules if one is named. Returns the number of reads that replicas answered.
 pub fn run(seed: u64, without: Option<Rule>) -> Result<usize, String> {
-    leave_out(without);
-    let result = World::new(seed).run();
-    leave_out(None);
-    result
+    crate::run_without(without, || World::new(seed).run())
 }
 
 struct World {
@@ -55,22 +48,11 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (mut rng, mut table) = (Rng::with_seed(seed), Topology::default());
-        table.apply(&Entry::Settings(SettingsChange::Upgrade {
-            protocol: PROTOCOL_NEWEST,
-            hash_seed: 7,
-        }));
-        if seed % 2 == 1 {
-            table.apply(&Entry::Layout(LayoutChange {
-                version: 0,
-                step: LayoutStep::Announce(Layout::Single),
-            }));
-        }
+        let (mut rng, mut table) =
+            (Rng::with_seed(seed), empty_table(Layout::ALL[seed as usize % 2]));
         let new_node = |node| {
-            let (start, lanes, address) = (Start(1), rng.u16(1..=2), Address::default());
-            let facts = NodeFacts { start, lanes, weight: 1, standing: Standing::Serves, address };
-            table.apply(&Entry::Node { node, facts });
-            let mut node = Node::new(Member { node, start, lane: STREAM_LANE }, lanes, 1 << 20);
+            let lanes = rng.u16(1..=2);
+            let mut node = Node::join(&mut table, node, lanes, 1 << 20);
             let board = Arc::new(Board::new(lanes.into()));
             for lane in &mut node.lanes {
                 lane.replicas.use_board(Arc::clone(&board));

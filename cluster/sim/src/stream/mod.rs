@@ -11,17 +11,12 @@ use fastrand::Rng;
 use ringlane_base::Millis;
 use ringlane_cluster_copies::stream::Stream;
 use ringlane_cluster_core::interface::Report;
-use ringlane_cluster_core::layout::{LayoutChange, LayoutStep, STREAM_LANE, STREAM_ROW};
-
-use ringlane_cluster_core::rules::{Rule, holds, leave_out};
-use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
-use ringlane_cluster_core::topology::Address;
-use ringlane_cluster_core::{
-    Entry, Layout, Member, NodeFacts, NodeId, Row, RowChange, Standing, Start, Step, Topology,
-};
+use ringlane_cluster_core::layout::STREAM_ROW;
+use ringlane_cluster_core::rules::{Rule, holds};
+use ringlane_cluster_core::{Entry, Layout, Member, NodeId, Row, RowChange, Step, Topology};
 
 use clients::{Clients, KEYS};
-use node::Node;
+use node::{Node, empty_table};
 
 const NODES: usize = 3;
 
@@ -33,10 +28,7 @@ const WRITES_A_STAGE: usize = 60;
 
 /// Runs a seed, without one of the rules if one is named. Returns the number of writes.
 pub fn run(seed: u64, without: Option<Rule>) -> Result<usize, String> {
-    leave_out(without);
-    let result = World::new(seed).run();
-    leave_out(None);
-    result
+    crate::run_without(without, || World::new(seed).run())
 }
 
 struct World {
@@ -57,21 +49,11 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (mut rng, mut table) = (Rng::with_seed(seed), Topology::default());
-        table.apply(&Entry::Settings(SettingsChange::Upgrade {
-            protocol: PROTOCOL_NEWEST,
-            hash_seed: 7,
-        }));
-        table.apply(&Entry::Layout(LayoutChange {
-            version: 0,
-            step: LayoutStep::Announce(Layout::Single),
-        }));
+        let (mut rng, mut table) = (Rng::with_seed(seed), empty_table(Layout::Single));
         let log_bytes = if rng.u8(..4) == 0 { 300 } else { 1 << 20 };
         let new_node = |node| {
-            let (start, lanes, address) = (Start(1), rng.u16(1..=4), Address::default());
-            let facts = NodeFacts { start, lanes, weight: 1, standing: Standing::Serves, address };
-            table.apply(&Entry::Node { node, facts });
-            Node::new(Member { node, start, lane: STREAM_LANE }, lanes, log_bytes)
+            let lanes = rng.u16(1..=4);
+            Node::join(&mut table, node, lanes, log_bytes)
         };
         let nodes = (0..NODES as u64).map(NodeId).map(new_node).collect();
         let loss_odds = if rng.bool() { 60 } else { u32::MAX };

@@ -7,9 +7,11 @@ use ringlane_base::owners::lane_in_runs;
 use ringlane_base::{Database, HashSeed, LaneId, Millis, SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_copies::stream::{Context, Counter, Stream, StreamMessage};
 use ringlane_cluster_copies::{Outputs, Replicas};
-use ringlane_cluster_core::Member;
-use ringlane_cluster_core::layout::STREAM_ROW;
+use ringlane_cluster_core::layout::{LayoutChange, LayoutStep, STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::replication::GroupId;
+use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
+use ringlane_cluster_core::topology::Address;
+use ringlane_cluster_core::{Entry, Layout, Member, NodeFacts, NodeId, Standing, Start, Topology};
 use ringlane_store::{Expiry, NewValue, Options, Pacer, Store, Value};
 
 pub struct Node {
@@ -29,8 +31,27 @@ pub struct Lane {
     pub inboxes: Vec<VecDeque<StreamMessage>>,
 }
 
+/// A table of the newest protocol that has no nodes yet.
+pub fn empty_table(layout: Layout) -> Topology {
+    let mut table = Topology::default();
+    table.apply(&Entry::Settings(SettingsChange::Upgrade {
+        protocol: PROTOCOL_NEWEST,
+        hash_seed: 7,
+    }));
+    if layout != table.layout().current() {
+        table
+            .apply(&Entry::Layout(LayoutChange { version: 0, step: LayoutStep::Announce(layout) }));
+    }
+    table
+}
+
 impl Node {
-    pub fn new(member: Member, lanes: u16, log_bytes: usize) -> Self {
+    /// Creates a node and adds it to the table.
+    pub fn join(table: &mut Topology, node: NodeId, lanes: u16, log_bytes: usize) -> Self {
+        let (start, address) = (Start(1), Address::default());
+        let facts = NodeFacts { start, lanes, weight: 1, standing: Standing::Serves, address };
+        table.apply(&Entry::Node { node, facts });
+        let member = Member { node, start, lane: STREAM_LANE };
         let counter = Arc::<Counter>::default();
         let new_lane = |lane| {
             let slots = 0..SLOT_COUNT as u16;
