@@ -71,6 +71,19 @@ fn one_of<T: Copy>(all: &[T], from: &mut Reader<'_>) -> Result<T, Malformed> {
     all.get(usize::from(u8::read(from)?)).copied().ok_or(Malformed::Meaningless)
 }
 
+/// Decodes a session, and checks that it can be relayed again unchanged.
+#[cfg(any(test, fuzzing))]
+pub fn check_round_trip(bytes: &[u8]) {
+    let again = |bytes: &[u8]| {
+        let mut session =
+            Session::new(1, super::session::PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
+        restore(bytes, &mut session).map(|()| frame_of(&session).split_off(4))
+    };
+    if let Ok(encoded) = again(bytes) {
+        assert_eq!(again(&encoded), Ok(encoded));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -274,8 +274,8 @@ impl InFlight {
             PeerMessage::Note(note) => return Some(Received::Note(note)),
             PeerMessage::Close => return Some(Received::CloseOffer),
             PeerMessage::Closed { agrees } => return Some(Received::CloseResponse { agrees }),
-            // `Transport` handles these.
             PeerMessage::KeyspaceEvents(value) => LaneMessage::KeyspaceEvents(value.0.into()),
+            // `Transport` handles these.
             PeerMessage::Ping | PeerMessage::Pong | PeerMessage::News(_) => return None,
         }))
     }

@@ -35,12 +35,15 @@ impl Role {
             return Self::Changing { can_finish: is_serving || !topology.is_single() };
         }
         if !topology.is_single() {
-            let has_begun = topology.rows().any(|(_, row)| !row.assignments.is_empty());
             // A node that restarts replays old tables, whose layout may have changed since.
             let is_current = table
                 .me()
                 .is_some_and(|me| topology.node(me.node).is_some_and(|it| it.start >= me.start));
-            return if has_begun && is_current { Self::Unrestricted } else { Self::Unknown };
+            return if topology.has_begun() && is_current {
+                Self::Unrestricted
+            } else {
+                Self::Unknown
+            };
         }
         let primary = topology.row(STREAM_ROW).and_then(|row| row.primary);
         match primary.zip(table.me()) {

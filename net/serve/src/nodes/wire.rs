@@ -525,9 +525,10 @@ pub fn read(frame: &[u8], seed: HashSeed) -> Result<Frame, Malformed> {
     read_with(frame, seed, Box::default)
 }
 
-/// Decodes a frame, and checks that encoding it again preserves its meaning.
+/// Decodes a frame of a link or a relay, and checks that encoding it again preserves its meaning.
 #[cfg(any(test, fuzzing))]
 pub fn read_frame(frame: &[u8]) {
+    crate::io::relayed_session::check_round_trip(frame);
     let seed = HashSeed(1);
     let mut again = Vec::new();
     match read(frame, seed) {
