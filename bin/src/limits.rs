@@ -1,6 +1,7 @@
 //! This module raises the resource limits of the process before anything is opened, and checks the settings against
 //! them.
 
+use ringlane_cluster_control::Layout;
 use ringlane_settings::{Settings, format_cores};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -32,7 +33,18 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     let wanted = settings.live().maxclients as u64 + own;
     let has_http = settings.start().http.is_some();
     let http = if has_http { settings.live().http.connections_max as u64 } else { 0 };
-    let files = raise_one(Resource::Nofile, wanted + http * FILES_PER_HTTP_CONNECTION);
+    // A client that is relayed in the layout `single` takes a second descriptor. Any cluster may change to that layout.
+    let relays = settings.start().cluster.map_or(0, |_| settings.live().maxclients as u64);
+    let files = raise_one(Resource::Nofile, wanted + relays + http * FILES_PER_HTTP_CONNECTION);
+    if files < wanted + relays
+        && settings.start().cluster.is_some_and(|it| it.layout == Layout::Single.name())
+    {
+        tracing::warn!(
+            "the limit of open files is {files}, which is too low to relay all of maxclients to the primary; \
+             raise it with `ulimit -n {0}` (systemd: LimitNOFILE={0})",
+            wanted + relays
+        );
+    }
     raise_one(Resource::Memlock, ringlane_serve::LOCKED_BYTES_PER_LANE * lanes as u64);
     if files >= wanted {
         leave_to_http(settings, files, (files - wanted) / FILES_PER_HTTP_CONNECTION);

@@ -28,6 +28,13 @@ pub struct NodeMemory {
     pub other_database_keys: u64,
 }
 
+impl NodeMemory {
+    /// Whether the node can evict nothing, and has less than a sixteenth of its room left.
+    pub fn is_running_out(&self) -> bool {
+        self.maxmemory > 0 && !self.evicts && self.room < self.data / 15
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     pub memory: NodeMemory,

@@ -91,6 +91,7 @@ def test_full_nodes_that_cannot_evict_take_no_replicas_and_say_so(tmp_path):
             replies = write(client, range(45_000))
             assert {type(error) for error in errors(replies)} == {redis.OutOfMemoryError}
             stored = len(replies) - len(errors(replies))
+            until(lambda: "fail with OOM" in cluster.page())
             cluster.kill(cluster.ports[3])
             until(lambda: "has no memory for more replicas" in cluster.page())
             until(lambda: cluster.page().startswith("DEGRADED"))

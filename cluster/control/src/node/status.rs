@@ -34,6 +34,9 @@ const AWAITS_UPGRADE: &str = "the cluster cannot begin with the layout single wh
 
 const IS_FULL: &str = "has no memory for more replicas and can evict nothing: raise maxmemory, delete keys, or add a node";
 
+const REFUSES_WRITES: &str = "is nearly full and can evict nothing, so writes to its shards fail with OOM, or soon will: raise \
+    maxmemory, delete keys, or change maxmemory-policy";
+
 impl Node {
     /// What this node knows of the cluster.
     pub fn status(&self) -> Status {
@@ -77,6 +80,9 @@ impl Node {
             whole < total && (is_full(**node) || replicas(**node) >= **most)
         });
         warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
+        let refusing =
+            table.nodes().filter(|(node, _)| memory(*node).is_some_and(|it| it.is_running_out()));
+        warnings.extend(refusing.map(|(node, _)| format!("{} {REFUSES_WRITES}", address(node))));
         if self.generation.is_some() && !hears_leader && !self.has_caught_up() {
             warnings.push(NOT_CAUGHT_UP.to_owned());
         }
