@@ -166,7 +166,10 @@ impl Checks {
             if known.is_none() {
                 self.primary_since.insert(shard, time);
                 let mut acknowledged = self.acknowledged.get(&shard).into_iter().flatten();
-                if let Some(place) = acknowledged.find(|place| !has(replica, **place)) {
+                // A node may read of its promotion only after its successor has acknowledged writes. It cannot have
+                // those, and the checks below show that it does not serve.
+                let is_missing = |place: &&GroupId| place.epoch <= epoch && !has(replica, **place);
+                if let Some(place) = acknowledged.find(is_missing) {
                     return Err(format!(
                         "{me:?} is the primary of {shard:?} in {epoch:?} but lacks {place:?}"
                     ));
