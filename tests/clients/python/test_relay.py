@@ -79,6 +79,13 @@ def test_a_burst_of_connections_is_relayed_and_counted(cluster):
     until(lambda: metric(cluster.servers[replica], "relayed_connections") == 0)
 
 
+def test_the_primary_counts_all_shards_as_served(cluster):
+    def counts(name):
+        return sorted(metric(server, name) for server in cluster.servers.values())
+
+    until(lambda: (counts("shards_led"), counts("shards_resting")) == ([0, 0, 1024], [0, 0, 0]))
+
+
 def test_the_session_moves_with_the_first_command_on_keys(cluster):
     primary, replica, _ = roles(cluster)
     with connect(replica, db=3, protocol=3, client_name="moved") as client:

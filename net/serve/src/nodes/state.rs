@@ -250,14 +250,20 @@ impl Nodes {
         self.held.timeouts()
     }
 
-    pub fn primary_shards(&self) -> u64 {
-        self.count_shards(|shard, _| self.replication.takes_writes(shard))
+    /// Counts the shards that this lane serves. In the layout `single`, the lane with the stream counts all of them.
+    pub fn primary_shards(&self, is_stream_open: bool) -> u64 {
+        self.count_shards(|shard, primary| {
+            self.replication.takes_writes(shard) || (is_stream_open && primary == self.table.me())
+        })
     }
 
     /// Counts the shards whose primary is this lane, and for which it does not take writes at present.
-    pub fn shards_resting(&self) -> u64 {
+    pub fn shards_resting(&self, is_stream_open: bool) -> u64 {
         self.count_shards(|shard, primary| {
-            primary.is_some() && primary == self.table.me() && !self.replication.takes_writes(shard)
+            primary.is_some()
+                && primary == self.table.me()
+                && !is_stream_open
+                && !self.replication.takes_writes(shard)
         })
     }
 

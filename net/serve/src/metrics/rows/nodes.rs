@@ -15,8 +15,9 @@ pub const NODES: &[Metric] = metrics! {
         "Version of the shard table that the lane uses; 0 if the node has not joined a cluster yet.";
     "may_write" Gauge Count Sum(|lane| of(lane, |it| it.may_write().into())),
         "1 while the node holds a lease, otherwise 0. Without a lease its lanes run no commands on keys.";
-    "shards_led" Gauge Count Sum(|lane| of(lane, Nodes::primary_shards)), "Shards of which the lane is the primary.";
-    "shards_resting" Gauge Count Sum(|lane| of(lane, Nodes::shards_resting)),
+    "shards_led" Gauge Count Sum(|lane| of(lane, |it| it.primary_shards(lane.stream.is_open()))),
+        "Shards of which the lane is the primary.";
+    "shards_resting" Gauge Count Sum(|lane| of(lane, |it| it.shards_resting(lane.stream.is_open()))),
         "Shards of which the shard table makes the lane the primary, but which it is not serving. Their commands \
          wait.";
     "shards_settling" Gauge Count Sum(|lane| of(lane, Nodes::shards_settling)),
