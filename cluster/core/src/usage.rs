@@ -8,6 +8,10 @@ use crate::rules::{Rule, holds};
 use crate::topology::NODES_MAX;
 use crate::wire::{Malformed, Reader, Wire, fields, write_list};
 
+/// A shortage of memory counts after this many reports, or about five seconds. Nothing can be evicted for a moment during
+/// a failover or a change of the layout.
+const SHORTAGE_REPORTS_MIN: u8 = 20;
+
 /// The memory of one node. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeMemory {
@@ -30,7 +34,7 @@ pub struct NodeMemory {
 
 impl NodeMemory {
     /// Whether the node can evict nothing, and has less than a sixteenth of its room left.
-    pub fn is_running_out(&self) -> bool {
+    fn is_running_out(&self) -> bool {
         self.maxmemory > 0 && !self.evicts && self.room < self.data / 15
     }
 }
@@ -72,10 +76,14 @@ pub struct Usages {
     reports: BTreeMap<NodeId, (Usage, usize)>,
     /// When each node that others report as unreachable was last known to be down.
     down_at_ms: BTreeMap<NodeId, u64>,
+    /// For each node, how many of its last reports in a row said that it is running out of memory.
+    shortages: BTreeMap<NodeId, u8>,
 }
 
 impl Usages {
     pub fn note(&mut self, node: NodeId, usage: Usage, replicas: usize) {
+        let count = self.shortages.entry(node).or_default();
+        *count = if usage.memory.is_running_out() { count.saturating_add(1) } else { 0 };
         self.reports.insert(node, (usage, replicas));
     }
 
@@ -83,6 +91,7 @@ impl Usages {
     /// unreachable for `stale_ms`, which does not count as a broken link.
     pub fn retain(&mut self, is_up: impl Fn(NodeId) -> bool, now_ms: u64, stale_ms: u64) {
         self.reports.retain(|node, _| is_up(*node));
+        self.shortages.retain(|node, _| is_up(*node));
         self.down_at_ms.retain(|_, at_ms| now_ms - *at_ms < stale_ms);
         let unreached = self.reports.values().flat_map(|(usage, _)| &usage.unreached);
         self.down_at_ms.extend(unreached.filter(|node| !is_up(**node)).map(|node| (*node, now_ms)));
@@ -90,6 +99,14 @@ impl Usages {
 
     pub fn memory(&self, node: NodeId) -> Option<NodeMemory> {
         self.reports.get(&node).map(|(usage, _)| usage.memory)
+    }
+
+    /// The nodes that have been nearly full and unable to evict for some time.
+    pub fn running_out(&self) -> impl Iterator<Item = NodeId> {
+        self.shortages
+            .iter()
+            .filter(|(_, count)| **count >= SHORTAGE_REPORTS_MIN)
+            .map(|(node, _)| *node)
     }
 
     /// How many replicas of the mean size fit on a node, with those that it has. None means any number.
@@ -160,6 +177,18 @@ mod tests {
         assert_eq!(capacity, Some(Capacity { bytes: 1000, limited_by: NodeId(2) }));
         let broken = usages.broken_links(|node| node.0 != 4);
         assert_eq!(broken, BTreeSet::from([(NodeId(1), NodeId(2))]));
+    }
+
+    #[test]
+    fn only_a_lasting_shortage_of_memory_counts() {
+        let mut usages = Usages::default();
+        for _ in 0..SHORTAGE_REPORTS_MIN {
+            assert_eq!(usages.running_out().count(), 0);
+            usages.note(NodeId(1), usage(990, 1000, false, &[]), 1);
+        }
+        assert_eq!(usages.running_out().count(), 1);
+        usages.note(NodeId(1), usage(990, 1000, true, &[]), 1);
+        assert_eq!(usages.running_out().count(), 0);
     }
 
     #[test]

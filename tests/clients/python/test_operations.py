@@ -331,6 +331,18 @@ def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
         relays[one].refused = relays[other].refused = None
         assert status(f"--wait={PATIENCE_SECONDS}").startswith("OK: ")
 
+        (leader,) = set(announced) - {one, other}
+        relays[one].refused, relays[leader].refused = servers[leader].process.pid, servers[one].process.pid
+
+        def names_link(host):
+            lines = cluster_command(port, "status", "-h", host).stdout.splitlines()
+            return any(
+                all(it in line for it in ("is broken", announced[one], announced[leader])) for line in lines
+            )
+
+        # A busy machine may have elected another leader.
+        until(lambda: names_link(one) or names_link(leader))
+
 
 def lose_majority(cluster):
     """Leaves two of five voters, of which one has restarted. Returns the survivor's port and the restarted node's."""

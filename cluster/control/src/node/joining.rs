@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Node;
+use super::status::broken_link;
 use crate::disk::NodeRecord;
 use crate::event::Event;
 use crate::transport::{
@@ -31,6 +32,11 @@ const LOOKUP_MAX: Duration = Duration::from_secs(5);
 const SEEK_MS: u64 = 500;
 const SEEK_MAX: usize = 16;
 const ASK_MAX: Duration = Duration::from_secs(1);
+
+/// The link to the Raft leader counts as broken once only other nodes have heard from it for this long, without a pause of
+/// more than `REPORT_GAP_MS_MAX` between their reports.
+const UNANSWERED_MS_MAX: u64 = 5000;
+const REPORT_GAP_MS_MAX: u64 = 4 * SEEK_MS;
 
 /// How long a restarted node looks for another node with a copy of its directory. Its own node port answers only after
 /// the search, so the search usually takes all of this time.
@@ -50,6 +56,8 @@ pub struct Joining {
     sought_at: Option<Millis>,
     /// The Raft leader, as other nodes report it.
     leader: Option<NodeId>,
+    /// The first and the last of the recent reports of that leader, during which it has not answered itself.
+    unanswered: Option<(Millis, Millis)>,
 }
 
 impl Joining {
@@ -62,6 +70,7 @@ impl Joining {
             looks_up: false,
             sought_at: None,
             leader: None,
+            unanswered: None,
         }
     }
 
@@ -72,6 +81,16 @@ impl Joining {
 
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
+    }
+
+    /// Notes that a node has named the Raft leader. Returns for how many milliseconds only others have heard from that.
+    fn note_leader(&mut self, leader: NodeId, named_by: NodeId, now: Millis) -> u64 {
+        let goes_on = self.leader.replace(leader) == Some(leader) && named_by != leader;
+        let recent =
+            self.unanswered.filter(|(_, last)| goes_on && now.since(*last) <= REPORT_GAP_MS_MAX);
+        let first = recent.map_or(now, |(first, _)| first);
+        self.unanswered = Some((first, now));
+        now.since(first)
     }
 }
 
@@ -346,7 +365,14 @@ impl Node {
         if self.links.address_of(leader.node).is_none() {
             self.links.know(leader.node, leader.address);
         }
-        self.joining.leader = Some(leader.node);
+        // The leader takes this node for dead, so only this node can name the link.
+        let (unanswered_ms, table) =
+            (self.joining.note_leader(leader.node, node, clock::now()), self.control.table());
+        if unanswered_ms >= table.failure_timeout().stretch(UNANSWERED_MS_MAX)
+            && !self.hears_leader()
+        {
+            self.shared.warnings.raise(&broken_link((self.me(), leader.node), table));
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::lease::Grants;
 use ringlane_cluster_core::settings::PROTOCOL_OLDEST;
+use ringlane_cluster_core::usage::Usages;
 use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -80,16 +81,10 @@ impl Node {
             whole < total && (is_full(**node) || replicas(**node) >= **most)
         });
         warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
-        let refusing =
-            table.nodes().filter(|(node, _)| memory(*node).is_some_and(|it| it.is_running_out()));
-        warnings.extend(refusing.map(|(node, _)| format!("{} {REFUSES_WRITES}", address(node))));
-        if self.generation.is_some() && !hears_leader && !self.has_caught_up() {
-            warnings.push(NOT_CAUGHT_UP.to_owned());
-        }
+        let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
+        warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
         let old_nodes = self.old_nodes();
-        if self.control.changes_layout() && !old_nodes.is_empty() {
-            warnings.push(AWAITS_UPGRADE.to_owned());
-        }
+        warnings.extend(self.startup_warning(&old_nodes).map(str::to_owned));
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
@@ -115,6 +110,14 @@ impl Node {
         };
         status.health = Some(status.judge());
         status
+    }
+
+    /// Why this node or its new cluster has not begun to serve.
+    fn startup_warning(&self, old_nodes: &[String]) -> Option<&'static str> {
+        if self.generation.is_some() && self.raft_leader().is_none() && !self.has_caught_up() {
+            return Some(NOT_CAUGHT_UP);
+        }
+        (self.control.changes_layout() && !old_nodes.is_empty()).then_some(AWAITS_UPGRADE)
     }
 
     /// The name of the cluster's layout, once that is decided.
