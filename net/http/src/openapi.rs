@@ -1,10 +1,9 @@
 //! Generates `net/http/openapi.json` from the request handlers, and checks that the file is up to date. The server has
 //! that file built in, so release builds do not need the generator.
 
-use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
-use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Type};
+use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{ContentBuilder, Header, Ref, RefOr, ResponseBuilder, Schema};
+use utoipa::openapi::{ContentBuilder, Ref, RefOr, ResponseBuilder, Schema};
 use utoipa::{Modify, OpenApi, ToSchema};
 
 use crate::problem::CONTENT;
@@ -43,7 +42,6 @@ impl Modify for Common {
         let password = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
         document.components.get_or_insert_default().add_security_scheme("password", password);
         only_one_of_each(document);
-        add_read_headers(document);
         let schema = Ref::from_schema_name("Problem");
         let content = ContentBuilder::new().schema(Some(schema)).build();
         let problem = ResponseBuilder::new()
@@ -55,41 +53,6 @@ impl Modify for Common {
             for operation in operations.into_iter().flatten() {
                 let responses = &mut operation.responses.responses;
                 responses.insert("default".to_owned(), problem.clone().into());
-            }
-        }
-    }
-}
-
-/// The request headers of `pool/reads.rs`, each with its pattern and its description.
-const READ_HEADERS: [(&str, &str, &str); 2] = [
-    (
-        "Ringlane-Reads",
-        "^(primary|(replica|causal)( maxlag [1-9][0-9]{0,5})?)?$",
-        "The arguments of CLIENT READS, which choose whether a replica may answer.",
-    ),
-    (
-        "Ringlane-After",
-        "^([0-9a-f]{16}-[0-9a-f]{16}(, ?[0-9a-f]{16}-[0-9a-f]{16})*)?$",
-        "Values of Ringlane-Token from earlier responses. Reads see everything that they stand for.",
-    ),
-];
-
-/// Adds the headers for reads from replicas to the operations on keys.
-fn add_read_headers(document: &mut utoipa::openapi::OpenApi) {
-    let headers = READ_HEADERS.map(|(name, pattern, description)| {
-        let schema = ObjectBuilder::new().schema_type(Type::String).pattern(Some(pattern));
-        let header = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Header);
-        header.description(Some(description)).schema(Some(schema)).build()
-    });
-    let paths = document.paths.paths.iter_mut();
-    for (_, path) in paths.filter(|(name, _)| name.contains("/cache") || name.ends_with("/batch")) {
-        path.parameters.get_or_insert_default().extend(headers.clone());
-        let operations = [&mut path.get, &mut path.put, &mut path.post, &mut path.delete];
-        for response in
-            operations.into_iter().flatten().flat_map(|it| it.responses.responses.values_mut())
-        {
-            if let RefOr::T(response) = response {
-                response.headers.insert("Ringlane-Token".to_owned(), Header::default());
             }
         }
     }
