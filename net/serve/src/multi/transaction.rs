@@ -151,7 +151,7 @@ impl LaneState {
                 return self.reply(id, |reply| reply.null_array());
             }
             self.stats.transactions_executed += 1;
-            return self.run_in_place(id, transaction);
+            return self.run_in_place(id, transaction, slots);
         }
         self.show_transaction(id, &transaction.commands, 0);
         let connection = self.connections.get(id).expect("its command is running");
@@ -215,7 +215,7 @@ impl LaneState {
                 return self.reply(id, |reply| reply.null_array());
             }
             self.stats.transactions_executed += 1;
-            return self.run_in_place(id, transaction);
+            return self.run_in_place(id, transaction, slots);
         }
         self.show_transaction(id, &transaction.commands, 0);
         let connection = self.connections.get(id).expect("its command is running");
@@ -249,7 +249,7 @@ impl LaneState {
 
     /// Runs a transaction in place, the replies straight into the connection's output. All keys are
     /// of this lane, no slot is held, and all commands are on data.
-    fn run_in_place(&mut self, id: ConnectionId, transaction: Transaction) {
+    fn run_in_place(&mut self, id: ConnectionId, transaction: Transaction, watched: &[Slot]) {
         let commands = transaction.commands;
         let connection = self.connections.get(id).expect("its command is running");
         let version = connection.session.version;
@@ -261,7 +261,7 @@ impl LaneState {
         self.visit_as_one(commands.writer(self.lane), true, |state| {
             match state.run_some_in_place(id, &commands) {
                 // The slots of the rest are held before any watcher is notified of the changes so far.
-                Some(next) => state.leave_the_rest(id, commands, next),
+                Some(next) => state.leave_the_rest(id, commands, next, watched),
                 None => state.outbox.recycle(commands),
             }
         });
@@ -297,12 +297,20 @@ impl LaneState {
     /// Offloads the rest of a transaction that has run for as long as a turn may take, or has come
     /// to a command that needs more time. The connection waits for it.
     #[cold]
-    fn leave_the_rest(&mut self, id: ConnectionId, commands: Box<Parcel>, next: usize) {
+    fn leave_the_rest(
+        &mut self,
+        id: ConnectionId,
+        commands: Box<Parcel>,
+        next: usize,
+        watched: &[Slot],
+    ) {
         self.show_transaction(id, &commands, next);
         let connection = self.connections.get(id).expect("its command is running");
         connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::HELPER);
         let sequence = connection.replies.reserve_place();
-        self.begin_offload(Offload::of_rest(self.lane, (id, sequence), commands, next));
+        self.begin_offload(
+            Offload::of_rest(self.lane, (id, sequence), commands, next).watching(watched),
+        );
     }
 
     /// Runs a transaction whose keys are all of this lane. It waits if one of their slots is held.
@@ -332,6 +340,8 @@ impl LaneState {
         if self.nodes.is_some() && !self.is_remote_transaction_at_home(from, &remote_transaction) {
             return self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         }
+        let watched = remote_transaction.watch.map_or(&[][..], |watch| self.watched_keys(watch));
+        let watched: Vec<Slot> = watched.iter().map(|key| key.slot).collect();
         remote_transaction.touched =
             remote_transaction.watch.is_some_and(|watch| self.unwatch(watch));
         if remote_transaction.touched {
@@ -340,7 +350,7 @@ impl LaneState {
         if self.is_spread && self.lacks_memory_for(&remote_transaction.commands) {
             return self.refuse_remote_transaction(from, remote_transaction);
         }
-        self.run_remote_transaction(from, remote_transaction);
+        self.run_remote_transaction(from, remote_transaction, &watched);
     }
 
     /// Whether a command of a transaction needs memory that this node or a replica lacks. In a cluster the lane of the
@@ -379,6 +389,7 @@ impl LaneState {
         &mut self,
         from: LaneId,
         mut remote_transaction: Box<RemoteTransaction>,
+        watched: &[Slot],
     ) {
         let writer = remote_transaction.commands.writer(from);
         let ended = self.visit_as_one(writer, true, |state| {
@@ -386,7 +397,9 @@ impl LaneState {
                 return Some(remote_transaction);
             };
             // Its slots are held before any watcher is notified of the changes so far.
-            state.begin_offload(Offload::of_remote_transaction(from, remote_transaction, next));
+            state.begin_offload(
+                Offload::of_remote_transaction(from, remote_transaction, next).watching(watched),
+            );
             None
         });
         if let Some(remote_transaction) = ended {

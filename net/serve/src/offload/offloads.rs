@@ -85,6 +85,12 @@ impl Offload {
         Self { next, replies, answers, ..offload }
     }
 
+    /// Has a transaction hold the slots of its watched keys too. A later write to one of them could otherwise reach the
+    /// replicas before the transaction.
+    pub fn watching(self, watched: &[Slot]) -> Self {
+        Self { slots: watched.to_vec(), ..self }
+    }
+
     fn new(
         origin: Origin,
         from: LaneId,
@@ -108,6 +114,9 @@ impl Offload {
     /// The slots of all its keys, ascending.
     pub(super) fn find_slots(&self, databases: u8) -> Vec<Slot> {
         let mut set = SlotSet::default();
+        for slot in &self.slots {
+            set.add(*slot);
+        }
         for request in &self.commands.requests {
             match request.only_slot() {
                 Some(slot) => set.add(slot),

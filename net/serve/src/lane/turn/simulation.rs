@@ -123,6 +123,12 @@ fn seeds_that_once_failed_match_the_model() {
     }
 }
 
+/// In this seed, a key is written while a transaction that has watched it runs on a helper thread.
+#[test]
+fn a_write_to_a_watched_key_reaches_the_replica_after_the_transaction() {
+    run_server(1934, None, true).unwrap_or_else(|fault| panic!("{fault}"));
+}
+
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
     for seed in 0..30 {
