@@ -118,11 +118,15 @@ def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_th
         with pytest.raises(redis.ResponseError, match=f"127.0.0.1:{last}"):
             client.config_set("failure-timeout", 5000)
         assert f"127.0.0.1:{last}" in cluster_command(early[0], "layout", "single").stderr
+        for key in range(20):
+            with pytest.raises(redis.ResponseError, match="nodes all run this version"):
+                client.execute_command("CL.THROTTLE", key, 1, 1, 1)
         cluster.stop(last)
         cluster.start(last)
         until(lambda: cluster.status()["protocol"] == 3)
         until(lambda: "the cluster now uses protocol 3" in cluster.servers[early[0]].logged())
         assert client.config_set("failure-timeout", 5000)
+        assert client.execute_command("CL.THROTTLE", "k", 1, 1, 1)[0] == 0
 
     cluster.stop(last)
     shutil.rmtree(cluster.settings["dir"] / f"cluster-{last}")

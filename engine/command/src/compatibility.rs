@@ -42,6 +42,7 @@ const KNOWN: &[(&str, &str)] = &[
     ("bzpopmax", "Redis"),
     ("bzpopmin", "Redis"),
     ("cf.*", "Redis 8.0"),
+    ("cl.throttle", "redis-cell"),
     ("client", "Redis"),
     ("client|after", "Ringlane"),
     ("client|caching", "Redis"),

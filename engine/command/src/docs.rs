@@ -13,7 +13,9 @@ use crate::spec::{CommandSpec, Keys};
 use crate::{CommandError, Context, Reply, introspect, table};
 
 /// Whole numbers, by the names that rows give them.
-const INTEGERS: [&str; 25] = [
+const INTEGERS: [&str; 27] = [
+    "burst",
+    "quantity",
     "cursor",
     "seconds",
     "milliseconds",

@@ -207,8 +207,8 @@ static NAMES: [Folded; COMMAND_COUNT] = {
         let name = COMMANDS[at].name.as_bytes();
         let mut byte = 0;
         while byte < name.len() {
-            // Folding is exact for letters alone; of `_`, only an unprintable byte is not told apart.
-            assert!(name[byte].is_ascii_lowercase() || name[byte] == b'_');
+            // Folding is exact for letters alone; of `_` and `.`, only an unprintable byte is not told apart.
+            assert!(name[byte].is_ascii_lowercase() || matches!(name[byte], b'_' | b'.'));
             byte += 1;
         }
         names[at] = Folded::of(name).expect("1 to 24 letters");

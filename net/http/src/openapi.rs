@@ -25,7 +25,7 @@ pub struct Problem {
 #[openapi(
     info(title = "Ringlane", description = "Ringlane's HTTP API. It also accepts any Redis command: see docs/http.md."),
     paths(
-        cache::get, cache::put, cache::delete, cache::increment, cache::read, cache::write, cache::batch,
+        cache::get, cache::put, cache::delete, cache::increment, cache::read, cache::write, cache::batch, cache::throttle,
         cluster::status, health::health, health::ready, observe::metrics::page, observe::page, observe::alerts
     ),
     components(schemas(Problem)),

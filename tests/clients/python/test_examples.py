@@ -1,4 +1,4 @@
-"""Runs the examples in the README, docs/clients.md and docs/http.md, changing only their ports."""
+"""Runs the examples in the README and the manual, changing only their ports."""
 
 import os
 import re
@@ -17,6 +17,7 @@ def blocks(page):
 # Blocks that call scripts/ build, start or test the project, so they cannot run inside a test.
 README = [(kind, text) for kind, text in blocks("README.md") if not text.startswith("scripts/")]
 CLIENTS = blocks("docs/clients.md")
+CACHING = blocks("docs/caching.md")
 
 
 @pytest.fixture(scope="module")
@@ -30,9 +31,10 @@ def test_the_pages_have_their_examples():
     assert [kind for kind, _ in CLIENTS] == ["sh", "python", "js", "python", "python", "python"]
 
 
-@pytest.mark.parametrize(("kind", "text"), README + CLIENTS)
+@pytest.mark.parametrize(("kind", "text"), README + CLIENTS + CACHING)
 def test_an_example(server, kind, text, tmp_path):
     is_cli_tour = (kind, text) == CLIENTS[0]
+    is_rate_limit = (kind, text) in CACHING
     text = text.replace("6379", str(server.port)).replace("7379", str(server.lane_ports[0]))
     command = {"sh": ["bash", "-euo", "pipefail"], "python": [sys.executable], "js": ["node"]}[kind]
     # Node looks for packages beside the file.
@@ -51,7 +53,9 @@ def test_an_example(server, kind, text, tmp_path):
     if is_cli_tour:
         assert "lane0:" in done.stdout
         assert "[OK] All 16384 slots covered." in done.stdout
-    if kind == "js":
+    if is_rate_limit:
+        assert done.stdout == "0 15\n"
+    elif kind == "js":
         assert done.stdout == "Ada\n"
 
 

@@ -8,9 +8,16 @@ from server import Server
 
 # Cases of each path: some seconds for all of them.
 EXAMPLES = 20
+# A valid request may be over its rate limit.
+CONFIGURATION = """
+[[operations]]
+include-path = "/api/v1/throttle/{key}"
+checks.positive_data_acceptance.expected-statuses = ["200", "401", "409", "429"]
+"""
 
 
 def test_the_server_does_what_its_description_says(tmp_path):
+    (tmp_path / "schemathesis.toml").write_text(CONFIGURATION)
     with Server(requirepass="token") as server:
         program = pathlib.Path(sys.executable).with_name("schemathesis")
         command = [program, "run", f"{server.url}/openapi.json", "--header", "Authorization: Bearer token"]

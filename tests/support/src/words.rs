@@ -228,7 +228,8 @@ impl Words {
                 let hash = if spec.name.contains("field") { hash } else { "" };
                 return format!("{hash}{}", self.random.u16(..200));
             }
-            "count" | "length" | "matches" | "limit" | "entries-read" | "entries-added" => {
+            "burst" | "quantity" | "count" | "length" | "matches" | "limit" | "entries-read"
+            | "entries-added" => {
                 return self.random.i8(-2..12).to_string();
             }
             _ => return self.random.i8(-6..14).to_string(),

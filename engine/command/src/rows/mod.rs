@@ -30,6 +30,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     crate::hyperloglog::rows::HYPERLOGLOGS,
     crate::geo::rows::GEO,
     crate::script::rows::SCRIPTING,
+    crate::caching::rows::CACHING,
     transactions::TRANSACTIONS,
     pubsub::PUBSUB,
     server::SERVER,

@@ -270,6 +270,8 @@ fn answers_are_those_of_redis() {
             .filter(|spec| !OF_THEIR_OWN.contains(&spec.group))
             .map(|spec| spec.name)
             .filter(|name| !left_out.contains(name))
+            // Neither peer has this one.
+            .filter(|name| *name != "cl.throttle")
             .collect();
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);

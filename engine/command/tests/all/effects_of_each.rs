@@ -29,6 +29,7 @@ const LINES: &[(&str, &str)] = &[
     ("SET s 5 PX 500", "INCRBYFLOAT s 0.5"),
     ("SET s 5 PX 500", "INCREX s BYINT 7 PERSIST"),
     ("SET s 5", "INCREX s BYFLOAT 0.5 EX 5"),
+    ("CL.THROTTLE s 5 1 60", "CL.THROTTLE s 5 1 60 2"),
     ("SET s 5 PX 500", "INCREX s UBOUND 3 SATURATE PX 700 ENX"),
     ("SET a 1 PX 500", "MSET a 2 b 3"),
     ("SET a 1 PX 500", "MSETEX 2 a 2 b 3 KEEPTTL"),

@@ -29,3 +29,4 @@ mod sort;
 mod sorted;
 mod streams;
 mod strings;
+mod throttle;

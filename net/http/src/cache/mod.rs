@@ -8,6 +8,7 @@ mod methods;
 mod numbers;
 mod operation;
 mod representation;
+mod throttle;
 mod value;
 mod versioned;
 
@@ -23,6 +24,8 @@ use crate::state::State;
 
 #[cfg(test)]
 pub use batch::__path_batch;
+#[cfg(test)]
+pub use throttle::__path_throttle;
 #[cfg(test)]
 pub use value::{__path_delete, __path_get, __path_increment, __path_put};
 #[cfg(test)]
@@ -59,4 +62,9 @@ pub fn routes() -> Router<Arc<State>> {
         .route("/api/v1/cache", post(versioned::write))
         .route("/api/v1/cache/{*key}", get(versioned::read))
         .route("/api/v1/batch", post(batch::batch))
+        .route(
+            "/api/v1/throttle/",
+            any(async || Problem::bad("the URL has no key: add one after /api/v1/throttle/")),
+        )
+        .route("/api/v1/throttle/{*key}", post(throttle::throttle))
 }

@@ -260,7 +260,7 @@ pub fn results(answers: &Answers, places: std::ops::Range<usize>) -> Result<Vec<
     Err(unexpected())
 }
 
-fn unexpected() -> Problem {
+pub fn unexpected() -> Problem {
     Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "a command returned an unexpected reply")
 }
 

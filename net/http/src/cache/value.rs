@@ -5,6 +5,7 @@ use axum::http::header::{CONTENT_TYPE, ETAG, VARY};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::body::{self, Held};
@@ -23,8 +24,8 @@ const PREFIX: &str = "/cache/";
 const INCREMENT: &str = "/increment";
 
 /// Parses the query string.
-fn options(uri: &Uri) -> Result<Options, Problem> {
-    let read = axum::extract::Query::<Options>::try_from_uri(uri);
+pub fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
+    let read = axum::extract::Query::<T>::try_from_uri(uri);
     read.map(|query| query.0).map_err(|error| {
         let text = error.body_text();
         let what = text.rsplit_once("query string: ").map_or(&*text, |(_, what)| what);
@@ -43,7 +44,7 @@ pub fn is_increment(uri: &Uri) -> bool {
 /// # Errors
 /// The URL is malformed, or it sets an expiry and the request may only read.
 pub fn target_of_read(request: &Parts, prefix: &str) -> Result<Target, Problem> {
-    let (key, options) = (key_of(&request.uri, prefix)?, options(&request.uri)?);
+    let (key, options) = (key_of(&request.uri, prefix)?, query::<Options>(&request.uri)?);
     if options.ttl.is_some() {
         request.extensions.get().copied().unwrap_or(Permission::ReadOnly).check_write()?;
     }
@@ -52,7 +53,7 @@ pub fn target_of_read(request: &Parts, prefix: &str) -> Result<Target, Problem> 
 
 /// The target of a request that changes `/cache/{key}`.
 pub fn target_of_write(request: &Parts) -> Result<Target, Problem> {
-    let (key, options) = (key_of(&request.uri, PREFIX)?, options(&request.uri)?);
+    let (key, options) = (key_of(&request.uri, PREFIX)?, query::<Options>(&request.uri)?);
     Ok(Target { key, options, preconditions: Preconditions::of_write(&request.headers)? })
 }
 

@@ -12,6 +12,7 @@ use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::options_of;
+use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
 use crate::io::clock;
@@ -210,6 +211,7 @@ impl LaneState {
         while let rest @ [command, ..] = &batch.commands[next..]
             && command.source == source
             && let Some(spec) = command.plain()
+            && !awaits_upgrade(client.spread, spec)
         {
             course.fetch_ahead(client.store, next);
             let Alike { done, here, end } =

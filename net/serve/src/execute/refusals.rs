@@ -14,6 +14,7 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::shared::LaneLine;
+use crate::nodes::state::Nodes;
 
 const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in other slots: use \
     the sorted key's hash tag in each pattern. Or lift this limit with \
@@ -21,6 +22,9 @@ const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in ot
 const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all nodes and cannot be \
     part of a transaction: send them before MULTI or after EXEC. Or lift this limit with \
     `ringlane cluster layout single`";
+const NOT_UPGRADED: &str = "TRYAGAIN This command needs a cluster whose nodes all run this version or a later one: see \
+     `ringlane cluster status`";
+
 /// The error on a lane port for keys of several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The same error on the main port of a cluster, whose clients may not know about slots.
@@ -80,7 +84,11 @@ impl LaneState {
     pub fn is_at_right_port(&mut self, call: &Call<'_>) -> bool {
         let Call { connection: id, spec, target, routed, .. } = *call;
         let Some(routed) = routed else { return false };
-        if target != Target::Here || spec.keys != Keys::First || spec.formed_keys.is_some() {
+        if target != Target::Here
+            || spec.keys != Keys::First
+            || spec.formed_keys.is_some()
+            || awaits_upgrade(self.nodes.as_deref(), spec)
+        {
             return false;
         }
         self.note_written(id, spec, std::iter::once(routed.slot));
@@ -88,7 +96,7 @@ impl LaneState {
     }
 
     /// Returns the error for keys that this port does not accept: keys of several slots or, on a lane port, of another
-    /// lane.
+    /// lane. It also refuses commands that some nodes do not know.
     #[cold]
     pub fn wrong_port(
         &mut self,
@@ -102,6 +110,9 @@ impl LaneState {
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
         if self.is_spread {
+            if awaits_upgrade(self.nodes.as_deref(), spec) {
+                return Some(CommandError::Fixed(NOT_UPGRADED));
+            }
             let words = args.from(0);
             if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
                 self.stats.cross_slots += 1;
@@ -160,6 +171,12 @@ impl LaneState {
         self.stats.moved += 1;
         Some(CommandError::Text(format!("MOVED {} {address}", slot.number())))
     }
+}
+
+/// Whether a command could reach a node of protocol 2 that does not know it.
+#[inline]
+pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
+    nodes.is_some_and(|nodes| spec.flags.contains(Flags::NEEDS_UPGRADE) && !nodes.is_upgraded())
 }
 
 /// Why a subscribed connection in RESP2, or a monitor, may not run this command; None if it may.

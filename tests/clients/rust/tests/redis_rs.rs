@@ -196,3 +196,22 @@ fn transactions_waiting_channels_and_scripts() {
         assert_eq!(error.code(), Some("NOSCRIPT"));
     }
 }
+
+#[test]
+fn a_client_of_redis_cell_applies_a_rate_limit() {
+    use redis_cell_rs::{Cmd, Key, Policy, Verdict};
+
+    let server = Server::start();
+    let (key, policy) = (Key::pair("ada", "/search"), Policy::from_tokens_per_day(1).max_burst(1));
+    let verdicts = ["", "?protocol=resp3", ""].map(|query| {
+        let command = redis::Cmd::from(Cmd::new(&key, &policy));
+        command.query::<Verdict>(&mut connect(&server, query)).expect("a verdict")
+    });
+    let [Verdict::Allowed(first), Verdict::Allowed(second), Verdict::Blocked(third)] = &verdicts
+    else {
+        panic!("{verdicts:?}");
+    };
+    assert_eq!((first.total, first.remaining, first.reset_after), (2, 1, 86_400));
+    assert_eq!(second.remaining, 0);
+    assert_eq!(third.reset_after - third.retry_after, 86_400);
+}

@@ -220,6 +220,8 @@ impl Both {
 fn rows() -> impl Iterator<Item = (&'static CommandSpec, Vec<grammar::Node>)> {
     table::all_with_subcommands()
         .filter(|spec| matches!(spec.run, Run::Store(_)) && spec.name != LEFT_OUT)
+        // It stores the time of its own server.
+        .filter(|spec| spec.name != "cl.throttle")
         .map(|spec| (spec, grammar::parse(spec.arguments)))
 }
 
