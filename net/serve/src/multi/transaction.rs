@@ -340,7 +340,7 @@ impl LaneState {
         if self.nodes.is_some() && !self.is_remote_transaction_at_home(from, &remote_transaction) {
             return self.turn_away(from, Work::RemoteTransaction(remote_transaction));
         }
-        let watched = remote_transaction.watch.map_or(&[][..], |watch| self.watched_keys(watch));
+        let watched = remote_transaction.watch.map_or(&[][..], |watch| self.watches.keys_of(watch));
         let watched: Vec<Slot> = watched.iter().map(|key| key.slot).collect();
         remote_transaction.touched =
             remote_transaction.watch.is_some_and(|watch| self.unwatch(watch));

@@ -61,6 +61,11 @@ impl Watches {
         such.map(|(id, _)| *id).collect()
     }
 
+    /// The keys of this lane that the client watches.
+    pub fn keys_of(&self, id: WatchId) -> &[OwnedKey] {
+        self.by_client.get(&id).map_or(&[], |marks| &marks.keys)
+    }
+
     /// How many keys are watched.
     pub fn keys(&self) -> usize {
         self.by_key.len()

@@ -2,7 +2,6 @@
 //! key has been touched since. The client's session records which lanes have marks, and EXEC acts on the result.
 
 use ringlane_base::{Database, LaneId};
-use ringlane_store::OwnedKey;
 
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -41,11 +40,6 @@ impl LaneState {
         {
             connection.session.watch_touched = true;
         }
-    }
-
-    /// The keys of this lane that the client watches.
-    pub fn watched_keys(&self, id: WatchId) -> &[OwnedKey] {
-        self.watches.by_client.get(&id).map_or(&[], |marks| &marks.keys)
     }
 
     /// Whether a key that the client watches on this lane has been touched. A key that has expired

@@ -237,7 +237,7 @@ impl LaneState {
             }
             Waiter::RemoteTransaction(_, remote_transaction) => {
                 let watched =
-                    remote_transaction.watch.map_or(&[][..], |watch| self.watched_keys(watch));
+                    remote_transaction.watch.map_or(&[][..], |watch| self.watches.keys_of(watch));
                 let closed = watched.iter().map(|key| key.slot).find(is_closed);
                 closed.or_else(|| self.held_slot(&remote_transaction.commands))
             }
