@@ -142,8 +142,7 @@ fn unknown_subcommand(container: &CommandSpec, name: &[u8]) -> CommandError {
 }
 
 /// A command's name of 1 to 24 bytes in a form that compares in a few instructions: its first and
-/// last bytes, overlapping, and what is between them, each with the bit set that makes a capital
-/// letter small.
+/// last bytes, overlapping, and what is between them, all in lower case.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Folded {
     head: u64,
@@ -153,7 +152,11 @@ struct Folded {
     len: u8,
 }
 
-const FOLD: u64 = 0x2020_2020_2020_2020;
+/// Makes capital letters small. Bytes below 64, such as a dot, stay as they are.
+#[inline]
+const fn fold(bytes: u64) -> u64 {
+    bytes | (bytes & 0x4040_4040_4040_4040) >> 1
+}
 
 impl Folded {
     /// None for an empty name and for one that is longer than any command's.
@@ -183,7 +186,7 @@ impl Folded {
         } else {
             return None;
         };
-        Some(Self { head: head | FOLD, middle: middle | FOLD, tail: tail | FOLD, len: len as u8 })
+        Some(Self { head: fold(head), middle: fold(middle), tail: fold(tail), len: len as u8 })
     }
 
     /// Where the name's probe of the index begins.
@@ -207,7 +210,7 @@ static NAMES: [Folded; COMMAND_COUNT] = {
         let name = COMMANDS[at].name.as_bytes();
         let mut byte = 0;
         while byte < name.len() {
-            // Folding is exact for letters alone; of `_` and `.`, only an unprintable byte is not told apart.
+            // Folding is exact for letters and dots; of `_`, only an unprintable byte is not told apart.
             assert!(name[byte].is_ascii_lowercase() || matches!(name[byte], b'_' | b'.'));
             byte += 1;
         }
