@@ -181,8 +181,11 @@ fn a_blocked_client_that_leaves_behind_a_long_pipeline_takes_nothing() {
         let (mut producer, mut worker) = (server.client(), server.client());
         worker.send(&[encode(&["BLPOP", "jobs", "0"]), b"PING\r\n".repeat(4_000_000)].concat());
         drop(worker);
-        while !producer.say("INFO clients").contains("connected_clients:1\r\n") {
-            std::thread::yield_now();
+        // The lane of the key learns of the disconnection after the lane of the client.
+        for line in ["connected_clients:1\r\n", "blocked_clients:0\r\n"] {
+            while !producer.say("INFO clients").contains(line) {
+                std::thread::yield_now();
+            }
         }
         assert_eq!(producer.say("RPUSH jobs job"), ":1\r\n");
         assert_eq!(producer.say("LLEN jobs"), ":1\r\n");
