@@ -218,3 +218,34 @@ fn one_pipeline_may_take_the_buffer_memory_of_all_lanes() {
         (0..ECHOES).for_each(|_| assert_eq!(client.reply_bytes().len(), 10_010));
     }
 }
+
+#[test]
+fn the_input_of_tracking_clients_stays_in_order() {
+    let server = Running::with(3, &[]);
+    let value = "INCR marker\r\n".repeat(5000);
+    std::thread::scope(|scope| {
+        for number in 0..5 {
+            let (mut client, value) = (server.client(), &value);
+            scope.spawn(move || {
+                assert_eq!(client.say("CLIENT TRACKING ON"), "+OK\r\n");
+                for round in 0..100 {
+                    let [a, b, c] =
+                        [0, 1, 2].map(|step| format!("k{}", (number + round + step) % 6));
+                    client.send(
+                        &[
+                            encode(&["MSET", &a, "1", &b, "1"]),
+                            encode(&["SET", &c, value]),
+                            encode(&["EXISTS", &a]),
+                        ]
+                        .concat()
+                        .repeat(3),
+                    );
+                    for reply in ["+OK\r\n", "+OK\r\n", ":1\r\n"].repeat(3) {
+                        assert_eq!(client.reply_bytes(), reply.as_bytes());
+                    }
+                }
+            });
+        }
+    });
+    assert_eq!(server.client().say("EXISTS marker"), ":0\r\n");
+}

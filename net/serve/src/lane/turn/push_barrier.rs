@@ -146,11 +146,13 @@ impl Lane {
                 return;
             }
             push_barrier.look = None;
+            // Input that has passed before may be of the same connections, and must stay ahead.
+            let passed = self.arrivals.iter().take_while(|it| it.has_passed_barrier).count();
             while let Some(arrival) = push_barrier.looked_for.pop_back() {
                 if let Some(connection) = self.state.connections.get(arrival.connection) {
                     connection.input.arrivals_waiting -= 1;
                 }
-                self.arrivals.push_front(Arrival { has_passed_barrier: true, ..arrival });
+                self.arrivals.insert(passed, Arrival { has_passed_barrier: true, ..arrival });
             }
         }
     }

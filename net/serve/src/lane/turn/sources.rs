@@ -104,7 +104,8 @@ impl Lane {
                     || !connection.input.parser.is_idle())
             {
                 connection.waits_for.insert(WaitsFor::MEMORY);
-                self.deferred.arrivals.push_back(arrival);
+                // If its client begins to receive pushes, this must not wait behind later input.
+                self.deferred.arrivals.push_back(Arrival { has_passed_barrier: true, ..arrival });
                 continue;
             }
             self.state.client_memory.tell(connection);
