@@ -1,5 +1,5 @@
 //! This module parses the command line. Each setting is an option, and is parsed as Redis parses it: everything up to
-//! the next option is its value. clap prints the help and parses `import`, `cluster`, `top` and `manual`.
+//! the next option is its value. clap prints the help and parses `import`, `cluster`, `top`, `warm` and `manual`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -15,6 +15,8 @@ use crate::manual::Manual;
 use crate::ping::Ping;
 use crate::top::arguments as top;
 use crate::top::command::Top;
+use crate::warm::arguments as warm;
+use crate::warm::command::Warm;
 
 const REFERENCE: &str = "print-settings-reference";
 const CONFIG: &str = "config";
@@ -25,10 +27,11 @@ const PING: &str = "ping";
 const READY: &str = "ready";
 const HOST: &str = "host";
 const TOP: &str = "top";
+const WARM: &str = "warm";
 const MANUAL: &str = "manual";
 const DIRECTORY: &str = "directory";
 /// Subcommands that take no settings.
-const COMMANDS: [&str; 4] = [IMPORT, CLUSTER, TOP, MANUAL];
+const COMMANDS: [&str; 5] = [IMPORT, CLUSTER, TOP, WARM, MANUAL];
 
 const AFTER_HELP: &str = "\
 Every option is also an environment variable (RINGLANE_MAXMEMORY_POLICY for --maxmemory-policy) and \
@@ -48,6 +51,7 @@ Examples:
   ringlane cluster status                         show the health of the cluster
   ringlane top                                    show live statistics
   ringlane ping --ready                           check that the server is ready for clients
+  ringlane warm keys.txt                          load the listed keys from their origins
   ringlane import --from redis://old-host:6379    copy the keys of a running Redis or Valkey to this server";
 
 /// What the command line asks for.
@@ -60,6 +64,8 @@ pub enum Request {
     Ask(Asking),
     /// Show what a server is doing.
     Top(Top),
+    /// Load keys from their origins.
+    Warm(Warm),
     /// Write the pages of the manual.
     Write(Box<Manual>),
     /// Check the health of the server that has these settings.
@@ -279,6 +285,7 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
     Ok(match matches.subcommand() {
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
         Some((TOP, matches)) => Request::Top(top::read(matches)),
+        Some((WARM, matches)) => Request::Warm(warm::read(matches)),
         Some((MANUAL, matches)) => {
             let directory = matches.get_one::<PathBuf>(DIRECTORY).expect("it is required").clone();
             Request::Write(Box::new(Manual { command: command(), directory }))
@@ -317,6 +324,7 @@ fn command() -> Command {
         .subcommand(import_command())
         .subcommand(cluster::command(CLUSTER))
         .subcommand(top::command(TOP))
+        .subcommand(warm::command(WARM))
         .subcommand(ping_command())
         .subcommand(manual_command());
     for group in Group::ALL {
@@ -368,7 +376,8 @@ fn import_command() -> Command {
     Command::new(IMPORT)
         .about("Copy every key of a running Redis, Valkey or Ringlane into another server")
         .after_help(
-            "Keys keep their expiry. Writes to the source during the import may be missed. To avoid \
+            "Keys keep their expiry. Between Ringlane servers they also keep their tags and sliding expiry, and \
+             versioned keys get a new version. Writes to the source during the import may be missed. To avoid \
              that, point the application at the new server first, and import with --keep-existing so \
              that its new writes are kept.\n\nFunctions are not copied. Use FUNCTION DUMP on the source \
              and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
@@ -503,6 +512,7 @@ mod tests {
             Ok(Request::Import(import)) => format!("{import:?}"),
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
             Ok(Request::Top(top)) => format!("{top:?}"),
+            Ok(Request::Warm(warm)) => format!("{} {:?}", warm.endpoint, warm.file),
             Err(line) => format!("! {line}"),
         }
     }
@@ -566,6 +576,7 @@ mod tests {
                 "a.toml b.toml",
                 "! unexpected argument 'b.toml': only one settings file can be given",
             ),
+            ("warm -h cache2 -p 1 -", "cache2:1 None"),
             ("import", "! --from <URL> is required; see `ringlane import --help`"),
             (
                 "import redis://old-host",

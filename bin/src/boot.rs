@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_base::HashSeed;
 use ringlane_http::{Http, HttpListeners};
+use ringlane_origin::Origins;
 use ringlane_serve::Server;
 use ringlane_settings::Settings;
 
@@ -32,6 +33,7 @@ pub fn serve(
     let start = settings.start();
     ringlane_serve::rename_commands(start.renames.as_slice())
         .map_err(|error| format!("rename-command: {error}"))?;
+    let origins = Origins::new(start.origins)?;
     log_ineffective_settings(settings);
     limits::check_machine(settings)?;
     limits::raise(settings, start.lanes)?;
@@ -46,7 +48,8 @@ pub fn serve(
         None => HttpListeners::none(),
     };
     let (server, node) = start_server(settings)?;
-    if let Err(reason) = sentinel::start(settings, &server) {
+    let started = origins.start(settings, server.lanes());
+    if let Err(reason) = started.and_then(|()| sentinel::start(settings, &server)) {
         end(server);
         return Err(reason);
     }

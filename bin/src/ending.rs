@@ -59,7 +59,7 @@ impl SignalHandler {
         );
         self.stopper.stop();
         // The main thread exits as soon as the connections are drained.
-        self.wait(Instant::now() + STOP_MAX, || false);
+        self.wait(Instant::now() + STOP_MAX + self.stopper.outbox_wait(), || false);
         tracing::warn!("some connections did not drain in time");
         self.pidfile.remove();
         process::exit(i32::from(self.node.as_ref().is_some_and(|node| node.failure().is_some())));

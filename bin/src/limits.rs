@@ -29,7 +29,8 @@ const FILES_NEEDED_PER_LANE: u64 = 10;
 pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     let links = settings.start().cluster.map_or(0, |it| files_for_links(it.join.len(), lanes));
     let sentinel = settings.start().sentinel.map_or(0, |_| crate::sentinel::connections_max());
-    let own = FILES_RESERVED + FILES_PER_LANE * lanes as u64 + links + sentinel;
+    let origins: u64 = settings.start().origins.iter().map(|it| it.connections as u64 + 1).sum();
+    let own = FILES_RESERVED + FILES_PER_LANE * lanes as u64 + links + sentinel + origins;
     let wanted = settings.live().maxclients as u64 + own;
     let has_http = settings.start().http.is_some();
     let http = if has_http { settings.live().http.connections_max as u64 } else { 0 };

@@ -85,7 +85,9 @@ fn filter(level: LogLevel) -> Targets {
         LogLevel::Warning => LevelFilter::WARN,
         LogLevel::Nothing => LevelFilter::OFF,
     };
-    Targets::new().with_default(level).with_target("openraft", LevelFilter::OFF)
+    // The clients of origins would log statements and their parameters.
+    let silent = ["openraft", "tokio_postgres", "hyper_util"].map(|it| (it, LevelFilter::OFF));
+    Targets::new().with_default(level).with_targets(silent)
 }
 
 /// Installs the logger of the process; it follows `loglevel` from now on. The error names the file.

@@ -22,6 +22,7 @@ mod sentinel;
 mod signals;
 mod systemd;
 mod top;
+mod warm;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,7 @@ fn run() -> Result<(), String> {
             print!("{}", top.run()?);
             return Ok(());
         }
+        Request::Warm(warm) => return warm.run(),
         Request::Write(manual) => return manual.write(),
         Request::Ping(ping, given) => {
             print!("{}", ping.run(&load(&sources(given)?)?)?);

@@ -42,7 +42,7 @@ stage_simulation() {
     "$target/$profile/ringlane-cluster-sim" --operations --seeds $((simulation_seeds / 10)) --from "$from" &&
         pass "$((simulation_seeds / 10)) simulated operations from seed $from" || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
-    RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::the_ || code=1
+    RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_} || code=1
     return $code
 }
 

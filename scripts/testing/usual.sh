@@ -70,6 +70,7 @@ stage_epoll() {
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
     stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
+        --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code
@@ -82,6 +83,8 @@ stage_python() {
     php -m | grep -qx redis || need no-such-command:php-redis
     [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
     need sidekiq:ruby-sidekiq
+    # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
     # One example in docs/clients.md is for Node.
     from_npm tests/clients/node && with_python_clients tests/clients/python "$@"
 }

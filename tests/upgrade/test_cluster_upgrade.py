@@ -6,17 +6,44 @@ import itertools
 import shutil
 import threading
 import time
+from urllib.request import Request, urlopen
 
 import pytest
 import redis
 
 from cluster import until
-from nodes import Cluster, cluster_command, connect
+from nodes import PASSWORD, Cluster, cluster_command, connect
 from samples import content, fill
 from server import BINARY
 
 # Each client has this many writes acknowledged by every mix of old and new nodes.
 WRITES_PER_STEP = 200
+# The commands and options that need protocol 3, in an order in which they succeed.
+NEW_COMMANDS = [
+    "CL.THROTTLE KEY 1 1 1",
+    "SET KEY v VERSIONED",
+    "SET KEY v IFVERSION 0",
+    "SET KEY v EX 1000 SLIDING",
+    "SET KEY v TAGS 1 t",
+    "RESTORE KEY 0 DUMP REPLACE VERSIONED",
+    "RESTORE KEY 1000 DUMP REPLACE SLIDING 1000",
+    "RESTORE KEY 0 DUMP REPLACE TAGS 1 t",
+    "DELEX KEY IFVERSION 1",
+    "META KEY",
+    "TAG.ADD KEY u",
+    "CLASS SET c c:",
+    "INVALIDATE CLASS c",
+    "CLASS DEL c",
+    "INVALIDATE TAGS t",
+    "INVALIDATE KEYS KEY",
+    "INVALIDATE MATCH KEY",
+    "LEASE.GET KEY 1000",
+    "LEASE.SET KEY 1 v",
+    "LEASE.END KEY 1",
+    "LOCK KEY 1000",
+    "LOCK.RENEW KEY 1 1000",
+    "UNLOCK KEY 1",
+]
 
 
 @pytest.fixture
@@ -56,6 +83,10 @@ def load(ports):
 def wait_for_more_writes(acknowledged):
     wanted = [(keys, len(keys) + WRITES_PER_STEP) for keys in acknowledged]
     until(lambda: all(len(keys) >= count for keys, count in wanted))
+
+
+def new_commands(key, dump):
+    return [[{"KEY": key, "DUMP": dump}.get(word, word) for word in line.split()] for line in NEW_COMMANDS]
 
 
 def node_ids(status):
@@ -118,15 +149,35 @@ def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_th
         with pytest.raises(redis.ResponseError, match=f"127.0.0.1:{last}"):
             client.config_set("failure-timeout", 5000)
         assert f"127.0.0.1:{last}" in cluster_command(early[0], "layout", "single").stderr
+        client.set("old", "v")
+        dump = client.dump("old")
         for key in range(20):
-            with pytest.raises(redis.ResponseError, match="nodes all run this version"):
-                client.execute_command("CL.THROTTLE", key, 1, 1, 1)
+            for words in new_commands(key, dump):
+                if words[0] == "DELEX":
+                    words[1] = "old"
+                # An old primary refuses the options that it does not know.
+                with pytest.raises(redis.ResponseError, match=r"nodes all run this|syntax|Invalid condition"):
+                    client.execute_command(*words)
+        assert client.keys() == [b"old"]
+        for key in range(20):
+            http = cluster.servers[early[0]].url
+            headers = {"Authorization": f"Bearer {PASSWORD}"}
+            urlopen(Request(f"{http}/cache/{key}", b"v", headers, method="PUT")).close()
+            with urlopen(Request(f"{http}/api/v1/cache/{key}", headers=headers)) as response:
+                assert b'"value":"v"' in response.read()
         cluster.stop(last)
         cluster.start(last)
         until(lambda: cluster.status()["protocol"] == 3)
         until(lambda: "the cluster now uses protocol 3" in cluster.servers[early[0]].logged())
         assert client.config_set("failure-timeout", 5000)
         assert client.execute_command("CL.THROTTLE", "k", 1, 1, 1)[0] == 0
+        for port in cluster.ports:
+            cluster.wait_until_replicated(port)
+        for words in new_commands("new", dump):
+            client.execute_command(*words)
+        assert client.execute_command("TAG.ADD", "old", "t") == 1
+        client.execute_command("INVALIDATE", "TAGS", "t")
+        assert client.get("old") is None
 
     cluster.stop(last)
     shutil.rmtree(cluster.settings["dir"] / f"cluster-{last}")

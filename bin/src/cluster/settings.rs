@@ -1,10 +1,12 @@
-//! This module presents the server's settings as the control plane sees them: passwords, timeouts, and the hash seed of
-//! a new cluster.
+//! This module presents the server's settings as the control plane sees them: passwords, timeouts, classes, and the
+//! hash seed of a new cluster.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ringlane_cluster_control::{FailureTimeout, Layout, LiveOptions, Setting, Timeouts};
 use ringlane_settings::{Id, LiveSettings, ROWS, Secret, Settings};
+use ringlane_store::Classes;
 use sha2::{Digest, Sha256};
 
 #[derive(Debug)]
@@ -12,13 +14,18 @@ pub struct NodeSettings {
     settings: Arc<Settings>,
     /// The passwords that were set last, kept if other machines can reach the node port, so that it always needs one.
     last: Option<Mutex<Vec<Secret>>>,
+    /// The classes that the node was started with. The cluster's replace them in `settings`.
+    classes: Classes,
+    encoded_classes: Option<Arc<[u8]>>,
 }
 
 impl NodeSettings {
     pub fn new(settings: Arc<Settings>) -> Self {
         let is_open = settings.start().bind.iter().any(|it| !it.address.is_loopback());
         let last = is_open.then(|| Mutex::new(passwords(&settings.live())));
-        Self { settings, last }
+        let classes = settings.live().classes.clone();
+        let encoded_classes = (!classes.all().is_empty()).then(|| classes.encode().into());
+        Self { settings, last, classes, encoded_classes }
     }
 }
 
@@ -45,6 +52,23 @@ impl LiveOptions for NodeSettings {
             failure: failure.expect("the setting has the same range"),
             forget_after_seconds: live.forget_after_seconds,
         }
+    }
+
+    fn configured_classes(&self) -> Option<Arc<[u8]>> {
+        self.encoded_classes.clone()
+    }
+
+    fn differing_classes(&self, cluster: &[u8]) -> Vec<String> {
+        if self.classes.all().is_empty() {
+            return Vec::new();
+        }
+        let (own, cluster) = (&self.classes, Classes::decode(cluster).unwrap_or_default());
+        let names: BTreeSet<String> =
+            own.all().iter().chain(cluster.all()).map(|class| class.name().to_owned()).collect();
+        names
+            .into_iter()
+            .filter(|name| own.named(name.as_bytes()) != cluster.named(name.as_bytes()))
+            .collect()
     }
 
     fn adopt_layout(&self, layout: Layout) {
@@ -82,6 +106,7 @@ pub fn derived_hash_seed(live: &LiveSettings) -> u64 {
 #[cfg(test)]
 mod tests {
     use ringlane_settings::{Machine, Sources};
+    use ringlane_store::Class;
 
     use super::*;
 
@@ -90,6 +115,28 @@ mod tests {
         let all = arguments.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
         let sources = Sources { arguments: all.collect(), ..Sources::default() };
         Arc::new(Settings::load(machine, &sources).unwrap())
+    }
+
+    #[test]
+    fn the_classes_of_the_start_are_compared_by_name() {
+        let classes = |lines: [&str; 3]| {
+            let parsed =
+                lines.map(|line| Class::parse(&line.split(' ').collect::<Vec<_>>()).unwrap());
+            parsed.into_iter().fold(Classes::default(), |all, class| all.with(class).unwrap())
+        };
+        let own = classes(["a a:", "b b: ttl 1s", "c c:"]);
+        let cluster = classes(["a a:", "b b: ttl 2s", "d d:"]);
+        let settings = settings(&[]);
+        let without = NodeSettings::new(Arc::clone(&settings));
+        assert_eq!(without.configured_classes(), None);
+        assert!(without.differing_classes(&cluster.encode()).is_empty());
+
+        settings.update_classes(|_| Ok(own.clone())).unwrap();
+        let node = NodeSettings::new(Arc::clone(&settings));
+        settings.update_classes(|_| Ok(cluster.clone())).unwrap();
+        assert_eq!(node.configured_classes(), Some(own.encode().into()));
+        assert!(node.differing_classes(&own.encode()).is_empty());
+        assert_eq!(node.differing_classes(&cluster.encode()), ["b", "c", "d"]);
     }
 
     #[test]

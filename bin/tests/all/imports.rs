@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -27,12 +27,26 @@ const ALLOWED: [(&str, &[&str]); 18] = [
             "cluster-copies",
         ],
     ),
-    ("net/http", &["base", "command", "resp", "serve", "settings"]),
+    ("net/origin", &["store", "serve", "settings"]),
+    ("net/http", &["base", "store", "command", "resp", "serve", "settings"]),
     ("cluster/core", &["base"]),
     ("cluster/copies", &["base", "store", "cluster-core"]),
     ("cluster/control", &["base", "cluster-core"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
-    ("bin", &["base", "store", "resp", "client", "settings", "serve", "http", "cluster-control"]),
+    (
+        "bin",
+        &[
+            "base",
+            "store",
+            "resp",
+            "client",
+            "settings",
+            "serve",
+            "http",
+            "origin",
+            "cluster-control",
+        ],
+    ),
     ("benches", &["base", "store", "command", "resp"]),
     ("perf", &["base", "store", "resp", "client", "cluster-sim"]),
     ("tests/fuzz", &["base", "store", "command", "resp", "cluster-core", "cluster-copies"]),
@@ -212,14 +226,14 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 13] = [
-    "io", "metrics", "message", "nodes", "execute", "pubsub", "tracking", "wait", "offload",
-    "multi", "clients", "memory", "lane",
+const STATE_MODULES: [&str; 14] = [
+    "io", "metrics", "message", "caching", "nodes", "execute", "pubsub", "tracking", "wait",
+    "offload", "multi", "clients", "memory", "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 11] = [
+const WORK_MODULES: [&str; 12] = [
     "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub", "tracking",
-    "admin", "lane",
+    "caching", "admin", "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.

@@ -7,6 +7,7 @@ mod configuration;
 mod connections;
 mod defragmentation;
 mod imports;
+mod loading;
 mod memory;
 mod ping;
 mod renames;

@@ -1,7 +1,7 @@
 //! Defines the settings of the control plane that may change while the node runs.
 
 use std::fmt::Debug;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::settings::{FORGET_AFTER_SECONDS, FailureTimeout, Setting};
@@ -38,6 +38,14 @@ pub trait LiveOptions: Debug + Send + Sync {
 
     /// Does the same for the layout.
     fn adopt_layout(&self, _: Layout) {}
+
+    /// The encoded cache classes that this node was started with, if there were any.
+    fn configured_classes(&self) -> Option<Arc<[u8]>>;
+
+    /// The names of the classes in which the configured ones, if there are any, differ from these encoded ones.
+    fn differing_classes(&self, _: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Options that are kept in memory, for a caller that has no settings of its own.
@@ -45,11 +53,17 @@ pub trait LiveOptions: Debug + Send + Sync {
 pub struct PlainOptions {
     password: String,
     timeouts: Mutex<Timeouts>,
+    classes: Option<Arc<[u8]>>,
 }
 
 impl PlainOptions {
     pub fn new(password: &str) -> Self {
-        Self { password: password.to_owned(), timeouts: Mutex::default() }
+        Self { password: password.to_owned(), timeouts: Mutex::default(), classes: None }
+    }
+
+    #[must_use]
+    pub fn with_classes(self, classes: &[u8]) -> Self {
+        Self { classes: Some(classes.into()), ..self }
     }
 
     fn lock(&self) -> MutexGuard<'_, Timeouts> {
@@ -64,6 +78,10 @@ impl LiveOptions for PlainOptions {
 
     fn timeouts(&self) -> Timeouts {
         *self.lock()
+    }
+
+    fn configured_classes(&self) -> Option<Arc<[u8]>> {
+        self.classes.clone()
     }
 
     fn adopt(&self, setting: Setting) {

@@ -383,7 +383,7 @@ impl Replicas {
     }
 
     /// Moves the store's new effect groups into the replication logs.
-    fn note(&mut self, store: &mut Store) {
+    pub fn note(&mut self, store: &mut Store) {
         if !store.has_groups() || self.for_stream.is_some() {
             return;
         }

@@ -14,7 +14,7 @@ use ringlane_cluster_core::batch::MemoryNote;
 use ringlane_cluster_core::lane::Lane;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
-use ringlane_store::{Demand, HolderId, Laps, Pacer, Store, Supply};
+use ringlane_store::{ClassSet, Demand, HolderId, Laps, Pacer, Store, Supply};
 
 use crate::group::Group;
 
@@ -308,12 +308,15 @@ impl Primary {
 }
 
 fn write_demand(demand: Demand) -> MemoryNote {
-    let Demand { laps, room, is_nearly_full, refuses_writes, refuses_syncs } = demand;
+    let Demand { laps, room, is_nearly_full, refuses_writes, refuses_syncs, over_share } = demand;
     let mut out = vec![0];
     for number in [laps[0], laps[1], room] {
         number.write(&mut out);
     }
     out.extend([is_nearly_full, refuses_writes, refuses_syncs].map(u8::from));
+    if !over_share.is_empty() {
+        over_share.0.write(&mut out);
+    }
     MemoryNote(out)
 }
 
@@ -324,6 +327,7 @@ fn read_demand(from: &mut Reader<'_>) -> Result<Demand, Malformed> {
         is_nearly_full: Wire::read(from)?,
         refuses_writes: Wire::read(from)?,
         refuses_syncs: Wire::read(from)?,
+        over_share: ClassSet(if from.is_empty() { 0 } else { Wire::read(from)? }),
     })
 }
 

@@ -3,11 +3,13 @@
 //! and the simulator has its own implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ringlane_base::Millis;
 
 use crate::balance::Obstacles;
 use crate::census::Census;
+use crate::classes::{ClassesChange, Throttle};
 use crate::ids::{Epoch, Member, NodeId, Shard};
 use crate::layout::Layout;
 use crate::leader::{AGAIN_MS, Leader};
@@ -21,6 +23,9 @@ use crate::wire::choices;
 
 /// A primary's request is sent to the same leader again after this time at the earliest.
 const ASK_AGAIN_MS: u64 = 300;
+
+/// The same for a change of the classes. It is shorter than the interval at which lanes repeat one.
+const CLASSES_AGAIN_MS: u64 = 200;
 
 /// A message between the control planes of two nodes. Any message may be lost, so senders repeat them.
 #[derive(Clone, Debug)]
@@ -43,6 +48,7 @@ pub enum ControlMessage {
     /// An operator wants this for the whole cluster.
     Set(Setting),
     Usage(Box<Usage>),
+    SetClasses(ClassesChange),
 }
 
 #[derive(Clone, Debug)]
@@ -61,7 +67,7 @@ pub enum ControlInput<'a> {
     },
     /// A confirmation round has ended. It has the last index of the Raft log if a majority confirmed this leader.
     Confirmed(Round, Option<LogIndex>),
-    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set` or `Usage`.
+    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set`, `Usage` or `SetClasses`.
     Lane(ControlMessage),
     /// All pending input has been handled. The requests of primaries are then proposed at once, because writes may be
     /// waiting for them.
@@ -107,6 +113,9 @@ pub struct Control {
     founders: usize,
     /// The layout that this node gives a new cluster.
     first_layout: Layout,
+    /// The classes that this node gives a cluster that has never had any.
+    first_classes: Option<ClassesChange>,
+    sent_classes: Throttle,
 }
 
 impl Control {
@@ -124,6 +133,8 @@ impl Control {
             sent: BTreeMap::new(),
             founders: 0,
             first_layout: Layout::default(),
+            first_classes: None,
+            sent_classes: Throttle::default(),
         }
     }
 
@@ -135,6 +146,12 @@ impl Control {
     /// Sets the layout that the cluster gets if this node is its Raft leader before any shard has begun.
     pub fn bootstrap_as(&mut self, layout: Layout) {
         self.first_layout = layout;
+    }
+
+    /// Sets the classes that are proposed while the log has never held any. If this node is the Raft leader of a new
+    /// cluster, no shard begins until the log has classes.
+    pub fn offer_classes(&mut self, classes: Option<Arc<[u8]>>) {
+        self.first_classes = classes.and_then(|classes| ClassesChange::new(0, classes));
     }
 
     /// Begins a change of the layout, if this node is the Raft leader. The outcome shows in the table.
@@ -241,11 +258,7 @@ impl Control {
                 self.handle_message(from, message, now, out);
             }
             ControlInput::Confirmed(round, last) => self.confirmed(round, last, now, out),
-            ControlInput::Lane(message) => {
-                if self.is_worth_sending(&message, now) {
-                    self.tell_leader(message, now, out);
-                }
-            }
+            ControlInput::Lane(message) => self.request(message, now, out),
             ControlInput::Heard => {
                 if let Some(leadership) = &mut self.leadership {
                     out.extend(leadership.asked_for(now).map(ControlOutput::Propose));
@@ -267,6 +280,12 @@ impl Control {
         }
     }
 
+    fn request(&mut self, message: ControlMessage, now: Millis, out: &mut Vec<ControlOutput>) {
+        if self.is_worth_sending(&message, now) {
+            self.tell_leader(message, now, out);
+        }
+    }
+
     /// Lanes repeat their requests much faster than a busy leader can grant them, and leases would wait behind that.
     fn is_worth_sending(&mut self, message: &ControlMessage, now: Millis) -> bool {
         match message {
@@ -279,6 +298,15 @@ impl Control {
                     self.sent.insert(change.shard, (*change, now));
                 }
                 !is_repeated
+            }
+            ControlMessage::SetClasses(change) => {
+                self.table.is_upgraded()
+                    && self.sent_classes.admits(
+                        change,
+                        self.table.classes().0,
+                        CLASSES_AGAIN_MS,
+                        now,
+                    )
             }
             ControlMessage::Lease(..) | ControlMessage::Set(_) | ControlMessage::Usage(_) => {
                 self.table.is_upgraded()
@@ -335,6 +363,11 @@ impl Control {
                     out.push(ControlOutput::Propose(Entry::Settings(SettingsChange::Set(setting))));
                 }
             }
+            (ControlMessage::SetClasses(change), Some(leadership)) => {
+                out.extend(
+                    leadership.set_classes(change, &self.table, now).map(ControlOutput::Propose),
+                );
+            }
             (ControlMessage::Usage(usage), Some(leadership)) => leadership.note_usage(from, *usage),
             (ControlMessage::Told { shard, member, epoch, last }, Some(leadership)) => {
                 // A member that has no assignment in this node's table yet will repeat its report.
@@ -387,7 +420,11 @@ impl Control {
             self.announced_at = Some(now);
             self.tell_leader(ControlMessage::Here(self.facts.clone()), now, out);
         }
+        if let Some(change) = self.first_classes.clone() {
+            self.request(ControlMessage::SetClasses(change), now, out);
+        }
         let Some(leadership) = &mut self.leadership else { return };
+        leadership.await_classes(self.first_classes.is_some(), &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
         if !leadership.is_due((&self.table, self.read), now) {
@@ -408,5 +445,6 @@ choices! {
         5 Lease(answer, length)
         6 Set(setting)
         7 Usage(usage)
+        8 SetClasses(change)
     }
 }

@@ -46,7 +46,7 @@ pub struct Link {
 }
 
 /// A request from the lanes. They repeat it until it has taken effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
     /// A primary wants its row to change, because a replica has caught up, has fallen behind, or should take over.
     Ask(RowChange),
@@ -57,6 +57,8 @@ pub enum Report {
     Connect { lane: LaneId, to: Member, carries: Carries },
     /// A lane needs one more connection to the primary, to relay a client over it.
     Relay { lane: LaneId, to: Member },
+    /// These encoded cache classes are to replace the cluster's, if those still have the version `based_on`.
+    SetClasses { based_on: u64, classes: Arc<[u8]> },
 }
 
 /// How many reports are taken at a time.

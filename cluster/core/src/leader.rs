@@ -7,6 +7,7 @@ use ringlane_base::Millis;
 
 use crate::balance::{self, Obstacles, Planner};
 use crate::census::Census;
+use crate::classes::{ClassesChange, Throttle};
 use crate::failover::Reports;
 use crate::ids::{NodeId, Shard, Start};
 use crate::layout::{Layout, STREAM_ROW};
@@ -40,6 +41,9 @@ pub struct Leader {
     layout: LayoutDriver,
     /// No shard may begin yet, because a new cluster does not have its layout.
     awaits_first_layout: bool,
+    /// The same, because it does not have its classes.
+    awaits_first_classes: bool,
+    proposed_classes: Throttle,
     usages: Usages,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
@@ -170,6 +174,24 @@ impl Leader {
         }
     }
 
+    /// Keeps the shards of a new cluster from beginning without classes, if some are offered.
+    pub fn await_classes(&mut self, are_offered: bool, table: &Topology) {
+        self.awaits_first_classes = are_offered && table.classes().0 == 0 && !table.has_begun();
+    }
+
+    /// An entry with this change, unless it is outdated or another one has just been proposed.
+    pub fn set_classes(
+        &mut self,
+        change: ClassesChange,
+        table: &Topology,
+        now: Millis,
+    ) -> Option<Entry> {
+        let again_ms = table.failure_timeout().stretch(AGAIN_MS);
+        let is_due = table.is_upgraded()
+            && self.proposed_classes.admits(&change, table.classes().0, again_ms, now);
+        is_due.then_some(Entry::Classes(change))
+    }
+
     pub fn change_layout(&mut self, layout: Layout, table: &Topology, now: Millis) {
         self.layout.request(layout, table, now);
         self.idle_with = None;
@@ -262,7 +284,7 @@ impl Leader {
         self.replicas = census.nodes.iter().map(|(node, it)| (*node, it.replicas)).collect();
         let mut changes = self.reports.plan(table, grants);
         changes.extend(std::mem::take(&mut self.asked).into_values());
-        let may_move = !self.changes_layout(table);
+        let may_move = !self.changes_layout(table) && !self.awaits_first_classes;
         let moves = if may_move {
             self.planner.plan(table, grants, &circumstances.obstacles)
         } else {

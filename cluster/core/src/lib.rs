@@ -9,6 +9,7 @@
 //! | `topology.rs`, `row.rs` | the shard table, and how an entry of the Raft log changes it |
 //! | `settings.rs`, `upgrade.rs` | the settings of the whole cluster, and when its protocol is raised |
 //! | `layout.rs`, `layout_driver.rs` | the layouts `spread` and `single`, and the steps from one to the other |
+//! | `classes.rs` | changes of the cache classes |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
@@ -33,6 +34,7 @@ pub mod balance;
 pub mod batch;
 pub mod bootstrap;
 pub mod census;
+pub mod classes;
 pub mod control;
 pub mod election;
 pub mod failover;

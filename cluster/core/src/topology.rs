@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use ringlane_base::{LaneId, Slot};
 
+use crate::classes::ClassesChange;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
 use crate::row::{IN_SYNC_MIN, Refusal, Row, Step};
@@ -30,6 +31,8 @@ pub const FORMAT_VERSION: u8 = 1;
 const FORMAT_VERSION_WITH_SETTINGS: u8 = 2;
 /// The format version of entries about the layout, and of tables to which one has been applied.
 const FORMAT_VERSION_WITH_LAYOUT: u8 = 3;
+/// The format version of entries with cache classes, and of tables to which one has been applied.
+const FORMAT_VERSION_WITH_CLASSES: u8 = 4;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,7 @@ pub enum Entry {
     Rows(Vec<RowChange>),
     Settings(SettingsChange),
     Layout(LayoutChange),
+    Classes(ClassesChange),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,6 +106,8 @@ pub struct Topology {
     /// None while the cluster speaks protocol 2.
     settings: Option<Settings>,
     layout: LayoutState,
+    /// The last change of the classes that was applied.
+    classes: Option<ClassesChange>,
 }
 
 impl Default for Topology {
@@ -114,7 +120,13 @@ impl Topology {
     /// A table with only the first shards: simulations need no more of them.
     pub fn with_shards(count: usize) -> Self {
         let rows = vec![Row::default(); count.min(SHARD_COUNT)];
-        Self { nodes: BTreeMap::new(), layout: LayoutState::new(rows.len()), rows, settings: None }
+        Self {
+            nodes: BTreeMap::new(),
+            layout: LayoutState::new(rows.len()),
+            rows,
+            settings: None,
+            classes: None,
+        }
     }
 
     #[inline]
@@ -161,6 +173,12 @@ impl Topology {
     /// Whether every node understands protocol 3. Until then, nodes send only what protocol 2 has.
     pub fn is_upgraded(&self) -> bool {
         self.settings.is_some()
+    }
+
+    /// The version of the cache classes and their encoding. While the log has never held classes, the version is 0 and
+    /// there are no bytes.
+    pub fn classes(&self) -> (u64, &[u8]) {
+        self.classes.as_ref().map_or((0, &[]), ClassesChange::outcome)
     }
 
     pub fn failure_timeout(&self) -> FailureTimeout {
@@ -274,11 +292,25 @@ impl Topology {
             Entry::Layout(change) => {
                 Vec::from_iter(self.apply_layout(*change).err().map(|it| (None, it)))
             }
+            Entry::Classes(change) => {
+                Vec::from_iter(self.apply_classes(change).err().map(|it| (None, it)))
+            }
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
                 refusal.map(|refusal| (None, refusal)).into_iter().collect()
             }
         }
+    }
+
+    fn apply_classes(&mut self, change: &ClassesChange) -> Result<(), Refusal> {
+        if !self.is_upgraded() {
+            return Err(Refusal::NotThere);
+        }
+        if change.based_on() != self.classes().0 {
+            return Err(Refusal::Stale);
+        }
+        self.classes = Some(change.clone());
+        Ok(())
     }
 
     fn apply_layout(&mut self, change: LayoutChange) -> Result<(), Refusal> {
@@ -348,10 +380,14 @@ impl Topology {
         if let Some(settings) = &self.settings {
             settings.write(&mut out);
         }
-        if self.layout.version() > 0 {
+        if self.layout.version() > 0 || self.classes.is_some() {
             out[0] = FORMAT_VERSION_WITH_LAYOUT;
             self.layout.write(&mut out);
             self.rows.iter().for_each(|row| row.seal.write(&mut out));
+        }
+        if let Some(classes) = &self.classes {
+            out[0] = FORMAT_VERSION_WITH_CLASSES;
+            classes.write(&mut out);
         }
         out
     }
@@ -364,20 +400,26 @@ impl Topology {
             .then(|| Wire::read(&mut from))
             .transpose()?;
         let mut layout = LayoutState::new(rows.len());
-        if format_version == FORMAT_VERSION_WITH_LAYOUT {
+        let has_classes = format_version >= FORMAT_VERSION_WITH_CLASSES;
+        if format_version >= FORMAT_VERSION_WITH_LAYOUT {
             layout = Wire::read(&mut from)?;
             for row in &mut rows {
                 row.seal = Wire::read(&mut from)?;
             }
-            if layout.version() == 0 || !layout.fits(rows.len()) {
+            let is_valid = match layout.version() {
+                0 => has_classes && layout == LayoutState::new(rows.len()),
+                1.. => layout.fits(rows.len()),
+            };
+            if !is_valid {
                 return Err(Malformed::Meaningless);
             }
         }
+        let classes = has_classes.then(|| Wire::read(&mut from)).transpose()?;
         from.end()?;
         let count = nodes.len();
         let nodes: BTreeMap<NodeId, NodeFacts> = nodes.into_iter().collect();
         if nodes.len() == count {
-            Ok(Self { nodes, rows, settings, layout })
+            Ok(Self { nodes, rows, settings, layout, classes })
         } else {
             Err(Malformed::Meaningless)
         }
@@ -398,7 +440,7 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_LAYOUT => Ok((format_version, from)),
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_CLASSES => Ok((format_version, from)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }
@@ -424,6 +466,10 @@ impl Entry {
                 out = vec![FORMAT_VERSION_WITH_LAYOUT, 3];
                 change.write(&mut out);
             }
+            Self::Classes(change) => {
+                out = vec![FORMAT_VERSION_WITH_CLASSES, 4];
+                change.write(&mut out);
+            }
         }
         out
     }
@@ -437,6 +483,7 @@ impl Entry {
             (FORMAT_VERSION, 1) => Self::Rows(from.list(SHARD_COUNT)?),
             (FORMAT_VERSION_WITH_SETTINGS, 2) => Self::Settings(Wire::read(&mut from)?),
             (FORMAT_VERSION_WITH_LAYOUT, 3) => Self::Layout(Wire::read(&mut from)?),
+            (FORMAT_VERSION_WITH_CLASSES, 4) => Self::Classes(Wire::read(&mut from)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;

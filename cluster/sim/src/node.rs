@@ -322,7 +322,10 @@ impl Node {
                 Report::Told { shard, member, epoch, last } => {
                     ControlMessage::Told { shard, member, epoch, last }
                 }
-                Report::Connect { .. } | Report::Relay { .. } => continue, // Every lane reaches every other.
+                // Every lane reaches every other, and replication does not change classes.
+                Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
+                    continue;
+                }
             };
             self.tell(ControlInput::Lane(message), now, outputs);
         }

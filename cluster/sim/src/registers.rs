@@ -80,7 +80,7 @@ impl Names {
         let key = store.key(DATABASE, self.of(register));
         let integer = value as i64;
         let value = OwnedValue::Integer(integer);
-        store.give_back(&key, Some(Exported { value, expiry: None, updated: None }));
+        store.give_back(&key, Some(Exported { value, expiry: None, metadata: None }));
         let mut effects = Effects::default();
         effects.push(&Effect::Integer { key: key.into(), integer, expiry: None });
         store.record_effects(&effects);

@@ -233,6 +233,8 @@ impl Default for HandlerLimits {
 pub enum Waiting {
     /// It may answer `CommandError::Blocked`.
     Allowed,
+    /// A command with `Flags::AWAITS_FILL` may answer `CommandError::Offload`, and then runs again with `Allowed`.
+    Later,
     /// It has waited; its time is over.
     Over,
     /// It may not: inside a transaction or a script.

@@ -13,7 +13,7 @@ use crate::spec::{CommandSpec, Keys};
 use crate::{CommandError, Context, Reply, introspect, table};
 
 /// Whole numbers, by the names that rows give them.
-const INTEGERS: [&str; 27] = [
+const INTEGERS: [&str; 29] = [
     "burst",
     "quantity",
     "cursor",
@@ -36,6 +36,8 @@ const INTEGERS: [&str; 27] = [
     "slot",
     "replicas",
     "numkeys",
+    "numtags",
+    "lease-ms",
     "bit",
     "rank",
     "level",
@@ -401,9 +403,10 @@ mod tests {
             ("expire", "key:key seconds:integer oneof(NX=nx XX=xx GT=gt LT=lt)?"),
             (
                 "set",
-                "key:key value:string oneof(NX=nx XX=xx IFEQ=value:string IFNE=value:string IFDEQ=digest:string IFDNE=digest:string)? GET=get? \
+                "key:key value:string oneof(NX=nx XX=xx IFEQ=value:string IFNE=value:string IFDEQ=digest:string IFDNE=digest:string IFVERSION=version:string)? GET=get? \
                  oneof(EX=seconds:integer PX=milliseconds:integer EXAT=unix-seconds:unix-time \
-                 PXAT=unix-milliseconds:unix-time KEEPTTL=keepttl)?",
+                 PXAT=unix-milliseconds:unix-time KEEPTTL=keepttl)? SLIDING=sliding? VERSIONED=versioned? \
+                 block(TAGS=block(numtags:integer tag:string) tag:string?*)?",
             ),
             (
                 "scan",

@@ -23,7 +23,7 @@ pub mod slow;
 pub mod spec;
 
 mod bitmap;
-mod caching;
+pub mod caching;
 pub mod dump;
 mod geo;
 mod hash;

@@ -197,6 +197,12 @@ impl Merging {
         }
     }
 
+    /// Makes the next part, which is an error, the whole answer.
+    pub fn refuse(&mut self) -> Use {
+        self.has = Has::Refusal;
+        Use::Replace
+    }
+
     /// Whether the answer is an error, whatever comes.
     pub fn is_refused(&self) -> bool {
         self.has == Has::Refusal

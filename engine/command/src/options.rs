@@ -1,8 +1,9 @@
 //! Parses the options that SET, MSETEX and GETEX share, and the expiry arguments of commands.
 
 use ringlane_base::{Clock, Due, Millis, Now};
-use ringlane_store::Expiry;
+use ringlane_store::{Annotations, Expiry};
 
+use crate::caching::arguments::take_tags;
 use crate::parse::{self, is};
 use crate::{Args, CommandError};
 
@@ -48,6 +49,8 @@ pub enum Condition<'a> {
     DigestEquals(&'a [u8]),
     /// `IFDNE`: unless the key holds something with this digest.
     DigestDiffers(&'a [u8]),
+    /// `IFVERSION`: only if the key has this version, or is absent if the version is 0.
+    Version(&'a [u8]),
 }
 
 impl<'a> Condition<'a> {
@@ -61,6 +64,8 @@ impl<'a> Condition<'a> {
             Some(Self::DigestEquals(value))
         } else if is(word, "ifdne") {
             Some(Self::DigestDiffers(value))
+        } else if is(word, "ifversion") {
+            Some(Self::Version(value))
         } else {
             None
         }
@@ -70,9 +75,11 @@ impl<'a> Condition<'a> {
     pub fn compares(self) -> bool {
         match self {
             Self::Always | Self::Absent | Self::Present => false,
-            Self::Equals(_) | Self::Differs(_) | Self::DigestEquals(_) | Self::DigestDiffers(_) => {
-                true
-            }
+            Self::Equals(_)
+            | Self::Differs(_)
+            | Self::DigestEquals(_)
+            | Self::DigestDiffers(_)
+            | Self::Version(_) => true,
         }
     }
 }
@@ -97,17 +104,26 @@ pub struct SetOptions<'a> {
     pub expiry: ExpiryOption<'a>,
     /// `GET`: answer what the key held before.
     pub get: bool,
+    is_sliding: bool,
+    is_versioned: bool,
+    tags: Option<&'a [&'a [u8]]>,
 }
 
 impl<'a> SetOptions<'a> {
-    const NONE: Self =
-        Self { condition: Condition::Always, expiry: ExpiryOption::Unsaid, get: false };
+    const NONE: Self = Self {
+        condition: Condition::Always,
+        expiry: ExpiryOption::Unsaid,
+        get: false,
+        is_sliding: false,
+        is_versioned: false,
+        tags: None,
+    };
 
-    /// Reads the options of SET, from argument 3 on. Each may be repeated if it does not
+    /// Reads the options of SET. Each may be repeated if it does not
     /// contradict another; the last one counts.
-    pub fn parse(args: Args<'a>) -> Result<Self, CommandError> {
+    pub fn parse(words: &'a [&'a [u8]]) -> Result<Self, CommandError> {
         let mut options = Self::NONE;
-        let mut rest = args.from(3).iter().copied();
+        let mut rest = words.iter();
         while let Some(option) = rest.next() {
             if let Some(condition) =
                 rest.clone().next().and_then(|value| Condition::of_value(option, value))
@@ -116,14 +132,48 @@ impl<'a> SetOptions<'a> {
                 options.restrict(condition)?;
             } else if is(option, "get") {
                 options.get = true;
+            } else if is(option, "sliding") {
+                options.is_sliding = true;
+            } else if is(option, "versioned") {
+                options.is_versioned = true;
+            } else if is(option, "tags") && options.tags.is_none() {
+                options.tags = Some(take_tags(&mut rest)?);
             } else {
-                options.take(option, &mut rest)?;
+                options.take(option, &mut rest.by_ref().copied())?;
             }
         }
         Ok(options)
     }
 
-    /// The same for MSETEX, from argument `first` on: it neither compares nor gets.
+    /// The metadata that the options ask for, if any. The expiry must have been checked.
+    #[inline]
+    pub fn annotations(&self) -> Result<Option<Annotations<'a>>, CommandError> {
+        let is_versioned = self.is_versioned || matches!(self.condition, Condition::Version(_));
+        if !is_versioned && !self.is_sliding && self.tags.is_none() {
+            return Ok(None);
+        }
+        if is_versioned && self.get {
+            return Err(CommandError::Fixed(
+                "ERR syntax error: GET cannot be combined with VERSIONED or IFVERSION",
+            ));
+        }
+        let sliding_ms = self.is_sliding.then(|| self.sliding_ms()).transpose()?;
+        Ok(Some(Annotations { tags: self.tags.unwrap_or_default(), sliding_ms, is_versioned }))
+    }
+
+    fn sliding_ms(&self) -> Result<u32, CommandError> {
+        let ExpiryOption::Given(unit @ (TimeUnit::Seconds | TimeUnit::Milliseconds), text) =
+            self.expiry
+        else {
+            return Err(CommandError::Fixed("ERR syntax error: SLIDING needs EX or PX"));
+        };
+        let ms =
+            parse::integer(text)?.saturating_mul(if unit == TimeUnit::Seconds { 1000 } else { 1 });
+        u32::try_from(ms)
+            .map_err(|_| CommandError::Fixed("ERR a SLIDING expiry may be at most 49 days"))
+    }
+
+    /// Reads the options of MSETEX, from argument `first` on: it neither compares nor gets.
     pub fn parse_pairs(args: Args<'a>, first: usize) -> Result<Self, CommandError> {
         let mut options = Self::NONE;
         let mut rest = args.from(first).iter().copied();

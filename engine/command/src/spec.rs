@@ -81,6 +81,7 @@ pub enum ServeCommand {
     Acl,
     Asking,
     Auth,
+    Class,
     Client,
     Cluster,
     Config,
@@ -130,7 +131,7 @@ bitflags! {
     /// Marks beyond read and write. `COMMAND` prints those that have a name in `NAMES`; by the others the
     /// server knows how to treat a command without comparing it with any.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-    pub struct Flags: u32 {
+    pub struct Flags: u64 {
         /// May need memory: refused with OOM when nothing can be evicted.
         const DENYOOM = 1;
         const FAST = 1 << 1;
@@ -180,6 +181,22 @@ bitflags! {
         const NEEDS_UPGRADE = 1 << 27;
         /// A read that no replica answers, because it concerns how the key is used, which only the primary knows.
         const PRIMARY_ONLY = 1 << 30;
+        /// A read that may wait for a lease or an origin, while later commands of its connection go on.
+        const AWAITS_FILL = 1 << 31;
+        /// A copy of a hot key may answer it.
+        const USES_HOT_COPIES = 1 << 32;
+        /// A write that is passed on to the origin of its key's class.
+        const REACHES_ORIGIN = 1 << 33;
+        /// A write that is allowed in a class with an origin, and is not passed on.
+        const CACHE_ONLY = 1 << 34;
+        /// Its key belongs to no class.
+        const UNCLASSED = 1 << 35;
+        /// Outside transactions, its consistency level is at least `quorum`.
+        const QUORUM = 1 << 36;
+        /// A form of INVALIDATE, which also runs in shards that have no second replica.
+        const INVALIDATES = 1 << 37;
+        /// Every lane runs it as a `caching::Job`, in slices and without locks.
+        const JOB = 1 << 38;
     }
 }
 
@@ -347,7 +364,9 @@ impl CommandSpec {
     pub(crate) const fn is_plain(&self) -> bool {
         matches!((&self.run, self.keys, self.merge), (Run::Store(_), Keys::First, Merge::Single))
             && self.formed_keys.is_none()
-            && !self.flags.intersects(Flags::BLOCKING.union(Flags::RUNS_QUEUED))
+            && !self
+                .flags
+                .intersects(Flags::BLOCKING.union(Flags::RUNS_QUEUED).union(Flags::QUORUM))
     }
 
     /// Whether it changes what others are told of.
@@ -392,7 +411,7 @@ impl CommandSpec {
         matches!(self.run, Run::Store(_))
             && self.keys != Keys::None
             && !self.merge.is_by_key()
-            && !self.flags.contains(Flags::BLOCKING)
+            && !self.flags.intersects(Flags::BLOCKING | Flags::AWAITS_FILL | Flags::NO_MULTI)
             && !matches!(self.group, Group::Scripting | Group::Generic)
     }
 

@@ -5,6 +5,7 @@ use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
 use ringlane_base::{Database, Slot};
+use ringlane_command::caching::check_write;
 use ringlane_command::lookups::look_up;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::spec::Handler;
@@ -269,6 +270,7 @@ impl Run<'_> {
         match spec.run {
             Runs::Store(handler) => {
                 let routed = self.check_keys(spec, args).map_err(Refused)?;
+                check_write(self.store, spec, args, self.state.database).map_err(Refused)?;
                 // A script that has written goes on to its end, as in Redis.
                 let goes_on = self.state.wrote || self.state.allow_oom;
                 let asks = spec.flags.contains(Flags::DENYOOM) && !goes_on;

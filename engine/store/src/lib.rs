@@ -10,6 +10,7 @@
 //! | `memory` | the slab allocator and memory accounting |
 //! | `expiry` | the timer wheels |
 //! | `eviction`, `pace`, `curve` | eviction, its coordination across lanes and nodes, and hit-ratio estimates |
+//! | `metadata`, `caching` | versions, tags, leases, classes, outboxes and hot copies |
 //! | `maintenance` | background work, done in bounded steps |
 //! | `replication` | the effect log, replay on replicas, full sync and shard roles |
 //! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
@@ -17,6 +18,7 @@
 //! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
 //! another file, such as the part's `adapter` module, which sees its private fields.
 
+mod caching;
 mod compare;
 mod curve;
 mod databases;
@@ -24,6 +26,7 @@ mod eviction;
 mod expiry;
 mod maintenance;
 mod memory;
+mod metadata;
 mod notices;
 mod operations;
 mod options;
@@ -37,6 +40,18 @@ mod tests;
 pub mod types;
 mod value;
 
+pub use caching::adapter::invalidation::{Invalidated, PatternWalk};
+pub use caching::adapter::leases::{LeaseEnd, LeaseTerms, Lookup};
+pub use caching::class::{
+    CLASS_OPTIONS, Class, Consistency, LEASE_MS_MAX, WriteMode, check_name, check_template,
+    expand_template, parse_duration,
+};
+pub use caching::classes::{CLASSES_MAX, ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX};
+pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
+pub use caching::leases::{Holder, LEASES_MAX};
+pub use caching::outbox::{Undelivered, outbox_name};
+pub use caching::state::{ClassCounts, Event, WritePolicy};
+pub use caching::tags::Usage;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT};
 pub use databases::DATABASES_MAX;
 pub use memory::account::{
@@ -45,6 +60,10 @@ pub use memory::account::{
 pub use memory::arena::Arena;
 pub use memory::prefetch_value;
 pub use memory::relocation::{DefragHooks, set_defrag};
+pub use metadata::{
+    Annotations, Attributes, CLASS_TAG_PREFIX, Intent, Marks, Metadata, Stamp, TAG_BYTES_MAX,
+    TAGS_MAX, is_valid_tag,
+};
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until};

@@ -16,6 +16,8 @@ pub struct Stats {
     /// Fields of hashes removed because their time had come.
     pub expired_fields: u64,
     pub evicted: u64,
+    /// Keys removed because they or their tags were invalidated.
+    pub invalidated: u64,
     /// Entries that volatile policies have compared.
     pub sampled: u64,
     /// Misses whose key an eviction had taken not long before.

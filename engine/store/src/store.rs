@@ -3,16 +3,18 @@
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use ringlane_base::{Database, Due, HashSeed, Millis, Now, SLOT_COUNT, Slot};
+use ringlane_base::{Database, Due, HashSeed, Now, SLOT_COUNT, Slot};
 
+use crate::caching::state::Caching;
 use crate::curve::Sampling;
 use crate::databases::Databases;
-use crate::eviction::{Eviction, Hands};
+use crate::eviction::{Eviction, Hands, queue_bits, weight_of};
 use crate::expiry::wheel::Item;
 use crate::expiry::wheels::Wheels;
 use crate::expiry::{is_fielded, soonest};
 use crate::maintenance::state::{Defrag, Upkeep};
 use crate::memory::slab::{Handle, Slab};
+use crate::metadata::Intent;
 use crate::notices::{NoticeClasses, Notices};
 use crate::pace::Sharing;
 use crate::pace::state::Dials;
@@ -24,6 +26,7 @@ use crate::table::found::{Found, handle_at};
 use crate::table::hashing::Hashing;
 use crate::table::segment::TableMemory;
 use crate::table::slot_table::{Piece, Rehash, SlotTable};
+use crate::table::trailer::Trailer;
 use crate::types::PackLimits;
 use crate::{
     Effect, Expiry, Exported, KEY_BYTES_MAX, Key, Limits, Name, NewValue, Options, OutOfMemory,
@@ -71,7 +74,7 @@ pub struct Store {
     /// Where packed blocks are changed.
     pub(crate) spare_block: Vec<u8>,
     /// A bit for each pinned slot, whose entries must stay because they are in use elsewhere.
-    pinned: Vec<u64>,
+    pub(crate) pinned: Vec<u64>,
     /// `set_excerpt`.
     pub(crate) excerpt: bool,
     /// `set_every_slot`.
@@ -80,8 +83,7 @@ pub struct Store {
     pub(crate) traces: Traces,
     /// `replaying`.
     pub(crate) is_replaying: bool,
-    /// `set_keeps_updated`.
-    pub(crate) keeps_updated: bool,
+    pub(crate) caching: Caching,
 }
 
 // SAFETY: the only part that is not `Send` is the shared ownership of the slab, and all its owners
@@ -166,7 +168,7 @@ impl Store {
             every_slot: options.slots.len() == SLOT_COUNT,
             traces: Traces::default(),
             is_replaying: false,
-            keeps_updated: false,
+            caching: Caching::default(),
             slab,
         }
     }
@@ -181,7 +183,7 @@ impl Store {
             slots: self.first_slot..self.first_slot + self.slots.len() as u16,
         });
         other.pack_limits = self.pack_limits;
-        other.keeps_updated = self.keeps_updated;
+        other.set_write_policy(self.write_policy().clone());
         other.now = self.now;
         other
     }
@@ -223,6 +225,7 @@ impl Store {
     /// Pins the slot, because its values are in use elsewhere and their changes are still to come. Until `unpin`, none
     /// of its entries is evicted, and an expired one is removed only when it is accessed.
     pub fn pin(&mut self, slot: Slot) {
+        self.revoke_copies_in(slot);
         self.set_pinned(self.slot_index(slot), true);
     }
 
@@ -293,21 +296,36 @@ impl Store {
         Entry::of(&self.slab, handle)
     }
 
-    /// Finds the key. An expired key is removed and not found.
+    /// Whether an entry has expired or has been invalidated. Neither holds while effects are replayed.
+    #[inline(always)]
+    pub(crate) fn is_gone(&self, entry: Entry<'_>) -> bool {
+        entry.is_due(self.now) || (self.caching.is_invalidated(entry) && !self.is_replaying)
+    }
+
+    /// Why an entry is gone, if it is.
+    pub(crate) fn why_gone(&self, found: Found) -> Option<Removal> {
+        let entry = self.entry(found);
+        self.is_gone(entry)
+            .then(|| if entry.is_due(self.now) { Removal::Expired } else { Removal::Invalidated })
+    }
+
+    /// Finds the key. An expired or invalidated key is removed and not found.
     pub(crate) fn find_live(&mut self, key: &Key<'_>) -> Option<Found> {
         let (found, entry) = self.find_entry(key)?;
-        if entry.is_due(self.now) {
+        if self.is_gone(entry) {
             self.meet_due(found);
             return None;
         }
         Some(found)
     }
 
-    /// Removes an expired entry. On a replica it is only hidden until the primary removes it.
+    /// Removes an entry that is gone. On a replica it is only hidden until the primary removes it.
     #[cold]
     fn meet_due(&mut self, found: Found) {
-        if self.shards.is_own(found.slot()) {
-            self.remove_found(found, Removal::Expired);
+        if self.shards.is_own(found.slot())
+            && let Some(cause) = self.why_gone(found)
+        {
+            self.remove_found(found, cause);
         }
     }
 
@@ -320,7 +338,15 @@ impl Store {
     #[inline(always)]
     fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
         let place = match self.find_entry(key) {
-            Some((_, entry)) if !entry.is_due(self.now) => entry.place(),
+            Some((_, entry)) if !entry.header().has_extras() && !entry.is_due(self.now) => {
+                entry.place()
+            }
+            Some((_, entry)) if !self.is_gone(entry) => {
+                let place = entry.place();
+                // SAFETY: it has just been found there.
+                unsafe { self.note_hit(key, place) };
+                place
+            }
             other => {
                 self.miss(key, other.map(|(due, _)| due));
                 return None;
@@ -336,7 +362,7 @@ impl Store {
         if let Some(found) = due {
             self.meet_due(found);
         }
-        self.looked_up(key, false);
+        self.count_miss(key);
     }
 
     /// Counts a hit or a miss, of a command that has asked for the key without using its value.
@@ -416,7 +442,9 @@ impl Store {
     /// Marks a use; whether the key exists.
     pub fn touch(&mut self, key: &Key<'_>) -> bool {
         let Some(found) = self.find_live(key) else { return false };
-        self.mark(found);
+        if self.mark(found).header().has_extras() {
+            self.slide(key);
+        }
         true
     }
 
@@ -479,21 +507,53 @@ impl Store {
         room: Room,
     ) -> Result<Written, OutOfMemory> {
         if let Some(found) = found
-            && self.write_value_alone(found, &payload, expiry)
+            && self.write_value_alone(key, found, &payload, expiry)
         {
             return Ok(Written::At(found));
         }
-        self.write_entry(key, found, payload, expiry, room)
+        if self.needs_plan(found) {
+            return self.write_with(key, found, payload, (expiry, Intent::PLAIN), room);
+        }
+        self.write_entry(key, found, payload, (expiry, None), room)
+    }
+
+    /// `write_over` with metadata.
+    #[inline(never)]
+    pub(crate) fn write_with(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        payload: Payload<'_>,
+        (expiry, intent): (Expiry, Intent<'_>),
+        room: Room,
+    ) -> Result<Written, OutOfMemory> {
+        let (expiry, trailer) = self.plan(key, found, expiry, intent);
+        self.write_entry(
+            key,
+            found,
+            payload,
+            (expiry.map_or(Expiry::Never, Expiry::At), Some(&trailer)),
+            room,
+        )
     }
 
     /// Writes a string over another in its cell, if nothing else about the key changes; whether it did.
     #[inline(always)]
-    fn write_value_alone(&mut self, found: Found, payload: &Payload<'_>, expiry: Expiry) -> bool {
-        if self.dates_writes() {
-            return false;
-        }
-        let handle = handle_at(&mut self.slots, found);
+    fn write_value_alone(
+        &mut self,
+        key: &Key<'_>,
+        found: Found,
+        payload: &Payload<'_>,
+        expiry: Expiry,
+    ) -> bool {
+        let mut handle = handle_at(&mut self.slots, found);
         let header = Entry::of(&self.slab, handle).header();
+        if header.has_trailer() | self.caching.affects_writes() | self.traces.updated {
+            if !self.keeps_trailer(key, found) {
+                return false;
+            }
+            handle = handle_at(&mut self.slots, found);
+        }
         let expiry_stays = match expiry {
             Expiry::Keep => header.has_expiry() == header.in_wheel(),
             Expiry::Never => !header.has_expiry(),
@@ -509,16 +569,12 @@ impl Store {
         key: &Key<'_>,
         found: Option<Found>,
         payload: Payload<'_>,
-        expiry: Expiry,
+        (expiry, trailer): (Expiry, Option<&Trailer>),
         room: Room,
     ) -> Result<Written, OutOfMemory> {
         let old = found.map(|found| self.entry(found));
         let old_expiry = old.and_then(Entry::expiry);
-        let expiry = match expiry {
-            Expiry::Keep => old_expiry,
-            Expiry::Never => None,
-            Expiry::At(at) => Some(at),
-        };
+        let expiry = expiry.or_kept(old_expiry);
         if expiry.is_some_and(|at| at.is_due(self.now)) {
             if let Some(found) = found {
                 self.remove_found(found, Removal::Deleted);
@@ -527,10 +583,10 @@ impl Store {
         }
         let physical = self.databases.physical(key.database);
         let (Some(found), Some(old)) = (found, old) else {
-            self.insert(key, payload, expiry, room)?;
+            self.insert(key, payload, (expiry, trailer), room)?;
             return Ok(Written::Elsewhere);
         };
-        let (fielded, header, updated) = (is_fielded(old), old.header(), self.date(Some(old)));
+        let (fielded, header) = (is_fielded(old), old.header());
         let scheduled = header.in_wheel()
             && expiry.is_some_and(|at| old_expiry.is_some_and(|before| before.precedes(at)));
         let is_hash = payload.type_name() == TypeName::Hash;
@@ -539,7 +595,7 @@ impl Store {
             key: key.bytes,
             payload,
             expiry,
-            updated,
+            trailer,
             clock: self.eviction.used(header.clock(), &mut self.rng),
             in_wheel: expiry.is_some(),
         };
@@ -591,7 +647,7 @@ impl Store {
             if let Some(large) = entry::free(&self.slab, old) {
                 self.upkeep.bury_large(large);
             }
-            self.count_in(found.slot(), Counted::of(self.entry(found)));
+            self.remember(found);
         } else {
             self.add(key, handle);
         }
@@ -605,7 +661,7 @@ impl Store {
         &mut self,
         key: &Key<'_>,
         payload: Payload<'_>,
-        expiry: Option<Due>,
+        (expiry, trailer): (Option<Due>, Option<&Trailer>),
         room: Room,
     ) -> Result<(), OutOfMemory> {
         if key.bytes.len() > KEY_BYTES_MAX {
@@ -622,7 +678,7 @@ impl Store {
             key: key.bytes,
             payload,
             expiry,
-            updated: self.date(None),
+            trailer,
             clock,
             in_wheel: expiry.is_some(),
         };
@@ -639,7 +695,9 @@ impl Store {
 
     /// Puts a new entry into the table and into all accounts.
     fn add(&mut self, key: &Key<'_>, handle: Handle) {
-        let counted = Counted::of(Entry::of(&self.slab, &handle));
+        let entry = Entry::of(&self.slab, &handle);
+        let counted = Counted::of(entry);
+        self.caching.count(entry, 1, || weight_of(entry) as isize);
         let physical = self.databases.physical(key.database);
         let hash = Hashing::placed(key.hash, physical);
         let slot = self.slot_index(key.slot);
@@ -708,12 +766,31 @@ impl Store {
 
     /// What the entry counts for: its cell and its value outside.
     pub(crate) fn weight(&self, found: Found) -> usize {
-        crate::eviction::weight_of(self.entry(found))
+        weight_of(self.entry(found))
     }
 
     /// Takes an entry out of every account but the table.
     pub(crate) fn forget(&mut self, found: Found) {
-        self.count_out(found.slot(), Counted::of(self.entry(found)));
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        self.caching.count(entry, -1, || -(weight_of(entry) as isize));
+        let counted = Counted::of(entry);
+        self.count_out(found.slot(), counted);
+    }
+
+    /// Undoes `forget` for an entry that has been replaced or reshaped.
+    fn remember(&mut self, found: Found) {
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        self.caching.count(entry, 1, || weight_of(entry) as isize);
+        let counted = Counted::of(entry);
+        self.count_in(found.slot(), counted);
+    }
+
+    /// Updates the accounts of an entry whose value has changed in place, and whose weight was `before`.
+    pub(crate) fn reweigh(&mut self, found: Found, before: usize) {
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        let (bits, weight) = (queue_bits(entry), weight_of(entry));
+        self.caching.count(entry, 0, || weight as isize - before as isize);
+        self.weight_changed(found.slot(), (bits, before), (bits, weight));
     }
 
     /// Removes the entry, records that, and shrinks its segment if few entries are left.
@@ -725,6 +802,7 @@ impl Store {
 
     /// Removes the entry and records that. The table's layout stays the same, so a scan can continue.
     pub(crate) fn take_found(&mut self, found: Found, cause: Removal) {
+        self.note_removal(found, cause);
         self.forget(found);
         let table = &mut self.slots[found.slot()].segment_mut(found.piece()).table;
         let Ok(occupied) = table.get_bucket_entry(found.bucket()) else {
@@ -735,6 +813,15 @@ impl Store {
         if let Some(database) = self.databases.logical(entry.header().physical()) {
             match cause {
                 Removal::Deleted => {}
+                Removal::Invalidated => {
+                    self.stats.invalidated += u64::from(!self.is_replaying);
+                    self.notices.record(
+                        NoticeClasses::EXPIRED,
+                        "invalidated",
+                        entry.key(),
+                        database,
+                    );
+                }
                 Removal::Expired => {
                     self.stats.expired += u64::from(!self.is_replaying);
                     self.notices.record(NoticeClasses::EXPIRED, "expired", entry.key(), database);
@@ -764,9 +851,15 @@ impl Store {
         match (old, expiry) {
             (_, Some(at)) if at.is_due(self.now) => {
                 self.remove_found(found, Removal::Deleted);
+                self.note_written(key);
                 return true;
             }
             (None, None) => return true,
+            _ if header.has_extras() && !self.is_replaying => {
+                self.set_expiry_with_extras(key, found, expiry);
+                self.sample_write(key);
+                return true;
+            }
             (Some(before), Some(at)) => {
                 let handle = handle_at(&mut self.slots, found);
                 entry::set_expiry(&self.slab, handle, at);
@@ -776,7 +869,7 @@ impl Store {
                     self.schedule(key, at);
                 }
             }
-            (Some(_), None) => self.reshape(found, None, entry.updated()),
+            (Some(_), None) => self.reshape(found, None, &entry.trailer()),
             (None, Some(at)) => {
                 let bytes = entry.bytes() + size_of::<u64>();
                 // The key is smaller than the limit. If nothing can be evicted, it may exceed the limit by these few
@@ -784,10 +877,11 @@ impl Store {
                 let _ = self.make_room(bytes, 0, 0);
                 // Making room may have evicted this very key, which is already recorded.
                 let Some(found) = self.find(key) else { return true };
-                self.reshape(found, expiry, self.entry(found).updated());
+                self.reshape(found, expiry, &self.entry(found).trailer());
                 self.schedule(key, at);
             }
         }
+        self.revoke_copy(key);
         self.sample_write(key);
         if self.log.is_read() {
             self.log.record(&Effect::Expire { key: (*key).into(), expiry });
@@ -795,38 +889,47 @@ impl Store {
         true
     }
 
-    /// Gives the entry these times and places for them: in another cell, unless they fit.
-    pub(crate) fn reshape(&mut self, found: Found, expiry: Option<Due>, updated: Option<Millis>) {
+    /// Gives the entry this expiry and trailer: in another cell, unless they fit.
+    pub(crate) fn reshape(&mut self, found: Found, expiry: Option<Due>, trailer: &Trailer) {
         self.forget(found);
-        entry::reshape(&self.slab, handle_at(&mut self.slots, found), expiry, updated);
-        self.count_in(found.slot(), Counted::of(self.entry(found)));
+        entry::reshape(&self.slab, handle_at(&mut self.slots, found), expiry, trailer);
+        self.remember(found);
     }
 
     /// Removes the key and returns whether it existed. `cause` appears in the effect and the statistics.
     #[inline]
     pub fn remove(&mut self, key: &Key<'_>, cause: Removal) -> bool {
-        let Some(found) = self.find(key) else { return false };
-        if cause == Removal::Deleted && self.entry(found).is_due(self.now) {
-            self.remove_found(found, Removal::Expired);
+        let is_by_client = matches!(cause, Removal::Deleted | Removal::Invalidated);
+        let Some(found) = (if is_by_client { self.find_live(key) } else { self.find(key) }) else {
+            if is_by_client {
+                self.note_absent(key);
+            }
             return false;
-        }
+        };
         self.remove_found(found, cause);
-        self.sample_write(key);
+        if is_by_client {
+            self.note_written(key);
+        } else {
+            self.sample_write(key);
+        }
         true
     }
 
     /// A copy of value and times; a blob is shared.
     pub fn export(&mut self, key: &Key<'_>) -> Option<Exported> {
         let found = self.find_live(key)?;
-        Some(self.entry(found).to_exported())
+        Some(self.exported(found))
     }
 
     /// Sets value and times to those of `exported`, whatever was there.
     pub fn import(&mut self, key: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
-        self.set(key, exported.value.as_new(), expiry)?;
-        self.set_updated(key, exported.updated);
-        Ok(())
+        self.set_with(
+            key,
+            exported.value.as_new(),
+            expiry,
+            Intent::Exact(exported.metadata.as_deref()),
+        )
     }
 
     pub fn stats(&self) -> &Stats {
@@ -852,6 +955,7 @@ impl Store {
 
     pub fn reset_stats(&mut self) {
         self.restart_counted();
+        self.caching.reset_counts();
         self.stats = Stats::default();
     }
 }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::wire::Malformed;
-use ringlane_base::{Database, Due, KeyHash, Millis, Slot};
+use ringlane_base::{Database, Due, KeyHash, Slot};
 
+use crate::metadata::Metadata;
 use crate::types::{Body, BodyView, Collection};
 
 /// The longest key that can be stored; a longer one is refused by `Store::set` as out of memory, so
@@ -225,12 +226,25 @@ pub enum Expiry {
     At(Due),
 }
 
+impl Expiry {
+    /// The expiry after the write, if the key had `before`.
+    #[inline]
+    pub(crate) fn or_kept(self, before: Option<Due>) -> Option<Due> {
+        match self {
+            Self::Keep => before,
+            Self::Never => None,
+            Self::At(at) => Some(at),
+        }
+    }
+}
+
 /// Why a key went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     Deleted,
     Expired,
     Evicted,
+    Invalidated,
 }
 
 /// The write does not fit under the limits and nothing can be evicted for it. Nothing changed.
@@ -277,13 +291,13 @@ impl From<OutOfMemory> for Misfit {
     }
 }
 
-/// An entry's value and times, able to leave the lane (RENAME, COPY, MOVE, transactions).
+/// An entry's value, expiry and metadata, able to leave the lane (RENAME, COPY, MOVE, transactions).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exported {
     pub value: OwnedValue,
     pub expiry: Option<Due>,
-    /// When it was last written, by the wall clock. None: that is not kept.
-    pub updated: Option<Millis>,
+    /// None if the key has none.
+    pub metadata: Option<Box<Metadata>>,
 }
 
 /// The key holds another type than the command works on. Nothing changed.

@@ -2,6 +2,7 @@
 
 import { Alerts } from './alerts.js'
 import { toLenientText } from './bytes.js'
+import { Classes } from './classes.js'
 import { Clients } from './clients.js'
 import { Cluster } from './cluster.js'
 import { CommandLine } from './command.js'
@@ -46,7 +47,8 @@ const views = {
   clients: new Clients(),
   slow: new Slow(),
   settings: new Settings(),
-  command: new CommandLine()
+  command: new CommandLine(),
+  classes: new Classes()
 }
 
 const alerts = new Alerts()
@@ -69,11 +71,7 @@ function show () {
   const name = shown()
   for (const link of links) {
     if (link.hash !== `#${name}`) link.removeAttribute('aria-current')
-    else {
-      link.setAttribute('aria-current', 'page')
-      // On a phone not all of them have room.
-      link.scrollIntoView({ block: 'nearest', inline: 'center' })
-    }
+    else link.setAttribute('aria-current', 'page')
   }
   // What is shown already keeps the focus.
   if (place.firstChild !== views[name].node) place.replaceChildren(views[name].node)
@@ -157,7 +155,7 @@ function rest () {
   })
 }
 
-const names = { overview: 'Overview', cluster: 'Cluster', keys: 'Keys', clients: 'Clients', slow: 'Slow commands', settings: 'Settings', command: 'Command' }
+const names = { overview: 'Overview', cluster: 'Cluster', keys: 'Keys', clients: 'Clients', slow: 'Slow commands', settings: 'Settings', command: 'Command', classes: 'Classes' }
 listen([
   ...Object.entries(names).map(([name, does], index) => ({ key: String(index + 1), does, run: () => { location.hash = name } })),
   { key: '/', does: 'Find a key', run: () => { location.hash = 'keys'; show(); keys.pattern.focus() } },

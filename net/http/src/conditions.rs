@@ -74,7 +74,7 @@ impl Versions {
 }
 
 /// What a request demands of a key before it may run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Preconditions {
     pub if_match: Option<Versions>,
     pub if_none_match: Option<Versions>,

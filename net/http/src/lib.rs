@@ -13,7 +13,7 @@
 //! | `guard/` | passwords, cross-site requests and host names |
 //! | `routes.rs`, `openapi.rs` | the routing table and its OpenAPI description |
 //! | `command/` | any command, in the formats of Upstash clients |
-//! | `cache/` | keys as resources: values, expiries, versions, conditions and rate limits |
+//! | `cache/` | keys as resources: values, expiries, conditions, leases, locks, rate limits, invalidation and classes |
 //! | `cluster.rs` | the cluster's status |
 //! | `events.rs` | channels as event streams |
 //! | `console.rs` | the web console, whose files are in `net/http/console` |

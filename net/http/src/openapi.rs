@@ -26,9 +26,11 @@ pub struct Problem {
     info(title = "Ringlane", description = "Ringlane's HTTP API. It also accepts any Redis command: see docs/http.md."),
     paths(
         cache::get, cache::put, cache::delete, cache::increment, cache::read, cache::write, cache::batch, cache::throttle,
+        cache::invalidate, cache::lock, cache::renew_lock, cache::unlock,
+        cache::list_classes, cache::get_class, cache::put_class, cache::delete_class, cache::list_origins,
         cluster::status, health::health, health::ready, observe::metrics::page, observe::page, observe::alerts
     ),
-    components(schemas(Problem)),
+    components(schemas(Problem, cache::OptionValue)),
     security(("password" = [])),
     modifiers(&Common),
 )]
@@ -41,7 +43,8 @@ impl Modify for Common {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
         let password = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
         document.components.get_or_insert_default().add_security_scheme("password", password);
-        only_one_of_each(document);
+        allow_one_member(document, "Each");
+        allow_one_member(document, "Selection");
         let schema = Ref::from_schema_name("Problem");
         let content = ContentBuilder::new().schema(Some(schema)).build();
         let problem = ResponseBuilder::new()
@@ -58,10 +61,10 @@ impl Modify for Common {
     }
 }
 
-/// Restricts each operation of a batch to one action.
-fn only_one_of_each(document: &mut utoipa::openapi::OpenApi) {
+/// Restricts the objects that represent this enum to one member.
+fn allow_one_member(document: &mut utoipa::openapi::OpenApi, name: &str) {
     let schemas = document.components.as_mut().map(|components| &mut components.schemas);
-    let each = schemas.and_then(|schemas| schemas.get_mut("Each"));
+    let each = schemas.and_then(|schemas| schemas.get_mut(name));
     let Some(RefOr::T(Schema::OneOf(each))) = each else { return };
     for variant in &mut each.items {
         if let RefOr::T(Schema::Object(variant)) = variant {

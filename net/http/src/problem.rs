@@ -22,7 +22,7 @@ pub struct Problem {
 }
 
 /// Maps the error code of a command to an HTTP status. Any other error is a 400.
-const STATUS_OF_CODES: [(&str, StatusCode); 16] = [
+const STATUS_OF_CODES: [(&str, StatusCode); 17] = [
     ("NOAUTH", StatusCode::UNAUTHORIZED),
     ("WRONGPASS", StatusCode::UNAUTHORIZED),
     ("NOPERM", StatusCode::FORBIDDEN),
@@ -30,6 +30,7 @@ const STATUS_OF_CODES: [(&str, StatusCode); 16] = [
     ("WRONGTYPE", StatusCode::CONFLICT),
     ("BUSYKEY", StatusCode::CONFLICT),
     ("BUSYGROUP", StatusCode::CONFLICT),
+    ("ORIGIN", StatusCode::BAD_GATEWAY),
     ("UNKNOWN", StatusCode::GATEWAY_TIMEOUT),
     ("NOREPLICAS", StatusCode::CONFLICT),
     ("CLUSTERDOWN", StatusCode::SERVICE_UNAVAILABLE),
@@ -146,6 +147,7 @@ mod tests {
             ("WRONGTYPE Operation against a key", 409),
             ("BUSY Redis is busy running a script", 503),
             ("BUSYNESS is no code", 400),
+            ("ORIGIN the call failed", 502),
             ("OOM command not allowed", 507),
             ("WRONGPASS invalid", 401),
             ("ERR max number of clients reached", 503),

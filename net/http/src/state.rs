@@ -1,7 +1,7 @@
 //! Holds the state that all HTTP requests share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ringlane_serve::{HttpNumbers, Lanes};
@@ -21,6 +21,8 @@ pub struct State {
     pub numbers: Arc<HttpNumbers>,
     pub observed: Observed,
     pub cluster: Option<ClusterStatus>,
+    /// Whether META is known to be accepted. A cluster never undoes its upgrade.
+    pub has_metadata: AtomicBool,
 }
 
 impl State {
@@ -30,6 +32,7 @@ impl State {
         Self {
             pool: Pool::new(Arc::clone(&settings), lanes.clone(), Arc::clone(&memory)),
             cluster,
+            has_metadata: AtomicBool::new(false),
             numbers,
             observed: Observed::default(),
             settings,
@@ -40,6 +43,11 @@ impl State {
 
     pub fn live(&self) -> Arc<LiveSettings> {
         self.settings.live()
+    }
+
+    /// The longest wait for a lease or a lock. It is 90% of `http-timeout`, which leaves time for the reply.
+    pub fn wait_ms_max(&self) -> u64 {
+        u64::from(self.live().http.timeout_seconds) * 900
     }
 
     /// `http-timeout`.

@@ -24,6 +24,7 @@ use crate::message::alerts::AlertState;
 use crate::message::cluster_state::{LaneUsage, SharedClusterState};
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Asked, Call, Caller, Message};
+use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::shared::{Running, Shared};
 use crate::metrics::report::LaneReport;
 use crate::metrics::table::Facts;
@@ -113,6 +114,7 @@ impl Lanes {
             | Message::Invited(_)
             | Message::Outcome(_)
             | Message::Written(_)
+            | Message::Origin(_)
             | Message::Report(_) => unreachable!("a socket was posted"),
         })
     }
@@ -299,5 +301,24 @@ impl interface::Lanes for Lanes {
     fn connected(&self, link: Link) {
         // Without room the socket closes, and the lane asks for another.
         let _ = self.0.post(link.lane, Message::Linked(link));
+    }
+}
+
+/// The interface of the thread that calls origins.
+impl Lanes {
+    /// The jobs for the origin at this position in the settings.
+    pub fn origin_jobs(&self, origin: usize) -> flume::Receiver<OriginJob> {
+        self.0.origins[origin].jobs().clone()
+    }
+
+    /// Returns a job to its lane. This blocks while the lane's inbox is full.
+    pub fn finish_origin_job(&self, job: OriginJob, answer: OriginAnswer) {
+        self.0.origins[job.origin].count(&answer);
+        self.0.send_back(job.lane, Message::Origin(Box::new((job, answer))));
+    }
+
+    /// Whether this node is the primary of shard 0, as a standalone server always is.
+    pub fn leads_first_shard(&self) -> bool {
+        self.0.lines.iter().any(|line| line.leads_first_shard.load(Ordering::Relaxed))
     }
 }

@@ -14,6 +14,7 @@
 //! | `memory/` | `maxmemory` |
 //! | `metrics/` | the table of metrics, and the counters behind INFO, SLOWLOG and LATENCY |
 //! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
+//! | `caching/` | invalidation, classes, origins and hot copies |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
 //! | `lanes.rs` | the interface to the lanes for other threads of the process |
@@ -21,6 +22,7 @@
 //! | `server.rs` | startup and shutdown |
 
 mod admin;
+mod caching;
 mod clients;
 mod execute;
 mod io;
@@ -49,6 +51,7 @@ pub use lanes::{Lanes, Pending, PendingReports, Refused};
 pub use message::alerts::{AlertState, Phase};
 pub use message::http_numbers::HttpNumbers;
 pub use message::inbox::Caller;
+pub use message::origins::{OriginAction, OriginAnswer, OriginJob};
 pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;

@@ -16,6 +16,8 @@ pub enum Rule {
     PublishThroughOneLane,
     /// A connection is read even while its client does not read the replies.
     ReadBesideUnreadReplies,
+    /// No hot copy answers a connection that has an unanswered command for the same slot.
+    CopyKeepsOwnOrder,
 }
 
 #[cfg(not(test))]

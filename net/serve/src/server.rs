@@ -22,6 +22,7 @@ use crate::memory::controller;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::lane_message::Envelope;
 use crate::message::mailbox;
+use crate::message::origins::OriginQueue;
 use crate::message::outbox::{MAILBOX_MESSAGES_MAX, Peer};
 use crate::message::shared::{Running, Shared};
 use crate::metrics::process::allocator;
@@ -32,6 +33,8 @@ use crate::offload::helpers::OffloadHelpers;
 /// Time for draining, after which the lanes stop regardless.
 const DRAIN_MAX: Duration = Duration::from_millis(800);
 
+/// How long a standalone server that stops waits for its origins.
+const OUTBOX_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Memory that the rings of a lane and its executor lock, with some room.
 pub const LOCKED_BYTES_PER_LANE: u64 = 512 << 10;
 
@@ -151,6 +154,15 @@ pub struct Server {
 pub struct Stopper(Arc<Shared>);
 
 impl Stopper {
+    /// How much longer than usual the server may take to stop, because writes have not reached their origins.
+    pub fn outbox_wait(&self) -> Duration {
+        if self.0.cluster_state.is_none() && !self.0.origins.is_empty() {
+            OUTBOX_WAIT_MAX
+        } else {
+            Duration::ZERO
+        }
+    }
+
     /// Drains and stops the server.
     pub fn stop(&self) {
         self.0.set_running(Running::Draining);
@@ -280,6 +292,9 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(2));
         }
+        if self.shared.cluster_state.is_none() {
+            wait_for_outboxes(&self.shared);
+        }
         self.shared.set_running(Running::Stopped);
         self.shared.ring_doorbells();
         for lane in self.lanes {
@@ -288,6 +303,19 @@ impl Server {
             }
         }
         info!("stopped");
+    }
+}
+
+/// Gives the origins time to take the writes that no replica would keep.
+fn wait_for_outboxes(shared: &Shared) {
+    let count =
+        || shared.lines.iter().map(|line| line.undelivered.load(Ordering::Relaxed)).sum::<usize>();
+    let since = Instant::now();
+    while count() > 0 {
+        if since.elapsed() >= OUTBOX_WAIT_MAX {
+            return warn!("{} writes have not reached their origins, and are lost.", count());
+        }
+        std::thread::sleep(Duration::from_millis(2));
     }
 }
 
@@ -425,6 +453,11 @@ fn new_shared(
         lanes.iter().map(|listeners| port_of(listeners)).collect(),
     );
     shared.way = way.name();
+    shared.origins = start
+        .origins
+        .iter()
+        .map(|it| OriginQueue::new(&it.name, it.timeout_ms, it.connections))
+        .collect();
     shared.cluster_state = start.cluster.is_some().then(|| SharedClusterState::new(start.lanes));
     if std::env::var_os(STRIPES_VARIABLE).is_some() {
         shared.owners = Arc::new(Owners::in_stripes(start.lanes as u16));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ringlane_store::Policy;
 
+use crate::definitions;
 use crate::file::{Entry, NOT_UTF8, decoded};
 use crate::kind::{Kind, Value};
 use crate::settings::Values;
@@ -77,6 +78,8 @@ impl Reader {
             }
             let text = if let Some(kind @ Kind::Renames) = kind {
                 kind.join(words)
+            } else if definitions::is_keyword(&name.to_lowercase()) {
+                definitions::line_of(words)
             } else {
                 together(words)
             };
@@ -181,7 +184,7 @@ fn lines(text: &[u8]) -> Vec<&[u8]> {
 }
 
 /// The words of a line; none if it is empty or a comment.
-fn words_of_line(line: &[u8]) -> Result<Vec<String>, &'static str> {
+pub(crate) fn words_of_line(line: &[u8]) -> Result<Vec<String>, &'static str> {
     let line = line.trim_ascii();
     if line.starts_with(b"#") { Ok(Vec::new()) } else { words(line) }
 }
@@ -293,14 +296,20 @@ pub(crate) fn rewritten(
         });
         written.splice(first..=first, said(&name, row, values.of_row(row)));
     }
+    let classes = definitions::conf::rewrite(path, &mut written, &values.definitions.classes)?;
     // These settings have no line, or a later `include` overrides their line.
-    let missing = changed(path, &written.join(end), values, machine)?;
-    if !missing.is_empty() && !written.iter().any(|line| line == ADDED) {
+    let mut missing = changed(path, &written.join(end), values, machine)?;
+    if missing.is_empty() && classes.is_empty() && entries(path, &written.join(end))?.is_empty() {
+        // A file that has lost its last line no longer implies the defaults of Redis.
+        missing.extend(presumed(path).iter().filter_map(|entry| row_named(&entry.name)));
+    }
+    if missing.len() + classes.len() > 0 && !written.iter().any(|line| line == ADDED) {
         written.extend([Vec::new(), ADDED.to_vec()]);
     }
     for row in missing {
         written.extend(said(row.name, row, values.of_row(row)));
     }
+    written.extend(classes);
     written.push(Vec::new());
     Ok(written.join(end))
 }

@@ -12,7 +12,7 @@ use crate::sources::{Origin, SourceError};
 use crate::table::Machine;
 use crate::{conf, toml};
 
-/// One setting of a file.
+/// One setting, class or origin of a file.
 pub(crate) struct Entry {
     pub name: String,
     /// In the spelling that the row's kind reads.
@@ -65,6 +65,7 @@ pub(crate) fn entries(path: &str, bytes: &[u8], is_first: bool) -> Result<Vec<En
 /// Brings the file up to `values`, in its own format.
 pub(crate) fn rewrite(path: &Path, values: &Values, machine: &Machine) -> Result<(), RewriteError> {
     let failed = |error: &dyn fmt::Display| RewriteError::Failed(error.to_string());
+    values.definitions.check().map_err(RewriteError::Failed)?;
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),

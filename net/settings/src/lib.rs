@@ -9,10 +9,12 @@
 //! ```
 
 mod conf;
+mod definitions;
 mod file;
 mod inert;
 mod kind;
 mod live;
+mod origin;
 mod reference;
 mod renames;
 mod settings;
@@ -31,6 +33,7 @@ pub use live::{
     Advertise, AlertSettings, Bound, ClusterSettings, HttpPort, HttpSettings, Io, LiveSettings,
     LogLevel, Secret, SentinelSettings, StartSettings, UnixSocket,
 };
+pub use origin::{ORIGINS_MAX, OriginKind, OriginSettings};
 pub use reference::reference;
 pub use renames::{Rename, RenameRules};
 pub use settings::{SetError, Settings};

@@ -4,9 +4,10 @@
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
-use ringlane_store::{NoticeClasses, PackLimits, Policy};
+use ringlane_store::{Classes, NoticeClasses, PackLimits, Policy};
 
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
+use crate::origin::OriginSettings;
 use crate::renames::RenameRules;
 use crate::settings::Values;
 use crate::table::{Id, Machine};
@@ -130,6 +131,12 @@ pub struct LiveSettings {
     pub databases: u8,
     /// Every key keeps when it was last written, not only what comes over HTTP.
     pub keep_last_updated: bool,
+    /// The classes in force.
+    pub classes: Classes,
+    /// The limit for undelivered writes. With None, it follows from `maxmemory`.
+    pub outbox_bytes_max: Option<u64>,
+    /// Whether lanes keep copies of the hot keys of other lanes.
+    pub hot_copies: bool,
     /// When small collections become large ones.
     pub pack_limits: PackLimits,
     /// `hll-sparse-max-bytes`.
@@ -193,6 +200,7 @@ pub struct StartSettings {
     pub daemonize: bool,
     pub pidfile: Option<PathBuf>,
     pub renames: RenameRules,
+    pub origins: Vec<OriginSettings>,
 }
 
 /// How a node finds others, and others find it.
@@ -430,6 +438,9 @@ impl LiveSettings {
             transaction_bytes_max: values.bytes(Id::TransactionBytesMax) as usize,
             databases: values.integer(Id::Databases) as u8,
             keep_last_updated: values.flag(Id::KeepLastUpdated),
+            classes: values.definitions.classes.clone(),
+            outbox_bytes_max: Some(values.bytes(Id::OutboxMax)).filter(|bytes| *bytes > 0),
+            hot_copies: values.flag(Id::HotCopies),
             pack_limits: pack_limits(values),
             hll_sparse_max_bytes: values.bytes(Id::HllSparseMaxBytes) as usize,
             default_reads: values.choice(Id::DefaultReads).to_owned(),
@@ -512,6 +523,7 @@ impl StartSettings {
             logfile: path(Id::Logfile),
             daemonize: values.flag(Id::Daemonize),
             pidfile: path(Id::Pidfile),
+            origins: values.definitions.origins.clone(),
             renames: RenameRules::parse(values.text(Id::RenameCommand))
                 .expect("the kind has read it"),
         }

@@ -36,6 +36,46 @@ An alias works wherever the setting's own name does. `CONFIG REWRITE` writes an 
 `CONFIG GET` with a wildcard lists the aliases that come from Redis and Valkey, but not those of Ringlane's own settings.
 ";
 
+const DEFINITIONS: &str = r#"
+## Classes and origins
+
+A configuration file or standard input can define up to 64 classes and 64 origins. They have no variables or
+command-line options, and `CONFIG GET` does not show them. [caching.md](caching.md) describes the options of a class.
+In TOML, the tables must come after all other settings:
+
+```toml
+[class.user]
+prefix = "user:"
+ttl = "10m"
+origin = "api"
+
+[origin.api]
+url = "http://localhost:8080/users/{key}"
+headers = { Authorization = "Bearer TOKEN" }
+```
+
+In Redis's format, each definition is one line, and replaces any earlier one of the same name:
+
+```text
+class user user: ttl 10m origin api
+origin api url http://localhost:8080/users/{key} header "Authorization: Bearer TOKEN"
+```
+
+| Origin option | Default | Meaning |
+|---|---|---|
+| `url` | required | An `http://`, `postgres://` or `postgresql://` URL of up to 8 KiB. An HTTP URL may have `{key}` and `{1}` to `{9}` in its path and query, and cannot contain a user or password. |
+| `timeout` | `2s` | The time limit of a call, up to `30s`. |
+| `connections` | `32` | The limit on connections from this node, up to 1024. |
+| `value-max` | `16mb` | The largest value to load, up to `512mb`. |
+| `headers` in TOML, or a repeated `header` | none | Up to 64 HTTP headers of 8 KiB each, in ASCII. `Connection`, `Content-Length`, `Ringlane-Version`, `Transfer-Encoding` and `Upgrade` are reserved. |
+| `load`, `store`, `delete` | none | PostgreSQL statements, in which `$1` is the key without the class's prefix, `$2` the value and `$3` the version. `load` is required, and a class with `write` needs `store`. |
+| `listen` | none | The PostgreSQL channel for invalidations, with a name of up to 63 bytes. |
+
+Changing an origin takes a restart. `CONFIG REWRITE` writes the current classes and leaves the origins as they are. It
+fails without changing the file if a class needs an origin or a `store` statement that this server lacks, or if an
+included file defines a class that has been deleted.
+"#;
+
 const INERT_HEAD: &str = "
 These settings are accepted in a file, on the command line and by `CONFIG SET`, so that an existing Redis configuration
 works unchanged. The server validates their values and returns them from `CONFIG GET`, but otherwise ignores them. It
@@ -56,6 +96,7 @@ pub fn reference() -> String {
             entry(&mut page, row);
         }
     }
+    page.push_str(DEFINITIONS);
     let heading = format!("\n## {}\n", Group::Inert.title());
     page.push_str(&heading);
     page.push_str(INERT_HEAD);

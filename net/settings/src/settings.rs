@@ -7,17 +7,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use ringlane_base::glob;
-use ringlane_store::NoticeClasses;
+use ringlane_store::{Classes, NoticeClasses};
 
+use crate::definitions::Definitions;
 use crate::file::{self, RewriteError};
 use crate::kind::{BufferLimits, Invalid, Value};
 use crate::live::{Bound, LiveSettings, StartSettings};
 use crate::sources::{Differing, SourceError, Sources};
 use crate::table::{Id, Machine, Row, When, all_rows, is_unlisted, names_of, row_named};
 
-/// One value for each row, in the table's order.
+/// The whole configuration.
 #[derive(Clone)]
-pub(crate) struct Values(Vec<Value>);
+pub(crate) struct Values {
+    /// One value for each row, in the table's order.
+    rows: Vec<Value>,
+    pub definitions: Definitions,
+}
 
 impl Values {
     pub(crate) fn defaults(machine: &Machine) -> Self {
@@ -25,21 +30,21 @@ impl Values {
             let text = row.default.text(machine);
             row.kind.parse(&text, machine, None).expect("every default is valid, held by a test")
         };
-        Self(all_rows().map(value).collect())
+        Self { rows: all_rows().map(value).collect(), definitions: Definitions::default() }
     }
 
     pub(crate) fn value(&self, id: Id) -> &Value {
-        &self.0[id as usize]
+        &self.rows[id as usize]
     }
 
     pub(crate) fn of_row(&self, row: &Row) -> &Value {
-        &self.0[row.position]
+        &self.rows[row.position]
     }
 
     /// Reads `text` into the row's place.
     pub(crate) fn put(&mut self, row: &Row, text: &str, machine: &Machine) -> Result<(), Invalid> {
         let value = row.kind.parse(text, machine, Some(self.of_row(row)))?;
-        self.0[row.position] = value;
+        self.rows[row.position] = value;
         Ok(())
     }
 
@@ -202,6 +207,27 @@ impl Settings {
             changed.put(row, text, &self.machine).map_err(|Invalid(reason)| refused(reason))?;
         }
         *values = changed;
+        self.publish(values);
+        Ok(())
+    }
+
+    /// Replaces the classes atomically, without checking that their origins exist. `change` runs under the lock of the
+    /// settings, so it must not call any method here but `live` and `version`.
+    pub fn update_classes(
+        &self,
+        change: impl FnOnce(&Classes) -> Result<Classes, String>,
+    ) -> Result<(), String> {
+        let mut values = lock(&self.values);
+        let classes = change(&values.definitions.classes)?;
+        if classes != values.definitions.classes {
+            values.definitions.classes = classes;
+            self.publish(values);
+        }
+        Ok(())
+    }
+
+    /// Makes changed values visible to readers, releases the lock, and calls the listeners.
+    fn publish(&self, values: MutexGuard<'_, Values>) {
         let live = Arc::new(LiveSettings::of(&values));
         *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&live);
         // This follows the snapshot, so a reader that sees the new version also finds the new values.
@@ -210,7 +236,6 @@ impl Settings {
         for listener in lock(&self.listeners).iter() {
             listener(&live);
         }
-        Ok(())
     }
 
     /// `CONFIG REWRITE`: writes the current values to the file, and keeps its comments and order.
@@ -260,7 +285,7 @@ impl Settings {
 
     /// Makes CONFIG show the layout that the cluster has.
     pub fn show_layout(&self, name: &'static str) {
-        lock(&self.values).0[Id::Layout as usize] = Value::Choice(name);
+        lock(&self.values).rows[Id::Layout as usize] = Value::Choice(name);
     }
 
     /// Memory that the machine allows, in bytes.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use crate::conf::{self, INCLUDE};
+use crate::definitions::{Definitions, is_definition};
 use crate::file::{self, Entry};
 use crate::kind::Kind;
 use crate::settings::Values;
@@ -67,6 +68,11 @@ pub enum SourceError {
         origin: Origin,
         reason: String,
     },
+    /// A class or an origin is wrong.
+    Definition {
+        origin: Origin,
+        reason: String,
+    },
     Unknown {
         name: String,
         origin: Origin,
@@ -88,6 +94,7 @@ impl fmt::Display for SourceError {
             Self::Include { path, origin, reason } => {
                 write!(formatter, "cannot include {path} ({origin}): {reason}")
             }
+            Self::Definition { origin, reason } => write!(formatter, "{origin}: {reason}"),
             Self::Unknown { name, origin } => {
                 write!(formatter, "unknown setting '{name}' ({origin})")?;
                 match nearest(name) {
@@ -132,7 +139,11 @@ impl Sources {
                 entries.push(Entry { name: name.clone(), text: text.clone(), origin });
             }
         }
-        apply(entries, values, machine)
+        // A misspelled keyword is reported first, because it also leaves an origin undefined.
+        let definitions = Definitions::of(&entries);
+        let differing = apply(entries, values, machine)?;
+        values.definitions = definitions?;
+        Ok(differing)
     }
 
     /// Variables with our prefix that no setting and none of our tools has: most likely a typing error.
@@ -177,7 +188,7 @@ pub(crate) struct Differing {
     pub has_layout: bool,
 }
 
-/// Overrides `values` by these entries, in their order.
+/// Overrides `values` by these entries, in their order. Classes and origins are skipped.
 pub(crate) fn apply(
     entries: Vec<Entry>,
     values: &mut Values,
@@ -186,7 +197,7 @@ pub(crate) fn apply(
     let mut differing = Differing::default();
     let mut hashed = None;
     let mut bind_is_given = false;
-    for Entry { name, mut text, origin } in entries {
+    for Entry { name, mut text, origin } in entries.into_iter().filter(|it| !is_definition(it)) {
         let Some(row) = row_named(&name) else {
             return Err(SourceError::Unknown { name, origin });
         };

@@ -231,6 +231,8 @@ settings! {
         "Lists the CPUs to which the lanes are pinned, in order. `auto` pins them only if there is no CPU quota and there are at least as many lanes as CPUs in the affinity mask";
     LanePortBase "lane-port-base" Lanes Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets the port of the first lane, and the other lanes use the ports that follow. 0 starts at `port` + 1000, or lets the system choose if `port` is 0 or one of those ports is unavailable";
+    HotCopies "hot-copies" Lanes Live Flag, Fixed("yes"),
+        "Lets each lane keep short-lived copies of frequently read strings from other lanes of this node, so that one hot key does not overload its lane";
     Advertise "advertise" Lanes Live Choice(|| vec!["auto", "lanes", "node", "off"]), Fixed("auto"),
         "Selects how the server presents itself at the main port. With `auto` it appears as a standalone server, but gives cluster clients each lane as a primary with its own port. With `lanes` every client sees that cluster. With `node` clients see a cluster in which each node is one primary. With `off` the CLUSTER commands are refused";
 
@@ -266,6 +268,8 @@ settings! {
         "Selects which keys are evicted when `maxmemory` is reached. `noeviction` refuses writes instead, and is the default with a configuration file in Redis's format. Symfony's tag-aware cache needs `noeviction` or a volatile policy such as `volatile-lru`";
     MaxmemoryClients "maxmemory-clients" Memory Live MemoryOrShare, Fixed("0"),
         "Limits the total memory of all client buffers, as a size or a percentage of `maxmemory`. Above the limit, the clients that use the most are disconnected. 0 means no limit";
+    OutboxMax "outbox-max" Memory Live Memory { min: 0, max: u64::MAX }, Fixed("0"),
+        "Limits the memory of writes that have not yet reached their origin. The limit is divided equally among origins and lanes, and writes above it get an OOM error. 0 means one eighth of `maxmemory`, or 256mb if `maxmemory` is 0";
     KeepLastUpdated "keep-last-updated" Memory Live Flag, Fixed("no"),
         "Records when each key was last written, for OBJECT LASTUPDATED and HTTP, at a cost of 8 bytes per key. With `no`, only writes over HTTP record it";
     Databases "databases" Memory Start CappedInteger { min: 1, max: 128 }, Fixed("16"),

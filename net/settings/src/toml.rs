@@ -3,6 +3,7 @@
 
 use toml_edit::{Document, DocumentMut, Item};
 
+use crate::definitions;
 use crate::file::{Entry, RewriteError};
 use crate::kind::{Kind, Value};
 use crate::settings::Values;
@@ -19,13 +20,18 @@ pub(crate) fn entries(path: &str, text: &str) -> Result<Vec<Entry>, SourceError>
         reason: error.message().replace('\n', ", "),
     })?;
     let table = document.as_table();
-    let entries = table.iter().map(|(name, item)| {
+    let place = |offset| Origin::File { path: path.to_owned(), line: line_of(offset) };
+    let mut entries = Vec::new();
+    for (name, item) in table {
+        if definitions::is_keyword(name) {
+            entries.extend(definitions::toml::entries(table, name, place)?);
+            continue;
+        }
         let span = table.key(name).and_then(toml_edit::Key::span).or_else(|| item.span());
-        let line = line_of(span.map_or(0, |span| span.start));
-        let origin = Origin::File { path: path.to_owned(), line };
-        Entry { name: name.to_owned(), text: text_of(name, item), origin }
-    });
-    Ok(entries.collect())
+        let origin = place(span.map_or(0, |span| span.start));
+        entries.push(Entry { name: name.to_owned(), text: text_of(name, item), origin });
+    }
+    Ok(entries)
 }
 
 /// Whether the text is TOML, whatever its keys are.
@@ -71,19 +77,20 @@ pub(crate) fn rewritten(
             is_in_file = true;
             let written = row.kind.parse(&text_of(name, item), machine, Some(default));
             if written.as_ref() != Ok(now) {
-                replace(item, now);
+                replace(item, toml_of(now));
             }
         }
         if !is_in_file && now != default {
             document.insert(row.name, Item::Value(toml_of(now)));
         }
     }
+    definitions::toml::rewrite(&mut document, &values.definitions.classes)
+        .map_err(RewriteError::Failed)?;
     Ok(document.to_string())
 }
 
-/// Puts `now` in the place of `item`; the comment behind it stays.
-fn replace(item: &mut Item, now: &Value) {
-    let mut written = toml_of(now);
+/// Puts `written` in the place of `item`; the comment behind it stays.
+pub(crate) fn replace(item: &mut Item, mut written: toml_edit::Value) {
     if let Some(before) = item.as_value() {
         *written.decor_mut() = before.decor().clone();
     }

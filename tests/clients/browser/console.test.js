@@ -1,7 +1,9 @@
 // Tests the console in a real browser, against a real server under load.
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import fs from 'node:fs/promises'
+import http from 'node:http'
 import os from 'node:os'
 import path from 'node:path'
 import { after, before, test } from 'node:test'
@@ -9,7 +11,7 @@ import { freePort, start } from '../node/server.js'
 import { commands, info, open } from './browser.js'
 import { load } from './load.js'
 
-const VIEWS = ['overview', 'keys', 'clients', 'slow', 'settings', 'command']
+const VIEWS = ['overview', 'keys', 'clients', 'slow', 'settings', 'command', 'classes']
 
 let browser, server
 before(async () => {
@@ -289,6 +291,54 @@ test('the hottest keys are counted when asked for', async () => {
     await page.locator('table[aria-label=network] tr.open', { hasText: 'shop:' }).first().click()
     await page.locator('.value h2', { hasText: 'shop:' }).waitFor()
   }).finally(() => clients.end())
+})
+
+test('the classes view shows hit ratios and the health of origins', async t => {
+  const origin = http.createServer((request, response) => response.writeHead(request.url === '/good' ? 200 : 500).end('v'))
+  await once(origin.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => origin.close())
+  const directory = await fs.mkdtemp(path.join(os.tmpdir(), 'ringlane-'))
+  t.after(() => fs.rm(directory, { recursive: true }))
+  const config = path.join(directory, 'ringlane.toml')
+  await fs.writeFile(config, `[origin.api]\nurl = "http://127.0.0.1:${origin.address().port}/{key}"\ntimeout = "30s"\n`)
+  const backed = await start({ config })
+  await visit(async page => {
+    await page.getByRole('link', { name: 'Classes' }).click()
+    await page.getByText('There is no class.').waitFor()
+    await commands(backed, [['CLASS', 'SET', 'user', 'user:', 'origin', 'api'], ['CLASS', 'SET', 'page', '<b>:', 'ttl', '1h']])
+    await commands(backed, [['SET', '<b>:1', 'v'], ...[1, 1, 1, 2].map(id => ['GET', `<b>:${id}`]), ['GET', 'user:good']])
+    await page.locator('table[aria-label=Classes] tr', { hasText: 'prefix <b>:, ttl 1h' }).getByText('75.0%').waitFor()
+    const health = page.locator('table[aria-label=Origins] tr', { hasText: 'api' })
+    await health.getByText('healthy', { exact: true }).waitFor()
+    assert.equal((await fetch(`${backed.url}/cache/user:bad`)).status, 502)
+    await health.getByText('failing', { exact: true }).waitFor()
+    await health.getByText('500').waitFor()
+  }, { at: backed }).finally(() => backed.stop())
+})
+
+test('keys are invalidated after a confirmation', async () => {
+  await commands(server, [['CLASS', 'SET', 'item', 'i:']])
+  await visit(async page => {
+    await page.getByRole('link', { name: 'Classes' }).click()
+    for (const [label, text, message, left] of [
+      ['Tags', 'a, b', 'Invalidated all keys with any of the tags a, b.', 1],
+      ['Class', 'item', 'Invalidated all keys of the class item.', 0],
+      ['Key', 'i:1', 'Invalidated 1 key.', 1],
+      ['Pattern', 'i:*', 'Invalidated 2 keys.', 0],
+      ['Class', 'none', 'ERR no such class', 2]
+    ]) {
+      await commands(server, [['SET', 'i:1', 'v', 'TAGS', '1', 'b'], ['SET', 'i:2', 'v']])
+      await page.getByLabel('Invalidate by').selectOption({ label })
+      await page.getByLabel('What to invalidate').fill(text)
+      await page.keyboard.press('Enter')
+      await page.getByRole('button', { name: 'Cancel' }).click()
+      assert.deepEqual(await commands(server, [['EXISTS', 'i:1', 'i:2']]), [2], label)
+      await page.getByRole('button', { name: 'Invalidate', exact: true }).click()
+      await page.getByRole('button', { name: 'Yes, invalidate' }).click()
+      await page.getByText(message).waitFor()
+      assert.deepEqual(await commands(server, [['EXISTS', 'i:1', 'i:2']]), [left], label)
+    }
+  })
 })
 
 test('an alert tells its value with its unit', async () => {

@@ -18,6 +18,12 @@ pub enum Node {
     },
 }
 
+/// The same as `parse`, without the options that only Ringlane has. Some of their replies depend on the clock.
+pub fn parse_common(description: &str) -> Vec<Node> {
+    let common = description.split(" [SLIDING").next().unwrap_or_default();
+    parse(&common.replace(" | IFVERSION version", ""))
+}
+
 /// The description as a tree.
 pub fn parse(description: &str) -> Vec<Node> {
     let spaced: String = description

@@ -41,10 +41,14 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         Entry::Settings(SettingsChange::Set(setting)) => {
             tracing::info!("the cluster now uses {}", words(*setting));
         }
+        Entry::Classes(change) if change.based_on() == table.classes().0 => {
+            tracing::info!("the cluster now uses version {} of its classes", change.outcome().0);
+        }
         Entry::Settings(
             SettingsChange::Upgrade { .. } | SettingsChange::LongLeasesEnded { .. },
         )
-        | Entry::Layout(_) => {}
+        | Entry::Layout(_)
+        | Entry::Classes(_) => {}
     }
 }
 

@@ -49,6 +49,9 @@ impl Node {
                     let told = ControlMessage::Told { shard, member, epoch, last };
                     self.step(ControlInput::Lane(told)).await;
                 }
+                Report::SetClasses { based_on, classes } => {
+                    self.set_classes(based_on, classes).await;
+                }
                 Report::Relay { lane, to } => self.dialer.open_relay(lane, to),
                 Report::Connect { lane, to, carries } => {
                     let Identity { node, start } = self.record.identity;
@@ -70,6 +73,7 @@ impl Node {
         }
         self.reported_at = now;
         self.adopt_layout();
+        self.compare_classes();
         let (usage, table) = (self.lanes.usage(), self.control.table());
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);

@@ -7,6 +7,7 @@
 //! | `lanes.rs` | the exchange with this node's lanes |
 //! | `dialer.rs` | connections for lanes |
 //! | `settings.rs` | this node's settings and the cluster's |
+//! | `classes.rs` | this node's cache classes and the cluster's |
 //! | `events.rs` | the logging of cluster events |
 //! | `generation.rs` | starting and stopping Raft for a generation of the cluster |
 //! | `reading.rs` | applying committed entries |
@@ -20,6 +21,7 @@
 //! | `status.rs` | the cluster's status |
 
 mod answers;
+mod classes;
 mod dialer;
 mod events;
 mod generation;
@@ -93,6 +95,7 @@ pub struct Node {
     layout_request: Option<LayoutRequest>,
     /// The cluster's layout as this node's settings show it.
     adopted_layout: Option<Layout>,
+    has_compared_classes: bool,
     event_log: EventLog,
     settings: SettingsSync,
     reported_at: Millis,
@@ -167,6 +170,7 @@ impl Node {
             watchers: Vec::new(),
             layout_request: None,
             adopted_layout: None,
+            has_compared_classes: false,
             event_log: EventLog::default(),
             settings: SettingsSync::new(options.live.timeouts()),
             reported_at: Millis(0),
@@ -278,6 +282,7 @@ impl Node {
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
         self.control.bootstrap_as(self.options.layout.unwrap_or_default());
+        self.offer_classes();
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.look_at_lease();

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use openraft::{EntryPayload, LeaderId};
 use ringlane_cluster_core::Entry;
+use ringlane_cluster_core::classes::CLASSES_BYTES_MAX;
 use ringlane_cluster_core::topology::NODES_MAX;
 use ringlane_cluster_core::wire::{
     Malformed, Reader, Wire, write_bytes, write_list, write_short_length,
 };
 
-use super::{ENTRIES_MAX, LogEntry, LogId, Membership, Vote, readers};
+use super::{LogEntry, LogId, Membership, Vote, readers};
 
 /// Voters of one set.
 const VOTERS_MAX: usize = 16;
@@ -18,8 +19,11 @@ const VOTERS_MAX: usize = 16;
 /// The maximum number of Raft members: the nodes of the shard table, and voters that are being removed.
 const READERS_MAX: usize = NODES_MAX + 2 * VOTERS_MAX;
 
-/// An entry of the table: a step for each of 1,024 shards takes some 25 KiB.
-const ENTRY_BYTES_MAX: usize = 64 << 10;
+/// The largest entries hold cache classes. A step for each of 1,024 shards takes some 25 KiB.
+const ENTRY_BYTES_MAX: usize = CLASSES_BYTES_MAX + 64;
+
+/// Earlier releases put this many entries into a message or a record.
+const ENTRIES_READ_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Id(pub LogId);
@@ -127,7 +131,7 @@ impl Wire<'_> for Item {
 
 /// Reads consecutive entries.
 pub fn read_entries(from: &mut Reader<'_>) -> Result<Vec<LogEntry>, Malformed> {
-    let entries: Vec<Item> = from.list(ENTRIES_MAX)?;
+    let entries: Vec<Item> = from.list(ENTRIES_READ_MAX)?;
     let follow =
         |pair: &[Item]| pair[1].0.log_id.index.checked_sub(1) == Some(pair[0].0.log_id.index);
     if !entries.windows(2).all(follow) {

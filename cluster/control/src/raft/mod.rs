@@ -59,8 +59,8 @@ const ANSWER_MS_MAX: u64 = 10_000;
 /// timeout.
 const LOYAL_MS: u64 = 400;
 
-/// Entries in one message.
-pub const ENTRIES_MAX: usize = 32;
+/// The entries in one message or record. This many of the largest ones fit into the 4 MiB that either may have.
+pub const ENTRIES_MAX: usize = 31;
 
 /// The number of entries between snapshots, and how many are kept for nodes that are slightly behind.
 const SNAPSHOT_AFTER: u64 = 1000;

@@ -124,6 +124,8 @@ impl Held {
 #[cfg(test)]
 mod tests {
     use openraft::LeaderId;
+    use ringlane_cluster_core::Entry;
+    use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
     use ringlane_cluster_core::wire::{bytes_of, read_whole};
 
     use super::*;
@@ -139,6 +141,19 @@ mod tests {
 
     fn numbers(held: &Held) -> Vec<(u64, u64)> {
         held.entries.iter().map(|e| (e.log_id.leader_id.term, e.log_id.index)).collect()
+    }
+
+    #[test]
+    fn the_largest_record_fits_into_a_frame_and_the_longest_released_one_is_read() {
+        let change = ClassesChange::new(0, vec![0; CLASSES_BYTES_MAX].into()).unwrap();
+        let payload = EntryPayload::Normal(Entry::Classes(change));
+        let entry = |index| LogEntry { log_id: id(1, index), payload: payload.clone() };
+        let largest = Record::Entries((0..ENTRIES_MAX as u64).map(entry).collect());
+        for record in [largest, entries(1, 0..32)] {
+            let bytes = bytes_of(&record);
+            assert!(bytes.len() + 1024 <= 4 << 20, "a message also needs room for its header");
+            assert_eq!(read_whole(&bytes), Ok(record));
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 
 mod support;
 
+mod classes;
 mod clusters;
 mod directories;
 mod node_port;

@@ -138,6 +138,9 @@ impl Hub {
         } else {
             let dealt = visit_effects(effects, |scope, position| match scope {
                 Scope::Slot(slot) => lanes[self.owners.lane_of(slot).index()].push(position),
+                Scope::Shard(shard) => {
+                    lanes[self.owners.lane_of_shard(shard).index()].push(position);
+                }
                 Scope::Databases => lanes.iter_mut().for_each(|lane| lane.push(position.clone())),
             });
             if dealt.is_err() {

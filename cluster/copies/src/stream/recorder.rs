@@ -90,7 +90,7 @@ impl Recorder {
             Scope::Slot(slot) if self.is_held[slot.index()] => {
                 self.by_slot.entry(slot.index()).or_default().push(&effects[position]);
             }
-            Scope::Slot(_) => self.finished.push(&effects[position]),
+            Scope::Slot(_) | Scope::Shard(_) => self.finished.push(&effects[position]),
             Scope::Databases => self.sort_database_effect(&effects[position]),
         });
         sorted.expect("the store has encoded them");

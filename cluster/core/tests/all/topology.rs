@@ -167,7 +167,7 @@ fn format_version_1_opens() {
     assert_eq!(hex(&entry.to_bytes()), ENTRY);
     assert_eq!(Topology::from_bytes(&unhex(TABLE)), Ok(table));
     assert_eq!(Entry::from_bytes(&unhex(ENTRY)), Ok(entry));
-    assert_eq!(Entry::from_bytes(&[4, 0]), Err(Malformed::OtherFormatVersion(4)));
+    assert_eq!(Entry::from_bytes(&[5, 0]), Err(Malformed::OtherFormatVersion(5)));
 }
 
 #[test]

@@ -1,4 +1,15 @@
 //! Implements the commands of `docs/caching.md`, which neither Redis nor Valkey has.
 
-pub mod rows;
+pub(crate) mod arguments;
+pub(crate) mod guard;
+mod invalidate;
+pub(crate) mod leases;
+mod locks;
+mod metadata;
+pub(crate) mod rows;
 mod throttle;
+
+pub use arguments::{NOT_UPGRADED, check_tags, no_such_class};
+pub use guard::check_write;
+pub use invalidate::{Job, check_key_count};
+pub use leases::origin_error;

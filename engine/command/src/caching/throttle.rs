@@ -4,7 +4,7 @@
 //! left until then is the bucket's debt.
 
 use ringlane_base::{Due, number};
-use ringlane_store::{Expiry, NewValue, NoticeClasses, Value};
+use ringlane_store::{Expiry, Intent, NewValue, NoticeClasses, Value};
 
 use crate::strings::with_bytes;
 use crate::{Args, CommandError, Context, parse};
@@ -79,7 +79,7 @@ pub fn throttle(context: &mut Context<'_>) -> Result<(), CommandError> {
         let full_at_ns = i64::try_from(now_ns.saturating_add(debt_ns)).map_err(|_| OUT_OF_RANGE)?;
         // The expiry follows the steady clock, so that no client stays limited when the wall clock is set back.
         let expiry = Expiry::At(Due::after(debt_ns.div_ceil(NS_PER_MS), now));
-        context.store.set(&key, NewValue::Integer(full_at_ns), expiry)?;
+        context.store.set_with(&key, NewValue::Integer(full_at_ns), expiry, Intent::RateLimit)?;
         context.notify(NoticeClasses::STRING, "set", &key);
         context.notify(NoticeClasses::GENERIC, "expire", &key);
     }

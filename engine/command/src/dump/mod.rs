@@ -14,10 +14,12 @@ use crc::{CRC_64_REDIS, Crc};
 use ringlane_base::{Due, Millis, Now};
 use ringlane_store::types::{Hash, List, Set, SortedSet, Stream};
 use ringlane_store::{
-    CollectionType, CollectionView, Expiry, Key, NewValue, NoticeClasses, Removal, TypeName, Value,
+    Annotations, CollectionType, CollectionView, Expiry, Key, NewValue, NoticeClasses, Removal,
+    TypeName, Value,
 };
 
 use self::read::Restored;
+use crate::caching::arguments::{check_upgraded, milliseconds, take_tags};
 use crate::hash::growth;
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
@@ -104,14 +106,15 @@ pub fn is_known(version: u16) -> bool {
 }
 
 /// What stands behind `RESTORE key ttl payload`.
-struct Options {
+struct Options<'a> {
     replace: bool,
     absolute: bool,
+    annotations: Option<Annotations<'a>>,
 }
 
-impl Options {
-    fn parse(options: &[&[u8]]) -> Result<Self, CommandError> {
-        let mut parsed = Self { replace: false, absolute: false };
+impl<'a> Options<'a> {
+    fn parse(options: &'a [&'a [u8]]) -> Result<Self, CommandError> {
+        let mut parsed = Self { replace: false, absolute: false, annotations: None };
         // A value had either of them under one eviction policy or the other, never both.
         let (mut idle, mut used) = (false, false);
         let mut rest = options.iter();
@@ -120,6 +123,17 @@ impl Options {
                 parsed.replace = true;
             } else if is(option, "absttl") {
                 parsed.absolute = true;
+            } else if is(option, "tags") {
+                parsed.annotations.get_or_insert_default().tags = take_tags(&mut rest)?;
+            } else if is(option, "versioned") {
+                parsed.annotations.get_or_insert_default().is_versioned = true;
+            } else if is(option, "sliding") {
+                let ms = milliseconds(
+                    "SLIDING",
+                    rest.next().ok_or(CommandError::Syntax)?,
+                    1..=u32::MAX.into(),
+                )?;
+                parsed.annotations.get_or_insert_default().sliding_ms = Some(ms as u32);
             } else if is(option, "idletime") && !used {
                 idle = true;
                 // Taken and checked: the eviction bits of a new key say that it was just used.
@@ -159,6 +173,12 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         ttl if options.absolute => Some(Due::at(Millis(ttl))),
         ttl => Some(Due::after(ttl, now)),
     };
+    if let Some(annotations) = options.annotations {
+        check_upgraded(context.store)?;
+        if annotations.sliding_ms.is_some() && expiry.is_none() {
+            return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
+        }
+    }
     // Elements are taken to be short: a command that is offloaded for nothing has lost little.
     let payload = &context.args[3];
     match payload.first() {
@@ -181,6 +201,9 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     put(context, &key, &restored, body.len())?;
     if expiry.is_some() {
         context.store.set_expiry(&key, expiry);
+    }
+    if let Some(annotations) = options.annotations {
+        context.store.annotate(&key, annotations);
     }
     context.notify(NoticeClasses::GENERIC, "restore", &key);
     context.reply.simple("OK");

@@ -2,7 +2,7 @@
 
 use ringlane_base::{Database, glob};
 use ringlane_store::types::Item;
-use ringlane_store::{Store, TypeName};
+use ringlane_store::{ClassUses, Store, TypeName};
 
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context, Reply};
@@ -53,7 +53,14 @@ pub fn swapdb(context: &mut Context<'_>) -> Result<(), CommandError> {
     let b = swap_index(&context.args[2], databases, "ERR invalid second DB index")?;
     let (a, b) = (a?, b?);
     if a != b {
+        if [a, b].contains(&Database(0)) && context.store.classes().uses(ClassUses::ORIGIN_WRITES) {
+            return Err(CommandError::Fixed(
+                "ERR database 0 cannot be swapped while a class writes to an origin",
+            ));
+        }
         context.store.swap(a, b);
+        // This finds the outboxes that have come back to database 0.
+        context.store.begin_marking(None);
     }
     context.reply.simple("OK");
     Ok(())

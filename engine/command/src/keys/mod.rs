@@ -12,13 +12,21 @@ use ringlane_store::{Key, NoticeClasses, Removal};
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
 
+/// Deletes a key, also at its origin. Returns whether the cache had it.
+#[inline]
+pub(crate) fn delete(context: &mut Context<'_>, key: &Key<'_>) -> bool {
+    let removed = context.store.remove(key, Removal::Deleted);
+    context.store.queue_for_origin(key, None);
+    if removed {
+        context.notify(NoticeClasses::GENERIC, "del", key);
+    }
+    removed
+}
+
 /// `DEL key`, `UNLINK key`, called once a key.
 pub fn del_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let removed = context.store.remove(&key, Removal::Deleted);
-    if removed {
-        context.notify(NoticeClasses::GENERIC, "del", &key);
-    }
+    let removed = delete(context, &key);
     context.reply.integer(i64::from(removed));
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! Implements conditional writes: the conditions of SET, DELEX and DELIFEQ, one condition for several keys
 //! (MSETEX), and the digests that are compared in place of long values.
 
-use ringlane_store::{Key, NoticeClasses, Removal};
+use ringlane_store::Key;
 use twox_hash::XxHash3_64;
 
+use crate::caching::arguments::{check_upgraded, stamp};
+use crate::keys::delete;
 use crate::options::{self, Condition, SetOptions};
 use crate::parse;
 use crate::strings::{new_value, put, with_bytes};
@@ -26,6 +28,11 @@ pub(crate) fn allows(
     let (store, limits) = (&mut *context.store, context.limits);
     let (expected, wanted) = match condition {
         Condition::Always => return Ok(true),
+        Condition::Version(text) => {
+            let expected = stamp("version", text)?;
+            check_upgraded(store)?;
+            return Ok(store.stamp(key).map_or(expected.0 == 0, |it| it == Some(expected)));
+        }
         Condition::Absent => return Ok(store.peek(key).is_none()),
         Condition::Present => return Ok(store.peek(key).is_some()),
         Condition::Equals(text) | Condition::DigestEquals(text) => (text, true),
@@ -76,6 +83,13 @@ pub fn delex(context: &mut Context<'_>) -> Result<(), CommandError> {
         _ => return Err(CommandError::WrongArity("delex")),
     };
     let key = context.key(1);
+    if let Some(version @ Condition::Version(_)) = condition {
+        // Version 0 matches a key that is not cached, which must stay at its origin.
+        let deleted =
+            allows(context, &key, version)? && context.store.exists(&key) && delete(context, &key);
+        context.reply.integer(deleted.into());
+        return Ok(());
+    }
     // As Redis does it: the key, its type, then the condition's name.
     let Some(value) = context.store.peek(&key) else {
         context.reply.integer(0);
@@ -99,10 +113,7 @@ pub fn delex_key_flags(args: Args<'_>) -> &'static str {
 /// Deletes the key if it is there and as the condition wants it; answers how many went.
 fn delete_if(context: &mut Context<'_>, condition: Condition<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let deleted = allows(context, &key, condition)? && context.store.remove(&key, Removal::Deleted);
-    if deleted {
-        context.notify(NoticeClasses::GENERIC, "del", &key);
-    }
+    let deleted = allows(context, &key, condition)? && delete(context, &key);
     context.reply.integer(i64::from(deleted));
     Ok(())
 }

@@ -8,10 +8,14 @@ pub mod lcs;
 pub mod rows;
 
 use ringlane_store::{
-    Expiry, Key, NewValue, NoticeClasses, OwnedValue, Removal, Value, bytes_to_patch,
+    Annotations, Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Value, bytes_to_patch,
 };
 
-use crate::options::{self, ExpiryOption, SetOptions, TimeUnit};
+use crate::caching::arguments::{check_annotations, write_stamp};
+use crate::caching::guard::check_condition;
+use crate::caching::leases::answer_by_class;
+use crate::keys::delete;
+use crate::options::{self, Condition, ExpiryOption, SetOptions, TimeUnit};
 use crate::parse;
 use crate::strings::conditional::allows;
 use crate::{Args, CommandError, Context, Reply};
@@ -72,12 +76,26 @@ pub(crate) fn put(
     value: NewValue<'_>,
     expiry: Expiry,
 ) -> Result<(), CommandError> {
+    put_with(context, key, (value, expiry), None)
+}
+
+#[inline(always)]
+fn put_with(
+    context: &mut Context<'_>,
+    key: &Key<'_>,
+    (value, expiry): (NewValue<'_>, Expiry),
+    annotations: Option<Annotations<'_>>,
+) -> Result<(), CommandError> {
     if let Expiry::At(at) = expiry
         && at.is_due(context.store.now())
     {
         return put_past(context, key, value, expiry);
     }
-    context.store.set(key, value, expiry)?;
+    match annotations {
+        None => context.store.set(key, value, expiry)?,
+        Some(it) => context.store.set_with(key, value, expiry, Intent::Annotated(it))?,
+    }
+    context.store.queue_for_origin(key, Some(value));
     context.notify(NoticeClasses::STRING, "set", key);
     if let Expiry::At(_) = expiry {
         context.notify(NoticeClasses::GENERIC, "expire", key);
@@ -95,6 +113,7 @@ fn put_past(
 ) -> Result<(), CommandError> {
     let was_there = context.store.peek(key).is_some();
     context.store.set(key, value, expiry)?;
+    context.store.queue_for_origin(key, Some(value));
     if was_there {
         context.notify(NoticeClasses::GENERIC, "del", key);
     }
@@ -103,6 +122,9 @@ fn put_past(
 
 /// `GET key`
 pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
+    if answer_by_class(context, true)? {
+        return Ok(());
+    }
     let key = context.key(1);
     write_value(context.reply, context.store.get(&key))
 }
@@ -111,9 +133,7 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn getdel(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     write_value(context.reply, context.store.get(&key))?;
-    if context.store.remove(&key, Removal::Deleted) {
-        context.notify(NoticeClasses::GENERIC, "del", &key);
-    }
+    delete(context, &key);
     Ok(())
 }
 
@@ -229,6 +249,9 @@ pub fn strlen(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// `MGET key`, called once a key. A key of another type answers null.
 pub fn mget_one(context: &mut Context<'_>) -> Result<(), CommandError> {
+    if answer_by_class(context, false)? {
+        return Ok(());
+    }
     let key = context.key(1);
     let value = context.store.get(&key);
     let string = value.filter(|value| !matches!(value, Value::Collection(_)));
@@ -250,7 +273,7 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// What SET does to its key with these arguments.
 pub fn set_key_flags(args: Args<'_>) -> &'static str {
-    match SetOptions::parse(args) {
+    match SetOptions::parse(args.from(3)) {
         Ok(SetOptions { get: true, .. }) => "RW access update",
         Ok(SetOptions { condition, .. }) if condition.compares() => "RW update",
         Ok(_) | Err(_) => "OW update",
@@ -262,12 +285,26 @@ fn set_with_options(
     key: &Key<'_>,
     value: NewValue<'_>,
 ) -> Result<(), CommandError> {
-    let options = SetOptions::parse(context.args)?;
+    let options = SetOptions::parse(context.args.from(3))?;
     let expiry = options::store_expiry(options.expiry, context.store.now(), "set")?;
+    let annotations = options.annotations()?;
+    if let Some(annotations) = annotations {
+        check_annotations(context.store, key, annotations, expiry == Expiry::Keep)?;
+    }
     let before = if options.get { owned_string(context.store.get(key))? } else { None };
     let allowed = allows(context, key, options.condition)?;
     if allowed {
-        put(context, key, value, expiry)?;
+        if options.condition != Condition::Always {
+            check_condition(context.store, key)?;
+        }
+        put_with(context, key, (value, expiry), annotations)?;
+        if annotations.is_some_and(|it| it.is_versioned) {
+            write_stamp(
+                context.reply,
+                Some(context.store.stamp(key).flatten().unwrap_or_default()),
+            );
+            return Ok(());
+        }
     }
     match before {
         Some(before) => write_owned(context.reply, &before)?,
@@ -282,6 +319,7 @@ pub fn setnx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let absent = context.store.peek(&key).is_none();
     if absent {
+        check_condition(context.store, &key)?;
         put(context, &key, new_value(context.args, 2), Expiry::Never)?;
     }
     context.reply.integer(i64::from(absent));

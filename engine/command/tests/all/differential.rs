@@ -267,11 +267,14 @@ fn answers_are_those_of_redis() {
             .filter(|spec| matches!(spec.run, ringlane_command::Run::Store(_)))
             // What it says of the rows is compared row by row.
             .filter(|spec| spec.group != Group::Server)
+            // Neither peer has these.
+            .filter(|spec| {
+                !spec.flags.contains(ringlane_command::Flags::NEEDS_UPGRADE)
+                    && spec.name != "invalidate"
+            })
             .filter(|spec| !OF_THEIR_OWN.contains(&spec.group))
             .map(|spec| spec.name)
             .filter(|name| !left_out.contains(name))
-            // Neither peer has this one.
-            .filter(|name| *name != "cl.throttle")
             .collect();
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);

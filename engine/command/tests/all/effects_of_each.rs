@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ringlane_base::Database;
 use ringlane_command::spec::{Access, Group};
-use ringlane_command::{Run, table};
+use ringlane_command::{Flags, Run, table};
 use ringlane_store::{Budget, Detail, Listener};
 
 use crate::support::{Lane, elements, words};
@@ -30,6 +30,14 @@ const LINES: &[(&str, &str)] = &[
     ("SET s 5 PX 500", "INCREX s BYINT 7 PERSIST"),
     ("SET s 5", "INCREX s BYFLOAT 0.5 EX 5"),
     ("CL.THROTTLE s 5 1 60", "CL.THROTTLE s 5 1 60 2"),
+    ("SET s v VERSIONED", "SET s w PX 500 SLIDING TAGS 2 a b"),
+    ("RPUSH l a", "TAG.ADD l a b"),
+    ("SET s v TAGS 1 a", "INVALIDATE KEYS s t"),
+    ("", "LOCK s 500"),
+    ("LOCK s 500", "LOCK.RENEW s TOKEN 900"),
+    ("LOCK s 500", "UNLOCK s TOKEN"),
+    ("LEASE.GET s 500", "LEASE.SET s TOKEN v TAGS 1 a"),
+    ("SET s v PX 5;LEASE.GET s 500 STALE 9", "LEASE.END s TOKEN ABSENT 5"),
     ("SET s 5 PX 500", "INCREX s UBOUND 3 SATURATE PX 700 ENX"),
     ("SET a 1 PX 500", "MSET a 2 b 3"),
     ("SET a 1 PX 500", "MSETEX 2 a 2 b 3 KEEPTTL"),
@@ -231,7 +239,8 @@ fn all(lane: &mut Lane) -> Vec<String> {
                 _ => String::new(),
             };
             let expiry = lane.say(&format!("PEXPIRETIME {key}"));
-            lines.push(format!("{database} {key} {kind} {expiry} {held} {times}"));
+            let metadata = lane.say(&format!("META {key}"));
+            lines.push(format!("{database} {key} {kind} {expiry} {held} {times} {metadata}"));
         }
     }
     lane.database = Database(0);
@@ -248,7 +257,8 @@ fn every_writing_command_has_effects_that_make_the_same() {
             for command in before.split(';').filter(|command| !command.is_empty()) {
                 followed.say(command);
             }
-            let effects = followed.say(line);
+            let effects =
+                followed.say(&line.replace("TOKEN", &followed.lane.store.clock().to_string()));
             assert!(effects > 0, "{line} behind {before:?} has no effect");
             followed.assert_equal(line);
             let words = words(line);
@@ -266,7 +276,7 @@ fn every_writing_command_has_effects_that_make_the_same() {
     let writing = table::all_with_subcommands()
         // Scripts and libraries are not in a store; what scripts do is what these commands do.
         .filter(|spec| spec.access == Access::Write && spec.group != Group::Scripting)
-        .filter(|spec| matches!(spec.run, Run::Store(_)));
+        .filter(|spec| matches!(spec.run, Run::Store(_)) && !spec.flags.contains(Flags::JOB));
     let names: BTreeSet<_> = writing.map(|spec| spec.name).collect();
     assert!(names.len() > 100, "{names:?}");
     let untried: Vec<_> = names.difference(&tried).collect();

@@ -37,7 +37,7 @@ impl Store {
         }
         let found = if act == Act::Miss { None } else { self.find(key) };
         let (weight, due) = match found.map(|found| self.entry(found)) {
-            Some(entry) if !entry.is_due(self.now) => (weight_of(entry), entry.expiry()),
+            Some(entry) if !self.is_gone(entry) => (weight_of(entry), entry.expiry()),
             Some(_) | None => (0, None),
         };
         self.sampling.seen.push(Seen {

@@ -12,6 +12,7 @@ pub mod ghosts;
 mod hands;
 pub mod victims;
 
+use crate::caching::rule::{Rule, holds};
 use crate::memory::classes::Class;
 use crate::table::entry::Entry;
 use crate::{Policy, Stats};
@@ -26,6 +27,9 @@ pub const MAIN: u8 = 8;
 pub const FRESH: u8 = 4;
 /// Uses since the hand's last pass, saturating.
 pub const USES: u8 = 3;
+/// In `queue_bits`: the entry is never evicted, and has no expiry or has one.
+const KEPT: u8 = 16;
+const KEPT_EXPIRING: u8 = 32;
 /// The wider counter of lfu and fifo.
 pub const LEVEL: u8 = 7;
 
@@ -51,16 +55,27 @@ pub struct Queue {
     pub bytes: usize,
 }
 
-/// Both queues.
+/// Both queues, and the entries that are in neither because they are never evicted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queues {
     pub probation: Queue,
     pub main: Queue,
+    pub kept: Queue,
+    pub kept_expiring: Queue,
 }
 
 impl Queues {
     fn of(&mut self, clock: u8) -> &mut Queue {
-        if clock & MAIN == 0 { &mut self.probation } else { &mut self.main }
+        match clock {
+            ..MAIN => &mut self.probation,
+            MAIN..KEPT => &mut self.main,
+            KEPT => &mut self.kept,
+            _ => &mut self.kept_expiring,
+        }
+    }
+
+    fn each(&mut self) -> [&mut Queue; 4] {
+        [&mut self.probation, &mut self.main, &mut self.kept, &mut self.kept_expiring]
     }
 
     #[inline]
@@ -77,22 +92,29 @@ impl Queues {
         queue.bytes -= weight;
     }
 
-    pub fn add(&mut self, other: Self) {
-        for (queue, more) in [(&mut self.probation, other.probation), (&mut self.main, other.main)]
-        {
+    pub fn add(&mut self, mut other: Self) {
+        for (queue, more) in self.each().into_iter().zip(other.each()) {
             queue.entries += more.entries;
             queue.bytes += more.bytes;
         }
     }
 
     pub fn entries(&self) -> usize {
-        self.probation.entries + self.main.entries
+        self.evictable().entries + self.kept.entries + self.kept_expiring.entries
     }
 
     /// What all entries count for.
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.probation.bytes + self.main.bytes
+        self.evictable().bytes + self.kept.bytes + self.kept_expiring.bytes
+    }
+
+    #[inline]
+    pub fn evictable(&self) -> Queue {
+        Queue {
+            entries: self.probation.entries + self.main.entries,
+            bytes: self.probation.bytes + self.main.bytes,
+        }
     }
 }
 
@@ -126,6 +148,16 @@ pub struct Eviction {
 pub fn weight_of(entry: Entry<'_>) -> usize {
     let bytes = entry.bytes();
     Class::of_entry(bytes).map_or(bytes, Class::bytes) + entry.charged()
+}
+
+/// The bits that decide where in `Queues` an entry counts.
+#[inline]
+pub fn queue_bits(entry: Entry<'_>) -> u8 {
+    match (entry.is_kept() && holds(Rule::NeverEvictKept), entry.header().has_expiry()) {
+        (false, _) => entry.header().clock(),
+        (true, false) => KEPT,
+        (true, true) => KEPT_EXPIRING,
+    }
 }
 
 impl Eviction {
@@ -250,8 +282,8 @@ impl Eviction {
 
     /// Adds or subtracts many entries at once.
     pub fn moved(&mut self, entries: &Queues, came: bool) {
-        let Queues { probation, main } = &mut self.queues;
-        for (queue, moved) in [(probation, entries.probation), (main, entries.main)] {
+        let mut entries = *entries;
+        for (queue, moved) in self.queues.each().into_iter().zip(entries.each()) {
             if came {
                 queue.entries += moved.entries;
                 queue.bytes += moved.bytes;
@@ -269,7 +301,7 @@ impl Eviction {
 
     /// Whether probation holds more than its share.
     pub fn probation_is_over(&self) -> bool {
-        let Queues { probation, main } = &self.queues;
+        let Queues { probation, main, .. } = &self.queues;
         let (probation, main) = if self.by_entries {
             (probation.entries, main.entries)
         } else {

@@ -46,6 +46,8 @@ const DEBT_UNITS: usize = 500;
 
 /// The number of victims in pinned slots that are skipped before eviction gives up.
 const PINNED_TRIES_MAX: u32 = 256;
+/// The number of kept entries that one search for a victim passes before it gives up.
+const SPARED_MAX: usize = 4096;
 
 impl Store {
     /// Bytes that count against the limit.
@@ -166,9 +168,12 @@ impl Store {
         outside + if self.slab.has_cell(cell) { 0 } else { cell.max(PAGE_BYTES) }
     }
 
-    /// Whether flushed or deleted data still takes memory.
+    /// Whether flushed, deleted or invalidated data still takes memory.
     pub(crate) fn has_flushed(&self) -> bool {
-        self.upkeep.has_deferred_free() || self.upkeep.has_large() || self.databases.dead() > 0
+        self.upkeep.has_deferred_free()
+            || self.upkeep.has_large()
+            || self.databases.dead() > 0
+            || self.caching.is_sweeping()
     }
 
     fn make_place(&mut self, entries: usize) -> Result<(), OutOfMemory> {
@@ -202,7 +207,7 @@ impl Store {
             }
         }
         let debt_max = max / DEBT_SHARE;
-        let mut units = 0;
+        let (mut units, mut has_swept) = (0, false);
         loop {
             let over = (self.used_bytes() + self.needed(cell, outside)).saturating_sub(max);
             if over == 0 || (over <= debt_max && units >= DEBT_UNITS) {
@@ -227,6 +232,9 @@ impl Store {
             }
             if self.evict_one() {
                 units += 2;
+                continue;
+            }
+            if !std::mem::replace(&mut has_swept, true) && self.begin_sweep() {
                 continue;
             }
             let moved = self.compact(DEBT_UNITS);
@@ -284,8 +292,7 @@ impl Store {
             self.eviction.ghosts.fit(entries);
             self.eviction.ghosts.put(hash, origin);
         }
-        let cause =
-            if self.entry(found).is_due(self.now) { Removal::Expired } else { Removal::Evicted };
+        let cause = self.why_gone(found).unwrap_or(Removal::Evicted);
         let outside = self.entry(found).charged();
         self.take_found(found, cause);
         self.tidy(found.slot(), found.piece());
@@ -295,7 +302,7 @@ impl Store {
 
     fn victim(&mut self) -> Option<Found> {
         let policy = self.limits.policy;
-        if policy == Policy::NoEviction || self.databases.entries() == 0 {
+        if policy == Policy::NoEviction || self.eviction.queues().evictable().entries == 0 {
             return None;
         }
         if policy.is_volatile() {
@@ -303,7 +310,7 @@ impl Store {
         }
         match policy {
             Policy::Adaptive => self.adaptive_victim(),
-            Policy::AllkeysRandom => self.random_entry(),
+            Policy::AllkeysRandom => self.candidate(Self::random_entry),
             Policy::AllkeysLru => self.aged_victim(USES, false),
             Policy::AllkeysLfu | Policy::AllkeysFifo => self.aged_victim(LEVEL, false),
             Policy::VolatileLru
@@ -333,22 +340,39 @@ impl Store {
         }
     }
 
-    /// Entries that were flushed or have expired are removed before any other.
+    /// Entries that were flushed, have expired or were invalidated are removed before any other.
     pub(crate) fn is_dead(&self, entry: Entry<'_>) -> bool {
-        self.databases.logical(entry.header().physical()).is_none() || entry.is_due(self.now)
+        self.databases.logical(entry.header().physical()).is_none() || self.is_gone(entry)
+    }
+
+    /// Calls `next` until it returns an entry that may be evicted.
+    #[inline]
+    fn candidate(&mut self, next: impl Fn(&mut Self) -> Option<Found>) -> Option<Found> {
+        for _ in 0..SPARED_MAX {
+            let found = next(self)?;
+            if !self.is_spared(found) || self.is_dead(self.entry(found)) {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    /// The number of keys that a volatile policy may evict.
+    pub(crate) fn volatile_entries(&self) -> usize {
+        self.databases.expiring_entries() - self.eviction.queues().kept_expiring.entries
     }
 
     fn adaptive_victim(&mut self) -> Option<Found> {
         let mut looks = 0;
         loop {
             let main = !self.eviction.probation_is_over();
-            let found = self.step(main)?;
+            let found = self.candidate(|store| store.step(main))?;
             let entry = self.entry(found);
             let clock = entry.header().clock();
             if self.is_dead(entry) {
                 return Some(found);
             }
-            if (clock & MAIN != 0) != main {
+            if (clock & MAIN != 0) != main && !self.is_over_share(found) {
                 continue;
             }
             looks += 1;
@@ -366,7 +390,7 @@ impl Store {
     fn aged_victim(&mut self, counter: u8, volatile: bool) -> Option<Found> {
         let mut least: Option<(u8, Found)> = None;
         for _ in 0..LOOKS_MAX {
-            let found = self.step(false)?;
+            let found = self.candidate(|store| store.step(false))?;
             let entry = self.entry(found);
             let header = entry.header();
             if self.is_dead(entry) {
@@ -405,11 +429,11 @@ impl Store {
 
     /// Whether so many keys have an expiry that a hand finds them faster than the wheel.
     pub(crate) fn are_expiries_frequent(&self) -> bool {
-        self.databases.expiring_entries() * VOLATILE_SHARE >= self.databases.entries()
+        self.volatile_entries() * VOLATILE_SHARE >= self.databases.entries()
     }
 
     pub(crate) fn volatile_victim(&mut self, policy: Policy) -> Option<Found> {
-        if self.databases.expiring_entries() == 0 {
+        if self.volatile_entries() == 0 {
             return None;
         }
         if self.are_expiries_frequent() {
@@ -425,13 +449,17 @@ impl Store {
         if let Some(found) = self.sampled_victim(policy) {
             return Some(found);
         }
-        // The wheel is being rebuilt.
-        loop {
+        // The wheel is being rebuilt, or has named only kept keys.
+        let mut kept = 0;
+        while kept < SPARED_MAX {
             let found = self.step(false)?;
-            if self.entry(found).header().has_expiry() {
+            let entry = self.entry(found);
+            if entry.header().has_expiry() && !entry.is_kept() {
                 return Some(found);
             }
+            kept += usize::from(entry.is_kept());
         }
+        None
     }
 
     /// The best, which the caller evicts, of a few entries that the wheel names: for `volatile-ttl` those that are due
@@ -442,8 +470,9 @@ impl Store {
         let is_any = policy == Policy::VolatileRandom && self.first_shard().is_none();
         let samples = if is_any { 1 } else { SAMPLES };
         let mut best: Option<(u64, Found, (Due, Item))> = None;
+        let mut kept = 0;
         // Stale items are dropped from the wheel on the way, so the loop ends.
-        while best.is_none() && self.wheels.len() > 0 {
+        while best.is_none() && self.wheels.len() > 0 && kept < SAMPLES {
             let mut items = [Item::none(); SAMPLES];
             let clock = self.wheels.choose(first, self.now, &mut self.rng);
             let wheel = self.wheels.of_mut(clock);
@@ -454,6 +483,11 @@ impl Store {
             }
             for item in &items[..count] {
                 let Some((found, at)) = self.find_item(clock, *item) else { continue };
+                if self.entry(found).is_kept() {
+                    kept += 1;
+                    self.wheels.schedule(at, *item);
+                    continue;
+                }
                 let bits = self.entry(found).header().clock();
                 let rank = match policy {
                     Policy::VolatileTtl => at.left_ms(self.now),
@@ -461,7 +495,7 @@ impl Store {
                     Policy::VolatileLfu | Policy::VolatileFifo => u64::from(bits & LEVEL),
                     _ => 0,
                 };
-                let is_spared = self.dials.spares(Shard::of(item.slot));
+                let is_spared = self.dials.spares(Shard::of(item.slot)) || self.is_spared(found);
                 let rank = if is_spared { rank.saturating_add(u64::MAX / 2) } else { rank };
                 let mine = (at, *item);
                 let (at, item) = match best {

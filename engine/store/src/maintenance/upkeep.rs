@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ringlane_base::Clock;
 
 use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
+use crate::eviction::weight_of;
 use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::memory::classes::PAGE_BYTES;
@@ -78,12 +79,13 @@ impl Store {
         self.passes_limit
     }
 
-    /// The overhead in bytes: slot array, directories, slab metadata, wheels and ghosts.
+    /// The overhead in bytes: slot array, directories, slab metadata, tags, wheels and ghosts.
     #[inline]
     pub(crate) fn fixed_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
             + size_of::<Self>()
             + self.wide_bytes
+            + self.caching.bytes()
             + self.slab.metadata_bytes()
             + self.wheels.bytes()
             + self.eviction.ghosts.bytes()
@@ -99,15 +101,16 @@ impl Store {
     pub fn memory(&self) -> Memory {
         let ghosts = self.eviction.ghosts.bytes();
         let wheel = self.wheels.bytes();
+        let tags = self.caching.bytes();
         Memory {
             slab_resident: self.slab.resident_bytes(),
             slab_ahead: self.slab.ahead_bytes(),
             slab_live: self.slab.live_bytes(),
             tables: self.slab.table_bytes(),
-            blobs: self.slab.large_bytes() + self.outside_bytes + self.upkeep.large_bytes,
+            blobs: self.slab.large_bytes() + self.outside_bytes + self.upkeep.large_bytes + tags,
             ghosts,
             wheel,
-            fixed: self.fixed_bytes() - ghosts - wheel,
+            fixed: self.fixed_bytes() - ghosts - wheel - tags,
         }
     }
 
@@ -168,6 +171,7 @@ impl Store {
             || (self.reserve_is_low() && !self.upkeep.stuck)
             || self.upkeep.leaving.is_some()
             || self.defrag_is_due()
+            || self.has_caching_work()
             || self.slab.pool_pages() > self.pool_pages_max()
             || self.has_spare_ghosts()
             || self.lacks_spare_slots()
@@ -197,6 +201,9 @@ impl Store {
     pub fn work(&mut self, budget: Budget) -> Work {
         let budget = budget.units as usize;
         let mut used = self.expire_due(budget);
+        if used < budget {
+            used += self.work_on_caching(budget - used);
+        }
         if used < budget {
             used += self.drain(budget - used);
         }
@@ -277,7 +284,7 @@ impl Store {
         1
     }
 
-    /// Frees what was flushed.
+    /// Frees what was flushed or invalidated.
     pub(crate) fn drain(&mut self, budget: usize) -> usize {
         let mut used = 0;
         while used < budget && self.wheels.has_trash() {
@@ -291,6 +298,9 @@ impl Store {
         }
         while used < budget && self.databases.dead() > 0 {
             used += self.sweep_segment();
+        }
+        while used < budget && self.caching.is_sweeping() && !self.is_replaying {
+            used += self.sweep_invalidated();
         }
         used
     }
@@ -327,7 +337,9 @@ impl Store {
         segment.prefetch_all(&self.slab);
         let mut used = 1;
         for handle in segment.table.drain() {
-            let charged = Entry::of(&self.slab, &handle).charged();
+            let entry = Entry::of(&self.slab, &handle);
+            self.caching.count(entry, -1, || -(weight_of(entry) as isize));
+            let charged = entry.charged();
             self.outside_bytes -= charged;
             used += 1 + charged / OUTSIDE_BYTES_UNIT;
             if let Some(large) = entry::free(&self.slab, handle) {
@@ -339,7 +351,7 @@ impl Store {
 
     /// Visits the segment at a walker's place and moves the place to the next one; None for a new
     /// round. The visitor may take entries out, but not change the layout.
-    fn visit_segment(
+    pub(crate) fn visit_segment(
         &mut self,
         place: (usize, Position),
         mut visit: impl FnMut(&mut Self, Found),

@@ -15,7 +15,7 @@ pub struct Memory {
     pub slab_live: usize,
     /// Of the live ones, those in hash tables.
     pub tables: usize,
-    /// Values and entries with allocations of their own, by usable size.
+    /// Values and entries with allocations of their own, by usable size, and the records of tags.
     pub blobs: usize,
     /// Fingerprints of evicted keys.
     pub ghosts: usize,

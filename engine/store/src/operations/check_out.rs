@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use crate::expiry::is_fielded;
+use crate::metadata::Intent;
 use crate::store::{Room, Store};
 use crate::table::entry::{self, Draft, Payload};
 use crate::table::found::{Found, handle_at};
@@ -20,7 +21,7 @@ impl Store {
             self.is_pinned(found.slot()) || self.is_excerpt(),
             "a checked-out slot is pinned"
         );
-        let exported = self.entry(found).to_exported();
+        let exported = self.exported(found);
         match &exported.value {
             OwnedValue::Text(_) | OwnedValue::Integer(_) => {}
             OwnedValue::Blob(_) => {
@@ -53,7 +54,14 @@ impl Store {
         if let Some(state) = &state {
             self.make_room_for(key, state);
         }
-        self.replaying(|store| store.restore(key, state));
+        let was_invalidated = self.replaying(|store| {
+            let found = store.find(key);
+            let was_invalidated =
+                found.is_some_and(|it| store.caching.is_invalidated(store.entry(it)));
+            store.restore(key, found, state);
+            was_invalidated
+        });
+        self.note_given_back(key, was_invalidated);
         self.sample_write(key);
         let passes = self.limits.bytes_max.is_some_and(|max| self.used_bytes() > max);
         self.stats.forced += u64::from(passes);
@@ -68,7 +76,7 @@ impl Store {
             key: key.bytes,
             payload: Payload::of(state.value.as_new()),
             expiry: state.expiry,
-            updated: state.updated,
+            trailer: None,
             clock: 0,
             in_wheel: false,
         };
@@ -77,27 +85,30 @@ impl Store {
         let _ = self.make_room(cell, outside, usize::from(found.is_none()));
     }
 
-    fn restore(&mut self, key: &Key<'_>, state: Option<Exported>) {
-        let found = self.find(key);
-        let (found, Exported { value, expiry, updated }) = match (found, state) {
+    fn restore(&mut self, key: &Key<'_>, found: Option<Found>, state: Option<Exported>) {
+        let (found, Exported { value, expiry, metadata }) = match (found, state) {
             (None, None) => return,
             (Some(found), None) => return self.remove_found(found, Removal::Deleted),
             (found, Some(state)) => (found, state),
         };
+        let (to, intent) = (
+            expiry.map_or(crate::Expiry::Never, crate::Expiry::At),
+            Intent::Exact(metadata.as_deref()),
+        );
         if let Some(found) = found
             && self.stands_as(found, &value)
         {
-            if self.entry(found).expiry() != expiry {
-                self.set_expiry(key, expiry);
-            }
-            self.set_updated(key, updated);
-            return;
+            let (expiry, trailer) = self.plan(key, Some(found), to, intent);
+            return self.rewrite(key, found, expiry, &trailer);
         }
-        let to = expiry.map_or(crate::Expiry::Never, crate::Expiry::At);
-        let written = self.write(key, Payload::of(value.as_new()), to, Room::Forced);
+        let payload = Payload::of(value.as_new());
+        let written = if metadata.is_some() || self.needs_plan(found) {
+            self.write_with(key, found, payload, (to, intent), Room::Forced)
+        } else {
+            self.write_over(key, found, payload, to, Room::Forced)
+        };
         if written.expect("the system is out of memory for a slab cell").is_there() {
             self.schedule_fields_of(key);
-            self.set_updated(key, updated);
         }
     }
 

@@ -107,7 +107,7 @@ impl Store {
         let Some(found) = self.find(key) else { return Ok(None) };
         let entry = self.entry(found);
         match entry.value() {
-            _ if entry.is_due(self.now) => Ok(None),
+            _ if self.is_gone(entry) => Ok(None),
             Value::Collection(view) if view.type_name == T::TYPE => {
                 Ok(Some(T::view(view.body, self.now)))
             }
@@ -164,6 +164,9 @@ impl Store {
         match (value.into_body(), before.charged) {
             (Body::Large(large), Some(charged)) => {
                 may_be_fielded = self.put_back(&before, large, charged);
+                if let Some(found) = before.found {
+                    self.renew_metadata(key, found);
+                }
             }
             (body, charged) => {
                 if let (Some(found), Some(charged)) = (before.found, charged) {
@@ -181,7 +184,7 @@ impl Store {
         if let Some(changes) = changes {
             self.record_edited(key, T::TYPE, changes);
             if !empty {
-                self.record_updated(key, stands.map_or(Written::Elsewhere, Written::At));
+                self.record_new_metadata(key, stands.map_or(Written::Elsewhere, Written::At));
             }
         }
         if empty {
@@ -191,7 +194,7 @@ impl Store {
         } else if may_be_fielded && let Some(found) = stands.or_else(|| self.find(key)) {
             self.schedule_fields(key, found, before.fields);
         }
-        self.sample_write(key);
+        self.note_written(key);
         Ok(result)
     }
 
@@ -239,12 +242,10 @@ impl Store {
             entry::recharge(&self.slab, handle_at(&mut self.slots, found), new_charge);
             self.outside_bytes += new_charge;
             self.outside_bytes -= charged;
-            self.weight_changed(found.slot(), (clock, weight), (clock, self.weight(found)));
+            self.reweigh(found, weight);
         }
         self.fields_changed(found.slot(), header.physical(), (!before.fields.is_none(), fielded));
-        if header.has_updated() | self.dates_writes() {
-            self.renew_updated(found);
-        }
+
         fielded
     }
 

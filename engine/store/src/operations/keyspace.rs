@@ -87,7 +87,7 @@ impl Store {
             for handle in &table.segment(piece).table {
                 let entry = Entry::of(&self.slab, handle);
                 let flushed = self.databases.logical(entry.header().physical()).is_none();
-                if !flushed && !entry.is_due(self.now) && !visit(entry) {
+                if !flushed && !self.is_gone(entry) && !visit(entry) {
                     return;
                 }
             }
@@ -108,7 +108,7 @@ impl Store {
             let found =
                 if tries <= RANDOM_TRIES { self.random_entry()? } else { self.next_entry()? };
             let entry = self.entry(found);
-            if entry.header().physical() == physical && !entry.is_due(self.now) {
+            if entry.header().physical() == physical && !self.is_gone(entry) {
                 key = Some(entry.key().to_vec());
             }
         }
@@ -124,6 +124,7 @@ impl Store {
             Some(database) => self.flush_one(database),
             None => self.flush_all(),
         }
+        self.note_flush(database);
         self.record(&Effect::Flush { database });
     }
 
@@ -186,6 +187,7 @@ impl Store {
     /// Exchanges two databases.
     pub fn swap(&mut self, a: Database, b: Database) {
         self.databases.swap(a, b);
+        self.void_leases_and_copies(None);
         self.record(&Effect::Swap { a, b });
     }
 

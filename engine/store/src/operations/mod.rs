@@ -8,7 +8,6 @@
 //! | `rename.rs` | RENAME, MOVE and COPY |
 //! | `keyspace.rs` | counting, flushing and swapping databases, random keys and OBJECT |
 //! | `scan.rs` | SCAN and its cursor |
-//! | `updated.rs` | the time of the last write to a key |
 //! | `check_out.rs` | handing a value to another thread and taking it back |
 //! | `prefetch.rs` | loading memory for several commands before they run |
 
@@ -19,4 +18,3 @@ pub mod prefetch;
 mod rename;
 pub mod scan;
 pub mod strings;
-mod updated;

@@ -1,6 +1,7 @@
 //! This module implements RENAME, MOVE and COPY. If both keys are in one slot, a replica has both, so the effect names
 //! the source key instead of carrying the value.
 
+use crate::metadata::Intent;
 use crate::store::{Room, Written};
 use crate::table::entry::Payload;
 use crate::{Effect, Expiry, Exported, Key, OutOfMemory, Removal, Store, TypeName};
@@ -15,9 +16,10 @@ impl Store {
         self.bring(to, &exported)?;
         // Making room may have evicted it, which is already recorded.
         let was_there = self.replaying(|store| store.remove(from, Removal::Deleted));
+        self.note_written(from);
         if was_there && from.slot == to.slot {
             self.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
-            self.record_updated(to, Written::Elsewhere);
+            self.record_new_metadata(to, Written::Elsewhere);
             return Ok(true);
         }
         self.record_written(to, Written::Elsewhere);
@@ -38,25 +40,30 @@ impl Store {
         self.bring(to, &exported)?;
         if from.slot == to.slot && self.exists(from) {
             self.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
-            self.record_updated(to, Written::Elsewhere);
+            self.record_new_metadata(to, Written::Elsewhere);
         } else {
             self.record_written(to, Written::Elsewhere);
         }
         Ok(true)
     }
 
-    /// Writes the value and expiry without recording an effect. If either key tracked its last write, that time is
-    /// renewed.
+    /// Writes the value, expiry and metadata without recording an effect. If either key had a stamp, it is renewed.
     fn bring(&mut self, to: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
         let payload = Payload::of(exported.value.as_new());
         let is_hash = payload.type_name() == TypeName::Hash;
-        let written = self.write(to, payload, expiry, Room::Asked)?;
+        let found = self.find_live(to);
+        self.write_with(
+            to,
+            found,
+            payload,
+            (expiry, Intent::Carried(exported.metadata.as_deref())),
+            Room::Asked,
+        )?;
         if is_hash {
             self.schedule_fields_of(to);
         }
-        self.sample_write(to);
-        self.inherit_updated(to, written, exported.updated);
+        self.note_written(to);
         Ok(())
     }
 }

@@ -158,7 +158,7 @@ impl Store {
                 }
                 if let Some(handle) = segment.table.get_bucket(bucket) {
                     let entry = Entry::of(&self.slab, handle);
-                    if entry.header().physical() == physical && !entry.is_due(self.now) {
+                    if entry.header().physical() == physical && !self.is_gone(entry) {
                         visit(entry.key(), entry.header().type_name());
                         shown += 1;
                     }

@@ -180,7 +180,7 @@ impl Store {
             self.make_room_beside(found.slot(), 0, growth)?;
             found = self.find(key).expect("nothing of its slot was evicted");
         }
-        let clock = self.entry(found).header().clock();
+
         let weight = self.weight(found);
         let handle = handle_at(&mut self.slots, found);
         let (bytes, old_charge) = entry::take_outside(&self.slab, handle).expect("it is outside");
@@ -209,17 +209,17 @@ impl Store {
         entry::put_outside(&self.slab, handle, Bytes::from(text), charged);
         self.outside_bytes += charged;
         self.outside_bytes -= old_charge;
-        self.weight_changed(found.slot(), (clock, weight), (clock, self.weight(found)));
-        self.renew_updated(found);
+        self.reweigh(found, weight);
+        self.renew_metadata(key, found);
         self.record_patch(key, patch, Written::At(found));
         Ok(len)
     }
 
     fn record_patch(&mut self, key: &Key<'_>, patch: Patch<'_>, written: Written) {
-        self.sample_write(key);
+        self.note_written(key);
         let Patch { offset, bytes } = patch;
         self.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
-        self.record_updated(key, written);
+        self.record_new_metadata(key, written);
     }
 }
 

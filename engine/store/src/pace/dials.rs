@@ -64,7 +64,7 @@ impl Store {
             return Default::default();
         }
         let Some(shards) = shards else {
-            return (self.eviction.queues(), self.databases.expiring_entries());
+            return (self.eviction.queues(), self.volatile_entries());
         };
         let (mut all, mut expiring) = (Queues::default(), 0);
         for (queues, count) in shards.iter().filter_map(|shard| self.own_account(shard)) {
@@ -78,7 +78,7 @@ impl Store {
     pub(super) fn supply_of(&self, shards: Option<&ShardSet>, done: Laps) -> Supply {
         let Some(method) = self.method() else { return Supply { done, ..Supply::default() } };
         let (queues, expiring) = self.own_keys_in(shards);
-        let (bytes, yields) = (queues.bytes() as u64, self.dials.yields);
+        let (bytes, yields) = (queues.evictable().bytes as u64, self.dials.yields);
         let expected = |hand: usize, bytes_max: u64| {
             let Yield { bytes, freed_bytes, .. } = yields[hand];
             scale(bytes_max, freed_bytes, bytes).max(bytes_max.div_ceil(YIELD_PART_MIN))
@@ -97,7 +97,7 @@ impl Store {
         let evictable_bytes = if self.limits.policy.is_volatile() {
             // One large key without an expiry distorts the mean of all keys.
             let Yield { entries, bytes: seen, .. } = yields[PROBATION];
-            let by_all = scale(bytes, expiring as u64, queues.entries() as u64);
+            let by_all = scale(bytes, expiring as u64, queues.evictable().entries as u64);
             if entries == 0 { by_all } else { scale(seen, expiring as u64, entries).min(bytes) }
         } else {
             bytes
@@ -213,12 +213,24 @@ impl Store {
             Method::Random => self.next_of_dial(dial, MAIN, true)?,
             Method::Queues | Method::Counter { .. } => self.next_of_dial(dial, hand, false)?,
         };
+        let is_spared = method != Method::Wheel && self.is_spared(found);
         let entry = self.entry(found);
         let (header, weight) = (entry.header(), weight_of(entry) as u64);
         let clock = header.clock();
         let spared = match method {
             _ if self.is_dead(entry) => None,
-            Method::Queues if (clock & eviction::MAIN != 0) != (hand == MAIN) => return Some(1),
+            _ if is_spared => {
+                if !entry.is_kept() {
+                    self.dials.yields[hand].note(weight, false);
+                }
+                return Some(1);
+            }
+            Method::Queues
+                if (clock & eviction::MAIN != 0) != (hand == MAIN)
+                    && !self.is_over_share(found) =>
+            {
+                return Some(1);
+            }
             Method::Queues => Eviction::met(clock).map(|next| (next, clock & USES)),
             Method::Counter { is_volatile: true, .. } if !header.has_expiry() => return Some(1),
             Method::Counter { mask, .. } => (clock & mask > 0).then(|| (clock - 1, clock & mask)),

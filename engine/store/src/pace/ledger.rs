@@ -2,6 +2,7 @@
 //! the limit into a fraction of a lap. It neither evicts nor sends messages.
 
 use super::{Account, Demand, HANDS, LAP, MAIN, PROBATION, Sharing, Supply};
+use crate::caching::classes::ClassSet;
 use crate::memory::classes::PAGE_BYTES;
 
 /// This part of the pool may arrive beyond it while a demand is on its way.
@@ -76,6 +77,11 @@ impl Ledger {
         account.handed_over = account.handed_over.saturating_sub(answered).min(forwarded);
     }
 
+    /// Sets the classes that are over their shares on this node. The next demand names them.
+    pub fn set_over_share(&mut self, classes: ClassSet) {
+        self.outlook.demand.over_share = classes;
+    }
+
     pub(super) fn account(&mut self, lane: usize) -> &mut Account {
         &mut self.accounts[lane]
     }
@@ -110,6 +116,7 @@ impl Ledger {
         self.outlook = Outlook {
             demand: Demand {
                 laps: self.outlook.demand.laps,
+                over_share: self.outlook.demand.over_share,
                 room: (room / self.supplies().count().max(1)) as u64,
                 is_nearly_full: used > pool - gap,
                 refuses_writes: evictable == 0 && used >= pool,
@@ -171,8 +178,8 @@ impl Ledger {
     /// Whether the outlook has changed so much that the lanes must be notified before their next tick.
     fn is_news(&self) -> bool {
         let facts = |it: &Outlook| {
-            let Demand { laps, room, refuses_writes, refuses_syncs, .. } = it.demand;
-            (laps, room == 0, refuses_writes, refuses_syncs, it.store_room < 0)
+            let Demand { laps, room, refuses_writes, refuses_syncs, over_share, .. } = it.demand;
+            (laps, over_share, room == 0, refuses_writes, refuses_syncs, it.store_room < 0)
         };
         let (now, before) = (self.outlook.store_room.max(0), self.announced.store_room.max(0));
         let has_jumped = now.max(before) / 2 > now.min(before) + ROOM_STEP_BYTES;

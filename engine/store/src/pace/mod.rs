@@ -23,6 +23,8 @@ pub mod state;
 
 pub use ledger::{Ledger, Outlook};
 
+use crate::caching::classes::ClassSet;
+
 /// One lap of a hand.
 pub const LAP: u64 = 1 << 24;
 
@@ -47,6 +49,8 @@ pub struct Demand {
     pub refuses_writes: bool,
     /// Full syncs to the node must wait.
     pub refuses_syncs: bool,
+    /// The classes that take more than their shares of the node's memory.
+    pub over_share: ClassSet,
 }
 
 /// What a primary can free of the keys that one node holds.

@@ -6,6 +6,7 @@ use ringlane_base::{Millis, ShardSet};
 
 use super::ledger::scale;
 use super::{Account, Demand, HANDS, LAP, Laps, Ledger, Outlook, Supply};
+use crate::caching::classes::ClassSet;
 use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::{Budget, Store};
 
@@ -214,6 +215,11 @@ impl Pacer {
     /// How much of a holder's demand the lane has met.
     pub fn done(&self, id: HolderId) -> Option<Laps> {
         self.holders.iter().find(|holder| holder.id == id).map(|holder| holder.done)
+    }
+
+    /// The classes that are over their shares on some node that holds keys of this lane.
+    pub fn over_share(&self) -> ClassSet {
+        ClassSet(self.holders.iter().fold(0, |all, holder| all | holder.demand.over_share.0))
     }
 
     /// The shards in which writes that need memory are refused, because a replica has none.

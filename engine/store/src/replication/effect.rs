@@ -7,9 +7,10 @@ use std::collections::HashSet;
 use std::fmt;
 
 use ringlane_base::wire::{Malformed, Reader, Wire, choices};
-use ringlane_base::{Database, Due, Millis};
+use ringlane_base::{Database, Due, Millis, Shard};
 
 use crate::memory::ROOM_BYTES_MAX;
+use crate::metadata::{Attributes, Stamp};
 use crate::table::entry::Entry;
 use crate::types::Changes;
 use crate::types::rebuild::{self, Progress};
@@ -53,13 +54,25 @@ choices! {
         12 End {}
         /// Like `End`, but for the effects on one slot that were recorded while it was pinned.
         13 EndOf { slot: u32 }
-        /// The wall-clock time of the key's last write, or None if that is no longer stored.
+        /// The wall-clock time of the key's last write, or None. Node protocol 2 has this instead of `Metadata`.
         14 Updated { key: Name<'a>, at: Option<Millis> }
+        /// The key has this expiry and metadata. The names of the tags are separated by commas.
+        15 Metadata { key: Name<'a>, expiry: Option<Due>, stamp: Option<Stamp>, attributes: Attributes, tags: &'a [u8] }
+        /// A read has extended the key's sliding expiry.
+        16 Slide { key: Name<'a>, expiry: Due }
+        /// The keys of this shard that have the tag are invalid.
+        17 Invalidate { shard: Shard, tag: &'a [u8] }
+        /// The clock of the shard's primary has reached this stamp.
+        18 Clock { shard: Shard, stamp: Stamp }
+        /// A command would have deleted this key. This effect and the next only go from a scratch store to the key's lane.
+        19 Absent { key: Name<'a> }
+        /// This encoded `Undelivered` belongs in the key's outbox.
+        20 Queue { key: Name<'a>, write: &'a [u8] }
     }
 }
 
 choices! { TypeName { 0 String 1 List 2 Set 3 SortedSet 4 Hash 5 Stream } }
-choices! { Removal { 0 Deleted 1 Expired 2 Evicted } }
+choices! { Removal { 0 Deleted 1 Expired 2 Evicted 3 Invalidated } }
 
 /// A key without its slot and hash, which the reader computes again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,8 +135,16 @@ impl<'a> Effect<'a> {
             Self::Rename { from, key } => Changed::Renamed { from, key },
             Self::Flush { database } => Changed::Flushed(database),
             Self::Swap { a, b } => Changed::Swapped(a, b),
-            // An earlier effect has already reported the change.
-            Self::End {} | Self::EndOf { .. } | Self::Updated { .. } => Changed::Nothing,
+            // Another effect reports the change, if watchers need to know of it.
+            Self::End {}
+            | Self::EndOf { .. }
+            | Self::Updated { .. }
+            | Self::Metadata { .. }
+            | Self::Slide { .. }
+            | Self::Invalidate { .. }
+            | Self::Clock { .. }
+            | Self::Absent { .. }
+            | Self::Queue { .. } => Changed::Nothing,
         }
     }
 
@@ -138,7 +159,7 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// Writes the effects that recreate the key; a long collection takes one effect per part. `changes` is a scratch
+/// Writes the effects that recreate the key's value; a long collection takes one effect per part. `changes` is a scratch
 /// buffer, which is empty before and after.
 pub(crate) fn write_entry(
     key: Name<'_>,
@@ -155,14 +176,6 @@ pub(crate) fn write_entry(
             let mut progress = Progress::default();
             while !write_part(key, view, expiry, &mut progress, PART_BYTES, changes, out) {}
         }
-    }
-    write_updated(key, entry, out);
-}
-
-/// Writes when the key was last written, if that is kept.
-pub(crate) fn write_updated(key: Name<'_>, entry: Entry<'_>, out: &mut Vec<u8>) {
-    if let Some(at) = entry.updated() {
-        Effect::Updated { key, at: Some(at) }.write(out);
     }
 }
 

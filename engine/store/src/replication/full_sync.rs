@@ -51,6 +51,8 @@ struct FullSync {
     long: Option<Long>,
     /// More keys were waiting than `NAMES_BYTES_MAX` allows.
     lost: bool,
+    /// The first part, which carries the store's clock, has been sent.
+    has_clock: bool,
 }
 
 struct Walk {

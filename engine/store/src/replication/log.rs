@@ -143,6 +143,13 @@ impl Log {
         }
     }
 
+    /// Records an effect of a scratch store that the owner of the key needs at any level of detail.
+    pub fn record_for_owner(&mut self, effect: &Effect<'_>) {
+        if self.is_read() {
+            self.effects.push(effect);
+        }
+    }
+
     /// Records only that the key has changed.
     fn record_touched(&mut self, key: Name<'_>) {
         self.effects.push(&Effect::Touch { key });

@@ -6,6 +6,7 @@ use std::ops::Range;
 use ringlane_base::wire::Reader;
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 
+use crate::metadata::{Attributes, Stamp};
 use crate::operations::strings::Patch;
 use crate::replication::log::Detail;
 use crate::table::entry::Payload;
@@ -74,7 +75,9 @@ impl Store {
     ) -> Result<(), Misfit> {
         let key_of = |store: &Self, name| store.checked(name, hashed, &slots);
         match *effect {
-            Effect::Touch { .. } => return Err(Misfit::Differs),
+            Effect::Touch { .. } | Effect::Absent { .. } | Effect::Queue { .. } => {
+                return Err(Misfit::Differs);
+            }
             Effect::Text { key, text, expiry } => {
                 // Keep the primary's encoding: a patched string is text even if it looks like an integer.
                 let payload = if text.len() < BLOB_BYTES_MIN {
@@ -108,11 +111,16 @@ impl Store {
                     return Err(Misfit::Differs);
                 }
             }
-            Effect::Updated { key, at } => {
-                if !self.set_updated(&key_of(self, key)?, at) {
-                    return Err(Misfit::Differs);
-                }
+            Effect::Updated { key, .. }
+            | Effect::Metadata { key, .. }
+            | Effect::Slide { key, .. } => self.replay_metadata(&key_of(self, key)?, effect)?,
+            Effect::Invalidate { shard, tag }
+                if slots.contains(&(shard.index() * SLOTS_PER_SHARD)) =>
+            {
+                self.invalidate_in(tag, shard);
             }
+            Effect::Invalidate { .. } => return Err(Misfit::Differs),
+            Effect::Clock { stamp, .. } => self.raise_clock(stamp),
             // It may have gone by itself where both are asked for their keys.
             Effect::Remove { key, cause } => {
                 self.remove(&key_of(self, key)?, cause);
@@ -131,12 +139,28 @@ impl Store {
                 self.flush(database);
             }
             Effect::Swap { a, b } => {
-                self.check_database(a)?;
-                self.check_database(b)?;
+                self.check_database(a).and(self.check_database(b))?;
                 self.swap(a, b);
             }
             Effect::End {} | Effect::EndOf { .. } => {}
         }
+        Ok(())
+    }
+
+    fn replay_metadata(&mut self, key: &Key<'_>, effect: &Effect<'_>) -> Result<(), Misfit> {
+        let found = self.find(key).ok_or(Misfit::Differs)?;
+        let (expiry, trailer) = match *effect {
+            Effect::Metadata { expiry, stamp, attributes, tags, .. } => {
+                (expiry, self.trailer_of(key.slot, stamp, attributes, tags))
+            }
+            Effect::Updated { at, .. } => (
+                self.entry(found).expiry(),
+                self.trailer_of(key.slot, at.map(Stamp::at), Attributes::default(), b""),
+            ),
+            Effect::Slide { expiry, .. } => (Some(expiry), self.entry(found).trailer()),
+            _ => return Err(Misfit::Differs),
+        };
+        self.rewrite(key, found, expiry, &trailer);
         Ok(())
     }
 

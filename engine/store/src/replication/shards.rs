@@ -7,7 +7,7 @@ mod adapter;
 use ringlane_base::{Due, SLOTS_PER_SHARD};
 
 use crate::databases::Counts;
-use crate::eviction::{Queues, weight_of};
+use crate::eviction::{Queues, queue_bits, weight_of};
 use crate::expiry::is_fielded;
 use crate::table::entry::Entry;
 
@@ -91,7 +91,7 @@ impl Counted {
         let header = entry.header();
         Self {
             physical: header.physical(),
-            clock: header.clock(),
+            clock: queue_bits(entry),
             expiry: entry.expiry(),
             fielded: is_fielded(entry),
             weight: weight_of(entry),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use arrayvec::ArrayVec;
 use ringlane_base::wire::{Malformed, Reader, Wire};
-use ringlane_base::{Millis, Slot};
+use ringlane_base::{Millis, Shard, Slot};
 
 use crate::replication::groups::open_group;
 use crate::{Asked, Effect, Key, Misfit, Name, Store};
@@ -17,6 +17,8 @@ pub(super) const EFFECTS_TOGETHER: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Slot(Slot),
+    /// Any keys of a shard, whether their slots are locked or not.
+    Shard(Shard),
     /// Whole databases, in every slot.
     Databases,
 }
@@ -25,7 +27,16 @@ impl<'a> Effect<'a> {
     /// A key that the effect changes. If it changes two, they are in one slot.
     #[inline]
     pub fn first_key(&self) -> Option<Name<'a>> {
-        if let Self::Updated { key, .. } = *self { Some(key) } else { self.keys().next() }
+        if let Self::Updated { key, .. }
+        | Self::Metadata { key, .. }
+        | Self::Slide { key, .. }
+        | Self::Absent { key }
+        | Self::Queue { key, .. } = *self
+        {
+            Some(key)
+        } else {
+            self.keys().next()
+        }
     }
 }
 
@@ -41,6 +52,8 @@ pub fn visit_effects(
         let position = start..effects.len() - reader.left();
         if let Some(key) = effect.first_key() {
             visit(Scope::Slot(Slot::of(key.bytes)), position);
+        } else if let Effect::Invalidate { shard, .. } | Effect::Clock { shard, .. } = effect {
+            visit(Scope::Shard(shard), position);
         } else if matches!(effect, Effect::Flush { .. } | Effect::Swap { .. }) {
             visit(Scope::Databases, position);
         }

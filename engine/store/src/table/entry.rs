@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! | header 8 | expiry 8, if any | value in the allocator 40, if so | key | value, if inline |
-//! | when it was last written 8, if that is kept |
+//! | trailer, if any |
 //! header, low bits first:
 //! | value length 16 | key length 24 | database 8 | type 4 | encoding 3 |
-//! | has expiry 1 | in the wheel 1 | colour 1 | clock 4 | has time of last write 1 | 1 spare |
+//! | has expiry 1 | in the wheel 1 | colour 1 | clock 4 | has stamp 1 | has extras 1 |
 //! ```
-//! The time of the last write comes last, so that reading a value does not depend on it.
+//! The trailer comes last, so that reading a value does not depend on it.
 //!
 //! An integer takes 1, 2, 4 or 8 bytes, and never more than its text would. A small collection is a packed block that
 //! is stored inline like a string. A large collection is a structure outside the slab.
@@ -17,18 +17,19 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringlane_base::{Due, Millis, Now, number};
+use ringlane_base::{Due, Now, number};
 
 use crate::compare::same_bytes;
 use crate::memory::account::size_class;
 use crate::memory::classes::Class;
 use crate::memory::slab::{CellPlace, Handle, Slab};
+use crate::metadata::{Marks, Stamp};
+use crate::table::trailer::{Extras, STAMP_BYTES, Trailer};
 use crate::types::{Body, BodyView, Collection};
-use crate::{BLOB_BYTES_MIN, CollectionView, Exported, NewValue, TypeName, Value};
+use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
 
 const HEADER_BYTES: usize = 8;
 const EXPIRY_BYTES: usize = 8;
-const UPDATED_BYTES: usize = 8;
 
 /// What has an allocation of its own.
 enum Apart {
@@ -65,8 +66,9 @@ const HAS_EXPIRY: u64 = 1 << 55;
 const IN_WHEEL: u64 = 1 << 56;
 const CLOCK_SHIFT: u32 = 58;
 const CLOCK_MASK: u64 = 15 << CLOCK_SHIFT;
-const UPDATED_SHIFT: u32 = 62;
-const HAS_UPDATED: u64 = 1 << UPDATED_SHIFT;
+const HAS_STAMP: u64 = 1 << 62;
+const HAS_EXTRAS: u64 = 1 << 63;
+const HAS_TRAILER: u64 = HAS_STAMP | HAS_EXTRAS;
 
 /// How the value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,22 +163,25 @@ impl Header {
         HEADER_BYTES + if self.has_expiry() { EXPIRY_BYTES } else { 0 }
     }
 
-    /// Whether the entry keeps when it was last written.
     #[inline]
-    pub fn has_updated(self) -> bool {
-        self.0 & HAS_UPDATED != 0
+    pub fn has_trailer(self) -> bool {
+        self.0 & HAS_TRAILER != 0
     }
 
-    /// Where the time of the last write stands, if there is one, and else the entry ends.
     #[inline]
-    fn updated_offset(self) -> usize {
+    pub fn has_extras(self) -> bool {
+        self.0 & HAS_EXTRAS != 0
+    }
+
+    /// Where the value ends.
+    #[inline]
+    fn trailer_offset(self) -> usize {
         self.key_offset() + self.key_len() + self.value_len()
     }
 
-    /// Bytes of the whole entry.
     #[inline]
-    fn bytes(self) -> usize {
-        self.updated_offset() + (self.0 >> UPDATED_SHIFT & 1) as usize * UPDATED_BYTES
+    fn extras_offset(self) -> usize {
+        self.trailer_offset() + usize::from(self.0 & HAS_STAMP != 0) * STAMP_BYTES
     }
 }
 
@@ -307,8 +312,7 @@ pub struct Draft<'a> {
     pub key: &'a [u8],
     pub payload: Payload<'a>,
     pub expiry: Option<Due>,
-    /// When it was written, by the wall clock. None: that is not kept.
-    pub updated: Option<Millis>,
+    pub trailer: Option<&'a Trailer>,
     pub clock: u8,
     pub in_wheel: bool,
 }
@@ -324,7 +328,7 @@ impl Draft<'_> {
                 | (self.payload.encoding() as u64) << ENCODING_SHIFT
                 | if self.expiry.is_some() { HAS_EXPIRY } else { 0 }
                 | if self.in_wheel { IN_WHEEL } else { 0 }
-                | if self.updated.is_some() { HAS_UPDATED } else { 0 },
+                | self.trailer.map_or(0, trailer_flags),
         )
         .with_clock(self.clock)
     }
@@ -332,15 +336,15 @@ impl Draft<'_> {
     /// Bytes of the cell it needs.
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.header().bytes()
+        self.header().trailer_offset() + self.trailer.map_or(0, Trailer::bytes)
     }
 
     /// Writes it into a new cell; gives the draft back when memory is out.
     #[inline]
     pub fn place(self, slab: &Slab) -> Result<Handle, Self> {
         let header = self.header();
-        let Some(handle) = slab.allocate(header.bytes()) else { return Err(self) };
-        // SAFETY: the cell has `header.bytes()` bytes and holds nothing.
+        let Some(handle) = slab.allocate(self.bytes()) else { return Err(self) };
+        // SAFETY: the cell has `self.bytes()` bytes and holds nothing.
         unsafe { write(slab.pointer(&handle), header, self, true) };
         Ok(handle)
     }
@@ -349,13 +353,13 @@ impl Draft<'_> {
 /// Writes an entry into a cell.
 ///
 /// # Safety
-/// The cell has `header.bytes()` bytes, `header` is that of `draft`, the cell holds no value that
+/// The cell has `draft.bytes()` bytes, `header` is that of `draft`, the cell holds no value that
 /// is outside, and neither the key (if it is written) nor a text lies in the cell.
 #[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned, and words stand at multiples of 8.
 #[inline]
 unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: bool) {
     let start = start.as_ptr();
-    // SAFETY: all offsets are within `header.bytes()`; cells are 8-aligned, as is everything
+    // SAFETY: all offsets are within `draft.bytes()`; cells are 8-aligned, as is everything
     // written as a word; the caller rules out overlaps.
     unsafe {
         start.cast::<u64>().write(header.0);
@@ -384,10 +388,25 @@ unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: 
                 place.write(Outside { apart: Apart::Large(large), charged });
             }
         }
-        if let Some(updated) = draft.updated {
-            start.add(header.updated_offset()).cast::<u64>().write_unaligned(updated.0);
+        if let Some(trailer) = draft.trailer {
+            write_trailer(start.add(header.trailer_offset()), trailer);
         }
     }
+}
+
+#[inline]
+fn trailer_flags(trailer: &Trailer) -> u64 {
+    trailer.stamp.map_or(0, |_| HAS_STAMP) | if trailer.has_extras() { HAS_EXTRAS } else { 0 }
+}
+
+/// # Safety
+/// `trailer.bytes()` bytes may be written at `to`.
+unsafe fn write_trailer(mut to: *mut u8, trailer: &Trailer) {
+    // SAFETY: the pieces have that many bytes together, and are not in the cell.
+    trailer.encode(|piece| unsafe {
+        to.copy_from_nonoverlapping(piece.as_ptr(), piece.len());
+        to = to.add(piece.len());
+    });
 }
 
 /// A view of a live entry.
@@ -451,7 +470,8 @@ impl<'a> Entry<'a> {
     /// Bytes of the cell that are used.
     #[inline]
     pub fn bytes(self) -> usize {
-        self.header().bytes()
+        let header = self.header();
+        header.extras_offset() + if header.has_extras() { self.extras().0.len() } else { 0 }
     }
 
     #[inline(always)]
@@ -479,14 +499,45 @@ impl<'a> Entry<'a> {
             .then(|| Due::from_word(unsafe { self.start.add(HEADER_BYTES).cast::<u64>().read() }))
     }
 
-    /// When it was last written, if that is kept.
     #[inline]
-    pub fn updated(self) -> Option<Millis> {
+    pub fn stamp(self) -> Option<Stamp> {
         let header = self.header();
         // SAFETY: the header says that it is there.
-        header.has_updated().then(|| unsafe {
-            Millis(self.start.add(header.updated_offset()).cast::<u64>().read_unaligned())
+        (header.0 & HAS_STAMP != 0).then(|| unsafe {
+            Stamp(u64::from_le_bytes(self.start.add(header.trailer_offset()).cast().read()))
         })
+    }
+
+    #[inline]
+    pub fn extras(self) -> Extras<'a> {
+        let header = self.header();
+        if !header.has_extras() {
+            return Extras::NONE;
+        }
+        // SAFETY: the header says that they are there, and they begin with their length.
+        unsafe {
+            let start = self.start.add(header.extras_offset());
+            Extras(std::slice::from_raw_parts(
+                start.as_ptr(),
+                u16::from_le_bytes(start.cast().read()).into(),
+            ))
+        }
+    }
+
+    #[inline]
+    pub fn trailer(self) -> Trailer {
+        let extras = self.extras();
+        Trailer {
+            stamp: self.stamp(),
+            attributes: extras.attributes(),
+            records: extras.records().collect(),
+        }
+    }
+
+    /// Whether it must not be evicted.
+    #[inline]
+    pub fn is_kept(self) -> bool {
+        self.header().has_extras() && self.extras().marks().contains(Marks::KEPT)
     }
 
     #[inline]
@@ -557,11 +608,6 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Value and times, to travel.
-    pub fn to_exported(self) -> Exported {
-        Exported { value: self.value().to_owned(), expiry: self.expiry(), updated: self.updated() }
-    }
-
     /// The value outside.
     ///
     /// # Safety
@@ -606,12 +652,15 @@ pub fn set_expiry(slab: &Slab, handle: &mut Handle, expiry: Due) {
 }
 
 /// Writes a new value (and expiry) over an entry, in its cell, if the class stays the same and no
-/// value outside is involved. Gives the draft back if not.
+/// value outside is involved, and it counts for the same tags. Gives the draft back if not.
 #[inline]
 pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Result<(), Draft<'d>> {
-    let old = Entry::of(slab, handle).header();
-    let new = draft.header();
-    if old.is_outside() || new.is_outside() || !is_same_class(old.bytes(), new.bytes()) {
+    let entry = Entry::of(slab, handle);
+    let (old, new) = (entry.header(), draft.header());
+    if old.is_outside() || new.is_outside() || !is_same_class(entry.bytes(), draft.bytes()) {
+        return Err(draft);
+    }
+    if (old.has_extras() || new.has_extras()) && !counts_alike(entry, &draft) {
         return Err(draft);
     }
     // The key moves only if an expiry comes or goes. A draft's key is the caller's, never a view
@@ -622,8 +671,17 @@ pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Resu
     Ok(())
 }
 
-/// Writes a short string over another, if the class stays the same and no time of the last write is kept; whether it
-/// did. Key and expiry stay; `used` makes the new bits for eviction of the old ones.
+/// Whether a draft has the tags of an entry, and belongs in the same eviction queue.
+fn counts_alike(entry: Entry<'_>, draft: &Draft<'_>) -> bool {
+    draft.trailer.is_some_and(|new| {
+        entry.extras().marks() == new.attributes.marks
+            && entry.header().has_expiry() == draft.expiry.is_some()
+            && entry.extras().records().eq(new.records.iter().copied())
+    })
+}
+
+/// Writes a short string over another, if the class stays the same and no trailer has to move; whether it did. Key,
+/// expiry and trailer stay; `used` makes the new bits for eviction of the old ones.
 #[inline(always)]
 pub fn overwrite_string(
     slab: &Slab,
@@ -642,11 +700,13 @@ pub fn overwrite_string(
     };
     let entry = Entry::of(slab, handle);
     let old = entry.header();
-    if old.0 & (TYPE_MASK | HAS_UPDATED) != 0 || old.is_outside() {
+    if old.0 & TYPE_MASK != 0 || old.is_outside() {
         return false;
     }
     let offset = old.key_offset() + old.key_len();
-    if value.len() != old.value_len() && !is_same_class(old.bytes(), offset + value.len()) {
+    if value.len() != old.value_len()
+        && (old.has_trailer() || !is_same_class(old.trailer_offset(), offset + value.len()))
+    {
         return false;
     }
     let kept = old.0 & !(ENCODING_MASK | VALUE_LEN_MASK);
@@ -754,35 +814,24 @@ pub fn relocate(slab: &Slab, handle: &mut Handle) -> bool {
     true
 }
 
-/// Changes the time of the last write of an entry that keeps one.
-pub fn set_updated(slab: &Slab, handle: &mut Handle, updated: Millis) {
-    let header = Entry::of(slab, handle).header();
-    assert!(header.has_updated(), "there is a place for it");
-    // SAFETY: the place is there, and the handle is ours alone.
-    unsafe {
-        let place = slab.pointer(handle).add(header.updated_offset());
-        place.cast::<u64>().write_unaligned(updated.0);
-    }
-}
-
-/// Gives an entry these times or none: in its cell if that is of the right class, else in a new one.
+/// Gives an entry this expiry and trailer: in its cell if that is of the right class, else in a new one.
 /// An expiry that comes is taken to be in the wheel.
-pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, updated: Option<Millis>) {
+pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, trailer: &Trailer) {
     let old = Entry::of(slab, handle).header();
     let in_wheel = if old.has_expiry() { old.0 & IN_WHEEL } else { IN_WHEEL };
-    let flags = if expiry.is_some() { HAS_EXPIRY | in_wheel } else { 0 }
-        | if updated.is_some() { HAS_UPDATED } else { 0 };
-    let new = Header(old.0 & !(HAS_EXPIRY | IN_WHEEL | HAS_UPDATED) | flags);
-    let rest = old.updated_offset() - old.outside_offset();
-    let to = if is_same_class(old.bytes(), new.bytes()) {
+    let flags = if expiry.is_some() { HAS_EXPIRY | in_wheel } else { 0 } | trailer_flags(trailer);
+    let new = Header(old.0 & !(HAS_EXPIRY | IN_WHEEL | HAS_TRAILER) | flags);
+    let (rest, bytes) =
+        (old.trailer_offset() - old.outside_offset(), new.trailer_offset() + trailer.bytes());
+    let to = if is_same_class(Entry::of(slab, handle).bytes(), bytes) {
         None
     } else {
-        Some(slab.allocate(new.bytes()).expect("the system is out of memory for a slab cell"))
+        Some(slab.allocate(bytes).expect("the system is out of memory for a slab cell"))
     };
     let from = slab.pointer(handle);
     let start = to.as_ref().map_or(from, |to| slab.pointer(to));
-    // SAFETY: both cells have room for their entries; what stands between the times moves as it is,
-    // and may overlap itself; the old cell, if another, is freed without dropping anything.
+    // SAFETY: both cells have room for their entries; key and value move as they are,
+    // and may overlap themselves; the old cell, if another, is freed without dropping anything.
     unsafe {
         let rest_to = start.add(new.outside_offset());
         from.add(old.outside_offset()).copy_to(rest_to, rest);
@@ -790,9 +839,7 @@ pub fn reshape(slab: &Slab, handle: &mut Handle, expiry: Option<Due>, updated: O
         if let Some(at) = expiry {
             start.add(HEADER_BYTES).cast::<u64>().write(at.to_word());
         }
-        if let Some(at) = updated {
-            start.add(new.updated_offset()).cast::<u64>().write_unaligned(at.0);
-        }
+        write_trailer(start.add(new.trailer_offset()).as_ptr(), trailer);
     }
     if let Some(to) = to {
         slab.free(std::mem::replace(handle, to));

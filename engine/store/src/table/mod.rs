@@ -4,6 +4,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `entry.rs` | the bytes of one key with its value |
+//! | `trailer.rs` | the metadata that may follow the value |
 //! | `hashing.rs` | the hash functions that place an entry |
 //! | `segment.rs` | one hash table of bounded size |
 //! | `directory.rs` | the index over a large slot's segments |
@@ -16,3 +17,4 @@ pub mod found;
 pub mod hashing;
 pub mod segment;
 pub mod slot_table;
+pub mod trailer;

@@ -34,7 +34,7 @@ fn repeat(store: &mut Store, replica: &mut Store) -> Effects {
 /// A command that ran elsewhere has set the key: value and effect come back.
 fn give_back(store: &mut Store, key: &Key<'_>, text: &[u8], expiry: Option<Due>) {
     let value = OwnedValue::Text(text.into());
-    store.give_back(key, Some(Exported { value, expiry, updated: None }));
+    store.give_back(key, Some(Exported { value, expiry, metadata: None }));
     let mut effects = Effects::default();
     effects.push(&Effect::Text { key: (*key).into(), text, expiry });
     store.record_effects(&effects);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ringlane_base::{Clock, Database, Due, HashSeed, Millis, Now};
 use ringlane_store::{
     Budget, Detail, Effect, Expiry, Exported, Key, Limits, Listener, Name, NewValue, Options,
-    OwnedValue, Policy, Removal, Store, Traces, Value,
+    OwnedValue, Policy, Removal, Stamp, Store, Traces, Value,
 };
 
 const DATABASES: u8 = 4;
@@ -71,11 +71,19 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
         Effect::Rename { .. } | Effect::Copy { .. } => panic!("values are brought by `import`"),
         Effect::Collection { .. } | Effect::Edit { .. } => panic!("only strings are set here"),
         Effect::Touch { .. } => panic!("all is wanted"),
-        Effect::End {} | Effect::EndOf { .. } => {}
+        Effect::End {}
+        | Effect::EndOf { .. }
+        | Effect::Updated { .. }
+        | Effect::Slide { .. }
+        | Effect::Invalidate { .. }
+        | Effect::Clock { .. }
+        | Effect::Absent { .. }
+        | Effect::Queue { .. } => {}
         Effect::Expire { key, expiry } => {
             model.get_mut(&place(key)).expect("only what exists changes").expiry = expiry;
         }
-        Effect::Updated { key, at } => {
+        Effect::Metadata { key, stamp, .. } => {
+            let at = stamp.map(Stamp::time);
             model.get_mut(&place(key)).expect("only what exists changes").updated = at;
         }
         Effect::Remove { key, .. } => {
@@ -209,7 +217,9 @@ impl Run {
     /// When a key was last written that is written now, if it keeps that.
     fn updated(&self, before: Option<&Held>) -> Option<Millis> {
         let kept = before.is_some_and(|held| held.updated.is_some());
-        (kept || self.dates || self.store.keeps_updated()).then_some(self.now.wall)
+        // A stamp never goes back, and its counter carries into its time.
+        let next = Stamp(self.store.clock().0 + (1 << 8));
+        (kept || self.dates || self.store.keeps_updated()).then_some(self.now.wall.max(next.time()))
     }
 
     /// What a write must leave behind.
@@ -286,9 +296,8 @@ impl Run {
     }
 
     fn append(&mut self, key: &Key<'_>, before: Option<Held>) {
-        let added = self.text();
+        let (added, updated) = (self.text(), self.updated(before.as_ref()));
         let Ok(len) = self.store.append(key, &added) else { return };
-        let updated = self.updated(before.as_ref());
         let Held { mut text, expiry, .. } = before.unwrap_or_default();
         text.extend(added);
         assert_eq!(len, text.len());
@@ -296,14 +305,13 @@ impl Run {
     }
 
     fn set_range(&mut self, key: &Key<'_>, before: Option<Held>) {
-        let added = self.text();
+        let (added, updated) = (self.text(), self.updated(before.as_ref()));
         let offset_max = if self.rng.u32(..20) == 0 { 20_000 } else { 100 };
         let offset = self.rng.usize(..offset_max);
         let Ok(len) = self.store.set_range(key, offset, &added) else { return };
         if added.is_empty() {
             return;
         }
-        let updated = self.updated(before.as_ref());
         let Held { mut text, expiry, .. } = before.unwrap_or_default();
         patch(&mut text, offset, &added);
         assert_eq!(len, text.len());
@@ -337,7 +345,8 @@ impl Run {
         let bytes = self.key_bytes();
         let to = self.store.key(Database(1), &bytes);
         if self.store.import(&to, &exported).is_ok() {
-            let Exported { value, expiry, updated } = exported;
+            let Exported { value, expiry, metadata } = exported;
+            let updated = metadata.and_then(|it| it.stamp).map(Stamp::time);
             self.expect(&to, Held { text: owned_text(&value), expiry, updated });
         }
     }

@@ -5,19 +5,26 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::State as With;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use crate::body;
+use crate::body::{self, Held};
+use crate::cache::backing::Backing;
+use crate::cache::conditional::Target;
+use crate::cache::metadata;
 use crate::cache::numbers::{Delta, Ttl};
 use crate::cache::operation::{
-    Condition, Level, Operation, Options, Told, deleted, found, incremented, results, written,
+    Condition, Level, Operation, Options, Told, Write, deleted, found, incremented, results,
+    written,
 };
-use crate::cache::value::{answer, seconds};
+use crate::cache::queries::WriteQuery;
+use crate::cache::value::seconds;
 use crate::cache::versioned::{Document, Entry, Status};
 use crate::command::parse;
-use crate::conditions::check_untagged;
+use crate::conditions::{Preconditions, check_untagged};
+use crate::memory::Hold;
 use crate::pool::Batch;
 use crate::problem::Problem;
 use crate::state::State;
@@ -68,7 +75,7 @@ struct Growing {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(untagged)]
 enum Outcome {
-    Entry(Document),
+    Entry(Box<Document>),
     Number { key: String, number: i64, ttl: Option<u64> },
     Deleted { key: String, deleted: bool },
     Failed { key: String, error: String },
@@ -83,48 +90,128 @@ impl Each {
         }
     }
 
-    fn operation(&self) -> Operation {
-        let key = self.key().as_bytes();
+    fn options(&self) -> Options {
         match self {
-            Self::Get(Key { consistency_level, .. }) => {
-                let options = Options { ttl: None, consistency_level: *consistency_level };
-                Operation::read(key, options)
+            Self::Get(key) | Self::Delete(key) => {
+                Options { ttl: None, consistency_level: key.consistency_level }
             }
-            Self::Set(entry) => {
-                Operation::write(key, &entry.value, entry.options(), Condition::None, Told::Entry)
-            }
-            Self::Delete(Key { consistency_level, .. }) => {
-                Operation::delete(key, *consistency_level, Condition::None)
-            }
-            Self::Increment(Growing { by, ttl, consistency_level, .. }) => {
-                let options = Options { ttl: *ttl, consistency_level: *consistency_level };
-                Operation::increment(key, *by, options)
+            Self::Set(entry) => entry.options(),
+            Self::Increment(growing) => {
+                Options { ttl: growing.ttl, consistency_level: growing.consistency_level }
             }
         }
     }
 
-    fn outcome(&self, results: Result<Vec<ringlane_resp::Value>, Problem>) -> Outcome {
-        let key = self.key().to_owned();
-        let outcome = results.and_then(|results| match self {
+    /// Whether it involves a lease or an origin in a way that a transaction cannot express.
+    fn runs_alone(&self, state: &State) -> bool {
+        let backing = Backing::of(state, self.key().as_bytes());
+        match self {
+            Self::Get(_) => backing.fills_misses,
+            Self::Set(_) => backing.writes_through(),
+            Self::Delete(_) => backing.writes_to_origin(),
+            Self::Increment(_) => false,
+        }
+    }
+
+    async fn run_alone(&self, state: &State) -> Result<Outcome, Problem> {
+        let (key, preconditions) = (self.key().to_owned(), Preconditions::default());
+        let target = Target { key: key.clone().into(), options: self.options(), preconditions };
+        Ok(match self {
             Self::Get(_) => {
-                let found = found(results)?;
-                Ok(Outcome::Entry(Document::new(key.as_bytes(), &found, Status::Found)))
+                Document::new(&target.key, &target.read_entry(state).await?, Status::Found).into()
             }
             Self::Set(entry) => {
-                let written = written(&results)?;
-                Ok(Outcome::Entry(Document::written(entry.clone(), written)))
+                let written =
+                    target.write(state, &entry.value, &WriteQuery::default(), Told::Entry).await?;
+                Document::written(entry.clone(), written).into()
             }
             Self::Delete(_) => {
-                let deleted = deleted(&results, Condition::None).is_ok();
-                Ok(Outcome::Deleted { key: key.clone(), deleted })
+                target.delete(state, None).await?;
+                Outcome::Deleted { key, deleted: true }
+            }
+            Self::Increment(growing) => {
+                let (number, ttl_ms) = target.increment(state, growing.by).await?;
+                Outcome::Number { key, number, ttl: seconds(ttl_ms) }
+            }
+        })
+    }
+
+    fn transaction(&self, told: Told) -> Operation {
+        let (key, options, backing) = (self.key().as_bytes(), self.options(), Backing::default());
+        match self {
+            Self::Get(_) => Operation::read(key, options, told),
+            Self::Set(entry) => {
+                let write =
+                    Write { value: &entry.value, query: &WriteQuery::default(), backing, told };
+                Operation::write(key, write, options, Condition::None)
+            }
+            Self::Delete(_) => {
+                Operation::delete(key, options.consistency_level, Condition::None, backing)
+            }
+            Self::Increment(growing) => Operation::increment(key, growing.by, options),
+        }
+    }
+
+    fn outcome(&self, results: Vec<ringlane_resp::Value>) -> Result<Outcome, Problem> {
+        let key = self.key().to_owned();
+        Ok(match self {
+            Self::Get(_) => Document::new(key.as_bytes(), &found(results)?, Status::Found).into(),
+            Self::Set(entry) => {
+                Document::written(entry.clone(), written(&results, Condition::None)?).into()
+            }
+            Self::Delete(_) => {
+                let deleted = deleted(&results, Condition::None, Backing::default()).is_ok();
+                Outcome::Deleted { key, deleted }
             }
             Self::Increment(_) => {
                 let (number, ttl_ms) = incremented(&results)?;
-                Ok(Outcome::Number { key: key.clone(), number, ttl: seconds(ttl_ms) })
+                Outcome::Number { key, number, ttl: seconds(ttl_ms) }
             }
-        });
-        outcome.unwrap_or_else(|problem| Outcome::Failed { key, error: problem.text().to_owned() })
+        })
     }
+
+    /// Appends its outcome to a JSON array that has been opened.
+    fn report(&self, outcome: Result<Outcome, Problem>, array: &mut Vec<u8>) {
+        let outcome = outcome.unwrap_or_else(|problem| Outcome::Failed {
+            key: self.key().to_owned(),
+            error: problem.text().to_owned(),
+        });
+        if array.len() > 1 {
+            array.push(b',');
+        }
+        serde_json::to_writer(array, &outcome).expect("texts and numbers");
+    }
+}
+
+impl From<Document> for Outcome {
+    fn from(document: Document) -> Self {
+        Self::Entry(Box::new(document))
+    }
+}
+
+/// Runs the operations in order, and returns their outcomes in JSON. Consecutive transactions are sent together.
+async fn run(state: &State, mut rest: &[Each], hold: &mut Hold) -> Result<Vec<u8>, Problem> {
+    let told = Told::Entry.extended(metadata::is_available(state).await?);
+    let mut array = vec![b'['];
+    while let Some(first) = rest.first() {
+        let mut commands = Batch::default();
+        let together = rest.iter().take_while(|each| !each.runs_alone(state));
+        let places: Vec<_> =
+            together.map(|each| each.transaction(told).join(&mut commands)).collect();
+        let taken = places.len().max(1);
+        if places.is_empty() {
+            first.report(Box::pin(first.run_alone(state)).await, &mut array);
+        } else {
+            let answers = state.pool.ask(&commands).await?;
+            for (each, places) in rest.iter().zip(places) {
+                each.report(results(&answers, places).and_then(|it| each.outcome(it)), &mut array);
+            }
+        }
+        hold.grow_to(array.capacity())?;
+        rest = &rest[taken..];
+    }
+    array.push(b']');
+    Ok(array)
 }
 
 /// Run several operations
@@ -139,7 +226,7 @@ pub async fn batch(
     body: Body,
 ) -> Result<Response, Problem> {
     check_untagged(&head)?;
-    let (bytes, hold) = body::read(&state, &head, body).await?;
+    let (bytes, mut hold) = body::read(&state, &head, body).await?;
     let wanted = "an array of operations: [{\"get\": {\"key\": \"k\"}}, …]";
     let all: Vec<Each> = parse(&bytes, wanted)?;
     if all.len() > OPERATIONS_MAX {
@@ -147,16 +234,6 @@ pub async fn batch(
             "a request may contain at most {OPERATIONS_MAX} operations"
         )));
     }
-    let mut commands = Batch::default();
-    let mut places = Vec::new();
-    for each in &all {
-        places.push(each.operation().join(&mut commands));
-    }
-    let answers = state.pool.ask(&commands).await?;
-    let outcomes: Vec<Outcome> = all
-        .iter()
-        .zip(places)
-        .map(|(each, places)| each.outcome(results(&answers, places)))
-        .collect();
-    answer(StatusCode::OK, &outcomes, hold)
+    let outcomes = state.pool.in_time(run(&state, &all, &mut hold)).await?;
+    Ok(([(CONTENT_TYPE, "application/json")], Held::body(outcomes, hold)?).into_response())
 }

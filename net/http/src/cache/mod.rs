@@ -1,12 +1,21 @@
 //! Serves keys as HTTP resources. `/cache/{key}` is the value itself, and `/api/v1/cache` wraps it in a document with
-//! its expiry. Each request becomes an `Operation`, which runs as one transaction on its key.
+//! its expiry. Each request becomes an `Operation`, which runs as one transaction on its key unless it has to wait
+//! for a lease or an origin. Locks, rate limits, invalidation and classes have their own paths.
 
+mod backing;
 mod batch;
+mod classes;
 mod conditional;
+mod invalidate;
+mod leases;
+mod locks;
+mod maps;
 mod media;
+mod metadata;
 mod methods;
 mod numbers;
 mod operation;
+mod queries;
 mod representation;
 mod throttle;
 mod value;
@@ -24,6 +33,15 @@ use crate::state::State;
 
 #[cfg(test)]
 pub use batch::__path_batch;
+#[cfg(test)]
+pub use classes::{
+    __path_delete_class, __path_get_class, __path_list_classes, __path_list_origins,
+    __path_put_class, OptionValue,
+};
+#[cfg(test)]
+pub use invalidate::__path_invalidate;
+#[cfg(test)]
+pub use locks::{__path_lock, __path_renew_lock, __path_unlock};
 #[cfg(test)]
 pub use throttle::__path_throttle;
 #[cfg(test)]
@@ -67,4 +85,23 @@ pub fn routes() -> Router<Arc<State>> {
             any(async || Problem::bad("the URL has no key: add one after /api/v1/throttle/")),
         )
         .route("/api/v1/throttle/{*key}", post(throttle::throttle))
+        .route("/api/v1/invalidate", post(invalidate::invalidate))
+        .route(
+            "/api/v1/locks/",
+            any(async || Problem::bad("the URL has no key: add one after /api/v1/locks/")),
+        )
+        .route(
+            "/api/v1/locks/{*key}",
+            post(locks::lock).put(locks::renew_lock).delete(locks::unlock),
+        )
+        .route("/api/v1/classes", get(classes::list_classes))
+        .route(
+            "/api/v1/classes/",
+            any(async || Problem::bad("the URL has no name: add one after /api/v1/classes/")),
+        )
+        .route(
+            "/api/v1/classes/{*name}",
+            get(classes::get_class).put(classes::put_class).delete(classes::delete_class),
+        )
+        .route("/api/v1/origins", get(classes::list_origins))
 }

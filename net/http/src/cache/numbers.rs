@@ -1,6 +1,7 @@
-//! Reads the whole numbers in requests: expiries and increments. JSON has one type of number, so `60`, `60.0` and `6e1`
-//! are the same.
+//! Reads the whole numbers in requests: durations, increments, versions and tokens. JSON has one type of number, so
+//! `60`, `60.0` and `6e1` are the same.
 
+use ringlane_store::LEASE_MS_MAX;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde_json::value::RawValue;
 
@@ -49,6 +50,37 @@ impl<'de> Deserialize<'de> for Delta {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let wrong = || D::Error::custom(format!("expected an integer within ±{EXACT_MAX}"));
         whole(<&RawValue>::deserialize(deserializer)?.get()).map(Self).ok_or_else(wrong)
+    }
+}
+
+/// The length of a lease or of a wait in a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Milliseconds<const MIN: u64>(pub u64);
+
+impl<'de, const MIN: u64> Deserialize<'de> for Milliseconds<MIN> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let ms = whole(&String::deserialize(deserializer)?).and_then(|ms| u64::try_from(ms).ok());
+        ms.filter(|ms| (MIN..=LEASE_MS_MAX).contains(ms)).map(Self).ok_or_else(|| {
+            D::Error::custom(format!("a whole number of milliseconds from {MIN} to {LEASE_MS_MAX}"))
+        })
+    }
+}
+
+/// A version or a token in decimal digits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stamp(String);
+
+impl Stamp {
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl<'de> Deserialize<'de> for Stamp {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let wrong = || D::Error::custom("a version or token is a decimal number below 2^63");
+        ringlane_store::Stamp::parse(text.as_bytes()).map(|_| Self(text)).ok_or_else(wrong)
     }
 }
 

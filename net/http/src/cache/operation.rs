@@ -4,7 +4,12 @@ use axum::http::StatusCode;
 use axum::http::uri::Uri;
 use ringlane_resp::Value;
 
-use crate::cache::numbers::{Delta, Ttl};
+use crate::cache::backing::Backing;
+use crate::cache::leases;
+use crate::cache::maps::{bytes, count, field, text};
+use crate::cache::metadata::Metadata;
+use crate::cache::numbers::{Delta, Stamp, Ttl};
+use crate::cache::queries::WriteQuery;
 use crate::command::decode;
 use crate::pool::{Answers, Batch, LaneConnection};
 use crate::problem::Problem;
@@ -40,9 +45,11 @@ pub enum Condition<'a> {
     Absent,
     Present,
     /// The value has this digest.
-    Version(&'a str),
+    Digest(&'a str),
     /// The key is absent, or its value has another digest.
-    OtherVersion(&'a str),
+    OtherDigest(&'a str),
+    /// The key has this version.
+    Version(&'a Stamp),
 }
 
 /// The query parameters of a request.
@@ -64,51 +71,114 @@ pub struct Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
     Value,
-    /// Also the time of the last write.
+    /// Also the version that a write has made.
+    Version,
+    /// The value and the time of the last write.
     Entry,
+    /// An entry with its metadata.
+    Metadata,
+}
+
+impl Told {
+    /// Adds the version or the metadata, if the server has them.
+    pub fn extended(self, has_metadata: bool) -> Self {
+        match self {
+            Self::Value if has_metadata => Self::Version,
+            Self::Entry if has_metadata => Self::Metadata,
+            Self::Value | Self::Version | Self::Entry | Self::Metadata => self,
+        }
+    }
+}
+
+/// A value to store, and how to store it.
+#[derive(Clone, Copy)]
+pub struct Write<'a> {
+    pub value: &'a [u8],
+    pub query: &'a WriteQuery,
+    pub backing: Backing,
+    pub told: Told,
 }
 
 /// An entry as it is read.
+#[derive(Default)]
 pub struct Found {
     pub value: Vec<u8>,
     /// The expiry time in Unix milliseconds, or `None` if the key does not expire.
     pub expires_ms: Option<i64>,
     /// The time of the last write in Unix milliseconds, or `None` if it is not recorded or was not requested.
     pub updated_ms: Option<i64>,
+    pub metadata: Metadata,
 }
 
 /// The outcome of a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Written {
     /// The key did not exist before.
     pub is_new: bool,
     /// See `Found::updated_ms`.
     pub updated_ms: Option<i64>,
+    /// The time to live of a key in a class, which may differ from the requested one.
+    pub class_ttl_ms: Option<u64>,
+    pub metadata: Metadata,
 }
 
-/// Commands on one key that run atomically.
+/// Commands on one key.
 pub struct Operation {
     batch: Batch,
     level: Level,
+    framing: Framing,
 }
 
-/// The command that returns the time of a key's last write. It comes last in an operation.
-const LAST_UPDATED: [&[u8]; 2] = [b"OBJECT", b"LASTUPDATED"];
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Framing {
+    Transaction,
+    /// The commands are not atomic, but they can use a lease or wait for an origin.
+    Pipeline,
+}
 
-/// The reply to `LAST_UPDATED`, if that was sent.
-fn updated_ms(answers: &[Value]) -> Option<i64> {
-    match answers {
-        [Value::Integer(updated)] => Some(*updated),
+impl Framing {
+    fn of_write(backing: Backing) -> Self {
+        if backing.writes_through() { Self::Pipeline } else { Self::Transaction }
+    }
+}
+
+/// The time of the last write in the replies that `telling` adds.
+fn updated_ms(told: &[Value]) -> Option<i64> {
+    match told {
+        [Value::Integer(updated), ..] => Some(*updated),
         _ => None,
     }
 }
 
-/// A transaction of the two commands at `level`, followed by `LAST_UPDATED` if an entry is wanted.
-fn telling(told: Told, level: Level, key: &[u8], commands: [&[&[u8]]; 2]) -> Operation {
-    let [first, second] = commands;
-    match told {
-        Told::Value => together(level, &[first, second]),
-        Told::Entry => together(level, &[first, second, &[LAST_UPDATED[0], LAST_UPDATED[1], key]]),
+/// The reply of META among those that `telling` adds.
+fn meta(told: &[Value]) -> &Value {
+    told.get(1).unwrap_or(&Value::Null)
+}
+
+/// The two commands at `level`, followed by those that `told` needs.
+fn telling(
+    told: Told,
+    framing: Framing,
+    level: Level,
+    key: &[u8],
+    [first, second]: [&[&[u8]]; 2],
+) -> Operation {
+    let commands: [&[&[u8]]; 4] =
+        [first, second, &[b"OBJECT", b"LASTUPDATED", key], &[b"META", key]];
+    let length = match told {
+        Told::Value | Told::Version => 2,
+        Told::Entry => 3,
+        Told::Metadata => 4,
+    };
+    match framing {
+        Framing::Transaction => together(level, &commands[..length]),
+        Framing::Pipeline => {
+            let mut batch = at_level(level);
+            for command in &commands[..length] {
+                batch.push(command);
+            }
+            Operation { batch, level, framing }
+        }
     }
 }
 
@@ -134,6 +204,16 @@ pub async fn read_value(state: &State, key: &[u8], options: Options) -> Result<V
     }
 }
 
+/// Runs one command at this level.
+///
+/// # Errors
+/// The command was refused, or its reply did not arrive.
+pub async fn run_command(state: &State, level: Level, command: &[&[u8]]) -> Result<Value, Problem> {
+    let mut batch = at_level(level);
+    batch.push(command);
+    state.pool.ask(&batch).await?.success(batch.commands())
+}
+
 /// A batch whose further commands run at this level.
 pub fn at_level(level: Level) -> Batch {
     let mut batch = Batch::default();
@@ -151,46 +231,64 @@ fn together(level: Level, commands: &[&[&[u8]]]) -> Operation {
         batch.push(command);
     }
     batch.push(&[b"EXEC"]);
-    Operation { batch, level }
+    Operation { batch, level, framing: Framing::Transaction }
 }
 
 impl Operation {
-    pub fn read(key: &[u8], options: Options) -> Self {
+    pub fn read(key: &[u8], options: Options, told: Told) -> Self {
         let level = options.consistency_level;
         with_get(key, options, |get| {
-            telling(Told::Entry, level, key, [get, &[b"PEXPIRETIME", key]])
+            telling(told, Framing::Transaction, level, key, [get, &[b"PEXPIRETIME", key]])
         })
     }
 
-    pub fn write(
-        key: &[u8],
-        value: &[u8],
-        options: Options,
-        condition: Condition<'_>,
-        told: Told,
-    ) -> Self {
+    /// Reads an entry without GET, for a request that has sent a GET already and must not count as a second hit.
+    pub fn inspect(key: &[u8], level: Level) -> Self {
+        let commands: [&[&[u8]]; 2] = [&[b"META", key, b"VALUE"], &[b"PEXPIRETIME", key]];
+        telling(Told::Entry, Framing::Transaction, level, key, commands)
+    }
+
+    pub fn write(key: &[u8], write: Write<'_>, options: Options, condition: Condition<'_>) -> Self {
+        let Write { value, query, backing, told } = write;
         let ttl = options.ttl.map(|Ttl(seconds)| seconds.to_string());
-        let mut set: Vec<&[u8]> = vec![b"SET", key, value];
+        let tags = query.tags.as_ref().map(|tags| (tags.split(',').count().to_string(), tags));
+        let (mut set, framing): (Vec<&[u8]>, _) = match &query.lease {
+            Some(token) => (vec![b"LEASE.SET", key, token.as_bytes(), value], Framing::Pipeline),
+            None => (vec![b"SET", key, value], Framing::of_write(backing)),
+        };
         match condition {
             Condition::None => {}
             Condition::Absent => set.push(b"NX"),
             Condition::Present => set.push(b"XX"),
-            Condition::Version(digest) => set.extend([&b"IFDEQ"[..], digest.as_bytes()]),
-            Condition::OtherVersion(digest) => set.extend([&b"IFDNE"[..], digest.as_bytes()]),
+            Condition::Digest(digest) => set.extend([&b"IFDEQ"[..], digest.as_bytes()]),
+            Condition::OtherDigest(digest) => set.extend([&b"IFDNE"[..], digest.as_bytes()]),
+            Condition::Version(version) => set.extend([&b"IFVERSION"[..], version.as_bytes()]),
         }
         set.extend(ttl.iter().flat_map(|seconds| [&b"EX"[..], seconds.as_bytes()]));
-        telling(told, options.consistency_level, key, [&[b"EXISTS", key], &set])
+        if query.sliding == Some(true) {
+            set.push(b"SLIDING");
+        }
+        let has_stamp = query.lease.is_some() || query.if_version.is_some();
+        if !has_stamp && (told == Told::Version || framing == Framing::Pipeline) {
+            set.push(b"VERSIONED");
+        }
+        if let Some((count, tags)) = &tags {
+            set.extend([&b"TAGS"[..], count.as_bytes()]);
+            set.extend(tags.split(',').map(str::as_bytes));
+        }
+        telling(told, framing, options.consistency_level, key, [&[b"EXISTS", key], &set])
     }
 
-    pub fn delete(key: &[u8], level: Level, condition: Condition<'_>) -> Self {
+    pub fn delete(key: &[u8], level: Level, condition: Condition<'_>, backing: Backing) -> Self {
         let delete: Vec<&[u8]> = match condition {
             Condition::None | Condition::Present => vec![b"DEL", key],
             // An existing key fails the condition, so nothing may be deleted.
             Condition::Absent => vec![b"EXISTS", key],
-            Condition::Version(digest) => vec![b"DELEX", key, b"IFDEQ", digest.as_bytes()],
-            Condition::OtherVersion(digest) => vec![b"DELEX", key, b"IFDNE", digest.as_bytes()],
+            Condition::Digest(digest) => vec![b"DELEX", key, b"IFDEQ", digest.as_bytes()],
+            Condition::OtherDigest(digest) => vec![b"DELEX", key, b"IFDNE", digest.as_bytes()],
+            Condition::Version(version) => vec![b"DELEX", key, b"IFVERSION", version.as_bytes()],
         };
-        together(level, &[&[b"EXISTS", key], &delete])
+        telling(Told::Value, Framing::of_write(backing), level, key, [&[b"EXISTS", key], &delete])
     }
 
     /// Applies `ttl` only if the key has no expiry yet.
@@ -212,7 +310,16 @@ impl Operation {
     /// # Errors
     /// The operation had no effect, unless the error says that the outcome is unknown.
     pub async fn run(&self, state: &State) -> Result<Vec<Value>, Problem> {
-        results(&state.pool.ask(&self.batch).await?, 0..self.batch.commands())
+        let (answers, commands) = (state.pool.ask(&self.batch).await?, self.batch.commands());
+        match self.framing {
+            Framing::Transaction => results(&answers, 0..commands),
+            Framing::Pipeline => {
+                let first = usize::from(self.level != Level::Async);
+                // The write has happened even if a command that reports on it fails.
+                answers.success(first + 2)?;
+                (first..commands).map(|place| answers.get(place)).collect()
+            }
+        }
     }
 
     /// Runs it on a connection that watches its key. `None`: the key has changed, and nothing was done.
@@ -229,7 +336,7 @@ impl Operation {
         results(&answers, 0..commands).map(Some)
     }
 
-    /// Appends it to a batch of operations, and returns the positions of its commands.
+    /// Appends a transaction to a batch of operations, and returns the positions of its commands.
     pub fn join(&self, batch: &mut Batch) -> std::ops::Range<usize> {
         let begin = batch.commands();
         batch.append(&self.batch);
@@ -283,33 +390,68 @@ pub fn found(mut results: Vec<Value>) -> Result<Found, Problem> {
             value: std::mem::take(value),
             expires_ms: Some(*expires).filter(|expires| *expires >= 0),
             updated_ms: updated_ms(updated),
+            metadata: Metadata::of(meta(updated)),
         }),
-        [Value::Null, ..] => Err(missing()),
+        [inspected @ Value::Array(_), Value::Integer(expires), updated @ ..] => Ok(Found {
+            value: bytes(field(inspected, "value")).ok_or_else(missing)?.to_vec(),
+            expires_ms: Some(*expires).filter(|expires| *expires >= 0),
+            updated_ms: updated_ms(updated),
+            metadata: Metadata::of(inspected),
+        }),
+        [Value::Null | Value::NullArray, ..] => Err(missing()),
         _ => Err(unexpected()),
     }
 }
 
 /// # Errors
 /// The condition did not hold.
-pub fn written(results: &[Value]) -> Result<Written, Problem> {
-    match results {
-        [Value::Integer(before), Value::Simple(_), updated @ ..] => {
-            Ok(Written { is_new: *before == 0, updated_ms: updated_ms(updated) })
+pub fn written(results: &[Value], condition: Condition<'_>) -> Result<Written, Problem> {
+    let [Value::Integer(before), reply, told @ ..] = results else { return Err(unexpected()) };
+    let mut metadata = Metadata::of(meta(told));
+    match reply {
+        Value::Simple(_) | Value::Integer(1) => {}
+        Value::Bulk(_) => {
+            // Outside a transaction, META may describe a later write.
+            let version = text(reply);
+            if metadata.version != version {
+                metadata = Metadata::of_version(version);
+            }
         }
-        [_, Value::Null, ..] => Err(refused()),
-        _ => Err(unexpected()),
+        Value::Null => return Err(unmet(condition)),
+        Value::Integer(0) => return Err(leases::void()),
+        _ => return Err(unexpected()),
     }
+    let class_ttl_ms = count(field(meta(told), "ttl")).filter(|_| metadata.class.is_some());
+    Ok(Written { is_new: *before == 0, updated_ms: updated_ms(told), class_ttl_ms, metadata })
 }
 
 /// # Errors
 /// There is no such key, or the condition did not hold.
-pub fn deleted(results: &[Value], condition: Condition<'_>) -> Result<(), Problem> {
+pub fn deleted(
+    results: &[Value],
+    condition: Condition<'_>,
+    backing: Backing,
+) -> Result<(), Problem> {
+    // DEL reaches the origin even if the key is not cached.
+    let reaches_origin =
+        backing.writes_to_origin() && matches!(condition, Condition::None | Condition::Present);
     match results {
+        _ if reaches_origin => Ok(()),
+        [_, Value::Integer(1)] if condition != Condition::Absent => Ok(()),
         [Value::Integer(0), _] => Err(missing()),
-        [Value::Integer(1), Value::Integer(1)] if condition != Condition::Absent => Ok(()),
-        [Value::Integer(_), Value::Integer(_)] => Err(refused()),
+        [Value::Integer(_), Value::Integer(_)] => Err(unmet(condition)),
         _ => Err(unexpected()),
     }
+}
+
+fn unmet(condition: Condition<'_>) -> Problem {
+    if matches!(condition, Condition::Version(_)) {
+        return Problem::new(
+            StatusCode::PRECONDITION_FAILED,
+            "the key's version is not if_version",
+        );
+    }
+    refused()
 }
 
 /// The key's new value and its time to live in milliseconds.

@@ -10,7 +10,7 @@ use ringlane_resp::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::body;
-use crate::cache::operation::{Level, at_level, key_of, unexpected};
+use crate::cache::operation::{Level, key_of, run_command, unexpected};
 use crate::cache::value::{answer, query};
 use crate::problem::Problem;
 use crate::state::State;
@@ -84,10 +84,9 @@ pub async fn throttle(
     let (_, hold) = body::read(&state, &parts.headers, body).await?;
     let [burst, count, seconds, quantity] =
         numbers.map(|(.., value)| value.to_string().into_bytes());
-    let mut batch = at_level(rate.consistency_level);
-    batch.push(&[b"CL.THROTTLE", &key, &burst, &count, &seconds, &quantity]);
+    let command: [&[u8]; 6] = [b"CL.THROTTLE", &key, &burst, &count, &seconds, &quantity];
     let reply =
-        state.pool.ask(&batch).await?.success(batch.commands()).map_err(Problem::of_state)?;
+        run_command(&state, rate.consistency_level, &command).await.map_err(Problem::of_state)?;
     let limit = RateLimit::of(&reply).ok_or_else(unexpected)?;
     let mut response = answer(
         if limit.limited { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::OK },

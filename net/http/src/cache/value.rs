@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::body::{self, Held};
 use crate::cache::conditional::Target;
+use crate::cache::leases;
 use crate::cache::media::{Accepted, MediaType, is_json};
 use crate::cache::numbers::Delta;
 use crate::cache::operation::{Options, Told, key_of};
+use crate::cache::queries::{DeleteQuery, ReadQuery, WriteQuery};
 use crate::command::parse;
 use crate::conditions::{Preconditions, tag_of};
 use crate::guard::Permission;
@@ -43,17 +45,21 @@ pub fn is_increment(uri: &Uri) -> bool {
 ///
 /// # Errors
 /// The URL is malformed, or it sets an expiry and the request may only read.
-pub fn target_of_read(request: &Parts, prefix: &str) -> Result<Target, Problem> {
-    let (key, options) = (key_of(&request.uri, prefix)?, query::<Options>(&request.uri)?);
+pub fn target_of_read(request: &Parts, prefix: &str, options: Options) -> Result<Target, Problem> {
+    let key = key_of(&request.uri, prefix)?;
     if options.ttl.is_some() {
-        request.extensions.get().copied().unwrap_or(Permission::ReadOnly).check_write()?;
+        check_write(request)?;
     }
     Ok(Target { key, options, preconditions: Preconditions::of_read(&request.headers) })
 }
 
+fn check_write(request: &Parts) -> Result<(), Problem> {
+    request.extensions.get().copied().unwrap_or(Permission::ReadOnly).check_write()
+}
+
 /// The target of a request that changes `/cache/{key}`.
-pub fn target_of_write(request: &Parts) -> Result<Target, Problem> {
-    let (key, options) = (key_of(&request.uri, PREFIX)?, query::<Options>(&request.uri)?);
+pub fn target_of_write(request: &Parts, options: Options) -> Result<Target, Problem> {
+    let key = key_of(&request.uri, PREFIX)?;
     Ok(Target { key, options, preconditions: Preconditions::of_write(&request.headers)? })
 }
 
@@ -61,32 +67,49 @@ pub fn target_of_write(request: &Parts) -> Result<Target, Problem> {
 ///
 /// Returns the value as bytes, text or JSON, as Accept selects. In JSON, a value that is not valid JSON becomes a
 /// string.
-#[cfg_attr(test, utoipa::path(get, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
-    (status = 200, description = "The value", headers(("ETag" = String, description = "Identifies this version of the value")), content(
+#[cfg_attr(test, utoipa::path(get, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), ReadQuery), responses(
+    (status = 200, description = "The value", headers(("ETag" = String, description = "Identifies this version of the value"),
+        ("Ringlane-State" = String, description = "With `lease`: hit or stale"),
+        ("Ringlane-Lease" = String, description = "The token, if this request has taken the lease")), content(
         (Vec<u8> = "application/octet-stream"), (serde_json::Value = "application/json"), (String = "text/plain"))),
+    (status = 404, description = "The key does not exist", body = crate::openapi::Problem, content_type = crate::problem::CONTENT, headers(
+        ("Ringlane-State" = String, description = "With `lease`: miss or absent"),
+        ("Ringlane-Lease" = String, description = "The token, if this request has taken the lease"))),
+    (status = 503, description = "Another client still holds the lease, or the server is busy", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
 )))]
 pub async fn get(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, _) = request.into_parts();
     let accepted = Accepted::of(&parts.headers)?;
-    let value = target_of_read(&parts, PREFIX)?.read_value(state).await?;
-    let mut response = accepted.represent(value)?.respond(&parts.headers, false, &state.memory)?;
-    response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
-    Ok(response)
+    let query: ReadQuery = query(&parts.uri)?;
+    let target = target_of_read(&parts, PREFIX, query.options())?;
+    query.check(&target.preconditions)?;
+    let respond = |value| {
+        let mut response =
+            accepted.represent(value)?.respond(&parts.headers, false, &state.memory)?;
+        response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
+        Ok(response)
+    };
+    if let Some(lease) = query.lease {
+        check_write(&parts)?;
+        return leases::get(state, &target.key, lease, &query, respond).await;
+    }
+    respond(target.read_value(state).await?)
 }
 
 /// Store a value
 ///
 /// Stores the body unchanged. A body with a JSON Content-Type must be valid JSON. This path also accepts the methods
 /// SET and INCREMENT, which OpenAPI cannot describe: see docs/http.md.
-#[cfg_attr(test, utoipa::path(put, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options),
+#[cfg_attr(test, utoipa::path(put, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), WriteQuery),
     request_body(content((Vec<u8> = "application/octet-stream"), (serde_json::Value = "application/json"), (String = "text/plain"))),
     responses(
-        (status = 201, description = "The key was created", headers(("ETag" = String))),
-        (status = 204, description = "The key's value was replaced", headers(("ETag" = String))),
+        (status = 201, description = "The key was created", headers(("ETag" = String), ("Ringlane-Version" = String))),
+        (status = 204, description = "The key's value was replaced", headers(("ETag" = String), ("Ringlane-Version" = String))),
 )))]
 pub async fn put(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
-    let target = target_of_write(&parts)?;
+    let query: WriteQuery = query(&parts.uri)?;
+    let target = target_of_write(&parts, query.options())?;
     body::check_whole(&parts)?;
     let (value, _hold) = body::read(state, &parts.headers, body).await?;
     let told = parts.headers.get(CONTENT_TYPE).and_then(|it| it.to_str().ok()).unwrap_or_default();
@@ -96,18 +119,24 @@ pub async fn put(state: &State, request: Request) -> Result<Response, Problem> {
             "the Content-Type is application/json, but the body is not valid JSON",
         ));
     }
-    let is_new = target.write(state, &value, Told::Value).await?.is_new;
-    let status = if is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
-    Ok((status, [(ETAG, tag_of(&value))]).into_response())
+    let written = target.write(state, &value, &query, Told::Value).await?;
+    let status = if written.is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
+    Ok(written.metadata.add_header((status, [(ETAG, tag_of(&value))]).into_response()))
 }
 
 /// Delete a key
-#[cfg_attr(test, utoipa::path(delete, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), Options), responses(
-    (status = 204, description = "The key was deleted"),
+#[cfg_attr(test, utoipa::path(delete, path = "/cache/{key}", tag = "values", params(("key" = String, Path, min_length = 1), DeleteQuery), responses(
+    (status = 204, description = "The key was deleted, or the lease was ended"),
 )))]
 pub async fn delete(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, _) = request.into_parts();
-    target_of_write(&parts)?.delete(state).await?;
+    let query: DeleteQuery = query(&parts.uri)?;
+    let target = target_of_write(&parts, query.options())?;
+    query.check(&target.preconditions)?;
+    match &query.lease {
+        Some(token) => leases::end(state, &target, token, query.absent).await?,
+        None => target.delete(state, query.if_version.as_ref()).await?,
+    }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -145,7 +174,7 @@ pub fn seconds(ttl_ms: Option<u64>) -> Option<u64> {
     responses((status = 200, description = "The new value", body = Number))))]
 pub async fn increment(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
-    let mut target = target_of_write(&parts)?;
+    let mut target = target_of_write(&parts, query(&parts.uri)?)?;
     target.key.truncate(target.key.len() - INCREMENT.len());
     let (bytes, hold) = body::read(state, &parts.headers, body).await?;
     let step: Option<Step> = if bytes.is_empty() { None } else { parse(&bytes, "{\"by\": 1}")? };

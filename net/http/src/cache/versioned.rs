@@ -11,17 +11,19 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Utc};
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::body;
 use crate::cache::conditional::Target;
+use crate::cache::metadata::{Metadata, format_time};
 use crate::cache::numbers::Ttl;
 use crate::cache::operation::{Found, Level, Options, Told, Written};
+use crate::cache::queries::WriteQuery;
 use crate::cache::representation::Representation;
-use crate::cache::value::{answer, seconds, target_of_read};
+use crate::cache::value::{answer, query, seconds, target_of_read};
 use crate::command::parse;
 use crate::conditions::{Preconditions, tag_of};
 use crate::problem::Problem;
@@ -97,6 +99,8 @@ pub struct Document {
     pub expires_at: Option<String>,
     #[cfg_attr(test, schema(inline))]
     pub status: Status,
+    #[serde(flatten)]
+    pub metadata: Metadata,
 }
 
 /// The outcome of the request.
@@ -115,25 +119,26 @@ impl Document {
             Ok(text) => (text.to_owned(), Encoding::Text),
             Err(_) => (STANDARD.encode(&found.value), Encoding::Base64),
         };
-        let show = |at: DateTime<Utc>| at.to_rfc3339_opts(SecondsFormat::Millis, true);
         let left_ms = |expires_ms: i64| u64::try_from(expires_ms - now_ms()).unwrap_or(0);
         Self {
             key: String::from_utf8_lossy(key).into_owned(),
             value,
             encoding,
             ttl: seconds(found.expires_ms.map(left_ms)),
-            last_updated: found.updated_ms.and_then(DateTime::from_timestamp_millis).map(show),
-            expires_at: found.expires_ms.and_then(DateTime::from_timestamp_millis).map(show),
+            last_updated: found.updated_ms.and_then(format_time),
+            expires_at: found.expires_ms.and_then(format_time),
             status,
+            metadata: found.metadata.clone(),
         }
     }
 
     /// The document for an entry that has just been written.
     pub fn written(entry: Entry, written: Written) -> Self {
-        let Written { is_new, updated_ms } = written;
+        let Written { is_new, updated_ms, class_ttl_ms, metadata } = written;
         let status = if is_new { Status::Created } else { Status::Replaced };
-        let expires_ms = entry.ttl.map(|Ttl(seconds)| now_ms() + seconds as i64 * 1000);
-        let found = Found { value: entry.value, expires_ms, updated_ms };
+        let ttl_ms = class_ttl_ms.or(entry.ttl.map(|Ttl(seconds)| seconds * 1000));
+        let expires_ms = ttl_ms.map(|ms| now_ms().saturating_add_unsigned(ms));
+        let found = Found { value: entry.value, expires_ms, updated_ms, metadata };
         Self::new(entry.key.as_bytes(), &found, status)
     }
 }
@@ -144,22 +149,26 @@ fn now_ms() -> i64 {
 
 /// Read an entry
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/cache/{key}", tag = "entries", params(("key" = String, Path, min_length = 1), Options), responses(
-    (status = 200, description = "The entry", body = Document, headers(("ETag" = String, description = "Identifies this version of the entry"))),
+    (status = 200, description = "The entry", body = Document, headers(("ETag" = String, description = "Identifies this version of the entry"), ("Ringlane-Version" = String))),
 )))]
 pub async fn read(With(state): With<Arc<State>>, request: Parts) -> Result<Response, Problem> {
-    let target = target_of_read(&request, PREFIX)?;
+    let target = target_of_read(&request, PREFIX, query(&request.uri)?)?;
     let found = target.read_entry(&state).await?;
     let document = Document::new(&target.key, &found, Status::Found);
     let representation = Representation::of_json(&found.value, &document);
     // A write returns the tag of the value, which says nothing about an expiry.
     let is_known = found.expires_ms.is_none() && representation.is_value_cached(&request.headers);
-    representation.respond(&request.headers, is_known, &state.memory)
+    Ok(found.metadata.add_header(representation.respond(
+        &request.headers,
+        is_known,
+        &state.memory,
+    )?))
 }
 
 /// Store an entry
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/cache", tag = "entries", request_body = Entry, responses(
-    (status = 200, description = "The key's value was replaced", body = Document, headers(("ETag" = String))),
-    (status = 201, description = "The key was created", body = Document, headers(("ETag" = String))),
+    (status = 200, description = "The key's value was replaced", body = Document, headers(("ETag" = String), ("Ringlane-Version" = String))),
+    (status = 201, description = "The key was created", body = Document, headers(("ETag" = String), ("Ringlane-Version" = String))),
 )))]
 pub async fn write(
     With(state): With<Arc<State>>,
@@ -170,9 +179,10 @@ pub async fn write(
     let (bytes, hold) = body::read(&state, &head, body).await?;
     let entry: Entry = parse(&bytes, "an entry: {\"key\": \"k\", \"value\": \"v\", \"ttl\": 60}")?;
     let target = Target { key: entry.key.clone().into(), options: entry.options(), preconditions };
-    let written = target.write(&state, &entry.value, Told::Entry).await?;
+    let written = target.write(&state, &entry.value, &WriteQuery::default(), Told::Entry).await?;
     let status = if written.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let tag = tag_of(&entry.value);
     let document = Document::written(entry, written);
-    Ok(([(ETAG, tag)], answer(status, &document, hold)?).into_response())
+    let response = document.metadata.add_header(answer(status, &document, hold)?);
+    Ok(([(ETAG, tag)], response).into_response())
 }

@@ -27,8 +27,9 @@ use site::Source;
 
 const METHODS: HeaderValue =
     HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE, SET, INCREMENT");
-const SHOWN: HeaderValue =
-    HeaderValue::from_static("ETag, Last-Modified, Location, Retry-After, Ringlane-Token");
+const SHOWN: HeaderValue = HeaderValue::from_static(
+    "ETag, Last-Modified, Location, Retry-After, Ringlane-Token, Ringlane-Version, Ringlane-State, Ringlane-Lease",
+);
 /// How long a browser remembers what an origin may do, in seconds.
 const REMEMBERED: HeaderValue = HeaderValue::from_static("600");
 const NO_PASSWORD: &[u8] = b"NOAUTH Authentication required.";

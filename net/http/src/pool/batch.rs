@@ -154,6 +154,7 @@ fn marks(run: Run) -> bool {
     let Run::Serve(command) = run else { return false };
     match command {
         On::Acl
+        | On::Class
         | On::Cluster
         | On::Config
         | On::Echo
@@ -209,7 +210,8 @@ pub fn may_change(words: &Words) -> bool {
         Ok(spec) => {
             let only_reports =
                 matches!(spec.run, Run::Serve(On::Echo | On::Info | On::Ping | On::Time));
-            spec.access != Access::Read && !only_reports
+            // A lease makes other clients wait.
+            spec.name == "lease.get" || (spec.access != Access::Read && !only_reports)
         }
         Err(_) => words.first().and_then(|name| table::lookup(name)).is_none(),
     }

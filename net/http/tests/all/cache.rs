@@ -92,6 +92,15 @@ fn versions_are_compared() {
     assert_eq!(server.client().say("GET k"), "$5\r\nthree\r\n");
 }
 
+/// Removes the metadata at the end of each entry, which `caching.rs` tests.
+fn without_metadata(mut text: String) -> String {
+    while let Some(begin) = text.find(",\"version\":") {
+        let length = text[begin..].find('}').expect("an object");
+        text.replace_range(begin..begin + length, "");
+    }
+    text
+}
+
 /// Masks the timestamps in an entry, which differ from run to run.
 fn without_times(mut text: String) -> String {
     for name in ["last_updated", "expires_at"] {
@@ -160,7 +169,7 @@ fn entries_are_documents() {
         ("POST /api/v1/batch", r#"[{"dance":{"key":"x"}}]"#, 400, "unknown variant `dance`"),
     ] {
         let answer = server.ask(line, "", body.as_bytes());
-        let text = without_times(answer.text());
+        let text = without_times(without_metadata(answer.text()));
         assert_eq!(answer.status, status, "{line} {body}: {text}");
         let with_ttl = |ttl| expected.replace("\"ttl\":60", &format!("\"ttl\":{ttl}"));
         let is_right = if status < 300 {
@@ -310,7 +319,7 @@ fn a_single_server_meets_every_consistency_level() {
         let read = server.ask(&format!("GET /cache/k?consistency_level={level}"), "", b"");
         assert_eq!(read.text(), "v");
         let batch = format!(r#"[{{"set":{entry}}},{{"delete":{{"key":"k"}}}}]"#);
-        let batch = server.ask("POST /api/v1/batch", "", batch.as_bytes()).text();
+        let batch = without_metadata(server.ask("POST /api/v1/batch", "", batch.as_bytes()).text());
         assert!(batch.ends_with(r#""replaced"},{"key":"k","deleted":true}]"#), "{batch}");
 
         let mut client = server.client();

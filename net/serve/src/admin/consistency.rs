@@ -3,7 +3,7 @@
 
 use ringlane_base::number;
 use ringlane_cluster_copies::Level;
-use ringlane_command::{Args, CommandError, Keys, Reply, Run, parse, table};
+use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse, table};
 
 use crate::execute::call::Call;
 use crate::execute::served::{Served, Step, done, ok, session};
@@ -47,7 +47,8 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let (level, words) = (level(&args[1])?, args.from(2));
     let spec = table::resolve(words)?;
     let has_keys = spec.keys != Keys::None;
-    if !matches!(spec.run, Run::Store(_)) || spec.is_on_databases() || !has_keys {
+    let is_on_keys = matches!(spec.run, Run::Store(_)) && !spec.is_on_databases() && has_keys;
+    if !is_on_keys && !spec.flags.contains(Flags::INVALIDATES) {
         return Err(NOT_WITH);
     }
     let level = effective(state, level);

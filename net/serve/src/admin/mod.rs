@@ -4,6 +4,7 @@
 
 pub mod acl;
 pub mod auth;
+pub mod class;
 pub mod client;
 pub mod cluster;
 pub mod cluster_view;
@@ -47,6 +48,7 @@ impl LaneState {
             ServeCommand::Acl => subcommand(self, id, spec, args, acl::SUBCOMMANDS),
             ServeCommand::Asking => cluster::asking(self, id),
             ServeCommand::Auth => auth::auth(self, id, args),
+            ServeCommand::Class => subcommand(self, id, spec, args, class::SUBCOMMANDS),
             ServeCommand::Client => subcommand(self, id, spec, args, client::SUBCOMMANDS),
             ServeCommand::Cluster => {
                 cluster::check_enabled(self)?;
@@ -167,6 +169,7 @@ mod tests {
         for (name, functions) in [
             ("acl", acl::SUBCOMMANDS),
             ("client", client::SUBCOMMANDS),
+            ("class", class::SUBCOMMANDS),
             ("cluster", cluster::SUBCOMMANDS),
             ("config", config::SUBCOMMANDS),
             ("hotkeys", hotkeys::SUBCOMMANDS),

@@ -84,6 +84,10 @@ pub struct Connection {
     /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
     /// owed.
     pub forwarded: usize,
+    /// While replies are owed, a bit for each slot, modulo 64, that their commands may use. No hot copy answers for these.
+    pub busy_slots: u64,
+    /// The same for the reads that may wait for an origin.
+    pub loading_slots: u64,
     /// Set while a command that may wait for keys is under way: the number of its reply's place,
     /// and the lane where it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
@@ -129,6 +133,8 @@ impl Connection {
             counted: Footprint::default(),
             thrifty: false,
             forwarded: 0,
+            busy_slots: 0,
+            loading_slots: 0,
             blocked: None,
             leaving_for: None,
             above_soft_since_ms: None,
@@ -162,9 +168,9 @@ impl Connection {
         self.listening.is_some() || self.monitor
     }
 
-    /// For a client at `quorum` or `strong`, whether a majority of the replicas is enough for the reply to a command.
+    /// For a command at `quorum` or `strong`, whether a majority of the replicas is enough for the reply to a command.
     /// Returns None if the command does not use any data now. A read needs all replicas, to see every `quorum` write.
-    pub fn required_acks(&self, spec: &CommandSpec) -> Option<bool> {
+    pub fn required_acks(&self, spec: &CommandSpec, level: Level) -> Option<bool> {
         let writes = match &self.transaction {
             Some(queued) if spec.flags.contains(Flags::RUNS_QUEUED) => {
                 queued.writing().next().is_some()
@@ -172,7 +178,7 @@ impl Connection {
             None if matches!(spec.run, Run::Store(_)) => spec.may_replicate(),
             Some(_) | None => return None,
         };
-        Some(writes && self.session.level == Level::Quorum)
+        Some(writes && level == Level::Quorum)
     }
 
     /// Whether the connection has state or unfinished commands that depend on the cluster's layout.

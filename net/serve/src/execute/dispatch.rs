@@ -6,19 +6,22 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{
     Args, CommandError, CommandSpec, Flags, FormedKeys, HandlerLimits, Keys, Merge, RoutedKey, Run,
-    ServeCommand,
+    ServeCommand, Waiting,
 };
 use ringlane_resp::ProtocolError;
-use ringlane_store::{Asked, KEY_BYTES_MAX};
+use ringlane_store::{Asked, ClassUses, KEY_BYTES_MAX};
 use smallvec::SmallVec;
 
+use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
+use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::plain::Course;
+use crate::execute::policies::apply_policies;
 use crate::execute::refusals::{NOAUTH, forbidden};
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
@@ -37,7 +40,6 @@ use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
-use crate::nodes::required_acks::NO_REPLICAS;
 use crate::nodes::role::Role;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
@@ -72,11 +74,12 @@ impl LaneState {
         if connection.phase != Phase::Open {
             return;
         }
-        // Its many arguments are fetched as it runs, unless something needs them before: MONITOR, a
+        // Its many arguments are fetched as it runs, unless something needs them before: MONITOR, a class, a
         // pause, or a queue after MULTI.
         let later = command.is_in_slices()
             && connection.transaction.is_none()
             && self.pause.is_none()
+            && !self.store.classes().uses(ClassUses::CONSISTENCY)
             && !self.monitors.any();
         let mut room = ArgumentRoom::new();
         let (slices, blobs) = if later {
@@ -119,7 +122,11 @@ impl LaneState {
         let connection = self.connections.get(id).expect("looked up by the caller");
         let queued = connection.transaction.is_some() && spec.is_queued();
         let owed = connection.replies.places_waiting() > 0;
-        if owed && !queued && self.may_overtake(spec, target, args) {
+        let loading = (&mut connection.loading_slots, owed);
+        if !queued
+            && (overtakes_load(self.store.classes(), spec, args, loading)
+                || owed && self.may_overtake(spec, target, args))
+        {
             self.wait_for_answers(id);
             return self.cut_before(command, course.batch, course.ring);
         }
@@ -245,6 +252,7 @@ impl LaneState {
     fn dispatch(&mut self, call: &Call<'_>) -> bool {
         let Call { connection: id, spec, target, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
+        connection.busy_slots = u64::MAX;
         let checks = ClientChecks::of(connection);
         let ClientChecks { in_transaction, is_tracking, needs_password, .. } = checks;
         if checks.is_restricted
@@ -276,17 +284,9 @@ impl LaneState {
             self.turn_down(id, spec, CommandError::OutOfMemory);
             return false;
         }
-        if checks.needs_acks && !self.is_spread {
-            let has_replica = self.nodes.as_ref().is_some_and(|nodes| nodes.has_in_sync_replica());
-            let connection = self.connections.get(id).expect("looked up by the caller");
-            if let Some(by_majority) = connection.required_acks(spec) {
-                if !has_replica {
-                    self.turn_down(id, spec, NO_REPLICAS);
-                    return false;
-                }
-                connection.replies.require_acks(by_majority);
-            }
-            options.level = Level::Async;
+        if let Err(error) = apply_policies(self, call, in_transaction, &mut options) {
+            self.turn_down(id, spec, error);
+            return false;
         }
         if in_transaction && spec.is_queued() {
             self.queue_command(call, options);
@@ -298,19 +298,15 @@ impl LaneState {
         }
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
-            (Run::Store(_), Target::Here) => {
-                if may_wait
-                    || options.level != Level::Async
-                    || (LaneChecks::of(self).has_locks && self.touches_held_slot(spec, args))
-                {
-                    self.execute_here_later(call, options);
-                } else if self.execute_here(call, options) == Outcome::Offload {
-                    self.execute_offloaded(call, options);
-                }
+            (Run::Store(_), Target::Slices) => self.begin_bulk(id, spec, options),
+            (Run::Store(_), _)
+                if is_scattered(self.store.classes(), spec, args, options.database) =>
+            {
+                self.forward_in_parts(call, options);
             }
+            (Run::Store(_), Target::Here) => execute_own(self, call, options),
             (Run::Store(_), Target::Lane(lane)) => self.forward(call, lane, options),
             (Run::Store(_), Target::Several) => self.execute_on_several(call, options),
-            (Run::Store(_), Target::Slices) => self.begin_bulk(id, spec, options),
         }
         true
     }
@@ -384,13 +380,15 @@ impl LaneState {
     /// Sends a command to other lanes as one request per key. It is counted here, because no other lane sees all of it.
     fn forward_in_parts(&mut self, call: &Call<'_>, options: ExecOptions) {
         let begun = clock::ticks();
-        if call.spec.merge == Merge::Together {
+        if call.spec.overwrites_pairs() {
             self.scatter_pairs(call, options);
         } else {
             self.scatter_keys(call, options);
         }
         let ticks = clock::ticks().wrapping_sub(begun);
-        self.observe(call.connection, call.spec, ticks, call.args.from(0));
+        if let Target::Lane(_) = call.target {
+            self.observe(call.connection, call.spec, ticks, call.args.from(0));
+        }
     }
 
     /// Runs a command over several lanes, as its row's `merge` says.
@@ -398,7 +396,12 @@ impl LaneState {
         let Call { connection: id, spec, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
         let lane_port = connection.session.port_kind == PortKind::Lane;
-        if (self.is_spread && !lane_port) || spec.merge == Merge::Single {
+        let is_job = spec.flags.contains(Flags::JOB);
+        if is_job && !self.is_spread {
+            let to = self.reserve(id, true);
+            return self.spread(to, spec, options, args, self.lanes_concerned(false));
+        }
+        if is_job || (self.is_spread && !lane_port) || spec.merge == Merge::Single {
             return self.execute_on_nodes(call, options);
         }
         // A change of whole databases enters the stream for all lanes.
@@ -493,13 +496,17 @@ impl LaneState {
     /// Sends one request a key, to the lane of each.
     fn scatter_keys(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
-        let keys = args.len() - 1;
+        // `INVALIDATE KEYS` repeats its subcommand in each request.
+        let (first, merge) =
+            if let Keys::From(first) = spec.keys { (first, Merge::Sum) } else { (1, spec.merge) };
+        let keys = args.len() - first;
         let to = self.reserve(id, false);
-        let gather = self.begin_gather(to, spec.merge, options.version, keys);
+        let gather = self.begin_gather(to, merge, options.version, keys);
         let mut local = Box::<Parcel>::default();
-        for (part, key) in args.from(1).iter().enumerate() {
+        for (part, key) in args.from(first).iter().enumerate() {
+            let words = &[&args[1], key][2 - first..];
             let key_of = self.store.key(options.database, key);
-            let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
+            let routed = RoutedKey::new(first, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let mut request = Request::new(return_to, spec, Some(routed), options);
             let holder =
@@ -507,9 +514,9 @@ impl LaneState {
             request.at_replica = holder.is_some();
             let lane = holder.unwrap_or_else(|| self.owners.lane_of(key_of.slot));
             if lane == self.lane {
-                local.push(request, &[key], &[]);
+                local.push(request, words, &[]);
             } else {
-                self.request(lane, request, &[key], &[]);
+                self.request(lane, request, words, &[]);
             }
         }
         self.run_parcel(self.lane, local);
@@ -626,6 +633,7 @@ impl LaneState {
                 continue;
             }
             if request.level != Level::Async
+                && !request.spec.flags.contains(Flags::INVALIDATES)
                 && let Some(error) = self.cannot_acknowledge(request)
             {
                 let from = replies.mark();
@@ -639,30 +647,27 @@ impl LaneState {
                 self.tell_late(from, request.return_to);
                 continue;
             }
-            if request.spec.merge == Merge::SpreadJoin {
-                self.start_job(from, request, args);
-                continue;
-            }
-            if request.spec.flags.contains(Flags::BLOCKING) {
-                let later = self.run_blocking(from, request, args, parcel.left_ms);
-                let begun = std::mem::replace(&mut ticks, clock::ticks());
-                // A command of this lane's own clients was counted when they sent it, an offloaded
-                // one is counted where it runs.
-                if from != self.lane && !later {
-                    let ran = (ticks.wrapping_sub(begun), args.from(0));
-                    self.observe_request(from, request, ran, None);
-                }
-                continue;
-            }
-            if request.level != Level::Async {
-                self.run_with_acks(from, request, args);
+            if request.spec.merge == Merge::SpreadJoin
+                || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB)
+                || request.level != Level::Async
+                || writes_through(self.store.classes(), request.spec, args, request.database)
+            {
+                run_alone(self, (from, request, args), parcel.left_ms);
+                ticks = clock::ticks();
                 continue;
             }
             let start = replies.mark();
             if self.run_request(from, request, args, &mut replies, &mut ticks) == Outcome::Offload {
-                let alone = Parcel::of_one(*request, args);
-                self.begin_offload(Offload::of_request(from, alone, None));
-                self.tell_late(from, request.return_to);
+                if request.spec.flags.contains(Flags::AWAITS_FILL) {
+                    run_alone(self, (from, request, args), parcel.left_ms);
+                } else {
+                    self.begin_offload(Offload::of_request(
+                        from,
+                        Parcel::of_one(*request, args),
+                        None,
+                    ));
+                    self.tell_late(from, request.return_to);
+                }
                 continue;
             }
             answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
@@ -746,7 +751,9 @@ impl LaneState {
     ) -> Outcome {
         let Request { spec, routed, return_to, .. } = *request;
         let visit = Visit::of(from, request, args, self.handler_limits);
-        let options = visit.options;
+        // Key watchers are held while a transaction runs.
+        let waiting = if self.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
+        let options = ExecOptions { waiting, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {
                 self.visit_store(&visit, (replies, ticks), |store, scripts, out| {
@@ -864,7 +871,16 @@ pub(super) fn options_of(
     limits: HandlerLimits,
 ) -> ExecOptions {
     let Session { database, version, traces, level, at_replica, .. } = *session;
-    ExecOptions { database, version, traces, level, at_replica, mark, limits }
+    ExecOptions {
+        database,
+        version,
+        traces,
+        level,
+        at_replica,
+        mark,
+        limits,
+        waiting: Waiting::Later,
+    }
 }
 
 /// True if the command publishes a message, which may join the messages just before it.
@@ -897,4 +913,23 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: call.connection, sequence };
     Parcel::of_one(Request::new(return_to, call.spec, call.routed, options), call.args)
+}
+
+/// Runs a command whose keys are of this lane.
+#[inline]
+fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) {
+    let Call { spec, args, .. } = *call;
+    if spec.flags.contains(Flags::BLOCKING)
+        || options.level != Level::Async
+        || writes_through(state.store.classes(), spec, args, options.database)
+        || (LaneChecks::of(state).has_locks && state.touches_held_slot(spec, args))
+    {
+        state.execute_here_later(call, options);
+    } else if state.execute_here(call, options) == Outcome::Offload {
+        if spec.flags.contains(Flags::AWAITS_FILL) {
+            state.execute_here_later(call, options);
+        } else {
+            state.execute_offloaded(call, options);
+        }
+    }
 }

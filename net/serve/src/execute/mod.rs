@@ -4,6 +4,7 @@
 //! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can.
 
 mod admission;
+mod alone;
 pub mod batch;
 pub mod call;
 mod checks;
@@ -15,6 +16,7 @@ pub mod openings;
 pub mod pause;
 pub mod plain;
 pub mod plan;
+mod policies;
 pub mod refusals;
 pub mod replica_reads;
 pub mod run;

@@ -4,9 +4,12 @@
 //! In a cluster, that lane may be on another node.
 
 use ringlane_base::{LaneId, Shard};
-use ringlane_command::{Args, CommandSpec, Flags, RoutedKey};
-use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
+use ringlane_cluster_copies::Level;
+use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
+use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Store, Traces};
 
+use crate::caching::hot_copies::{HotCopies, Read};
+use crate::caching::policy::{bit_of, class_level, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
 use crate::execute::call::Target;
@@ -16,16 +19,20 @@ use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
+use crate::memory::accounts::ClientMemory;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
+use crate::message::notes::Note;
 use crate::message::outbox::Outbox;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::metrics::stats::LaneStats;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
+use crate::rule::{self, Rule};
 use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
@@ -171,7 +178,7 @@ impl LaneState {
         let first = &batch.commands[from];
 
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
-        let keeps_latency = self.live.latency_tracking;
+        let (keeps_latency, lenders) = (self.live.latency_tracking, lenders(self));
         let Self { store, connections, client_memory, stats, dirty, .. } = self;
         let Some(connection) = connections.get(first.connection) else { return 0 };
         client_memory.tell(connection);
@@ -181,12 +188,7 @@ impl LaneState {
         if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
-        let longest = if client_memory.is_bounded() {
-            (connection.counted.total() + SMALL_BYTES)
-                .saturating_sub(connection.pending_send.waiting())
-        } else {
-            usize::MAX
-        };
+        let longest = longest_output(client_memory, connection);
         // A plain command exceeds a batch's time budget only if the machine has stalled, so it does not matter which
         // command it was.
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
@@ -194,6 +196,8 @@ impl LaneState {
         let (source, mut room) = (first.source, ArgumentRoom::new());
 
         let mut client = Client {
+            copies: self.caching.hot_copies(),
+            lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
             router,
             store,
             connection,
@@ -264,6 +268,9 @@ impl LaneState {
 struct Client<'a> {
     /// Set if the client reads from replicas.
     router: Option<Router<'a>>,
+    copies: &'a mut HotCopies,
+    /// The lanes below this number may lend hot copies to the client.
+    lenders: usize,
     store: &'a mut Store,
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
@@ -289,9 +296,9 @@ impl<'a> Client<'a> {
         commands: &[Planned],
         room: &mut ArgumentRoom<'a>,
     ) -> Alike {
-        let Self { store, connection, options, .. } = self;
         let mut here = 0;
         for (done, command) in commands.iter().enumerate() {
+            let Self { store, connection, options, .. } = self;
             let before_it = |end| Alike { done, here, end };
             // By reference: copied in other pieces than they were written in, they would hold the processor up.
             let Action::Command { spec: its, target, routed } = &command.action else {
@@ -301,9 +308,12 @@ impl<'a> Client<'a> {
                 return before_it(End::OfAlike);
             }
             let words = self.batch.small_arguments(self.input, command, room);
+            if needs_dispatch(store.classes(), spec, words, connection) {
+                return before_it(End::NeedsMore);
+            }
             let mut target = *target;
             if let (Some(router), Some(key)) = (&mut self.router, routed) {
-                match router.place_plain(connection, spec, key.slot, words[1]) {
+                match router.place_plain(connection, spec, (key.slot, words[1]), store.classes()) {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane)) => {
                         let options = ExecOptions { at_replica: true, ..**options };
@@ -320,8 +330,10 @@ impl<'a> Client<'a> {
                 Target::Lane(lane)
                     if connection.session.port_kind != PortKind::Lane && lane != LaneId::NOBODY =>
                 {
-                    let to = (lane, self.spread);
-                    forward(self.outbox, connection, to, (spec, *routed), options, words);
+                    here += u64::from(self.copy_or_forward(lane, (spec, *routed), words));
+                    if here > 0 && self.connection.replies.len() >= self.longest {
+                        return Alike { done: done + 1, here, end: End::Interrupted };
+                    }
                     continue;
                 }
                 Target::Lane(_) | Target::Several | Target::Slices => {
@@ -353,6 +365,55 @@ impl<'a> Client<'a> {
         }
         Alike { done: commands.len(), here, end: End::OfAlike }
     }
+
+    /// Forwards a command, unless a hot copy answers it. Returns true in that case.
+    #[inline(always)]
+    fn copy_or_forward(
+        &mut self,
+        lane: LaneId,
+        (spec, routed): (&'static CommandSpec, Option<RoutedKey>),
+        words: &[&[u8]],
+    ) -> bool {
+        if spec.flags.contains(Flags::USES_HOT_COPIES)
+            && lane.index() < self.lenders
+            && let Some(RoutedKey { slot, hash, .. }) = routed
+        {
+            let key = Key { bytes: words[1], slot, hash, database: self.options.database };
+            if read_copy((self.copies, self.store, self.outbox), self.connection, lane, &key) {
+                self.stats.hot_copy_hits += 1;
+                return true;
+            }
+        }
+        forward(
+            self.outbox,
+            self.connection,
+            (lane, self.spread),
+            (spec, routed),
+            self.options,
+            words,
+        );
+        false
+    }
+}
+
+/// See `Client::longest`.
+#[inline]
+fn longest_output(memory: &ClientMemory, connection: &Connection) -> usize {
+    if !memory.is_bounded() {
+        return usize::MAX;
+    }
+    (connection.counted.total() + SMALL_BYTES).saturating_sub(connection.pending_send.waiting())
+}
+
+/// See `Client::lenders`.
+#[inline]
+fn lenders(state: &LaneState) -> usize {
+    let has_lease = state.nodes.as_ref().is_none_or(|nodes| nodes.may_write());
+    if state.live.hot_copies && !state.counts_hot_keys && has_lease {
+        state.shared.lanes()
+    } else {
+        0
+    }
 }
 
 /// Puts a command into the parcel for a lane, and reserves a place for its reply.
@@ -365,6 +426,8 @@ fn forward(
     options: &ExecOptions,
     words: &[&[u8]],
 ) {
+    connection.busy_slots =
+        busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
     let mut request = Request::new(return_to, spec, routed, *options).named(words[0]);
@@ -375,4 +438,65 @@ fn forward(
         }
     }
     outbox.request(lane, request, &words[1..], &[]);
+}
+
+/// Whether the class of a command's key needs more than the fast path does.
+#[inline(always)]
+fn needs_dispatch(
+    classes: &Classes,
+    spec: &CommandSpec,
+    words: &[&[u8]],
+    connection: &mut Connection,
+) -> bool {
+    #[inline(never)]
+    fn check(
+        classes: &Classes,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        connection: &mut Connection,
+    ) -> bool {
+        let is_owed = connection.replies.places_waiting() > 0;
+        class_level(classes, spec, args) != Level::Async
+            || writes_through(classes, spec, args, connection.session.database)
+            || overtakes_load(classes, spec, args, (&mut connection.loading_slots, is_owed))
+    }
+    classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
+        && check(classes, spec, Args::new(words, &[]), connection)
+}
+
+#[inline]
+fn busy_slots(connection: &Connection) -> u64 {
+    if connection.replies.places_waiting() == 0 || !rule::holds(Rule::CopyKeepsOwnOrder) {
+        0
+    } else {
+        connection.busy_slots
+    }
+}
+
+/// Answers a GET for another lane's key from a hot copy, unless that could overtake an earlier command of its connection.
+#[inline]
+fn read_copy(
+    (copies, store, outbox): (&mut HotCopies, &mut Store, &mut Outbox),
+    connection: &mut Connection,
+    owner: LaneId,
+    key: &Key<'_>,
+) -> bool {
+    match copies.read(key, store.now().steady) {
+        Read::Copy(copy) if busy_slots(connection) & bit_of(key.slot) == 0 => {
+            store.count_copy_hit(copy);
+            let out = connection.replies.reply_target();
+            let mark = out.mark();
+            let mut reply = RespReply::new(out, connection.session.version);
+            if copy.value.len() >= BLOB_BYTES_MIN {
+                reply.blob(&copy.value);
+            } else {
+                reply.bulk(&copy.value);
+            }
+            connection.replies.reply_written(mark);
+            return true;
+        }
+        Read::Borrow => outbox.post_note(owner, Note::Borrow((*key).into())),
+        Read::Copy(_) | Read::Forward => {}
+    }
+    false
 }

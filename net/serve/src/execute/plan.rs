@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
 use ringlane_resp::{Arg, Limits, Parser, Step, write_command};
-use ringlane_store::{Asked, Trace, follow};
+use ringlane_store::{Asked, ClassUses, Trace, follow};
 use smallvec::SmallVec;
 
 use crate::clients::connection::Phase;
@@ -394,7 +394,9 @@ impl LaneState {
             return matches!(action, Action::Malformed(_));
         };
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
-            return target == Target::Slices || (is_long && !self.gate.is_open());
+            return target == Target::Slices
+                || (is_long
+                    && (!self.gate.is_open() || self.store.classes().uses(ClassUses::FILLS)));
         }
         if is_long {
             return true; // It may have to come again (`cut_before`), with nothing parsed behind it.
@@ -406,7 +408,7 @@ impl LaneState {
             return !self.is_alone() && port_kind != Some(PortKind::Lane);
         }
         match spec.run {
-            Run::Store(_) if spec.flags.contains(Flags::BLOCKING) => true,
+            Run::Store(_) if spec.flags.intersects(Flags::BLOCKING | Flags::JOB) => true,
             Run::Store(_) => match spec.merge {
                 Merge::Together | Merge::Single => target == Target::Several,
                 Merge::SpreadJoin | Merge::Cursor | Merge::Pick | Merge::SpreadOk => true,

@@ -2,6 +2,7 @@
 //! client may not run, and writes without memory. Handlers produce their own errors.
 
 use ringlane_base::{LaneId, Shard, Slot};
+use ringlane_command::caching::NOT_UPGRADED;
 use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Flags, FormedKeys, Keys, Merge, parse, table,
 };
@@ -22,9 +23,6 @@ const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in ot
 const WHOLE_IN_TRANSACTION: &str = "ERR Commands on whole databases run on all nodes and cannot be \
     part of a transaction: send them before MULTI or after EXEC. Or lift this limit with \
     `ringlane cluster layout single`";
-const NOT_UPGRADED: &str = "TRYAGAIN This command needs a cluster whose nodes all run this version or a later one: see \
-     `ringlane cluster status`";
-
 /// The error on a lane port for keys of several slots.
 pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// The same error on the main port of a cluster, whose clients may not know about slots.
@@ -111,22 +109,27 @@ impl LaneState {
         let in_transaction = connection.transaction.is_some();
         if self.is_spread {
             if awaits_upgrade(self.nodes.as_deref(), spec) {
-                return Some(CommandError::Fixed(NOT_UPGRADED));
+                return Some(NOT_UPGRADED);
             }
             let words = args.from(0);
             if spec.formed_keys(words.len(), |index| words[index]) == FormedKeys::Any {
                 self.stats.cross_slots += 1;
                 return Some(CommandError::Fixed(FORMED_KEYS));
             }
-            if in_transaction && !at_lane_port && spec.is_on_databases() {
+            if in_transaction
+                && !at_lane_port
+                && spec.is_on_databases()
+                && !spec.flags.contains(Flags::NO_MULTI)
+            {
                 return Some(CommandError::Fixed(WHOLE_IN_TRANSACTION));
             }
         }
         self.note_written(id, spec, spec.keys_of(args).map(|index| Slot::of(&args[index])));
         let first = slots.next()?;
         if !slots.all(|slot| slot == first) {
-            let in_parts =
-                matches!(spec.merge, Merge::Ordered | Merge::Sum) || spec.overwrites_pairs();
+            let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum)
+                || spec.overwrites_pairs()
+                || spec.flags.contains(Flags::INVALIDATES);
             if in_parts && !at_lane_port && !in_transaction {
                 return None;
             }

@@ -4,8 +4,9 @@
 use ringlane_base::{Database, LaneId, Slot};
 use ringlane_cluster_copies::fresh::{Reads, Route};
 use ringlane_command::{Access, CommandSpec, Flags, Group, Keys, Run, ServeCommand};
-use ringlane_store::KEY_BYTES_MAX;
+use ringlane_store::{Classes, KEY_BYTES_MAX};
 
+use crate::caching::policy::needs_primary;
 use crate::clients::connection::Connection;
 use crate::clients::gate::Gate;
 use crate::clients::waits::WaitsFor;
@@ -55,6 +56,7 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
         && !checks.is_tracking
         && !checks.needs_acks
         && state.pause.is_none()
+        && !spec.keys_of(args).any(|at| needs_primary(state.store.classes(), &args[at]))
         && !matches!(state.gate.role(), Role::Changing { .. });
     let keys =
         || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
@@ -95,6 +97,9 @@ pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
             let key = state.store.key(database, &key);
             if state.owns(key.slot) && !state.locks.is_closed(key.slot) {
                 state.store.get_to_change(&key);
+                if state.gate.is_open() {
+                    state.store.slide(&key);
+                }
             }
         }
     }
@@ -118,10 +123,14 @@ impl<'a> Router<'a> {
         &mut self,
         connection: &mut Connection,
         spec: &CommandSpec,
-        slot: Slot,
-        key: &[u8],
+        (slot, key): (Slot, &[u8]),
+        classes: &Classes,
     ) -> Placement {
-        match self.route(connection, spec, std::iter::once(slot)) {
+        match self.route(
+            connection,
+            spec,
+            std::iter::once(slot).filter(|_| !needs_primary(classes, key)),
+        ) {
             Route::Primary if self.is_gate_open => Placement::Usual,
             Route::Replica => {
                 self.note_read(&connection.session, spec, key);

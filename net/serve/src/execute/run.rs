@@ -1,6 +1,7 @@
 //! This module runs a handler on a store, on any thread, and returns its reply and outcome. It knows nothing about
 //! connections or other lanes.
 
+use ringlane_command::caching::check_write;
 use ringlane_command::script::Scripts;
 use ringlane_command::{
     Args, CommandError, CommandSpec, Context, Lookups, Merge, RoutedKey, Run, Waiting, merge,
@@ -15,17 +16,20 @@ use crate::message::exec_options::{ExecOptions, Outcome};
 #[inline(always)]
 fn call(
     store: &mut Store,
-    (merge, run): (Merge, Run),
+    (merge, spec): (Merge, &CommandSpec),
     args: Args<'_>,
     routed: Option<RoutedKey>,
     options: &ExecOptions,
     scripts: Scripts<'_>,
     out: &mut ReplyBuffer,
 ) -> Outcome {
-    let Run::Store(handler) = run else {
+    let Run::Store(handler) = spec.run else {
         unreachable!("only commands on data run on a store");
     };
     let before = out.mark();
+    if let Err(error) = check_write(store, spec, args, options.database) {
+        return take_back(out, before, &error, options);
+    }
     let mut reply = RespReply::new(out, options.version);
     let mut context = Context {
         store,
@@ -33,7 +37,7 @@ fn call(
         routed,
         database: options.database,
         limits: options.limits,
-        waiting: Waiting::Never,
+        waiting: options.waiting,
         scripts,
         lookups: None,
         reply: &mut reply,
@@ -70,7 +74,7 @@ pub fn run_part(
     options: &ExecOptions,
     out: &mut ReplyBuffer,
 ) -> Outcome {
-    call(store, (Merge::Single, spec.run), args, routed, options, None, out)
+    call(store, (Merge::Single, spec), args, routed, options, None, out)
 }
 
 /// Runs a command that names keys by patterns. None: it has to know what those keys hold first, and
@@ -99,7 +103,10 @@ pub fn run_looking_up(
         lookups: Some(lookups),
         reply: &mut reply,
     };
-    let Err(error) = handler(&mut context) else { return Some(Outcome::Fine) };
+    let checked = check_write(context.store, spec, args, options.database);
+    let Err(error) = checked.and_then(|()| handler(&mut context)) else {
+        return Some(Outcome::Fine);
+    };
     out.truncate(before);
     if matches!(error, CommandError::LooksUp | CommandError::Offload) {
         store.set_reads(reads); // It runs again.
@@ -129,7 +136,7 @@ pub fn run_here(
         return Outcome::Offload;
     }
     let reads = store.reads();
-    let ran = call(store, (spec.merge, spec.run), args, routed, options, scripts, out);
+    let ran = call(store, (spec.merge, spec), args, routed, options, scripts, out);
     if ran == Outcome::Offload && !spec.runs_script() {
         store.set_reads(reads); // Counted where it runs.
     }

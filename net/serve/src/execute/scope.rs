@@ -1,6 +1,6 @@
 //! This module says which node answers a command in the layout `single`.
 
-use ringlane_command::{CommandSpec, Group, Run, ServeCommand};
+use ringlane_command::{CommandSpec, Flags, Group, Run, ServeCommand};
 
 /// The subcommands of CLIENT that only use state which moves with a relayed session.
 const OF_SESSION: &[&str] = &[
@@ -23,7 +23,7 @@ const OF_CLIENTS: &[&str] = &["kill", "list", "pause", "unblock", "unpause"];
 pub enum Scope {
     /// Its session, or the node that the client has connected to. That node answers it.
     Node,
-    /// Other clients. It goes to the primary if there is one, except from HTTP and lane ports.
+    /// Other clients, or the list of classes. It goes to the primary if there is one, except from HTTP and lane ports.
     Clients,
     /// Keys, channels, scripts, or state that the connection has at the primary.
     Primary,
@@ -41,7 +41,10 @@ impl Scope {
         match command {
             On::Client if OF_SESSION.contains(&spec.short_name()) => Self::Node,
             On::Client if OF_CLIENTS.contains(&spec.short_name()) => Self::Clients,
+            On::Class if spec.flags.contains(Flags::ADMIN) => Self::Primary,
+            On::Class if spec.short_name() == "list" => Self::Clients,
             On::Acl
+            | On::Class
             | On::Asking
             | On::Auth
             | On::Cluster

@@ -2,6 +2,7 @@
 
 use ringlane_base::LaneId;
 
+use crate::caching::adapter::lend;
 use crate::execute::replica_reads::use_keys;
 use crate::lane::state::LaneState;
 use crate::message::notes::{Note, cost_of_redirected};
@@ -62,6 +63,8 @@ impl LaneState {
                     use_keys(self, keys);
                     self.hand_out_changes();
                 }
+                Note::Borrow(key) => lend(self, from, &key),
+                Note::Lent(copy) => self.caching.hot_copies().add(copy),
                 Note::Wake => {}
                 Note::RedirectBroken { of } => self.break_redirect(of),
             }

@@ -14,6 +14,7 @@ use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
 use ringlane_settings::{LiveSettings, Settings};
 use ringlane_store::{DATABASES_MAX, Options, Store};
 
+use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::gate::Gate;
 use crate::clients::waits::{Lists, WaitsFor};
@@ -175,6 +176,7 @@ pub(crate) struct LaneState {
     pub unpaused: crate::execute::held::Unpaused,
     /// Cuts in the batch that is being executed.
     pub cuts: Vec<crate::execute::batch::Cut>,
+    pub caching: Caching,
     pub pubsub: PubSub,
     pub monitors: Monitors,
     pub tracking: Trackings,
@@ -292,6 +294,7 @@ impl LaneState {
             pause: None,
             unpaused: crate::execute::held::Unpaused::default(),
             cuts: Vec::new(),
+            caching: Caching::default(),
             pubsub,
             monitors: Monitors::new(lane),
             tracking: Trackings::new(lane, lanes),
@@ -311,6 +314,7 @@ impl LaneState {
     /// Replaces the slot owners. Call this only between two turns.
     pub fn set_owners(&mut self, owners: Arc<Owners>) {
         self.slot_access.set_owners(Arc::clone(&owners));
+        self.store.revoke_copies();
         self.owners = owners;
     }
 
@@ -360,6 +364,9 @@ impl LaneState {
             self.store.set_pack_limits(self.live.pack_limits);
             self.store.set_sampling(self.live.miss_ratio_curve);
             self.store.set_keeps_updated(self.live.keep_last_updated);
+            if self.nodes.is_none() {
+                self.store.set_classes(&self.live.classes);
+            }
             self.slow_ticks = self
                 .live
                 .slowlog_log_slower_than_us

@@ -54,6 +54,7 @@ use crate::message::shared::{Rung, Running};
 use crate::metrics::stats::TURN_US_MAX;
 use crate::nodes::work::Work;
 use crate::threshold::Threshold;
+use crate::wait::queues::Departed;
 
 /// See `Lane::budget_us`.
 const TURN_BUDGET_US: u64 = 100;
@@ -577,6 +578,9 @@ impl Lane {
             LaneMessage::Enough { gather } => self.state.on_enough(envelope.from, gather),
             LaneMessage::Awaited { gather, replicas } => self.state.on_awaited(gather, replicas),
             LaneMessage::Abandoned(abandoned) => {
+                self.state
+                    .blocked
+                    .note_departed(envelope.from, Departed::Connection(abandoned.connection));
                 self.state.on_abandoned(envelope.from, |work| work.is_among(&abandoned));
             }
             LaneMessage::Settle(wanted) => self.state.on_settle(envelope.from, &wanted),

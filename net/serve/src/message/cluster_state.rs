@@ -276,12 +276,12 @@ mod tests {
         let cluster_state = SharedClusterState::new(1);
         let to = Member { node: NodeId(1), start: Start(1), lane: LaneId(0) };
         let report = Report::Connect { lane: LaneId(0), to, carries: Carries::Requests };
-        cluster_state.report((0..REPORTS_MAX + 3).map(|_| report));
+        cluster_state.report((0..REPORTS_MAX + 3).map(|_| report.clone()));
         assert_eq!(
             (cluster_state.take_reports().len(), cluster_state.reports_dropped()),
             (REPORTS_MAX, 3)
         );
-        cluster_state.report([report]);
+        cluster_state.report([report.clone()]);
         assert_eq!(cluster_state.take_reports(), [report]);
     }
 }

@@ -2,7 +2,7 @@
 
 use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
-use ringlane_command::HandlerLimits;
+use ringlane_command::{HandlerLimits, Waiting};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 use smallvec::SmallVec;
@@ -19,7 +19,7 @@ pub enum Outcome {
     /// The command has answered an error.
     Failed,
     /// The command would take too long here. Nothing was changed or answered; it runs again on a
-    /// helper.
+    /// helper or, with `Flags::AWAITS_FILL`, as a blocked command.
     Offload,
 }
 
@@ -36,6 +36,8 @@ pub struct ExecOptions {
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
     pub limits: HandlerLimits,
+    /// `Later` outside transactions, and otherwise `Never`.
+    pub waiting: Waiting,
 }
 
 impl Default for ExecOptions {
@@ -49,6 +51,7 @@ impl Default for ExecOptions {
             at_replica: false,
             mark: None,
             limits,
+            waiting: Waiting::Never,
         }
     }
 }

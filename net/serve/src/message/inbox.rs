@@ -18,6 +18,7 @@ use ringlane_resp::Version;
 use crate::io::address::{Address, SpeaksFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
+use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::returns::{Done, Written};
 use crate::metrics::report::LaneReport;
 
@@ -67,6 +68,7 @@ pub enum Message {
     /// A helper has run a command of the lane.
     Outcome(Box<Done>),
     Written(Box<Written>),
+    Origin(Box<(OriginJob, OriginAnswer)>),
     /// A thread wants the lane's numbers.
     Report(Asked),
 }

@@ -29,7 +29,13 @@ impl Merged {
     /// Adds the next part, which is a stretch of `replies`.
     pub fn add(&mut self, replies: &ReplyBuffer, part: Stretch, out: &mut ReplyBuffer) {
         let head = head_of(replies, part);
-        match self.merging.add(head.map(|(head, _)| head)) {
+        // Clients would take an error among the elements of an MGET for a value.
+        let fails_all = replies.plain(part).starts_with(b"-ORIGIN ");
+        match if fails_all {
+            self.merging.refuse()
+        } else {
+            self.merging.add(head.map(|(head, _)| head))
+        } {
             Use::Drop => {}
             Use::Append => out.append(replies, part),
             Use::AppendElements => {

@@ -16,6 +16,7 @@ pub mod lane_message;
 pub mod mailbox;
 pub mod merge;
 pub mod notes;
+pub mod origins;
 pub mod outbox;
 pub mod parcel;
 pub mod permit;

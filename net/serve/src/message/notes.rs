@@ -1,8 +1,11 @@
 //! Notes are messages between lanes on behalf of clients that use Pub/Sub, MONITOR or client-side caching, or
 //! that read from replicas.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
+use ringlane_store::{HotCopy, OwnedKey};
 
 use crate::io::ring::ConnectionId;
 use crate::message::exec_options::Mark;
@@ -106,6 +109,9 @@ pub enum Note {
     },
     /// These keys of the receiver were read at replicas.
     Used(Vec<(Database, Vec<u8>)>),
+    /// The sender asks for a copy of a hot key.
+    Borrow(OwnedKey),
+    Lent(Arc<HotCopy>),
     /// Gives the receiver a turn, because a read waits for a replica or can stop waiting.
     Wake,
     /// The redirect of this connection has gone.

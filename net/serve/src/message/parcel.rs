@@ -8,7 +8,7 @@ use ringlane_base::{Database, LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::Epoch;
 use ringlane_command::{
-    Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, slow,
+    Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, slow,
 };
 use ringlane_resp::Version;
 use ringlane_store::Traces;
@@ -68,7 +68,7 @@ impl Request {
         routed: Option<RoutedKey>,
         options: ExecOptions,
     ) -> Self {
-        let ExecOptions { database, version, traces, level, at_replica, mark, limits: _ } = options;
+        let ExecOptions { database, version, traces, level, at_replica, mark, .. } = options;
         let name = names::small(spec);
         Self {
             return_to,
@@ -97,7 +97,16 @@ impl Request {
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
         let Self { database, version, traces, level, at_replica, mark, .. } = *self;
-        ExecOptions { database, version, traces, level, at_replica, mark, limits }
+        ExecOptions {
+            database,
+            version,
+            traces,
+            level,
+            at_replica,
+            mark,
+            limits,
+            waiting: Waiting::Never,
+        }
     }
 
     /// The acknowledgements that the reply must wait for, if any.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
-use ringlane_store::{Ledger, MEMORY_FACTORS};
+use ringlane_store::{Classes, Ledger, MEMORY_FACTORS};
 
 use crate::io::ring::Waker;
 use crate::message::alerts::SharedAlerts;
@@ -14,6 +14,7 @@ use crate::message::cluster_state::SharedClusterState;
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Inbox, Message};
 use crate::message::mailbox::Doze;
+use crate::message::origins::OriginQueue;
 use crate::message::permit::Permit;
 use crate::message::relays::Relays;
 use crate::metrics::hotkeys::Session;
@@ -49,6 +50,10 @@ pub struct LaneLine {
     /// The lane wants to be woken after the memory controller's next check.
     pub waits_for_look: AtomicBool,
     pub drained: AtomicBool,
+    /// The writes to this lane's keys that origins have not taken yet.
+    pub undelivered: AtomicUsize,
+    /// Whether the lane is the primary of shard 0.
+    pub leads_first_shard: AtomicBool,
     /// Connections of this lane that have sent MONITOR.
     pub monitors: AtomicUsize,
 }
@@ -127,6 +132,9 @@ pub struct Shared {
     pub rejected_clients: AtomicU64,
     pub http: Arc<HttpNumbers>,
     pub alerts: SharedAlerts,
+    pub origins: Vec<OriginQueue>,
+    /// The bytes of each class on each lane, as of its last tick. They are kept only while some class has a share.
+    pub class_bytes: Mutex<Vec<(Classes, Vec<u64>)>>,
     /// Connections of all lanes that use client-side caching.
     pub trackings: Arc<AtomicUsize>,
     /// Connections of `trackings` that have their invalidations sent to a client of another lane.
@@ -194,6 +202,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
+            class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,
             run_id,
@@ -209,6 +218,7 @@ impl Shared {
             rejected_clients: AtomicU64::new(0),
             http: Arc::default(),
             alerts: SharedAlerts::default(),
+            origins: Vec::new(),
             trackings: Arc::default(),
             redirects: AtomicUsize::new(0),
             relays: Relays::default(),
@@ -243,6 +253,11 @@ impl Shared {
     #[inline]
     pub fn lane_of(&self, slot: Slot) -> LaneId {
         self.owners.lane_of(slot)
+    }
+
+    /// The position of an origin in `origins`, or their number if there is no such origin.
+    pub fn origin_position(&self, name: &str) -> usize {
+        self.origins.iter().take_while(|it| *it.name != *name).count()
     }
 
     pub fn next_client_id(&self) -> u64 {

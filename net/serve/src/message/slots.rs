@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::Ticket;
-use ringlane_store::{Detail, Effects, Exported, Traces};
+use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
 
 use crate::io::ring::ConnectionId;
 use crate::message::parcel::Named;
@@ -27,6 +27,18 @@ impl Default for SlotSet {
 impl SlotSet {
     pub fn add(&mut self, slot: Slot) {
         self.0[slot.index() / 64] |= 1 << (slot.index() % 64);
+    }
+
+    pub fn of_words(word: impl FnMut(usize) -> u64) -> Self {
+        Self(std::array::from_fn(word))
+    }
+
+    pub fn add_all(&mut self, other: &Self) {
+        self.0.iter_mut().zip(other.0).for_each(|(own, bits)| *own |= bits);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0 == [0; WORDS]
     }
 
     pub fn remove(&mut self, slot: Slot) {
@@ -123,13 +135,15 @@ pub struct Grant {
     pub behind: bool,
     /// The detail of changes that the listeners of that lane need.
     pub listens: Detail,
+    /// The command's stamps must be greater than this one.
+    pub clock: Stamp,
 }
 
 impl Grant {
     /// An answer that brings no slots.
     pub fn of_nothing(holder: Holder, answer: Answer) -> Self {
         let (entries, listens) = (Vec::new(), Detail::Nothing);
-        Self { holder, answer, entries, touched: false, behind: false, listens }
+        Self { holder, answer, entries, touched: false, behind: false, listens, clock: Stamp(0) }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use ringlane_base::{Database, LaneId};
 use ringlane_command::{CommandCounts, CommandStats, Durations, ErrorCodes};
+use ringlane_store::ClassCounts;
 
 use crate::clients::connection::Connection;
 use crate::lane::state::LaneState;
 use crate::metrics::rates::Totals;
-use crate::metrics::report::{Changes, DatabaseCounts, LaneReport, ticks_to_us};
+use crate::metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
 use crate::metrics::table;
 
 /// Connections among which a report looks for the largest buffers, so that a report does not hold
@@ -35,6 +36,7 @@ impl LaneReport {
             error_codes,
             events: counted.events.clone(),
             changes: changes(state),
+            classes: classes(state),
             activities: counted.activities.clone(),
             last_slow: counted.slowlog.last(),
         }
@@ -169,4 +171,20 @@ fn databases_of(state: &LaneState) -> Vec<DatabaseCounts> {
             fielded: state.store.fielded(database) as u64,
         })
         .collect()
+}
+
+fn classes(state: &LaneState) -> Vec<(String, ClassNumbers)> {
+    let all = state.store.classes().all().iter().enumerate();
+    all.map(|(index, class)| {
+        let (ClassCounts { hits, misses, stale_hits, evictions, leases, loads }, usage) =
+            state.store.class_stats(index);
+        let [keys, bytes, undelivered] =
+            [usage.keys, usage.bytes, state.caching.deliveries().count_of(class.prefix())]
+                .map(|it| it as u64);
+        (
+            class.name().to_owned(),
+            [keys, bytes, hits, misses, stale_hits, evictions, leases, loads, undelivered],
+        )
+    })
+    .collect()
 }

@@ -33,7 +33,9 @@ pub fn families(section: &Section, metric: &Metric) -> Vec<(Cow<'static, str>, F
 }
 
 fn name(section: &Section, metric: &Metric) -> String {
-    let noun = (section.each != Each::Server).then(|| section.name.trim_end_matches('s'));
+    let singular =
+        if section.each == Each::Class { "class" } else { section.name.trim_end_matches('s') };
+    let noun = (section.each != Each::Server).then_some(singular);
     let unit = match metric.unit {
         Unit::Count => None,
         Unit::Bytes | Unit::Size | Unit::Kibibytes => Some("bytes"),

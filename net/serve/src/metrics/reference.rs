@@ -49,6 +49,8 @@ fn introduction(section: &Section) -> String {
         Each::Activity => "kind of background work",
         Each::Event => "LATENCY event that has occurred",
         Each::Alert => "alert",
+        Each::Class => "class",
+        Each::Origin => "origin",
         Each::ReplicaNode => "node that holds replicas of this node's primary shards",
     };
     if section.shown == Shown::Scraped {
@@ -85,8 +87,10 @@ fn write_row(page: &mut String, section: &Section, metric: &Metric) {
         | Source::Summary
         | Source::Histogram
         | Source::Database(_)
+        | Source::Class(_)
         | Source::Event(_)
         | Source::Alert(_)
+        | Source::Origin(_)
         | Source::Activity(_) => "together",
         Source::Greatest(_) => "greatest",
         Source::Lane(_) => "per lane",

@@ -115,6 +115,7 @@ pub struct LaneReport {
     pub error_codes: ErrorCodes,
     pub events: LatencyEvents,
     pub changes: Changes,
+    pub classes: Vec<(String, ClassNumbers)>,
     /// Slices of background work, by the names of the activities.
     pub activities: BTreeMap<&'static str, SliceCounts>,
     /// Id and microseconds of the newest entry of the slow log.
@@ -246,6 +247,32 @@ pub fn activities(reports: &[LaneReport]) -> BTreeMap<&'static str, SliceCounts>
         sum.slices += counts.slices;
         sum.us += counts.us;
         sum.longest_us = sum.longest_us.max(counts.longest_us);
+    }
+    sums
+}
+
+/// The names of a class's numbers, in `CLASS STATS` and in the table of metrics.
+pub const CLASS_FIELDS: [&str; 9] = [
+    "keys",
+    "bytes",
+    "hits",
+    "misses",
+    "stale_hits",
+    "evictions",
+    "leases",
+    "loads",
+    "undelivered",
+];
+
+pub type ClassNumbers = [u64; CLASS_FIELDS.len()];
+
+/// The numbers of each class over several lanes.
+pub fn classes(reports: &[LaneReport]) -> BTreeMap<String, ClassNumbers> {
+    let mut sums: BTreeMap<String, ClassNumbers> = BTreeMap::new();
+    for (name, numbers) in reports.iter().flat_map(|report| &report.classes) {
+        for (sum, number) in sums.entry(name.clone()).or_default().iter_mut().zip(numbers) {
+            *sum += number;
+        }
     }
     sums
 }

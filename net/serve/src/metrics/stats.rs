@@ -51,6 +51,8 @@ pub struct Counters {
     pub batches_cut: u64,
     /// Parcels of other lanes that took so long that the rest of them waited for the next turn.
     pub parcels_cut: u64,
+    /// Reads that a copy of a hot key has answered.
+    pub hot_copy_hits: u64,
     pub connections_received: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,

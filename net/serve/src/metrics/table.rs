@@ -16,6 +16,7 @@ use crate::lane::state::LaneState;
 use crate::memory::account::Account;
 use crate::message::alerts::AlertState;
 use crate::message::directory::{Counts, ReplicaNode};
+use crate::message::origins::OriginQueue;
 use crate::message::shared::Shared;
 use crate::metrics::latency_events::{Event, LatencyEvents, Series};
 use crate::metrics::names::command_name;
@@ -87,6 +88,9 @@ pub(crate) enum Source {
     /// A value for each event of LATENCY that has happened.
     Event(fn(&Series) -> Value),
     Alert(fn(&AlertState) -> Value),
+    /// The number of each class that has this name in `report::CLASS_FIELDS`.
+    Class(&'static str),
+    Origin(fn(&OriginQueue) -> u64),
     /// A value for each node that holds replicas of this node's primary shards.
     ReplicaNode(fn(&Facts<'_>, &ReplicaNode) -> Value),
 }
@@ -110,6 +114,8 @@ impl Source {
             | Self::Activity(_)
             | Self::Event(_)
             | Self::Alert(_)
+            | Self::Class(_)
+            | Self::Origin(_)
             | Self::ReplicaNode(_) => Value::Whole(0),
         }
     }
@@ -203,6 +209,8 @@ pub enum Each {
     Event,
     /// Each alert.
     Alert,
+    Class,
+    Origin,
     /// Each node that holds replicas of this node's primary shards.
     ReplicaNode,
 }
@@ -220,6 +228,8 @@ impl Each {
             Self::Activity => "work_",
             Self::Event => "event_",
             Self::Alert => "alert_",
+            Self::Class => "class_",
+            Self::Origin => "origin_",
             Self::ReplicaNode => "slave_",
         }
     }
@@ -235,6 +245,8 @@ impl Each {
             Self::Activity => &["work"],
             Self::Event => &["event_name"],
             Self::Alert => &["alert"],
+            Self::Class => &["class"],
+            Self::Origin => &["origin"],
             Self::ReplicaNode => &["slave_ip", "slave_port", "slave_state"],
         }
     }
@@ -401,6 +413,14 @@ impl<'a> Facts<'a> {
                 let all = self.shared.alerts.read();
                 all.iter().map(|it| line((it.name.into(), Item::Alert(it)))).collect()
             }
+            Each::Class => {
+                let all = report::classes(self.told).into_iter();
+                all.map(|(name, it)| line((name.into(), Item::Class(&it)))).collect()
+            }
+            Each::Origin => {
+                let all = self.shared.origins.iter();
+                all.map(|it| line((it.name.to_string().into(), Item::Origin(it)))).collect()
+            }
             Each::ReplicaNode => {
                 let changes = Changes::of(self.lanes);
                 let name = |it: &ReplicaNode| {
@@ -471,6 +491,11 @@ impl<'a> Facts<'a> {
             (Source::Activity(of), Item::Activity(counts)) => of(counts),
             (Source::Event(of), Item::Event(series)) => of(series),
             (Source::Alert(of), Item::Alert(alert)) => of(alert),
+            (Source::Class(field), Item::Class(numbers)) => {
+                let named = report::CLASS_FIELDS.iter().position(|name| *name == field);
+                numbers[named.expect("the row names a field")].into()
+            }
+            (Source::Origin(of), Item::Origin(origin)) => of(origin).into(),
             (Source::ReplicaNode(of), Item::ReplicaNode(replica_node)) => of(self, replica_node),
             (
                 Source::Lane(_)
@@ -484,6 +509,8 @@ impl<'a> Facts<'a> {
                 | Source::Activity(_)
                 | Source::Event(_)
                 | Source::Alert(_)
+                | Source::Class(_)
+                | Source::Origin(_)
                 | Source::ReplicaNode(_),
                 _,
             ) => unreachable!("a test holds the rows to their sections"),
@@ -517,6 +544,8 @@ enum Item<'a> {
     Event(&'a Series),
     Alert(&'a AlertState),
     ReplicaNode(&'a ReplicaNode),
+    Class(&'a report::ClassNumbers),
+    Origin(&'a OriginQueue),
 }
 
 #[cfg(test)]
@@ -550,6 +579,10 @@ mod tests {
                     Source::Activity(_) => section.each == Each::Activity,
                     Source::Event(_) => section.each == Each::Event,
                     Source::Alert(_) => section.each == Each::Alert,
+                    Source::Class(field) => {
+                        section.each == Each::Class && report::CLASS_FIELDS.contains(&field)
+                    }
+                    Source::Origin(_) => section.each == Each::Origin,
                     Source::ReplicaNode(_) => section.each == Each::ReplicaNode,
                 };
                 assert!(fits, "{name} does not belong into {}", section.name);

@@ -8,7 +8,7 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, RoutedKey};
-use ringlane_store::KEY_BYTES_MAX;
+use ringlane_store::{KEY_BYTES_MAX, WriteMode};
 
 use crate::clients::waits::WaitsFor;
 use crate::execute::batch::OwnedCommand;
@@ -82,6 +82,7 @@ impl LaneState {
             command,
             stage: if survey { Stage::Survey(Box::<SlotSet>::default()) } else { Stage::Running },
             next: 0,
+            writes_through: false,
             slice_keys: SLICE_KEYS_FIRST.get(),
             groups: Vec::new(),
             slot_acquire: SlotAcquire::new(0, false),
@@ -156,6 +157,9 @@ impl LaneState {
             if let Some(error) = error {
                 return self.refuse_bulk(index, bulk, &error);
             }
+            bulk.writes_through |=
+                self.store.classes().write_mode(bulk.options.database, bulk.key(bulk.next))
+                    == WriteMode::Through;
             bulk.next += 1;
         }
         if bulk.next == bulk.keys()
@@ -169,7 +173,7 @@ impl LaneState {
             bulk.stage = Stage::Survey(set);
         } else {
             bulk.next = 0;
-            if bulk.spec.overwrites_pairs() && !self.is_spread {
+            if bulk.spec.overwrites_pairs() && !self.is_spread && !bulk.writes_through {
                 bulk.groups = slots_by_lane(&self.owners, set.iter());
                 let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
                 bulk.slot_acquire =

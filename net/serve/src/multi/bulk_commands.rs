@@ -46,6 +46,8 @@ pub(super) struct BulkCommand {
     pub(super) port_kind: PortKind,
     pub(super) command: OwnedCommand,
     pub(super) stage: Stage,
+    /// Some key waits for an origin, so no slots are locked.
+    pub(super) writes_through: bool,
     /// The next key, counted from 0.
     pub(super) next: usize,
     pub(super) slice_keys: usize,

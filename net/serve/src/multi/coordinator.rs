@@ -340,6 +340,7 @@ impl LaneState {
             self.on_release(release);
         } else if !release.slots.is_empty()
             || !release.values.is_empty()
+            || !release.effects.is_empty()
             || release.ticket.is_some()
         {
             // The lane of the keys knows which clients have read them.

@@ -64,6 +64,10 @@ impl Held {
         self.0[slot.index() / 64].get() >> (slot.index() % 64) & 1 == 1
     }
 
+    pub fn to_set(&self) -> SlotSet {
+        SlotSet::of_words(|word| self.0[word].get())
+    }
+
     /// The first held slot.
     pub fn first(&self) -> Option<Slot> {
         let (word, bits) = self.0.iter().enumerate().find(|(_, bits)| bits.get() != 0)?;

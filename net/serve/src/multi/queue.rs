@@ -2,6 +2,7 @@
 //! transaction will run.
 
 use ringlane_base::{Database, LaneId, Slot, number};
+use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, parse};
 use ringlane_resp::Version;
 
@@ -36,6 +37,8 @@ impl Lanes {
 /// The commands that a client has queued since MULTI.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about the queue")]
 pub struct Transaction {
+    /// The highest level that a class of its keys asks for.
+    pub level: Level,
     pub(super) commands: Box<Parcel>,
     /// Bytes of large values that the parcel shares.
     pub(super) value_bytes: usize,
@@ -43,7 +46,7 @@ pub struct Transaction {
     pub(super) spoiled: bool,
     /// The database and the protocol that the next command will find, once those before it have
     /// run.
-    pub(super) database: Database,
+    pub database: Database,
     pub(super) version: Version,
     pub(super) lanes: Lanes,
     /// On a lane port or in a cluster: the slot of the first key, and whether there are keys of other slots.
@@ -71,6 +74,7 @@ impl Transaction {
             commands,
             value_bytes: 0,
             spoiled: false,
+            level: Level::Async,
             database,
             version,
             lanes: Lanes::None,

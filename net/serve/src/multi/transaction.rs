@@ -22,7 +22,7 @@ use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
-use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
 use crate::message::waits::{UNCONFIRMED, WatchId, WatchRequest};
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
 use crate::multi::locks::Waiter;
@@ -188,7 +188,7 @@ impl LaneState {
     fn run_where_its_slot_is(&mut self, id: ConnectionId, transaction: Transaction) {
         let connection = self.connections.get(id).expect("its command is running");
         let touched = connection.session.watch_touched;
-        let level = connection.session.level;
+        let level = connection.session.level.max(transaction.level);
         let watched = self.take_watched_slots(id);
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
         let slot = transaction.slot.or(slots.first().copied());
@@ -444,8 +444,7 @@ impl LaneState {
         remote_transaction: Box<RemoteTransaction>,
     ) {
         if !remote_transaction.touched
-            && let Some(required_acks) =
-                remote_transaction.commands.requests.iter().find_map(Request::required_acks)
+            && let Some(required_acks) = strictest_acks(&remote_transaction.commands)
         {
             return self.hold_remote_transaction(from, required_acks, remote_transaction);
         }
@@ -679,4 +678,10 @@ impl LaneState {
             self.outbox.post(lane, LaneMessage::Unwatch(watch));
         }
     }
+}
+
+/// The acknowledgements that the first command with the highest level requires.
+fn strictest_acks(commands: &Parcel) -> Option<RequiredAcks> {
+    let all = commands.requests.iter().filter_map(|it| Some((it.level, it.required_acks()?)));
+    all.min_by_key(|it| std::cmp::Reverse(it.0)).map(|it| it.1)
 }

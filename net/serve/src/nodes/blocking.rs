@@ -24,6 +24,11 @@ pub fn timeout(parcel: &Parcel) -> Option<Timeout> {
     }
     let mut words = Slices::new();
     parcel.slices(request, &mut words);
+    if request.spec.flags.contains(Flags::QUORUM) {
+        // `LOCK key ms WAIT ms` does not wait without its option.
+        let wait_ms: u64 = std::str::from_utf8(words.get(4)?).ok()?.parse().ok()?;
+        return (wait_ms > 0).then_some(Timeout::LeftMs(wait_ms));
+    }
     let first_key = request.spec.key_positions(words.len(), |index| words[index]).next()?;
     parse_timeout(&words, first_key)
 }

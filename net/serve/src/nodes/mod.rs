@@ -58,7 +58,7 @@ pub mod required_acks;
 pub mod role;
 mod routing;
 mod scripts;
-mod sent;
+pub mod sent;
 pub mod state;
 mod table;
 mod transport;

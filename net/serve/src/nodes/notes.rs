@@ -74,6 +74,8 @@ impl PeerNote {
             | Note::Remember { .. }
             | Note::Redirect { .. }
             | Note::RedirectBroken { .. }
+            | Note::Borrow(_)
+            | Note::Lent(_)
             | Note::Wake => return None,
         })
     }

@@ -52,6 +52,8 @@ pub enum Failure {
     Down,
     /// It was sent, and may or may not have run.
     Unknown,
+    /// It has run in some shards at most, and may be repeated.
+    Incomplete,
     /// CLIENT UNBLOCK ended it. It has not run.
     Unblocked,
 }
@@ -64,6 +66,9 @@ impl Failure {
             ),
             Self::Unknown => CommandError::Fixed(
                 "UNKNOWN The command was forwarded to a node that is now unreachable. It may or may not have run.",
+            ),
+            Self::Incomplete => CommandError::Fixed(
+                "UNKNOWN Some shards have not confirmed the command. It is safe to repeat it.",
             ),
             Self::Unblocked => UNBLOCKED,
         }

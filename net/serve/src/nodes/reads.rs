@@ -8,6 +8,7 @@ use ringlane_base::{Database, LaneId, Millis, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::fresh::{Board, Moment, Reader, Route, Source};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Member, Topology};
+use ringlane_store::OwnedKey;
 
 use crate::io::ring::ConnectionId;
 use crate::message::notes::Note;
@@ -125,6 +126,12 @@ impl ReplicaReads {
         if is_use && self.random.u8(..READS_A_USE) == 0 {
             self.uses.push((database, key.to_vec()));
         }
+    }
+
+    /// Has the primary extend the expiry of a sliding key, with the next `send_uses`.
+    pub fn note_renewal(&mut self, key: OwnedKey) {
+        self.uses.push((key.database, key.bytes.into()));
+        self.uses_sent_at = Millis(0);
     }
 
     /// Begins the wait of `Route::AwaitFresh`.

@@ -6,10 +6,11 @@ use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
-use ringlane_store::Supply;
+use ringlane_store::{Store, Supply};
 
 use crate::io::ring::ConnectionId;
 use crate::message::shared::Shared;
+use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::replica_waits::{ReplicaWaits, WaitDeadlines};
@@ -134,6 +135,22 @@ impl Nodes {
     /// Returns what the primaries of this lane's replicas can evict.
     pub fn supplies(&self) -> impl Iterator<Item = Supply> {
         self.replicas().into_iter().flat_map(|replicas| replicas.supplies(self.now))
+    }
+
+    /// The digest of the epochs of the shards whose primary is this lane.
+    pub fn own_epochs(&self) -> Epoch {
+        everywhere::own_epochs(&self.table)
+    }
+
+    pub fn replicas_mut(&mut self) -> Option<&mut Replicas> {
+        self.replication.replicas_mut()
+    }
+
+    /// Passes the store's changes to replication at once, because a slot that is locked later would hold back its part.
+    pub fn log_changes(&mut self, store: &mut Store) {
+        if let Some(replicas) = self.replicas_mut() {
+            replicas.note(store);
+        }
     }
 
     pub fn note_eviction(&mut self) {

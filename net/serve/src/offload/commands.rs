@@ -61,6 +61,7 @@ impl LaneState {
         for slot in &offload.slots {
             self.locks.take(*slot);
             self.store.pin(*slot);
+            self.store.revoke_copies_in(*slot);
         }
         self.hold_touched(&mut offload);
         self.hand_out_changes_of(offload.commands.writer(offload.from));
@@ -219,6 +220,7 @@ impl LaneState {
         for slot in &touched {
             self.locks.take(*slot);
             self.store.pin(*slot);
+            self.store.revoke_copies_in(*slot);
         }
         offload.slots.extend(touched);
         offload.slots.sort_unstable();
@@ -321,7 +323,7 @@ impl LaneState {
             now,
             limits: self.handler_limits,
             pack_limits: *self.store.pack_limits(),
-            keeps_updated: self.store.keeps_updated(),
+            policy: self.store.write_policy().clone(),
             notices: self.store.notice_mask(),
             listens: self.store.listening(),
         }

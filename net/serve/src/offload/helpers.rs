@@ -8,6 +8,7 @@ use ringlane_command::{Args, CommandError, HandlerLimits, Lookups};
 use ringlane_script::{Tape, call_offloaded};
 use ringlane_store::{
     Budget, Detail, Exported, Listener, NoticeClasses, Options, PackLimits, Reads, Store,
+    WritePolicy,
 };
 
 use crate::execute::run::{run_here, run_looking_up};
@@ -33,13 +34,11 @@ const NICENESS: i32 = 10;
 const UPKEEP_UNITS: u32 = 4096;
 
 /// Settings and state of the lane that the scratch store takes over.
-#[derive(Clone, Copy)]
 pub struct Surroundings {
     pub now: Now,
     pub limits: HandlerLimits,
     pub pack_limits: PackLimits,
-    /// `keep-last-updated`.
-    pub keeps_updated: bool,
+    pub policy: WritePolicy,
     pub notices: NoticeClasses,
     /// The detail of changes that the listeners of the lane need.
     pub listens: Detail,
@@ -151,7 +150,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     let how = How { may_wait: order.may_wait, called: order.called, lookups: order.lookups };
     let begun = clock::ticks();
     scratch.set_pack_limits(surroundings.pack_limits);
-    scratch.set_keeps_updated(surroundings.keeps_updated);
+    scratch.set_write_policy(surroundings.policy);
     scratch.begin_turn(surroundings.now);
     let mut shared: Vec<Named> = Vec::new();
     for (named, entry) in entries {

@@ -121,6 +121,7 @@ impl LaneState {
     pub fn remember_read(&mut self, from: LaneId, mark: Mark, database: Database, bytes: &[u8]) {
         let key = self.store.key(database, bytes);
         if self.owns(key.slot) {
+            self.store.note_tracked(&key);
             let reader = Tracker { lane: from, connection: mark.connection, noloop: mark.noloop };
             let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
             self.stats.tracking_evicted +=

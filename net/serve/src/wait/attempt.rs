@@ -1,5 +1,6 @@
 //! This module runs one attempt of a blocking command, on any store.
 
+use ringlane_command::caching::check_write;
 use ringlane_command::{Args, CommandError, Context, Run, Wait, Waiting};
 use ringlane_store::Store;
 
@@ -45,7 +46,8 @@ pub fn run_waiting(
         lookups: None,
         reply: &mut reply,
     };
-    let Err(error) = handler(&mut context) else { return Ok(Outcome::Fine) };
+    let checked = check_write(context.store, request.spec, args, options.database);
+    let Err(error) = checked.and_then(|()| handler(&mut context)) else { return Ok(Outcome::Fine) };
     out.truncate(start);
     match error {
         CommandError::Blocked(wait) => Err(wait),

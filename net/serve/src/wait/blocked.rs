@@ -4,8 +4,8 @@
 //! about the elements that they take.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
-use ringlane_command::{Args, Wait};
-use ringlane_store::OwnedKey;
+use ringlane_command::{Args, Flags, Wait};
+use ringlane_store::{OwnedKey, Store};
 
 use crate::clients::connection::Phase;
 use crate::clients::waits::WaitsFor;
@@ -28,6 +28,12 @@ use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
 pub const ENDED_A_SLICE: usize = 256;
 /// Clients that are remembered because they went while their command was parked.
 const GONE_MAX: usize = 4096;
+
+/// With this many blocked commands, further reads do not wait for leases or origins.
+const FILL_WAITERS_MAX: usize = 65_536;
+
+/// A command that waits for a lock or a lease is postponed by this time while the lane does not serve its key.
+const POSTPONED_MS: u64 = 20;
 
 /// The outcome of an attempt.
 enum Tried {
@@ -76,6 +82,12 @@ impl LaneState {
         args: Args<'_>,
         left_ms: Option<u64>,
     ) -> bool {
+        if request.spec.flags.contains(Flags::QUORUM) {
+            // If the lock has expired, the commands that wait for it come first.
+            let key = self.store.key(request.database, &args[1]);
+            self.store.peek(&key);
+            self.hand_out_changes();
+        }
         let alone = Parcel::of_one(*request, args);
         match self.attempt(from, alone, Attempt::First) {
             Tried::Ended => false,
@@ -103,12 +115,16 @@ impl LaneState {
         let visit = Visit { counted, ..Visit::of(from, &request, args, self.handler_limits) };
         let mut waits = None;
         let ran = self.visit_store(&visit, (&mut replies, &mut 0), |store, _, out| {
-            run_waiting(store, &request, args, (visit.options, attempt), out).unwrap_or_else(
-                |wait| {
-                    waits = Some(wait);
-                    Outcome::Offload
-                },
-            )
+            let mut run = |store: &mut Store| {
+                run_waiting(store, &request, args, (visit.options, attempt), out)
+            };
+            let is_counted =
+                attempt != Attempt::First && request.spec.flags.contains(Flags::AWAITS_FILL);
+            let result = if is_counted { store.repeating(run) } else { run(store) };
+            result.unwrap_or_else(|wait| {
+                waits = Some(wait);
+                Outcome::Offload
+            })
         });
         drop(slices);
         parcel.replies = replies;
@@ -131,7 +147,9 @@ impl LaneState {
     /// Puts a command into the queues of its keys.
     fn block(&mut self, from: LaneId, parcel: Box<Parcel>, wait: &Wait) {
         let now = self.store.now().steady;
-        if wait.until.is_some_and(|until| until <= now) {
+        let is_crowded = self.blocked.waiters.len() >= FILL_WAITERS_MAX
+            && parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL);
+        if is_crowded || wait.until.is_some_and(|until| until <= now) {
             self.attempt(from, parcel, Attempt::Last);
             return;
         }
@@ -195,7 +213,19 @@ impl LaneState {
         let Runner::Here(from, parcel) = runner else {
             unreachable!("the coordinating lane runs this command");
         };
-        let tried = self.attempt(from, parcel, Attempt::Again { needs_keys });
+        let is_served = self.gate.is_open() && keys.iter().all(|key| self.owns(key.slot));
+        let tried = if !is_served
+            && parcel.requests[0].spec.flags.intersects(Flags::QUORUM | Flags::AWAITS_FILL)
+        {
+            let again = Some(self.store.now().steady.plus(POSTPONED_MS));
+            Tried::Waits(parcel, Box::new(Wait { again, ..Wait::default() }))
+        } else if parcel.requests[0].spec.flags.contains(Flags::AWAITS_FILL)
+            && self.blocked.has_departed(from, parcel.requests[0].return_to)
+        {
+            self.attempt(from, parcel, Attempt::Last)
+        } else {
+            self.attempt(from, parcel, Attempt::Again { needs_keys })
+        };
         if let Tried::Waits(parcel, wait) = tried {
             // The timeout counts from the first attempt.
             let times = Times { again: wait.again, ..times };
@@ -347,11 +377,21 @@ impl LaneState {
             (None, Some(waiter)) => waiter.times,
             (None, None) => return,
         };
-        if times.is_over(now) {
+        if times.is_over(now) && !times.tries_first() {
             return self.unblock(number, Unblock::Timeout);
         }
         let Some(command) = self.blocked.coordinated.get_mut(&number) else {
-            return self.try_again(number);
+            // A key that has expired wakes its commands in their order, which their timers need not have.
+            if let Some(waiter) = self.blocked.waiters.get(&number) {
+                for key in &waiter.keys {
+                    self.store.peek(&key.as_key());
+                }
+            }
+            self.hand_out_changes();
+            if !self.is_held(number) {
+                self.try_again(number);
+            }
+            return;
         };
         if let Some(again) = command.times.again.take() {
             self.blocked.timeouts.remove(&(again, number));

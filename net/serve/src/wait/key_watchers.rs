@@ -165,6 +165,11 @@ impl KeyWatchers {
         }
     }
 
+    /// Whether some watcher wants the changes of every key.
+    pub fn wants_all(&self) -> bool {
+        !self.all.is_none()
+    }
+
     fn is_idle(&self) -> bool {
         self.waiting.0.is_empty() && self.tracked.0.is_empty() && self.all.is_none()
     }

@@ -10,6 +10,8 @@ use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::waits::Number;
+use crate::nodes::sent::RequestId;
+use crate::nodes::wire::id_of;
 
 /// Bits of a `Number` that name the lane that gave it.
 const LANE_BITS: u32 = 10;
@@ -54,6 +56,11 @@ impl Times {
     pub(super) fn is_over(self, now: Millis) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
+
+    /// Whether an attempt is due no later than the timeout.
+    pub(super) fn tries_first(self) -> bool {
+        self.again.is_some() && self.again == self.next()
+    }
 }
 
 pub(super) enum Runner {
@@ -78,6 +85,16 @@ pub(super) struct Coordinated {
     pub(super) expired: bool,
 }
 
+/// The most departures that are remembered. A forgotten one costs the time of one lease.
+const DEPARTED_MAX: usize = 65_536;
+
+/// How a lane of this node, or of another, names what a client has left behind.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Departed {
+    Connection(ConnectionId),
+    Request(RequestId),
+}
+
 /// The waiting commands of a lane.
 #[derive(Default)]
 pub struct Blocked {
@@ -87,6 +104,8 @@ pub struct Blocked {
     pub(super) wake_orders: HashMap<OwnedKey, WakeOrder>,
     /// Clients that went while their command was parked behind a held slot, before it could block.
     pub(super) gone: HashSet<(LaneId, ReturnTo)>,
+    /// The clients that have left while their reads may wait here. Those reads take no leases.
+    departed: HashSet<(LaneId, Departed)>,
     /// The queue of each key.
     pub(super) queues: HashMap<OwnedKey, Queue>,
     /// When the next command runs though no key has changed.
@@ -104,6 +123,20 @@ impl Blocked {
     pub fn commands(&self) -> usize {
         let here = |waiter: &&Waiter| matches!(waiter.runner, Runner::Here(..));
         self.waiters.values().filter(here).count() + self.coordinated.len()
+    }
+
+    pub fn note_departed(&mut self, from: LaneId, departed: Departed) {
+        if self.waiters.is_empty() || self.departed.len() == DEPARTED_MAX {
+            self.departed = HashSet::new();
+        }
+        self.departed.insert((from, departed));
+    }
+
+    pub(super) fn has_departed(&self, from: LaneId, return_to: ReturnTo) -> bool {
+        let ReturnTo::Place { connection, .. } = return_to else { return false };
+        [Departed::Connection(connection), Departed::Request(id_of(return_to))]
+            .into_iter()
+            .any(|it| self.departed.contains(&(from, it)))
     }
 
     /// How many keys blocked commands wait for.

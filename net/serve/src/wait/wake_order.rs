@@ -26,7 +26,7 @@ impl LaneState {
     }
 
     /// Starts the wake order of a key that has changed, or starts it anew.
-    fn serve_blocked(&mut self, key: &OwnedKey) {
+    pub fn serve_blocked(&mut self, key: &OwnedKey) {
         let Some(walk) = self.blocked.wake_orders.get_mut(key) else {
             return self.walk(key, WakeOrder::default());
         };

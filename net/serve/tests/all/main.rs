@@ -4,6 +4,7 @@ mod support;
 
 mod admin;
 mod blocking;
+mod caching;
 mod clocks;
 mod collisions;
 mod connections;

@@ -28,12 +28,13 @@ fn info_shows_every_row_in_its_place() {
         let mut client = server.client();
         client.say("SET k v PX 100000");
         client.say("INCR");
+        client.say("CLASS SET c k");
         // Until a lane has had a tick.
         while !client.say("INFO work").contains(":slices=") {}
         for section in SECTIONS {
             if matches!(section.shown, Shown::AllInCluster | Shown::Scraped)
-                // The thread for HTTP brings them, which does not run here.
-                || section.each == Each::Alert
+                // The threads for HTTP and origins do not run here.
+|| matches!(section.each, Each::Alert | Each::Origin)
             {
                 continue;
             }

@@ -46,6 +46,7 @@ const CLIENTS: Clients = Clients {
     ],
     pause: Duration::from_millis(5),
     realtime: false,
+    locks: true,
 };
 
 pub fn run(setup: Setup, options: &Options) -> Result<()> {

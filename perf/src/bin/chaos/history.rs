@@ -8,6 +8,8 @@ use std::{
 pub use ringlane_cluster_sim::Level;
 use ringlane_cluster_sim::linear::{self, Operation};
 
+use crate::locks::LockHistory;
+
 /// A key, of the level at which all its writes are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
@@ -51,6 +53,7 @@ pub struct History {
     pub errors: BTreeMap<(Level, String), u64>,
     /// Answers that no server may give.
     pub nonsense: Vec<String>,
+    pub locks: LockHistory,
 }
 
 impl History {
@@ -58,6 +61,7 @@ impl History {
         self.seen.extend(other.seen);
         self.waits.extend(other.waits);
         self.nonsense.extend(other.nonsense);
+        self.locks.add(other.locks);
         for (kind, count) in other.errors {
             *self.errors.entry(kind).or_default() += count;
         }

@@ -24,6 +24,7 @@ use ringlane_perf::{
 
 use crate::{
     history::{History, Key, LAST_LOOK, Level, Seen, Wait},
+    locks::LockClient,
     nodes::PASSWORD,
 };
 
@@ -65,6 +66,8 @@ pub struct Part {
 pub struct Plan {
     pub endpoints: Vec<SocketAddr>,
     pub parts: Vec<Part>,
+    /// This many of the first endpoints also get a client that takes locks.
+    pub lock_clients: usize,
     pub round: u32,
     /// Between two bursts of a client.
     pub pause: Duration,
@@ -132,7 +135,15 @@ impl Load {
                 worker.history
             })
         };
-        Self { threads: plan.parts.iter().enumerate().map(start).collect(), stop }
+        let mut threads: Vec<_> = plan.parts.iter().enumerate().map(start).collect();
+        for address in plan.endpoints.iter().take(plan.lock_clients) {
+            let random = Random::new(plan.seed.wrapping_add(threads.len() as u64));
+            let (client, stop) = (LockClient::new(*address, clock, random), Arc::clone(&stop));
+            threads.push(thread::spawn(move || {
+                client.run(|| stop.load(Ordering::Relaxed) || signals::stopping())
+            }));
+        }
+        Self { stop, threads }
     }
 
     /// Waits for the last answers.
@@ -302,9 +313,14 @@ fn may_have_run(kind: &str) -> bool {
     !["NOREPLICAS", "CLUSTERDOWN"].contains(&kind)
 }
 
-fn connect(address: SocketAddr, part: Part) -> Result<Client> {
+pub fn authenticated(address: SocketAddr) -> Result<Client> {
     let mut client = Client::connect(address, PATIENCE)?;
     client.call(&[b"AUTH", PASSWORD.as_bytes()])?;
+    Ok(client)
+}
+
+fn connect(address: SocketAddr, part: Part) -> Result<Client> {
+    let mut client = authenticated(address)?;
     if part.level_choice == LevelChoice::Once && part.level != Level::Async {
         client.command(&format!("CLIENT CONSISTENCY {}", part.level.name()))?;
     }

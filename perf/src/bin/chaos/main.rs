@@ -6,6 +6,7 @@
 //! | `rounds.rs` | one round: load, faults, recovery, checks |
 //! | `faults.rs` | the faults and their injection |
 //! | `load.rs`, `history.rs` | the clients, their histories, and the consistency checks |
+//! | `locks.rs` | the clients that take locks, and the check of their fencing tokens |
 //! | `nodes.rs`, `status.rs` | the processes and their cluster status |
 //! | `network.rs` | a private network whose links can be cut |
 
@@ -16,6 +17,7 @@ mod forward;
 mod history;
 mod hits;
 mod load;
+mod locks;
 mod network;
 mod nodes;
 mod rounds;
@@ -34,8 +36,8 @@ use crate::nodes::Setup;
 /// restarted, added and removed, and links are cut (as root, with nftables and iproute2).
 ///
 /// Afterwards it checks that no acknowledged strong or quorum write is lost, that strong operations were linearizable,
-/// that every shard has all its replicas again, and that no node exited by itself. If a check fails, it prints the seed
-/// and exits with 1.
+/// that no fencing token went back, that every shard has all its replicas again, and that no node exited by itself. If a
+/// check fails, it prints the seed and exits with 1.
 #[derive(Parser)]
 #[command(
     name = "scripts/chaos",

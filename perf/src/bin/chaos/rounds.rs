@@ -29,6 +29,8 @@ pub struct Clients {
     pub pause: Duration,
     /// Not queued behind the nodes: for figures.
     pub realtime: bool,
+    /// Whether each node also gets a client that takes locks.
+    pub locks: bool,
 }
 
 /// What the rounds so far have shown.
@@ -41,6 +43,8 @@ pub struct Findings {
     lost: BTreeMap<Level, usize>,
     errors: BTreeMap<(Level, String), u64>,
     whole_after: Duration,
+    tokens: usize,
+    lacks_locks: bool,
 }
 
 impl Findings {
@@ -55,6 +59,7 @@ impl Findings {
         let plan = Plan {
             // The guest node is often not running.
             parts: Plan::parts(injector.cluster.founders(), clients.kinds),
+            lock_clients: if clients.locks { injector.cluster.founders() } else { 0 },
             endpoints,
             round: self.rounds,
             pause: clients.pause,
@@ -75,6 +80,11 @@ impl Findings {
         self.add(&events, &history);
         self.whole_after = self.whole_after.max(whole?);
         self.check(injector, &mut history)?;
+        if clients.locks
+            && let Some(fault) = history.locks.fault()
+        {
+            bail!(fault);
+        }
         injector.cluster.client(0, load::PATIENCE)?.command("FLUSHALL")?;
         Ok(())
     }
@@ -88,6 +98,8 @@ impl Findings {
         for level in Level::ALL {
             *self.answered.entry(level).or_default() += history.answered(level);
         }
+        self.tokens += history.locks.tokens();
+        self.lacks_locks |= history.locks.is_unsupported();
         for (kind, count) in &history.errors {
             *self.errors.entry(kind.clone()).or_default() += count;
         }
@@ -139,8 +151,15 @@ impl Findings {
             let lost = self.lost(level).to_string();
             writes.row([level.name().to_owned(), answered.to_string(), lost, errors]);
         }
+        let locks = match self.tokens {
+            0 if self.lacks_locks => {
+                "fencing tokens were not checked, because this server has no LOCK\n".to_owned()
+            }
+            0 => String::new(),
+            tokens => format!("clients received {tokens} fencing tokens\n"),
+        };
         format!(
-            "{}\n{}\nfully replicated at most {:.1?} after the last fault",
+            "{}\n{}\n{locks}fully replicated at most {:.1?} after the last fault",
             outages.markdown(),
             writes.markdown(),
             self.whole_after

@@ -34,6 +34,7 @@ const CLIENTS: Clients = Clients {
     kinds: &[(Level::Async, LevelChoice::Once), (Level::Strong, LevelChoice::Once)],
     pause: Duration::from_millis(1),
     realtime: true,
+    locks: false,
 };
 
 /// A fault, and how long clients may wait for it.

@@ -1,5 +1,6 @@
 //! `perf/compare` measures Ringlane and other servers in alternating rounds of one run.
 
+mod caching;
 mod groups;
 mod ratios;
 mod replicated;
@@ -43,6 +44,7 @@ use scenarios::{Scenario, ScenarioResult};
 /// lanes through their lane ports with a cluster client, against one lane).
 #[derive(Parser)]
 #[command(name = "perf/compare", version, verbatim_doc_comment)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 struct Options {
     #[command(flatten)]
     choice: Choice,
@@ -55,6 +57,11 @@ struct Options {
     /// Compare three nodes, in both layouts, with a Valkey primary that has two replicas
     #[arg(long, conflicts_with_all = ["scenario", "commands", "starts"])]
     replicated: bool,
+    /// Measure what tags, classes and hot copies cost, as perf/caching does
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "before", "keys", "seconds", "reads", "distribution",
+    ])]
+    caching: bool,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -202,6 +209,9 @@ fn run() -> Result<()> {
     let server_cores = options.server_cores.clone().unwrap_or(Cores(vec![first]));
     let load_cores = options.load_cores.clone().unwrap_or(Cores(vec![last]));
 
+    if options.caching {
+        return caching::run(&options, &server_cores, &load_cores);
+    }
     if options.replicated {
         return replicated::run(&options, &server_cores, &load_cores);
     }

@@ -219,7 +219,7 @@ impl ScenarioResult {
 }
 
 /// Whether this process may read task clocks; if not, it warns.
-fn has_task_clock() -> bool {
+pub fn has_task_clock() -> bool {
     let warn = |error: &anyhow::Error| {
         eprintln!(
             "warning: {error:#}: a lane on the load's core is charged with a part of the load's time \

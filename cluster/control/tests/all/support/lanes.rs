@@ -96,7 +96,10 @@ impl Double {
             let report = self.report(*shard, row, &published);
             let step = report.and_then(|report| match report {
                 Report::Ask(change) => Some(change.step),
-                Report::Told { .. } | Report::Connect { .. } | Report::Relay { .. } => None,
+                Report::Told { .. }
+                | Report::Connect { .. }
+                | Report::Relay { .. }
+                | Report::SetClasses { .. } => None,
             });
             leads && !matches!(step, Some(Step::Promote(_)))
         };

@@ -272,7 +272,9 @@ impl World {
                 Report::Told { shard, member, epoch, last } => {
                     self.told.entry(shard).or_default().insert((epoch, member), last);
                 }
-                Report::Connect { .. } | Report::Relay { .. } => panic!("links are the lane's"),
+                Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
+                    panic!("links and classes are the lane's")
+                }
             }
         }
     }

@@ -1,11 +1,11 @@
 //! Extracts the contents of a key for comparison, independent of their encoding.
 
-use ringlane_base::{Database, Due, Millis, Now};
+use ringlane_base::{Database, Due, Now};
 use ringlane_store::types::{Hash, Item, List, Set, SortedSet, Stream, StreamId, StreamView};
-use ringlane_store::{CollectionType, OwnedCollection, OwnedValue, Store, TypeName};
+use ringlane_store::{CollectionType, Metadata, OwnedCollection, OwnedValue, Store, TypeName};
 
-/// Value, expiry, and when it was last written.
-pub type Contents = (Vec<u8>, Option<Due>, Option<Millis>);
+/// Value, expiry, and metadata.
+pub type Contents = (Vec<u8>, Option<Due>, Option<Box<Metadata>>);
 
 /// The value as a client sees it (`12` may be stored as a number or, when APPEND made it, as text), and its
 /// times. None: there is no such key, or it is due.
@@ -28,7 +28,7 @@ pub fn contents_ahead(
         OwnedValue::Blob(blob) => blob.to_vec(),
         OwnedValue::Collection(collection) => members(&collection, now, ahead_ms).into_bytes(),
     };
-    Some((text, exported.expiry.map(|due| due.moved(-ahead_ms)), exported.updated))
+    Some((text, exported.expiry.map(|due| due.moved(-ahead_ms)), exported.metadata))
 }
 
 /// All that a collection holds, in an order that does not depend on how it is stored.

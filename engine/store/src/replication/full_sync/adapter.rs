@@ -6,13 +6,14 @@ use ringlane_base::wire::Wire;
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard, Slot};
 
 use super::{Copied, FullSync, Long, NAME_BYTES, PART_GROWTH, SyncId, Walk};
-use crate::replication::effect::{PART_BYTES, write_entry, write_part, write_updated};
-use crate::replication::groups::begin_group;
+use crate::caching::rule::{Rule, holds};
+use crate::replication::effect::{PART_BYTES, write_entry, write_part};
+use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
 use crate::table::entry::Entry;
 use crate::table::slot_table::Position;
 use crate::types::Changes;
 use crate::types::rebuild::Progress;
-use crate::{Effect, Listener, Name, Role, Store, TypeName, Value};
+use crate::{Effect, Listener, Name, Removal, Role, Store, TypeName, Value};
 
 impl Store {
     /// Starts a full sync of a shard to a replica that has none of its keys. Until the sync ends, the store must be the
@@ -33,6 +34,7 @@ impl Store {
             names_bytes: 0,
             long: None,
             lost: false,
+            has_clock: false,
         });
         id
     }
@@ -50,8 +52,18 @@ impl Store {
             return (Copied::All, group);
         };
         let mut sync = syncs.swap_remove(at);
+        if !std::mem::replace(&mut sync.has_clock, true)
+            && self.clock().0 > 0
+            && !self.is_legacy()
+            && holds(Rule::SyncBringsClock)
+        {
+            Effect::Clock { shard: sync.shard, stamp: self.clock() }.write(&mut group);
+        }
         let bytes_max = group.len() + bytes;
-        let how_far = sync.go_on(self, bytes_max, &mut group);
+        let how_far = match sync.go_on(self, bytes_max, &mut group) {
+            Copied::Waits if group.len() > GROUP_HEAD_BYTES => Copied::Some,
+            how_far => how_far,
+        };
         self.log.syncs().syncs.push(sync);
         (how_far, group)
     }
@@ -64,7 +76,6 @@ impl Store {
 
 impl FullSync {
     fn go_on(&mut self, store: &Store, bytes_max: usize, group: &mut Vec<u8>) -> Copied {
-        let begun = group.len();
         let is_free = |key: &[u8]| !store.is_pinned(store.slot_index(Slot::of(key)));
         let mut changes = Changes::default();
         while group.len() < bytes_max {
@@ -91,7 +102,7 @@ impl FullSync {
             } else if self.long.is_none() && self.keys.is_empty() && self.walks.is_empty() {
                 return Copied::All;
             } else {
-                return if group.len() > begun { Copied::Some } else { Copied::Waits };
+                return Copied::Waits;
             }
         }
         Copied::Some
@@ -122,8 +133,12 @@ impl FullSync {
                 let entry = Entry::of(&store.slab, handle);
                 let database = store.databases.logical(entry.header().physical());
                 match database.map(|database| Name { database, bytes: entry.key() }) {
+                    Some(key) if write_if_invalidated(store, key, entry, group) => {}
                     Some(key) if entry.charged() > PART_BYTES => long.push(key),
-                    Some(key) => write_entry(key, entry, changes, group),
+                    Some(key) => {
+                        write_entry(key, entry, changes, group);
+                        write_metadata(store, key, entry, group);
+                    }
                     None => {} // Its database has been flushed.
                 }
             }
@@ -167,11 +182,14 @@ impl Long {
             self.part_bytes = self.part_bytes.saturating_mul(PART_GROWTH);
         }
         let key = Name { database: self.database, bytes: &self.key };
+        if write_if_invalidated(store, key, entry, group) {
+            return true;
+        }
         let (is_first, expiry) = (self.progress.is_beginning(), entry.expiry());
         let is_last = match entry.value() {
             Value::Text(_) | Value::Integer(_) => {
                 write_entry(key, entry, changes, group);
-                return true;
+                true
             }
             Value::Blob(blob) => {
                 let (bytes, offset) = self.progress.next_bytes(blob, self.part_bytes);
@@ -193,8 +211,28 @@ impl Long {
             }
         };
         if is_last {
-            write_updated(key, entry, group);
+            write_metadata(store, key, entry, group);
         }
         is_last
+    }
+}
+
+/// Writes the removal of an invalidated key, of which the replica may have a part without its tags. Returns whether it did.
+fn write_if_invalidated(
+    store: &Store,
+    key: Name<'_>,
+    entry: Entry<'_>,
+    group: &mut Vec<u8>,
+) -> bool {
+    let is_invalidated = store.caching.is_invalidated(entry) && holds(Rule::SyncSkipsInvalidated);
+    if is_invalidated {
+        Effect::Remove { key, cause: Removal::Invalidated }.write(group);
+    }
+    is_invalidated
+}
+
+fn write_metadata(store: &Store, key: Name<'_>, entry: Entry<'_>, group: &mut Vec<u8>) {
+    if entry.header().has_trailer() {
+        store.metadata_effect(key, entry, &mut Vec::new()).write(group);
     }
 }

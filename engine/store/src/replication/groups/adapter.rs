@@ -62,7 +62,23 @@ impl Store {
                     // If there are two keys, they are of one slot.
                     add(&mut groups, effect.keys().next().expect("it is about a key"));
                 }
-                Effect::Updated { key, .. } => add(&mut groups, key),
+                Effect::Updated { key, .. }
+                | Effect::Metadata { key, .. }
+                | Effect::Slide { key, .. } => add(&mut groups, key),
+                Effect::Clock { shard, .. } => groups.add(shard, written, now),
+                Effect::Invalidate { shard, .. } => {
+                    // The changes of a slot that has been released must come first.
+                    let is_released =
+                        |slot| Shard::of(slot) == shard && !self.is_pinned(self.slot_index(slot));
+                    if groups.open.iter().any(|open| is_released(open.0)) {
+                        groups.give_whole(take);
+                        groups.give_open(is_released, now, take);
+                    }
+                    groups.add(shard, written, now);
+                }
+                Effect::Absent { .. } | Effect::Queue { .. } => {
+                    unreachable!("only scratch stores record these")
+                }
                 // There is one database, which can be exchanged with itself alone.
                 Effect::Swap { .. } => {}
             }

@@ -18,10 +18,14 @@ impl Store {
         self.log.set_place(listener, place);
     }
 
-    /// The most that any listener wants to know.
+    /// The most that the store or any listener wants to know of changes that are made elsewhere.
     #[inline]
     pub fn listening(&self) -> Detail {
-        self.log.detail()
+        self.log.detail().max(if self.caching.needs_effects() {
+            Detail::Keys
+        } else {
+            Detail::Nothing
+        })
     }
 
     /// Whether the log has effects that this listener has not read.
@@ -73,9 +77,7 @@ impl Store {
 
     /// Records the effects of changes that were made elsewhere and whose results have been given back.
     pub fn record_effects(&mut self, effects: &Effects) {
-        if self.log.is_read() {
-            effects.iter().for_each(|effect| self.log.record(&effect));
-        }
+        effects.iter().for_each(|effect| self.take_over_effect(&effect));
     }
 
     /// Takes the effects that the replicas have not read out of the log. There must be no other listener.
@@ -93,7 +95,7 @@ impl Store {
     /// Records the value that has just been written to the key.
     #[inline]
     pub(crate) fn record_written(&mut self, key: &Key<'_>, written: Written) {
-        self.sample_write(key);
+        self.note_written(key);
         if self.log.is_read() {
             self.log_written(key, written);
         }
@@ -109,6 +111,11 @@ impl Store {
         let handle = table.get_bucket(found.bucket()).expect("it has just been written there");
         let entry = Entry::of(&self.slab, handle);
         self.log.record_entry((*key).into(), entry);
+        if entry.header().has_trailer() {
+            self.record_metadata(key, found);
+        } else {
+            self.record_new_metadata(key, Written::At(found));
+        }
     }
 
     /// The position of the key after a write, if it exists.

@@ -112,6 +112,7 @@ impl Store {
     /// Replicates the store as a whole from now on. It keeps these shards, and starts passive.
     pub fn begin_whole(&mut self, is_kept: impl Fn(Shard) -> bool) {
         (self.shards.is_whole, self.shards.is_passive) = (true, true);
+        self.note_role(None, false);
         for shard in Shard::all() {
             self.set_role(shard, if is_kept(shard) { Role::Own } else { Role::Absent });
         }
@@ -136,7 +137,11 @@ impl Store {
 
     /// Demotes or promotes a store that is replicated as a whole.
     pub fn set_passive(&mut self, is_passive: bool) {
-        if std::mem::replace(&mut self.shards.is_passive, is_passive) && !is_passive {
+        if std::mem::replace(&mut self.shards.is_passive, is_passive) == is_passive {
+            return;
+        }
+        self.note_role(None, !is_passive);
+        if !is_passive {
             self.wheels.clear();
             self.upkeep.schedule_all();
         }
@@ -174,10 +179,13 @@ impl Store {
         (!self.shards.accounts.is_empty()).then(|| Shard::of(self.slot_at(0)))
     }
 
-    /// The queues of a shard that is the store's own, and how many of its keys expire.
+    /// The queues of a shard that is the store's own, and how many of its evictable keys expire.
     pub(crate) fn own_account(&self, shard: Shard) -> Option<(Queues, usize)> {
         let account = self.shards.accounts.get(self.shard_index(shard))?;
-        (account.role == Role::Own).then_some((account.queues, account.counts.expiring))
+        (account.role == Role::Own).then_some((
+            account.queues,
+            account.counts.expiring - account.queues.kept_expiring.entries,
+        ))
     }
 
     pub fn shard_counts(&self, shard: Shard) -> ShardCounts {
@@ -203,6 +211,7 @@ impl Store {
         let owns = role == Role::Own;
         self.upkeep.stuck = false;
         if owns != (before == Role::Own) {
+            self.note_role(Some(shard), owns);
             self.databases.moved(&counts, owns);
             self.eviction.moved(&queues, owns);
             for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {

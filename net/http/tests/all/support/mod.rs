@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
 use ringlane_http::{Http, HttpListeners};
-use ringlane_serve::Stopper;
+use ringlane_serve::{Lanes, Stopper};
 use ringlane_settings::{Machine, Settings, Sources};
 use ringlane_testing::{Client, PATIENCE};
 
@@ -15,6 +15,7 @@ pub const LANES: [usize; 3] = [1, 2, 4];
 /// A running server; stopped and joined when dropped.
 pub struct Running {
     pub address: SocketAddr,
+    pub lanes: Lanes,
     resp: SocketAddr,
     http: Option<Http>,
     stopper: Stopper,
@@ -29,6 +30,11 @@ impl Running {
 
     /// The same with so many lanes. `RINGLANE_IO` chooses their I/O backend.
     pub fn with_lanes(lanes: usize, arguments: &[(&str, &str)]) -> Self {
+        Self::with_file(lanes, arguments, "")
+    }
+
+    /// The same with the text of a settings file.
+    pub fn with_file(lanes: usize, arguments: &[(&str, &str)], file: &str) -> Self {
         let machine = Machine { cores: vec![0, 1], cpus: 2, memory_bytes: 4 << 30 };
         let always = [("port", "0"), ("lanes", &lanes.to_string())];
         let all = always.iter().chain(arguments);
@@ -36,16 +42,23 @@ impl Running {
             .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
             .chain(std::env::var("RINGLANE_IO").map(|backend| ("io".to_owned(), backend)))
             .collect();
-        let sources = Sources { arguments, ..Sources::default() };
+        let sources = Sources { arguments, input: file.into(), ..Sources::default() };
         let settings = Arc::new(Settings::load(machine, &sources).expect("settings are right"));
         let start = settings.start();
         let wanted = start.http.expect("HTTP is on where nothing is said");
         let listeners = HttpListeners::open(&wanted, start.tcp_backlog).expect("a port is left");
         let server = ringlane_serve::start(&settings).expect("the server starts");
         let http = listeners.serve(&settings, server.lanes(), None).expect("a thread is left");
-        let (resp, stopper) = (server.addresses()[0], server.stopper());
+        let (resp, stopper, lanes) = (server.addresses()[0], server.stopper(), server.lanes());
         let thread = std::thread::spawn(move || server.wait());
-        Self { address: http.addresses()[0], resp, http: Some(http), stopper, thread: Some(thread) }
+        Self {
+            address: http.addresses()[0],
+            lanes,
+            resp,
+            http: Some(http),
+            stopper,
+            thread: Some(thread),
+        }
     }
 
     /// A client that speaks RESP.
@@ -84,6 +97,14 @@ impl Running {
             }
         }
         Answer::read(&bytes)
+    }
+
+    /// Sends a request that must get this status.
+    #[track_caller]
+    pub fn expect(&self, line: &str, body: &str, status: u16) -> Answer {
+        let answer = self.ask(line, "", body.as_bytes());
+        assert_eq!(answer.status, status, "{line}: {}", answer.text());
+        answer
     }
 
     /// One request. `head`: further lines, each with its end.
@@ -141,6 +162,10 @@ impl Answer {
 
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::from_slice(&self.body).expect("the body is JSON")
     }
 
     /// A line of the head.

@@ -17,6 +17,7 @@ use super::inbox::MESSAGES_A_SLICE;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
 use crate::admin::client::CONNECTIONS_A_SLICE;
 use crate::admin::mrc::REFERENCES_A_SLICE;
+use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::memory::budget::EVICTION_UNITS;
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
@@ -107,6 +108,9 @@ activities! {
         "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
+        "caching" within CACHING_SLICE_US "microseconds for each kind of work",
+            due |lane| lane.state.caching.is_due() || lane.state.store.has_events(),
+            slice |lane| caching::turn(&mut lane.state);
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
@@ -141,6 +145,10 @@ activities! {
         "inbox" within MESSAGES_A_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
         "timeouts" within ENDED_A_SLICE "commands", slice |lane| lane.state.expire_blocked();
+        "caching" within CACHING_SLICE_US "microseconds", slice |lane| {
+            caching::tick(&mut lane.state);
+            false
+        };
         "pause" within 1 "check", slice |lane| { lane.state.refresh_pause(); false };
         // A command of another lane may have left a place in the helpers' queue.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };

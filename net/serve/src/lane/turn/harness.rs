@@ -211,7 +211,10 @@ impl Nodes {
         let reports = self.nodes.iter().flat_map(|node| node.cluster_state().take_reports());
         let asked = reports.filter_map(|report| match report {
             Report::Ask(change) => Some(change),
-            Report::Told { .. } | Report::Connect { .. } | Report::Relay { .. } => None,
+            Report::Told { .. }
+            | Report::Connect { .. }
+            | Report::Relay { .. }
+            | Report::SetClasses { .. } => None,
         });
         let asked: Vec<RowChange> = asked.collect();
         if asked.is_empty() {

@@ -40,6 +40,7 @@ impl Lane {
                 Message::RelayOpened(to, socket) => {
                     self.dials.on_answer(to, socket, clock::since_boot());
                 }
+                Message::Origin(answer) => self.state.caching.on_origin_answer(answer),
                 Message::Invited(by) => self.state.on_invited(by),
                 Message::Linked(link) => self.linked(link),
                 Message::Report(asked) => {

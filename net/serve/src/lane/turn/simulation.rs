@@ -170,6 +170,18 @@ fn it_finds_messages_that_are_reordered() {
 }
 
 #[test]
+fn hot_copies_match_the_model_unless_they_overtake_their_connection() {
+    let mut seeds = seeds_of(0).map(|seed| seed | workload::FIRST_READING_SEED);
+    for seed in seeds.clone() {
+        run(seed, None).unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
+    }
+    let is_found = seeds.any(|seed| {
+        run(seed, Some(Rule::CopyKeepsOwnOrder)).is_err_and(|it| it.contains(history::NO_ORDER))
+    });
+    assert!(is_found || seeds_of(0).count() == 1);
+}
+
+#[test]
 fn it_finds_a_pipeline_that_hangs() {
     assert_found(Rule::ReadBesideUnreadReplies, "waits for ever");
 }

@@ -1,6 +1,7 @@
 //! This module lists the rows of the table of metrics, in the sections and the order in which INFO shows them.
 
 mod alerts;
+mod caching;
 mod http;
 mod lanes;
 mod nodes;
@@ -20,6 +21,9 @@ pub static SECTIONS: &[Section] = &[
     section("replication", "Replication", Shown::Default, Each::Server, process::REPLICATION),
     section("http", "HTTP", Shown::All, Each::Server, http::HTTP),
     section("alerts", "Alerts", Shown::All, Each::Alert, alerts::ALERTS),
+    section("caching", "Caching", Shown::Default, Each::Server, caching::CACHING),
+    section("classes", "Classes", Shown::All, Each::Class, caching::CLASSES),
+    section("origins", "Origins", Shown::All, Each::Origin, caching::ORIGINS),
     section("cpu", "CPU", Shown::Default, Each::Server, process::CPU),
     section("modules", "Modules", Shown::Default, Each::Server, &[]),
     section("commandstats", "Commandstats", Shown::All, Each::Command, traffic::COMMANDS),

@@ -64,7 +64,7 @@ impl LaneState {
         });
         store.set_excerpt(true);
         store.set_pack_limits(*self.store.pack_limits());
-        store.set_keeps_updated(self.store.keeps_updated());
+        store.set_write_policy(self.store.write_policy().clone());
         store.begin_turn(self.store.now());
         store.listen(Listener::Replicas, coordinator.listens);
         store.set_notice_mask(self.store.notice_mask());
@@ -84,6 +84,7 @@ impl LaneState {
             }
             self.empty_scratch(coordinator)
         };
+        scratch.store.raise_clock(self.store.clock());
         Self::lay_out(coordinator, &mut scratch);
         let segment = if scratch.wants_more(coordinator) {
             Segment::Turns
@@ -370,6 +371,8 @@ impl LaneState {
         }
         self.store.add_notices(store.take_notices());
         self.store.add_reads(store.reads());
+        self.store.take_class_counts(&mut store);
+        self.store.raise_clock(store.clock());
         clear(&mut store);
         self.coordinators.store = Some(store);
     }

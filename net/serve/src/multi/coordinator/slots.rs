@@ -50,6 +50,9 @@ impl LaneState {
             return self.post_grant(from, Grant::of_nothing(holder, Answer::Free));
         }
         self.stream.hold(&slots, false, &mut self.store);
+        for slot in &slots {
+            self.store.revoke_copies_in(*slot);
+        }
         if let Holder::Coordinator(_) = holder {
             for slot in &slots {
                 self.store.pin(*slot);
@@ -59,8 +62,8 @@ impl LaneState {
         let entries = if touched { Vec::new() } else { self.export(keys) };
         let behind = waiter.is_some_and(|waiter| self.blocked.is_behind(waiter));
         let listens = self.store.listening();
-        let answer = Answer::Taken;
-        self.post_grant(from, Grant { holder, answer, entries, touched, behind, listens });
+        let (answer, clock) = (Answer::Taken, self.store.clock());
+        self.post_grant(from, Grant { holder, answer, entries, touched, behind, listens, clock });
     }
 
     fn post_grant(&mut self, to: LaneId, grant: Grant) {
@@ -86,6 +89,7 @@ impl LaneState {
 
     /// Takes a lane's answer to a request for slots or entries.
     pub fn on_grant(&mut self, mut grant: Grant) {
+        self.store.raise_clock(grant.clock);
         let index = match grant.holder {
             Holder::Coordinator(index) => index,
             Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
@@ -172,6 +176,11 @@ impl LaneState {
             self.locks.release(*slot);
         }
         self.stream.release(&release.slots, release.ticket, &mut self.store);
+        if self.caching.jobs().on_release(&release.slots, &mut self.store)
+            && let Some(nodes) = &mut self.nodes
+        {
+            nodes.log_changes(&mut self.store);
+        }
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
         self.tracking.set_prefixes_notified(is_told);
         self.hand_out_changes_of(release.writer);

@@ -13,7 +13,7 @@ mod routing;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::interface::{Carries, Report};
-use ringlane_command::Reply;
+use ringlane_command::{Flags, Reply};
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
@@ -80,7 +80,8 @@ impl LaneState {
         if let Some(nodes) = &mut self.nodes {
             nodes.unknown += u64::from(failure == Failure::Unknown);
         }
-        let error = failure.error();
+        let is_job = matches!(&work, Work::Spread(it) if it.spec.flags.contains(Flags::JOB));
+        let error = if is_job { Failure::Incomplete.error() } else { failure.error() };
         self.stats.note_error(error.to_string().as_bytes());
         match work {
             Work::Request(mut parcel) => {

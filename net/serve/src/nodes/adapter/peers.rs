@@ -16,6 +16,7 @@ use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
+use crate::wait::queues::Departed;
 
 /// Messages to and from peers.
 impl LaneState {
@@ -73,6 +74,7 @@ impl LaneState {
                 }
             }
             Received::RequestAbandoned(id) => {
+                self.blocked.note_departed(from, Departed::Request(id));
                 self.on_abandoned(from, |work| work.return_to().map(id_of) == Some(id));
             }
             Received::TransactionAbandoned(number) => self.on_abandoned(

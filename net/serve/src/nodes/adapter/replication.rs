@@ -4,8 +4,9 @@ use ringlane_base::LaneId;
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::wire::Malformed;
-use ringlane_command::{Args, CommandError, Reply};
+use ringlane_command::{Args, CommandError, Flags, Reply};
 
+use crate::caching::policy::writes_through;
 use crate::clients::waits::WaitsFor;
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
@@ -118,10 +119,16 @@ impl LaneState {
         (!replicas.is_some_and(|replicas| replicas.has_others(shard))).then_some(NO_REPLICAS)
     }
 
-    /// Runs a request whose reply waits for replicas, and therefore travels in a parcel of its own.
+    /// Runs a request whose reply waits for replicas or an origin, and therefore travels in a parcel of its own.
     #[cold]
     pub fn run_with_acks(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
         let mut alone = Parcel::of_one(*request, args);
+        // Only an invalidation gets here without the replicas that it asks for.
+        alone.required_acks.take_if(|_| {
+            request.spec.flags.contains(Flags::INVALIDATES)
+                && self.cannot_acknowledge(request).is_some()
+        });
+        let clock = self.store.clock();
         let mut replies = std::mem::take(&mut alone.replies);
         let start = replies.mark();
         if self.run_request(from, request, args, &mut replies, &mut clock::ticks())
@@ -134,6 +141,16 @@ impl LaneState {
         alone.replies = replies;
         alone.clear_requests();
         self.tell_late(from, request.return_to);
+        if writes_through(self.store.classes(), request.spec, args, request.database)
+            && let Some(write) = self
+                .store
+                .undelivered(&self.store.key(request.database, &args[1]))
+                .filter(|it| it.stamp > clock)
+        {
+            let origin = self.shared.origins.get(self.shared.origin_position(write.origin));
+            let deadline = self.store.now().steady.plus(origin.map_or(0, |it| it.timeout_ms));
+            return self.caching.write_waits().add(&args[1], write.stamp, deadline, (from, alone));
+        }
         self.deliver(from, alone);
     }
 
@@ -269,6 +286,9 @@ fn end_reads_turn(state: &mut LaneState) {
     }
     let (table, peers) = (&nodes.table, nodes.transport.peers());
     let primary_of = |shard| Some(table.number_of(table.topology()?.primary(shard)?, peers));
+    for key in state.store.take_renewals() {
+        state.replica_reads.note_renewal(key);
+    }
     state.replica_reads.send_uses(primary_of, &mut state.outbox);
     for id in state.replica_reads.take_resumed() {
         if let Some(connection) = state.connections.get(id) {

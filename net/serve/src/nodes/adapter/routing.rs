@@ -1,11 +1,12 @@
 //! This file connects `Table`, `Router` and `HeldWork` to the lane.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_core::Epoch;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError};
+use ringlane_store::{Classes, Store};
 
 use crate::clients::connection::Phase;
 use crate::io::clock;
@@ -19,8 +20,10 @@ use crate::nodes::everywhere::{self, Withdrawn};
 use crate::nodes::outputs::Output;
 use crate::nodes::replication::Parts;
 use crate::nodes::routing::Router;
+use crate::nodes::table::Table;
 use crate::nodes::work::{self, Work};
 use crate::nodes::{held, replication};
+use crate::wait::queues::Departed;
 
 const REPLICA_LOST: CommandError =
     CommandError::Fixed("TRYAGAIN This node's replica has just begun a full sync");
@@ -62,6 +65,7 @@ impl LaneState {
 
     fn adopt_table(&mut self, new: Arc<Published>) {
         let Some(nodes) = &mut self.nodes else { return };
+        warn_of_inactive_classes(&new, &self.live.classes);
         let changed = nodes.table.shards_with_new_primary(&new);
         if !changed.is_empty() {
             for connection in self.connections.iter_mut() {
@@ -71,6 +75,13 @@ impl LaneState {
         let (version, peers) = (new.version, nodes.transport.peers_mut());
         let is_new_identity = nodes.table.adopt(new, peers, &mut self.outbox, nodes.now);
         let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
+        adopt_write_policy(&nodes.table, &mut self.store);
+        if self.caching.class_changes().adopt(topology.classes(), &mut self.store)
+            && self.lane == LaneId(0)
+        {
+            // The change cannot fail.
+            let _ = self.settings.update_classes(|_| Ok(self.store.classes().clone()));
+        }
         let Self { stream, store, pacer, shared, lane, .. } = self;
         let has_new_layout =
             stream.ends_with(topology, me) && (stream.is_on() || topology.is_single());
@@ -340,15 +351,24 @@ impl LaneState {
 
     /// Tells the lanes that may hold a client's commands that it has closed its side of the connection.
     pub fn note_client_left(&mut self, id: ConnectionId) {
-        let is_owed = self.connections.get(id).is_some_and(|it| it.replies.places_waiting() > 0);
-        let Some(nodes) = self.nodes.as_ref().filter(|_| is_owed) else { return };
+        let is_owed = self.connections.get(id).is_some_and(|it| {
+            it.replies.places_waiting() > 0 && (it.replies.late || self.nodes.is_some())
+        });
+        if !is_owed {
+            return;
+        }
+        self.blocked.note_departed(self.lane, Departed::Connection(id));
         let abandoned = Abandoned {
             connection: id,
             gathers: self.gathers.numbers_of(|it| work::client_of(it.to) == Some(id)).collect(),
             remote_transaction: self.coordinators.number_of_client(id),
         };
-        let peers = nodes.transport.peers().iter();
-        let owing = peers.filter(|(_, peer)| nodes.is_upgraded() && peer.is_owed());
+        let peers = self
+            .nodes
+            .iter()
+            .filter(|it| it.is_upgraded())
+            .flat_map(|it| it.transport.peers().iter());
+        let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {
             self.outbox.post(lane, LaneMessage::Abandoned(Box::new(abandoned.clone())));
@@ -360,5 +380,28 @@ impl LaneState {
         if let Some(nodes) = &mut self.nodes {
             nodes.held.mark_abandoned(from, is_its);
         }
+    }
+}
+
+/// Tells the store what it needs of a table for the metadata of keys.
+fn adopt_write_policy(table: &Table, store: &mut Store) {
+    store.set_legacy(!table.is_upgraded());
+    store.set_epochs(|shard| table.shard_epoch(shard).0);
+    if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
+        store.set_node_name(&format!("{}:{}", node.address.host, node.address.port));
+    }
+}
+
+fn warn_of_inactive_classes(published: &Published, configured: &Classes) {
+    static WARNED: Once = Once::new();
+    if published.table.has_begun()
+        && !published.old_nodes.is_empty()
+        && !configured.all().is_empty()
+    {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "Until all nodes are upgraded, classes do not apply and no write reaches an origin."
+            );
+        });
     }
 }

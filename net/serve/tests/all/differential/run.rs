@@ -154,7 +154,9 @@ impl Pair {
         let commands = table::all_with_subcommands()
             .filter(|spec| is_tried(spec) && is_known(spec.name))
             // Neither peer knows this option of SCAN.
-            .map(|spec| (spec, grammar::parse(spec.arguments.trim_end_matches(" [WITHTYPE]"))))
+            .map(|spec| {
+                (spec, grammar::parse_common(spec.arguments.trim_end_matches(" [WITHTYPE]")))
+            })
             .collect();
         let settings = [
             ("hash-max-listpack-entries", ["128", "3"]),

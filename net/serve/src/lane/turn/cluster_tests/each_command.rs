@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringlane_command::forks::Origin;
 use ringlane_command::spec::{CommandSpec, Keys, ServeCommand};
-use ringlane_command::{Run, table};
+use ringlane_command::{Flags, Run, table};
 use ringlane_resp::ReplyEnd;
 use ringlane_testing::answer::{Value, same};
 use ringlane_testing::encode;
@@ -220,9 +220,9 @@ impl Both {
 fn rows() -> impl Iterator<Item = (&'static CommandSpec, Vec<grammar::Node>)> {
     table::all_with_subcommands()
         .filter(|spec| matches!(spec.run, Run::Store(_)) && spec.name != LEFT_OUT)
-        // It stores the time of its own server.
-        .filter(|spec| spec.name != "cl.throttle")
-        .map(|spec| (spec, grammar::parse(spec.arguments)))
+        // Their replies depend on the clock or the name of a server.
+        .filter(|spec| !spec.flags.contains(Flags::NEEDS_UPGRADE) && spec.name != "invalidate")
+        .map(|spec| (spec, grammar::parse_common(spec.arguments)))
 }
 
 /// A random command, the same in each run.
@@ -311,6 +311,8 @@ fn commands_about_the_server_answer() {
         for spec in table::all_with_subcommands() {
             if !matches!(spec.run, Run::Serve(it) if !ENDS.contains(&it))
                 || matches!(spec.name, "client|pause" | "hotkeys|start")
+// These nodes have no Raft leader to change classes.
+|| spec.flags.contains(Flags::NEEDS_UPGRADE)
             {
                 continue;
             }

@@ -51,6 +51,7 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
         let (state, mut out) = (&mut node.lanes[lane.index()].state, ReplyBuffer::default());
         let (database, traces, level, mark, limits) = Default::default();
         let options = ExecOptions {
+            waiting: ringlane_command::Waiting::Never,
             database,
             version: Version::Resp2,
             traces,

@@ -5,6 +5,9 @@ use fastrand::Rng;
 
 use super::model::{Call, Request, Word, Words};
 
+/// The seeds from this one on use `Workload::favour_reads`.
+pub const FIRST_READING_SEED: u64 = 1 << 32;
+
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
 /// Requests of one client in a round, and keys of a request: `history` takes 128 steps.
 const REQUESTS_MAX: usize = 8;
@@ -14,6 +17,7 @@ const FILLER_BYTES: usize = 12_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
+    Get,
     StringKey,
     ListKey,
     Push,
@@ -85,6 +89,15 @@ impl Workload {
         Self { random, strings, lists, names, kinds, values: 0 }
     }
 
+    /// Makes half of the requests GETs in some seeds, so that lanes lend each other copies.
+    pub fn favour_reads(mut self, seed: u64) -> Self {
+        if seed >= FIRST_READING_SEED {
+            self.kinds.extend([Kind::StringKey; 8]);
+            self.kinds.resize(2 * self.kinds.len(), Kind::Get);
+        }
+        self
+    }
+
     /// A transaction that reads every key.
     pub fn snapshot(&self) -> Request {
         let strings = self.strings.iter().map(|key| format!("GET {key}"));
@@ -136,7 +149,7 @@ impl Workload {
         let (names, value) = (self.names.clone(), self.value());
         let timeout = if self.random.u8(..4) == 0 { "0.1" } else { "0" };
         words(&match (kind, self.random.u8(..4)) {
-            (Kind::StringKey, 0) => format!("GET {string}"),
+            (Kind::StringKey, 0) | (Kind::Get, _) => format!("GET {string}"),
             (Kind::StringKey, 1) => format!("SET {string} {value}"),
             (Kind::StringKey, 2) => format!("GETSET {string} {value}"),
             (Kind::StringKey, _) => format!("APPEND {string} {value}"),

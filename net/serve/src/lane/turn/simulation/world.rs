@@ -110,7 +110,7 @@ impl World {
             worker,
             replica_round: is_replicated.then(|| random.usize(..2)),
             replica_states: Vec::new(),
-            workload: Workload::new(random.fork()),
+            workload: Workload::new(random.fork()).favour_reads(seed),
             random,
             cluster,
             orders,

@@ -15,7 +15,7 @@ use super::{EVENT, Sent, TWO_NODES};
 const LINES: std::ops::Range<usize> = 5..80;
 
 /// Commands that others need to do anything, and that would come too seldom by chance.
-const SETTINGS_OF_SCENES: [&str; 25] = [
+const SETTINGS_OF_SCENES: [&str; 31] = [
     "MULTI",
     "MULTI",
     "EXEC",
@@ -41,6 +41,12 @@ const SETTINGS_OF_SCENES: [&str; 25] = [
     "RPUSH {t}w a b",
     "WATCH {t}l {t}e",
     "AUTH secret",
+    "CLASS SET strings s ttl 10s stale 5s lease 10ms tags t:{key}",
+    "CLASS SET lists l evict no versions yes sliding yes ttl 1h",
+    "SET s1 v PX 9000 SLIDING VERSIONED TAGS 2 a b",
+    "TAG.ADD l1 a",
+    "INVALIDATE TAGS a",
+    "INVALIDATE CLASS lists",
 ];
 
 /// What happens to two nodes.

@@ -2,6 +2,8 @@
 //! server, with SCAN and DUMP on the source and RESTORE on the target. One thread reads and one writes, so that neither
 //! server waits for the other. Progress can be saved in a file, to resume after an interruption.
 
+mod metadata;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
@@ -13,6 +15,7 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use ringlane_client::{Connection, Error, Pipeline, accepted, bytes, elements, number};
 use ringlane_resp::Value;
 
+use self::metadata::{Support, restore_options};
 use crate::address::{Address, without_password};
 use crate::signals::Signals;
 
@@ -53,6 +56,8 @@ struct Item {
     /// The remaining TTL in milliseconds, or 0 if the key does not expire.
     ttl_ms: i64,
     payload: Vec<u8>,
+    /// The options of RESTORE that only Ringlane has.
+    metadata: Vec<Vec<u8>>,
 }
 
 /// Keys of one database, and the SCAN cursor that follows them.
@@ -68,6 +73,8 @@ struct Batch {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
     copied: u64,
+    /// The number of copied keys whose metadata the target could not take.
+    stripped: u64,
     kept: u64,
     gone: u64,
     refused: u64,
@@ -194,12 +201,18 @@ impl Import {
         batches: &SyncSender<Batch>,
     ) -> Result<(), String> {
         let describe = |error| describe(&self.from, &error);
+        let support = Support::of(source).map_err(describe)?;
+        if let Support::NotYet(reason) = &support {
+            eprintln!(
+                "ringlane: tags, sliding expiry and versions are not copied, because the source refuses META: {reason}"
+            );
+        }
         for &database in databases {
             source.select(database).map_err(describe)?;
             let mut cursor = cursors.get(&database).copied().unwrap_or(0);
             loop {
                 let (next, keys) = self.scan(source, cursor).map_err(describe)?;
-                let items = dump(source, &keys).map_err(describe)?;
+                let items = dump(source, &keys, support == Support::Yes).map_err(describe)?;
                 let batch = Batch { database, cursor: next, seen: keys.len() as u64, items };
                 // The writer has failed, and reports the error.
                 if batches.send(batch).is_err() {
@@ -238,15 +251,23 @@ impl Import {
         let describe = |error| describe(&self.to, &error);
         let mut tally = Tally::default();
         let mut selected = None;
+        let mut support = None;
         for batch in batches {
             if selected != Some(batch.database) {
                 target.select(batch.database).map_err(describe)?;
                 selected = Some(batch.database);
             }
             tally.gone += batch.seen - batch.items.len() as u64;
-            let answers = restore(target, &batch.items, self.keep_existing).map_err(describe)?;
+            if matches!(support, None | Some(Support::NotYet(_)))
+                && batch.items.iter().any(|item| !item.metadata.is_empty())
+            {
+                support = Some(Support::of(target).map_err(describe)?);
+            }
+            let with_metadata = support == Some(Support::Yes);
+            let answers = restore(target, &batch.items, self.keep_existing, with_metadata)
+                .map_err(describe)?;
             for (item, answer) in batch.items.iter().zip(answers) {
-                tally.count(&item.key, answer);
+                tally.count(&item.key, answer, !with_metadata && !item.metadata.is_empty());
             }
             bar.inc(batch.seen);
             // What was refused is tried again after an interruption.
@@ -291,9 +312,10 @@ impl Import {
 }
 
 impl Tally {
-    fn count(&mut self, key: &[u8], answer: Value) {
+    fn count(&mut self, key: &[u8], answer: Value, is_stripped: bool) {
         let Err(error) = accepted(answer) else {
             self.copied += 1;
+            self.stripped += u64::from(is_stripped);
             return;
         };
         if error.code() == Some("BUSYKEY") {
@@ -309,6 +331,10 @@ impl Tally {
     fn report(self) -> Result<String, String> {
         let mut text = format!("{} keys copied", self.copied);
         for (count, what) in [
+            (
+                self.stripped,
+                "lost their tags, sliding expiry or version because the target does not support them",
+            ),
             (self.kept, "already existed and were kept"),
             (self.gone, "disappeared before they could be read"),
         ] {
@@ -411,22 +437,32 @@ fn sizes(source: &mut Connection) -> Result<BTreeMap<i64, u64>, Error> {
     Ok(info.lines().filter_map(size).collect())
 }
 
-/// Reads the value and TTL of each key, leaving out keys that no longer exist.
-fn dump(source: &mut Connection, keys: &[Vec<u8>]) -> Result<Vec<Item>, Error> {
+/// Reads the value, TTL and metadata of each key, leaving out keys that no longer exist.
+fn dump(
+    source: &mut Connection,
+    keys: &[Vec<u8>],
+    with_metadata: bool,
+) -> Result<Vec<Item>, Error> {
     let mut pipeline = Pipeline::default();
     for key in keys {
         pipeline.push(&[b"PTTL", key]);
         pipeline.push(&[b"DUMP", key]);
+        if with_metadata {
+            pipeline.push(&[b"META", key]);
+        }
     }
     let mut answers = source.call_all(&pipeline)?.into_iter();
     let mut next = || answers.next().ok_or(Error::Unexpected).and_then(accepted);
     let mut items = Vec::with_capacity(keys.len());
     for key in keys {
         let (ttl_ms, payload) = (restored_ttl(number(next()?)?), next()?);
+        let meta = if with_metadata { next()? } else { Value::Array(Vec::new()) };
         if let Some(ttl_ms) = ttl_ms
             && payload != Value::Null
+            && !matches!(meta, Value::Null | Value::NullArray)
         {
-            items.push(Item { key: key.clone(), ttl_ms, payload: bytes(payload)? });
+            let metadata = restore_options(meta, ttl_ms > 0)?;
+            items.push(Item { key: key.clone(), ttl_ms, payload: bytes(payload)?, metadata });
         }
     }
     Ok(items)
@@ -447,6 +483,7 @@ fn restore(
     target: &mut Connection,
     items: &[Item],
     keep_existing: bool,
+    with_metadata: bool,
 ) -> Result<Vec<Value>, Error> {
     let mut pipeline = Pipeline::default();
     for item in items {
@@ -454,6 +491,9 @@ fn restore(
         let mut words = vec![&b"RESTORE"[..], &item.key, ttl_ms.as_bytes(), &item.payload];
         if !keep_existing {
             words.push(b"REPLACE");
+        }
+        if with_metadata {
+            words.extend(item.metadata.iter().map(Vec::as_slice));
         }
         pipeline.push(&words);
     }

@@ -1,0 +1,65 @@
+//! This module carries a key's tags, sliding expiry and versioning from one Ringlane to another. DUMP has Redis's
+//! format, which has no room for them, so they are read with META and written as options of RESTORE.
+
+use ringlane_client::{Connection, Error, bytes, elements, number};
+use ringlane_resp::Value;
+
+/// Whether a server has META, and with it the options of RESTORE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Support {
+    Yes,
+    No,
+    /// It refuses META for now with this error, as a cluster does during an upgrade.
+    NotYet(String),
+}
+
+impl Support {
+    pub fn of(server: &mut Connection) -> Result<Self, Error> {
+        match server.info("server") {
+            Ok(info) if info.contains("ringlane_version:") => {}
+            // A proxy may disconnect a client that sends an unknown command.
+            Ok(_) | Err(Error::Refused(_) | Error::Unexpected) => return Ok(Self::No),
+            Err(error) => return Err(error),
+        }
+        // The key does not have to exist.
+        match server.call(&[b"META", b"ringlane:import"]) {
+            Ok(_) => Ok(Self::Yes),
+            Err(error) => match error.code() {
+                Some("ERR") => Ok(Self::No),
+                Some("TRYAGAIN") => Ok(Self::NotYet(error.to_string())),
+                Some(_) | None => Err(error),
+            },
+        }
+    }
+}
+
+/// Converts a reply of META to options of RESTORE. `expires` says whether the key will be restored with a TTL.
+pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error> {
+    let (mut sliding_ms, mut is_versioned, mut tags) = (0_i64, false, Vec::new());
+    let mut fields = elements(meta)?.into_iter();
+    while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
+        if matches!(value, Value::Null | Value::NullArray) {
+            continue;
+        }
+        match &bytes(name)?[..] {
+            b"sliding" => sliding_ms = number(value)?,
+            b"version" => is_versioned = true,
+            b"tags" => tags = elements(value)?.into_iter().map(bytes).collect::<Result<_, _>>()?,
+            _ => {}
+        }
+    }
+    // The target assigns its own classes.
+    tags.retain(|tag| !tag.starts_with(b"class:"));
+    let mut options: Vec<Vec<u8>> = Vec::new();
+    if sliding_ms > 0 && expires {
+        options.extend(["SLIDING".into(), sliding_ms.to_string().into()]);
+    }
+    if is_versioned {
+        options.push("VERSIONED".into());
+    }
+    if !tags.is_empty() {
+        options.extend(["TAGS".into(), tags.len().to_string().into()]);
+        options.extend(tags);
+    }
+    Ok(options)
+}

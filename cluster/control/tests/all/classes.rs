@@ -1,0 +1,53 @@
+//! Tests that cache classes reach all nodes of a real cluster, and survive restarts, a takeover and snapshots.
+
+use std::sync::Arc;
+
+use ringlane_cluster_control::{PlainOptions, Question};
+use ringlane_cluster_core::classes::CLASSES_BYTES_MAX;
+use ringlane_cluster_core::interface::Report;
+
+use crate::support::{Cluster, Node, PASSWORD, wait};
+
+fn all_have(nodes: &[Node], classes: (u64, &[u8])) -> Option<()> {
+    let has = |node: &Node| node.lanes.table().is_some_and(|it| it.table.classes() == classes);
+    nodes.iter().all(has).then_some(())
+}
+
+#[test]
+fn configured_classes_count_once_and_changes_survive_a_takeover() {
+    let mut cluster = Cluster::new(3);
+    for node in &mut cluster.nodes {
+        node.options.live = Arc::new(PlainOptions::new(PASSWORD).with_classes(b"file"));
+        node.start().unwrap();
+    }
+    let first = wait("a shard has a primary", || {
+        cluster.nodes.iter().filter_map(|node| node.lanes.table()).find(|it| it.table.has_begun())
+    });
+    assert_eq!(first.table.classes(), (1, &b"file"[..]));
+    cluster.wait_for_voters(3);
+    cluster.wait_until_whole(3);
+
+    let largest: Arc<[u8]> = vec![7; CLASSES_BYTES_MAX].into();
+    let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
+    follower
+        .lanes
+        .want(Report::SetClasses { based_on: 1, classes: vec![7; CLASSES_BYTES_MAX + 1].into() });
+    wait("a follower's change reaches all nodes", || {
+        follower.lanes.want(Report::SetClasses { based_on: 1, classes: Arc::clone(&largest) });
+        all_have(&cluster.nodes, (2, &largest))
+    });
+
+    // The first node reads the classes from its log and writes a snapshot, which the others then receive.
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let node = &mut cluster.nodes[0];
+    node.start().unwrap();
+    wait("it takes over", || {
+        if node.status()?.generation > 0 {
+            return Some(());
+        }
+        node.ask(Question::Takeover).ok().map(drop)
+    });
+    cluster.nodes[1..].iter_mut().for_each(|node| node.start().unwrap());
+    cluster.wait_until_whole(3);
+    wait("all nodes have the changed classes", || all_have(&cluster.nodes, (2, &largest)));
+}

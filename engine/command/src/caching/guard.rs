@@ -1,0 +1,113 @@
+//! Refuses the writes that the class of a key does not allow, before their handlers run.
+
+use ringlane_base::Database;
+use ringlane_store::{
+    ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store, WriteMode,
+};
+
+use crate::{Access, Args, CommandError, CommandSpec, Flags, Keys};
+
+const OF_OUTBOX: CommandError =
+    CommandError::Fixed("ERR the key holds writes that wait for an origin, and is read-only");
+
+/// # Errors
+/// The command would change a value without its origin, or its class has no memory left.
+#[inline(always)]
+pub fn check_write(
+    store: &Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    database: Database,
+) -> Result<(), CommandError> {
+    if store.classes().uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES)
+        && spec.access == Access::Write
+    {
+        return check_keys(store, spec, args, database);
+    }
+    Ok(())
+}
+
+#[inline(never)]
+fn check_keys(
+    store: &Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    selected: Database,
+) -> Result<(), CommandError> {
+    if spec.runs_script() || spec.flags.contains(Flags::INVALIDATES) {
+        return Ok(());
+    }
+    for (number, index) in spec.keys_of(args).enumerate() {
+        if !spec.key_flags[number.min(spec.key_flags.len() - 1)].starts_with("RO") {
+            check_key(
+                store,
+                spec,
+                spec.key_database(args, index, selected, DATABASES_MAX),
+                &args[index],
+            )?;
+        }
+    }
+    let target = spec
+        .second_database
+        .filter(|_| spec.keys == Keys::First)
+        .and_then(|read| read(args, DATABASES_MAX));
+    target.map_or(Ok(()), |database| check_key(store, spec, database, &args[1]))
+}
+
+fn check_key(
+    store: &Store,
+    spec: &CommandSpec,
+    database: Database,
+    key: &[u8],
+) -> Result<(), CommandError> {
+    if database == Database(0) && key.starts_with(OUTBOX_PREFIX) {
+        return Err(OF_OUTBOX);
+    }
+    let Some((index, class)) = store.classes().find(key) else {
+        return Ok(());
+    };
+    let has_outbox = class.write != WriteMode::No && database == Database(0);
+    if has_outbox && !spec.flags.intersects(Flags::REACHES_ORIGIN | Flags::CACHE_ONLY) {
+        return Err(CommandError::Text(format!(
+            "ERR the class {} writes to an origin, so {} cannot change its keys: use SET or DEL",
+            class.name(),
+            spec.name.to_ascii_uppercase().replace('|', " ")
+        )));
+    }
+    let needs_memory = spec.flags.contains(Flags::DENYOOM)
+        || (has_outbox && spec.flags.contains(Flags::REACHES_ORIGIN));
+    if needs_memory
+        && !spec.flags.contains(Flags::UNCLASSED)
+        && store.write_policy().full_classes.has(index)
+    {
+        let limit = match (has_outbox, class.is_kept && class.share_percent > 0) {
+            (true, true) => "its share of maxmemory, or outbox-max",
+            (true, false) => "outbox-max",
+            (false, true) => "its share of maxmemory",
+            (false, false) => return Ok(()),
+        };
+        return Err(CommandError::Text(format!(
+            "OOM the class {} has reached {limit}",
+            class.name()
+        )));
+    }
+    Ok(())
+}
+
+/// Checks a write whose condition has been met.
+///
+/// # Errors
+/// The key is not cached, and may have a value at the origin that the write would reach.
+#[inline]
+pub(crate) fn check_condition(store: &mut Store, key: &Key<'_>) -> Result<(), CommandError> {
+    let terms = LeaseTerms { holder: Holder::Origin, lease_ms: 0, stale_ms: 0, only_looks: true };
+    if store.classes().write_mode(key.database, key.bytes) == WriteMode::No
+        || store.peek(key).is_some()
+        || store.lease(key, terms) == Lookup::Absent
+    {
+        return Ok(());
+    }
+    Err(CommandError::Fixed(
+        "ERR the key is not cached, and its origin may have a value: GET it before a conditional write",
+    ))
+}

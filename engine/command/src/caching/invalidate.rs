@@ -1,0 +1,70 @@
+//! Implements `INVALIDATE KEYS`, and parses the commands that every lane runs as a job (`Flags::JOB`).
+
+use ringlane_store::Classes;
+
+use super::arguments::{check_tags, check_upgraded, no_such_class};
+use crate::parse::{self, is};
+use crate::{Args, CommandError, Context};
+
+/// The most keys of one `INVALIDATE KEYS`.
+const KEYS_MAX: usize = 1024;
+
+/// What each lane has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Job {
+    /// Invalidate these tags, once all keys have those of their classes.
+    Tags(Vec<Vec<u8>>),
+    Pattern(Vec<u8>),
+    /// Wait until this version of the classes applies to all keys, and answer the count, or OK.
+    Classes {
+        version: u64,
+        count: Option<i64>,
+    },
+}
+
+impl Job {
+    /// Reads a command whose arity has been checked.
+    pub fn parse(args: Args<'_>, classes: &Classes) -> Result<Self, CommandError> {
+        if is(&args[1], "tags") {
+            check_tags(args.from(2))?;
+            Ok(Self::Tags(args.from(2).iter().map(|tag| tag.to_vec()).collect()))
+        } else if is(&args[1], "class") {
+            let class = classes.named(&args[2]).ok_or_else(|| no_such_class(&args[2]))?;
+            Ok(Self::Tags(vec![class.tag().to_vec()]))
+        } else if is(&args[1], "match") {
+            Ok(Self::Pattern(args[2].to_vec()))
+        } else if args.len() <= 4 {
+            let version =
+                u64::try_from(parse::integer(&args[2])?).map_err(|_| CommandError::NotAnInteger)?;
+            Ok(Self::Classes { version, count: args.get(3).map(parse::integer).transpose()? })
+        } else {
+            Err(CommandError::Syntax)
+        }
+    }
+}
+
+/// The handler of jobs, which is reached only where no job can run.
+pub fn refuse_job(_: &mut Context<'_>) -> Result<(), CommandError> {
+    Err(CommandError::Fixed("ERR Command not allowed inside a transaction"))
+}
+
+/// Checks the number of keys of `INVALIDATE KEYS`.
+pub fn check_key_count(args: Args<'_>) -> Result<(), CommandError> {
+    if args.from(2).len() > KEYS_MAX {
+        return Err(CommandError::Text(format!("ERR too many keys: the limit is {KEYS_MAX}")));
+    }
+    Ok(())
+}
+
+/// `INVALIDATE KEYS key [key ...]`
+pub fn keys(context: &mut Context<'_>) -> Result<(), CommandError> {
+    check_key_count(context.args)?;
+    check_upgraded(context.store)?;
+    let mut removed = 0;
+    for index in 2..context.args.len() {
+        let key = context.key(index);
+        removed += i64::from(context.store.invalidate_key(&key));
+    }
+    context.reply.integer(removed);
+    Ok(())
+}

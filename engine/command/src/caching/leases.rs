@@ -1,0 +1,170 @@
+//! Implements the `LEASE` commands, and plain reads in classes that have a lease or an origin.
+
+use ringlane_base::{Database, Millis};
+use ringlane_store::{
+    ClassUses, Expiry, Holder, KEY_BYTES_MAX, Key, LEASE_MS_MAX, LeaseEnd, LeaseTerms, Lookup,
+    NoticeClasses,
+};
+
+use super::arguments::{
+    check_annotations, check_upgraded, durations, milliseconds, stamp, write_stamp,
+};
+use crate::options::{self, Condition, SetOptions};
+use crate::strings::conditional::allows;
+use crate::strings::{length_of, new_value, write_value};
+use crate::{CommandError, Context, Wait, Waiting};
+
+/// The lease of a load. It outlasts the longest wait in an origin's queue and the longest call together.
+const LOAD_MS_MAX: u64 = 65_000;
+
+pub fn origin_error(reason: &str) -> CommandError {
+    CommandError::Text(format!("ORIGIN {}", reason.replace(['\r', '\n'], " ")))
+}
+
+/// Has the command wait for a value, and try again at the end of the present lease. Returns `Ok` if it may not wait.
+fn wait(
+    context: &mut Context<'_>,
+    key: &Key<'_>,
+    until: Millis,
+    lease_end: Millis,
+) -> Result<(), CommandError> {
+    match context.waiting {
+        Waiting::Later => Err(CommandError::Offload),
+        Waiting::Allowed => {
+            context.store.count_miss(key);
+            Err(CommandError::Blocked(Box::new(Wait {
+                until: Some(until),
+                again: Some(lease_end),
+                needs_keys: true,
+                arguments: None,
+            })))
+        }
+        Waiting::Over | Waiting::Never => Ok(()),
+    }
+}
+
+/// Applies the key's class to a plain read. Returns true if that has answered it. `takes_lease` is false for MGET.
+#[inline(always)]
+pub fn answer_by_class(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, CommandError> {
+    if context.store.classes().uses(ClassUses::FILLS) {
+        fill_miss(context, takes_lease)
+    } else {
+        Ok(false)
+    }
+}
+
+#[inline(never)]
+fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, CommandError> {
+    let (key, now) = (context.key(1), context.store.now().steady);
+    let applies = context.waiting != Waiting::Never
+        && key.bytes.len() <= KEY_BYTES_MAX
+        && context.store.is_primary_of(ringlane_base::Shard::of(key.slot));
+    let Some((_, class)) = context.store.classes().find(key.bytes).filter(|_| applies) else {
+        return Ok(false);
+    };
+    let loads = class.origin.is_some() && key.database == Database(0);
+    let (holder, lease_ms) =
+        if loads { (Holder::Origin, LOAD_MS_MAX) } else { (Holder::PlainClient, class.lease_ms) };
+    if lease_ms == 0 || !(loads || takes_lease) {
+        return Ok(false);
+    }
+    let terms = LeaseTerms {
+        holder,
+        lease_ms,
+        stale_ms: class.stale_ms,
+        only_looks: context.waiting == Waiting::Over,
+    };
+    match (context.store.lease(&key, terms), loads) {
+        (Lookup::Hit | Lookup::Stale(None), _) | (Lookup::Stale(Some(_)), true) => {
+            return Ok(false);
+        }
+        (Lookup::Failed(reason), _) => {
+            context.store.count_miss(&key);
+            return Err(origin_error(&reason));
+        }
+        (lookup @ (Lookup::Miss(_) | Lookup::Busy(_)), true) => {
+            let until = now.plus(LOAD_MS_MAX);
+            wait(context, &key, until, if let Lookup::Busy(end) = lookup { end } else { until })?;
+            return Err(origin_error(
+                "the value was not loaded in time, or too many reads are waiting",
+            ));
+        }
+        (Lookup::Busy(end), false) => wait(context, &key, end.min(now.plus(lease_ms)), end)?,
+        (Lookup::Absent, _) | (Lookup::Miss(_) | Lookup::Stale(Some(_)), false) => {}
+    }
+    context.store.count_miss(&key);
+    context.reply.null();
+    Ok(true)
+}
+
+/// `LEASE.GET key lease-ms [WAIT ms] [STALE ms]`
+pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let lease_ms = milliseconds("the lease", &context.args[2], 1..=LEASE_MS_MAX)?;
+    let [wait_ms, stale_ms] =
+        durations(context.args.from(3), [("WAIT", LEASE_MS_MAX), ("STALE", i64::MAX as u64)])?;
+    let (key, wait_ms) = (context.new_key(1)?, wait_ms.unwrap_or(lease_ms));
+    let stale_ms =
+        stale_ms.or_else(|| Some(context.store.classes().find(key.bytes)?.1.stale_ms)).unwrap_or(0);
+    length_of(context.store.peek(&key))?;
+    let (state, token) = match context.store.lease(
+        &key,
+        LeaseTerms {
+            holder: Holder::Token,
+            lease_ms,
+            stale_ms,
+            only_looks: context.waiting == Waiting::Over,
+        },
+    ) {
+        Lookup::Hit => ("hit", None),
+        Lookup::Stale(token) => ("stale", token),
+        Lookup::Miss(token) => ("miss", Some(token)),
+        Lookup::Absent => ("absent", None),
+        Lookup::Failed(reason) => return Err(origin_error(&reason)),
+        Lookup::Busy(end) => {
+            if wait_ms > 0 {
+                wait(context, &key, context.store.now().steady.plus(wait_ms), end)?;
+            }
+            ("busy", None)
+        }
+    };
+    context.reply.array(3);
+    context.reply.bulk(state.as_bytes());
+    write_value(context.reply, context.store.get(&key))?;
+    write_stamp(context.reply, token);
+    Ok(())
+}
+
+/// `LEASE.SET key token value [options]`
+pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (key, token) = (context.new_key(1)?, stamp("token", &context.args[2])?);
+    let options = SetOptions::parse(context.args.from(4))?;
+    if options.get || !matches!(options.condition, Condition::Always | Condition::Version(_)) {
+        return Err(CommandError::Fixed(
+            "ERR syntax error: LEASE.SET takes no GET, and no condition but IFVERSION",
+        ));
+    }
+    let expiry = options::store_expiry(options.expiry, context.store.now(), "lease.set")?;
+    let annotations = options.annotations()?.unwrap_or_default();
+    check_annotations(context.store, &key, annotations, expiry == Expiry::Keep)?;
+    if !allows(context, &key, options.condition)? {
+        context.store.end_lease(&key, token, LeaseEnd::GivenUp);
+    }
+    let is_stored =
+        context.store.fill(&key, token, (new_value(context.args, 3), expiry), annotations)?;
+    if is_stored {
+        context.notify(NoticeClasses::STRING, "set", &key);
+    }
+    context.reply.integer(is_stored.into());
+    Ok(())
+}
+
+/// `LEASE.END key token [ABSENT ms]`
+pub fn end(context: &mut Context<'_>) -> Result<(), CommandError> {
+    let (key, token) = (context.key(1), stamp("token", &context.args[2])?);
+    let [absent_ms] = durations(context.args.from(3), [("ABSENT", LEASE_MS_MAX)])?;
+    check_upgraded(context.store)?;
+    let has_ended =
+        context.store.end_lease(&key, token, absent_ms.map_or(LeaseEnd::GivenUp, LeaseEnd::Absent));
+    context.reply.integer(has_ended.into());
+    Ok(())
+}

@@ -1,0 +1,85 @@
+//! This module lends copies of hot keys to other lanes, and revokes them.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use ringlane_base::Slot;
+
+use crate::caching::copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
+use crate::caching::rule::{Rule, holds};
+use crate::store::Store;
+use crate::{Key, Value};
+
+/// A copy ends this long before its value is stale or expires, because the lanes read their clocks at different times.
+const MARGIN_MS: u64 = 20;
+
+impl Store {
+    /// Returns a copy of a short string that does not slide. The key's slot must not be locked.
+    pub fn lend(&mut self, key: &Key<'_>) -> Option<Arc<HotCopy>> {
+        let now = self.now;
+        let found = self
+            .find_live(key)
+            .filter(|it| self.shards.is_own(it.slot()) && !self.is_pinned(it.slot()))?;
+        self.mark(found);
+        if let Some(copy) =
+            self.caching.lent.get(key).filter(|it| it.is_valid(now.steady.plus(MARGIN_MS)))
+        {
+            return Some(Arc::clone(copy));
+        }
+        let entry = self.entry(found);
+        let class = self.caching.class_of(entry);
+        let margin_ms = MARGIN_MS + class.map_or(0, |it| self.classes().all()[it].stale_ms);
+        if entry.extras().sliding_ms().is_some() || self.is_stale(entry, margin_ms) {
+            return None;
+        }
+        let value = match entry.value() {
+            Value::Text(text) => Bytes::copy_from_slice(text),
+            Value::Integer(integer) => integer.to_string().into(),
+            Value::Blob(blob) if blob.len() <= COPY_BYTES_MAX => blob.clone(),
+            Value::Blob(_) | Value::Collection(_) => return None,
+        };
+        let end = now
+            .steady
+            .plus(entry.expiry().map_or(COPY_MS, |at| COPY_MS.min(at.left_ms(now) - margin_ms)));
+        let has_tags = entry.extras().records().len() > 0;
+        self.caching.lent.add(HotCopy {
+            key: (*key).into(),
+            value,
+            class,
+            has_tags,
+            end,
+            is_revoked: AtomicBool::new(false),
+        })
+    }
+
+    /// Counts a hit on a copy that another lane has lent to this one.
+    #[inline]
+    pub fn count_copy_hit(&mut self, copy: &HotCopy) {
+        self.stats.reads.hits += 1;
+        if let Some(counts) = copy.class.and_then(|class| self.caching.counts.get_mut(class)) {
+            counts.hits += 1;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn revoke_copy(&mut self, key: &Key<'_>) {
+        self.caching.lent.revoke(key);
+    }
+
+    /// Revokes the copies of a slot that is being locked.
+    #[inline]
+    pub fn revoke_copies_in(&mut self, slot: Slot) {
+        if holds(Rule::RevokeAtLock) {
+            self.caching.lent.revoke_in(slot);
+        }
+    }
+
+    pub fn revoke_copies(&mut self) {
+        self.caching.lent.revoke_if(|_| true);
+    }
+
+    pub fn forget_ended_copies(&mut self) {
+        self.caching.lent.revoke_if(|copy| !copy.is_valid(self.now.steady));
+    }
+}

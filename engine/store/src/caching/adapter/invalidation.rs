@@ -1,0 +1,190 @@
+//! This module invalidates tags, keys and patterns, and removes invalidated entries in the background.
+
+use ringlane_base::{Database, Shard, glob};
+
+use crate::caching::rule::{Rule, holds};
+use crate::caching::tags::Usage;
+use crate::metadata::{Marks, Stamp};
+use crate::store::Store;
+use crate::{Effect, Key, OwnedKey, Removal, Role};
+
+/// Invalidated entries are removed once they are this fraction of the keys or of their bytes.
+const SWEEP_PART: usize = 16;
+
+/// What the invalidation of a tag has met.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Invalidated {
+    /// The number of shards that had the tag.
+    pub shards: usize,
+    /// A client that uses client-side caching has read one of the keys.
+    pub was_tracked: bool,
+}
+
+/// The progress of `Store::invalidate_matching`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PatternWalk {
+    /// The last lease that was looked at, and the newest one that matters.
+    leases: Option<(Stamp, Stamp)>,
+    cursor: u64,
+    pub removed: u64,
+}
+
+impl Store {
+    pub fn is_primary_of(&self, shard: Shard) -> bool {
+        self.role(shard) == Role::Own && !self.is_passive()
+    }
+
+    /// Invalidates a tag in all shards of which the store is the primary. The caller must call `invalidate_again` for each
+    /// slot that is locked now, when it is released.
+    pub fn invalidate(&mut self, tag: &[u8]) -> Invalidated {
+        self.caching.leases.note_invalidated(tag, self.clock());
+        let (shards, first) = (&self.shards, usize::from(self.first_slot));
+        let met = self.caching.tags.invalidate(tag, |shard| {
+            shard.slots().take(1).all(|it| shards.is_own(it.index().saturating_sub(first)))
+        });
+        for &(shard, _) in met.iter().filter(|_| holds(Rule::ReplicateInvalidation)) {
+            self.record(&Effect::Invalidate { shard, tag });
+        }
+        self.finish_invalidation(Invalidated {
+            shards: met.len(),
+            was_tracked: met.iter().any(|it| it.1),
+        })
+    }
+
+    /// Invalidates a tag in a shard where a slot has just been released. The replicas receive the slot's changes only now,
+    /// so they may have the tag even if this store has not.
+    pub fn invalidate_again(&mut self, tag: &[u8], shard: Shard) -> Invalidated {
+        if !self.is_primary_of(shard) || !holds(Rule::InvalidateAgain) {
+            return Invalidated::default();
+        }
+        self.record(&Effect::Invalidate { shard, tag });
+        self.invalidate_in(tag, shard)
+    }
+
+    pub(crate) fn invalidate_in(&mut self, tag: &[u8], shard: Shard) -> Invalidated {
+        let met = self.caching.tags.invalidate_in(tag, shard);
+        // The keys may have been read under the records that they had before they were checked out.
+        self.finish_invalidation(Invalidated {
+            shards: usize::from(met.is_some()),
+            was_tracked: met.is_some(),
+        })
+    }
+
+    fn finish_invalidation(&mut self, met: Invalidated) -> Invalidated {
+        if met.shards > 0 {
+            self.caching.may_need_sweep = true;
+            self.caching.lent.revoke_if(|copy| copy.has_tags && holds(Rule::RevokeAtTag));
+        }
+        met
+    }
+
+    /// Removes a key, unless it is a lock or an outbox, and voids its lease. Returns whether a key was removed.
+    pub fn invalidate_key(&mut self, key: &Key<'_>) -> bool {
+        let is_internal = self
+            .find_live(key)
+            .is_some_and(|it| self.entry(it).extras().marks().contains(Marks::INTERNAL));
+        !is_internal && self.remove(key, Removal::Invalidated)
+    }
+
+    /// Looks at about `count` leases or keys, and invalidates those that match. `defers` sees each such key first, and
+    /// returns true if the caller will invalidate it later. Returns whether the walk has ended.
+    pub fn invalidate_matching(
+        &mut self,
+        (database, pattern): (Database, &[u8]),
+        walk: &mut PatternWalk,
+        count: usize,
+        mut defers: impl FnMut(&Key<'_>) -> bool,
+    ) -> bool {
+        // Leases come first, because a fill could otherwise store a key that the walk has passed.
+        let (last, newest) = walk.leases.get_or_insert((Stamp(0), self.clock()));
+        let (mut keys, mut looks) = (Vec::<Box<[u8]>>::new(), 0);
+        while looks < count
+            && let Some(lease) = self.caching.leases.after(*last).filter(|it| it.token <= *newest)
+        {
+            (*last, looks) = (lease.token, looks + 1);
+            if lease.key.database == database && glob::matches(pattern, &lease.key.bytes) {
+                let key: OwnedKey = lease.key.clone();
+                self.void_lease_as(&key.as_key(), false);
+            }
+        }
+        if looks == count {
+            return false;
+        }
+        walk.cursor = self.scan(database, walk.cursor, count, &mut |key, _| {
+            keys.extend(glob::matches(pattern, key).then(|| key.into()));
+        });
+        for key in keys {
+            let key = self.key(database, &key);
+            walk.removed += u64::from(!defers(&key) && self.invalidate_key(&key));
+        }
+        walk.cursor == 0
+    }
+
+    /// Notes that a client which uses client-side caching has read this key.
+    pub fn note_tracked(&mut self, key: &Key<'_>) {
+        if self.tag_count() > 0
+            && let Some(found) = self.find(key)
+        {
+            for record in self.entry(found).trailer().records {
+                self.caching.tags.note_tracked(record);
+            }
+        }
+    }
+
+    /// The number of different tags in use.
+    pub fn tag_count(&self) -> usize {
+        self.caching.tags.len()
+    }
+
+    pub(super) fn begin_sweep_if_worthwhile(&mut self) {
+        let dead: Usage =
+            self.caching.tags.dead().filter(|it| self.is_primary_of(it.0)).map(|it| it.1).sum();
+        if dead.keys * SWEEP_PART >= self.databases.entries()
+            || dead.bytes * SWEEP_PART >= self.eviction.bytes()
+        {
+            self.begin_sweep();
+        }
+    }
+
+    /// Has upkeep remove all invalidated entries, however few they are. Returns whether there may be any.
+    pub fn begin_sweep(&mut self) -> bool {
+        if self.caching.tags.has_dead() && !self.caching.is_sweeping() {
+            let shards: Vec<Shard> = self
+                .caching
+                .tags
+                .dead()
+                .map(|it| it.0)
+                .filter(|it| self.is_primary_of(*it))
+                .collect();
+            for slot in shards.into_iter().flat_map(Shard::slots) {
+                if let Some(index) = slot
+                    .index()
+                    .checked_sub(self.first_slot.into())
+                    .filter(|it| *it < self.slots.len())
+                {
+                    self.caching.sweep.add(index);
+                }
+            }
+            self.caching.swept = 0;
+        }
+        self.caching.is_sweeping()
+    }
+
+    /// Removes the invalidated entries of one segment, and returns the units used.
+    pub(crate) fn sweep_invalidated(&mut self) -> usize {
+        let Some(place) = self.caching.sweep.next(&[]) else { return 0 };
+        let (mut next, mut used) = (None, 1);
+        if self.shards.is_own(place.0) && !self.is_pinned(place.0) {
+            (next, used) = self.visit_segment(place, |store, found| {
+                if store.caching.is_invalidated(store.entry(found)) {
+                    store.take_found(found, Removal::Invalidated);
+                    store.caching.swept += 1;
+                }
+            });
+        }
+        self.caching.sweep.advance(place.0, next);
+        // More may have been invalidated behind the sweep.
+        self.caching.may_need_sweep |= !self.caching.is_sweeping() && self.caching.swept > 0;
+        used
+    }
+}

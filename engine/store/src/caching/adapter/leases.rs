@@ -1,0 +1,252 @@
+//! This module takes, fills and ends leases.
+
+use std::sync::Arc;
+
+use ringlane_base::{Due, Millis, Shard};
+
+use crate::caching::leases::{Holder, Lease, State};
+use crate::caching::rule::{Rule, holds};
+use crate::caching::state::Event;
+use crate::metadata::{Annotations, Intent, Marks, Stamp};
+use crate::store::Store;
+use crate::table::trailer::Trailer;
+use crate::{Expiry, Key, NewValue, OutOfMemory, Removal, TypeName};
+
+/// For this long after an origin has failed to load a key, reads get the same error.
+const FAILURE_MS: u64 = 1000;
+
+/// What a reader asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseTerms {
+    pub holder: Holder,
+    pub lease_ms: u64,
+    /// A value with no more time to live than this is stale.
+    pub stale_ms: u64,
+    /// The reader takes no lease, because its time is up.
+    pub only_looks: bool,
+}
+
+/// What a reader finds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The key has a fresh value, or one that is not a string.
+    Hit,
+    /// The value is stale. The reader that is to refresh it gets a token.
+    Stale(Option<Stamp>),
+    /// There is no value, and the reader is to compute it.
+    Miss(Stamp),
+    /// There is no value, and another reader has a lease until this time of the steady clock.
+    Busy(Millis),
+    /// It is known that no value exists.
+    Absent,
+    /// The origin has just failed for this reason.
+    Failed(Arc<str>),
+}
+
+/// How a lease ends without a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseEnd {
+    GivenUp,
+    /// No value exists, and readers are told so for this many milliseconds.
+    Absent(u64),
+    Failed(Arc<str>),
+}
+
+impl Store {
+    /// Looks up a key, and takes its lease if its value is missing or stale. This counts no hit or miss.
+    pub fn lease(&mut self, key: &Key<'_>, terms: LeaseTerms) -> Lookup {
+        let entry = self.find_live(key).map(|found| self.entry(found));
+        if entry.is_some_and(|it| {
+            it.header().type_name() != TypeName::String || !self.is_stale(it, terms.stale_ms)
+        }) {
+            return Lookup::Hit;
+        }
+        let is_stale = entry.is_some();
+        if holds(Rule::OutboxBeforeOrigin)
+            && self.is_primary_of(Shard::of(key.slot))
+            && let Some(lookup) = self.look_into_outbox(key, is_stale)
+        {
+            return lookup;
+        }
+        let pending = match self.valid_lease(key).map(|lease| (&lease.state, lease.end)) {
+            Some((State::Held(_), end)) => Lookup::Busy(end),
+            Some((State::Absent, _)) => Lookup::Absent,
+            Some((State::Failed(reason), _)) if terms.holder == Holder::Origin => {
+                Lookup::Failed(Arc::clone(reason))
+            }
+            _ if terms.only_looks => Lookup::Busy(self.now.steady),
+            _ if is_stale => return Lookup::Stale(Some(self.begin_lease(key, terms))),
+            _ => return Lookup::Miss(self.begin_lease(key, terms)),
+        };
+        if is_stale { Lookup::Stale(None) } else { pending }
+    }
+
+    fn begin_lease(&mut self, key: &Key<'_>, terms: LeaseTerms) -> Stamp {
+        let (token, suspect_until) = (self.next_stamp(key.slot), self.suspect_until(key, false));
+        let (state, end) = (State::Held(terms.holder), self.now.steady.plus(terms.lease_ms));
+        self.caching.leases.insert(Lease { key: (*key).into(), token, state, end, suspect_until });
+        let is_load = terms.holder == Holder::Origin;
+        if let Some((class, _)) = self.classes().find(key.bytes) {
+            let counts = &mut self.caching.counts[class];
+            *(if is_load { &mut counts.loads } else { &mut counts.leases }) += 1;
+        }
+        self.caching.events.extend(is_load.then(|| Event::Load { key: (*key).into(), token }));
+        token
+    }
+
+    fn valid_lease(&self, key: &Key<'_>) -> Option<&Lease> {
+        let leases = &self.caching.leases;
+        let lease =
+            leases.get(key).filter(|it| it.end > self.now.steady && !leases.is_below_floor(it))?;
+        let is_invalidated = self.classes().find(key.bytes).is_some_and(|(_, class)| {
+            leases.is_invalidated_since(class.tag(), lease.token)
+                || class
+                    .tags_of(key.bytes)
+                    .any(|tag| leases.is_invalidated_since(&tag, lease.token))
+        });
+        (!is_invalidated).then_some(lease)
+    }
+
+    /// Takes the key's lease out of the table if it is valid and has this token.
+    fn take_lease(&mut self, key: &Key<'_>, token: Stamp) -> Option<Lease> {
+        self.valid_lease(key)
+            .filter(|it| it.token == token && matches!(it.state, State::Held(_)))?;
+        self.caching.leases.remove(token)
+    }
+
+    /// Stores the value that was computed under a lease, unless the lease is void. Returns whether it was stored.
+    ///
+    /// # Errors
+    /// `OutOfMemory`: the lease has ended as a failure.
+    pub fn fill(
+        &mut self,
+        key: &Key<'_>,
+        token: Stamp,
+        (value, expiry): (NewValue<'_>, Expiry),
+        annotations: Annotations<'_>,
+    ) -> Result<bool, OutOfMemory> {
+        let is_invalidated = |tag: &&[u8]| self.caching.leases.is_invalidated_since(tag, token);
+        let is_outdated =
+            annotations.tags.iter().any(is_invalidated) && holds(Rule::RecentTagsRefuseFill);
+        let Some(lease) = self.take_lease(key, token).filter(|_| !is_outdated) else {
+            self.caching.events.push_back(Event::LeaseEnded((*key).into()));
+            return Ok(false);
+        };
+        let stored = self.set_with(key, value, expiry, Intent::Annotated(annotations));
+        if stored.is_err() {
+            let state = State::Failed("there is no memory for the value".into());
+            self.caching.leases.insert(Lease {
+                state,
+                end: self.now.steady.plus(FAILURE_MS),
+                ..lease
+            });
+        }
+        if !self.exists(key) {
+            self.caching.events.push_back(Event::LeaseEnded((*key).into()));
+        }
+        stored.map(|()| true)
+    }
+
+    /// Ends a lease without a value. Returns false if it was void.
+    pub fn end_lease(&mut self, key: &Key<'_>, token: Stamp, how: LeaseEnd) -> bool {
+        self.caching.events.push_back(Event::LeaseEnded((*key).into()));
+        let Some(lease) = self.take_lease(key, token) else { return false };
+        let (state, ms) = match how {
+            LeaseEnd::GivenUp => return true,
+            LeaseEnd::Absent(ms) => {
+                self.remove(key, Removal::Invalidated);
+                (State::Absent, ms.max(1))
+            }
+            LeaseEnd::Failed(reason) => {
+                self.prolong_stale(key);
+                (State::Failed(reason), FAILURE_MS)
+            }
+        };
+        self.caching.leases.insert(Lease { state, end: self.now.steady.plus(ms), ..lease });
+        true
+    }
+
+    /// Keeps a stale value until it is as old as its class's `stale-on-error`.
+    fn prolong_stale(&mut self, key: &Key<'_>) {
+        let Some(found) = self.find_live(key) else { return };
+        let entry = self.entry(found);
+        let (Some((_, class)), Some(stamp), Some(expiry)) =
+            (self.classes().find(key.bytes), entry.stamp(), entry.expiry())
+        else {
+            return;
+        };
+        let left_ms = class.stale_on_error_ms.saturating_sub(self.now.wall.since(stamp.time()));
+        if left_ms > expiry.left_ms(self.now) {
+            let mut trailer = entry.trailer();
+            trailer.attributes.marks.insert(Marks::STALE);
+            self.replace_metadata(key, found, Some(Due::after(left_ms, self.now)), &trailer);
+        }
+    }
+
+    /// Voids the lease of a key that a command has written or deleted.
+    pub(super) fn void_lease(&mut self, key: &Key<'_>) {
+        if self.caching.leases.get(key).is_some() {
+            self.void_lease_as(key, self.exists(key));
+        }
+    }
+
+    /// Voids a key's lease. `is_filled` means that the holder itself may have ended it, with a plain SET.
+    pub(super) fn void_lease_as(&mut self, key: &Key<'_>, is_filled: bool) {
+        let suspect_until = self.suspect_until(key, !is_filled);
+        let leases = &mut self.caching.leases;
+        let Some(lease) = leases.get(key).map(|it| it.token).and_then(|token| leases.remove(token))
+        else {
+            return;
+        };
+        if !is_filled && matches!(lease.state, State::Held(_)) {
+            self.caching.events.push_back(Event::LeaseEnded(lease.key.clone()));
+        }
+        if suspect_until > self.now.steady {
+            leases.insert(Lease {
+                state: State::Ended,
+                end: suspect_until,
+                suspect_until,
+                ..lease
+            });
+        }
+    }
+
+    /// Until when a plain SET of this key may come from the holder of a void lease. `is_void` voids the current one.
+    fn suspect_until(&self, key: &Key<'_>, is_void: bool) -> Millis {
+        let Some(lease) = self.caching.leases.get(key) else { return Millis(0) };
+        let is_suspect = lease.state == State::Held(Holder::PlainClient)
+            && (is_void || self.valid_lease(key).is_none());
+        if is_suspect { lease.end.max(lease.suspect_until) } else { lease.suspect_until }
+    }
+
+    /// A plain SET names no token. If it may come from the holder of a void lease, its value expires when that lease would.
+    pub(super) fn cap_if_suspect(
+        &self,
+        key: &Key<'_>,
+        expiry: Option<Due>,
+        trailer: &mut Trailer,
+    ) -> Option<Due> {
+        let Some(lease) = self.caching.leases.get(key) else { return expiry };
+        let is_invalidated = |record| {
+            self.caching.leases.is_invalidated_since(self.caching.tags.name(record), lease.token)
+        };
+        let left_ms = self
+            .suspect_until(key, trailer.records.iter().copied().any(is_invalidated))
+            .since(self.now.steady);
+        if left_ms == 0 {
+            return expiry;
+        }
+        trailer.attributes.sliding_ms = None;
+        expiry.filter(|at| at.left_ms(self.now) <= left_ms).or(Some(Due::after(left_ms, self.now)))
+    }
+
+    pub fn lease_count(&self) -> usize {
+        self.caching.leases.len()
+    }
+
+    /// Counts a miss of a command that waits, or that hides a stale value.
+    pub fn count_miss(&mut self, key: &Key<'_>) {
+        self.note_miss(key);
+        self.looked_up(key, false);
+    }
+}

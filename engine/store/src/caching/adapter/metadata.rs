@@ -1,0 +1,165 @@
+//! This module reads, replaces and replicates the metadata of a key, and keeps the store's clock.
+
+use std::sync::Arc;
+
+use ringlane_base::{Due, Millis, Shard, Slot};
+
+use crate::caching::rule::{Rule, holds};
+use crate::metadata::{Attributes, Marks, Metadata, Stamp, split_tags};
+use crate::store::{Store, Written};
+use crate::table::entry::Entry;
+use crate::table::found::Found;
+use crate::table::trailer::Trailer;
+use crate::{Detail, Effect, Exported, Key, Name};
+
+impl Store {
+    /// Sets whether every write gets a stamp. Otherwise only keys that have one renew it.
+    pub fn set_keeps_updated(&mut self, keeps: bool) {
+        self.caching.policy.keeps_updated = keeps;
+    }
+
+    pub fn keeps_updated(&self) -> bool {
+        self.caching.policy.keeps_updated
+    }
+
+    /// Sets whether replicas may use node protocol 2, which has no metadata but the time of the last write. Commands must
+    /// not add any other while they do.
+    pub fn set_legacy(&mut self, is_legacy: bool) {
+        self.caching.policy.is_legacy = is_legacy;
+    }
+
+    #[inline]
+    pub fn is_legacy(&self) -> bool {
+        self.caching.policy.is_legacy
+    }
+
+    pub fn set_node_name(&mut self, name: &str) {
+        self.caching.policy.node_name = Some(name.into());
+    }
+
+    pub fn node_name(&self) -> Option<&str> {
+        self.caching.policy.node_name.as_deref()
+    }
+
+    pub fn set_epochs(&mut self, epoch_of: impl Fn(Shard) -> u64) {
+        self.caching.policy.epochs =
+            Some(Shard::all().map(|shard| epoch_of(shard) as u8).collect::<Arc<[u8]>>());
+    }
+
+    /// The greatest stamp that the store has issued or seen.
+    #[inline]
+    pub fn clock(&self) -> Stamp {
+        self.caching.policy.clock
+    }
+
+    /// Makes all later stamps greater than this one.
+    #[inline]
+    pub fn raise_clock(&mut self, stamp: Stamp) {
+        self.caching.policy.clock = self.caching.policy.clock.max(stamp);
+    }
+
+    pub fn next_stamp(&mut self, slot: Slot) -> Stamp {
+        self.caching.next_stamp(slot, self.now.wall)
+    }
+
+    /// The key's stamp, if it has one; None if there is no such key.
+    pub fn stamp(&mut self, key: &Key<'_>) -> Option<Option<Stamp>> {
+        self.find_live(key).map(|found| self.entry(found).stamp())
+    }
+
+    /// When the key was last written, if it has a stamp; None if there is no such key.
+    pub fn updated(&mut self, key: &Key<'_>) -> Option<Option<Millis>> {
+        self.stamp(key).map(|stamp| stamp.map(Stamp::time))
+    }
+
+    pub fn metadata(&mut self, key: &Key<'_>) -> Option<Metadata> {
+        self.find_live(key).map(|found| self.metadata_of(self.entry(found)))
+    }
+
+    fn metadata_of(&self, entry: Entry<'_>) -> Metadata {
+        let mut tags = Vec::new();
+        for record in entry.extras().records() {
+            tags.extend(self.caching.tags.name(record));
+            tags.push(b',');
+        }
+        tags.pop();
+        Metadata { stamp: entry.stamp(), attributes: entry.extras().attributes(), tags }
+    }
+
+    pub(crate) fn exported(&self, found: Found) -> Exported {
+        let entry = self.entry(found);
+        let metadata = entry.header().has_trailer().then(|| Box::new(self.metadata_of(entry)));
+        Exported { value: entry.value().to_owned(), expiry: entry.expiry(), metadata }
+    }
+
+    /// Makes a trailer of metadata from another store. `tags` is as in `Metadata`.
+    pub(crate) fn trailer_of(
+        &mut self,
+        slot: Slot,
+        stamp: Option<Stamp>,
+        attributes: Attributes,
+        tags: &[u8],
+    ) -> Trailer {
+        self.raise_clock(stamp.filter(|_| holds(Rule::StampsRaiseClock)).unwrap_or_default());
+        let caching = &mut self.caching;
+        caching.tags.free_unused(2 * split_tags(tags).count());
+        caching.has_had_sliding |= attributes.sliding_ms.is_some();
+        caching.has_had_classes |= attributes.marks.contains(Marks::KEPT);
+        let records = split_tags(tags)
+            .map(|name| caching.tags.resolve(name, Shard::of(slot), &caching.policy.classes));
+        Trailer { stamp, attributes, records: records.collect() }
+    }
+
+    /// Gives an entry this expiry and trailer. This evicts nothing and records no effect.
+    pub(crate) fn rewrite(
+        &mut self,
+        key: &Key<'_>,
+        found: Found,
+        expiry: Option<Due>,
+        trailer: &Trailer,
+    ) {
+        let entry = self.entry(found);
+        let before = entry.expiry();
+        if before == expiry && entry.trailer() == *trailer {
+            return;
+        }
+        self.reshape(found, expiry, trailer);
+        if let Some(at) = expiry.filter(|at| !before.is_some_and(|before| before.precedes(*at))) {
+            self.schedule(key, at);
+        }
+    }
+
+    /// Returns the effect that gives a replica the metadata of an entry. `tags` is a buffer for it.
+    pub(crate) fn metadata_effect<'a>(
+        &self,
+        key: Name<'a>,
+        entry: Entry<'_>,
+        tags: &'a mut Vec<u8>,
+    ) -> Effect<'a> {
+        if self.is_legacy() {
+            return Effect::Updated { key, at: entry.stamp().map(Stamp::time) };
+        }
+        let Metadata { stamp, attributes, tags: names } = self.metadata_of(entry);
+        *tags = names;
+        Effect::Metadata { key, expiry: entry.expiry(), stamp, attributes, tags }
+    }
+
+    pub(crate) fn record_metadata(&mut self, key: &Key<'_>, found: Found) {
+        self.caching.is_metadata_new = false;
+        if self.log.detail() == Detail::Changes {
+            let mut tags = Vec::new();
+            let effect = self.metadata_effect((*key).into(), self.entry(found), &mut tags);
+            self.log.record(&effect);
+        }
+    }
+
+    /// Records the metadata of a key that has been changed in place, if that has changed too.
+    #[inline]
+    pub(crate) fn record_new_metadata(&mut self, key: &Key<'_>, written: Written) {
+        if self.caching.is_metadata_new
+            && let Some(found) = self.place_of(key, written)
+        {
+            self.record_metadata(key, found);
+        }
+    }
+}

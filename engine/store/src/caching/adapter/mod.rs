@@ -1,0 +1,21 @@
+//! This module holds the methods of `Store` that connect the parts of `caching` to its entries.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `metadata.rs` | reading, replacing and replicating the metadata of a key |
+//! | `writes.rs` | the expiry and the metadata that a write gives a key |
+//! | `changes.rs` | what reads, writes, flushes and new roles do to leases, copies and counters |
+//! | `classes.rs` | new classes, their shares and their numbers |
+//! | `invalidation.rs` | invalidation, and the removal of invalidated entries |
+//! | `leases.rs` | taking, filling and ending leases |
+//! | `outbox.rs` | writes that wait for an origin |
+//! | `copies.rs` | lending hot copies |
+
+mod changes;
+mod classes;
+mod copies;
+pub mod invalidation;
+pub mod leases;
+mod metadata;
+mod outbox;
+mod writes;

@@ -1,0 +1,161 @@
+//! This module holds the leases of a store. A lease is the right to compute a missing or stale value. Leases are not keys
+//! and are not replicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlane_base::{Database, Millis, SHARD_COUNT, Shard};
+
+use crate::metadata::Stamp;
+use crate::types::member_hash;
+use crate::value::{Key, OwnedKey};
+
+/// Beyond either limit, the oldest lease is dropped.
+pub const LEASES_MAX: usize = 65_536;
+const KEY_BYTES_MAX: usize = 16 << 20;
+/// The size of the table of recent invalidations. A collision costs one more computation of a value.
+const RECENT_TAGS: usize = 16_384;
+
+/// Who computes the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// A client that knows the token.
+    Token,
+    /// A client that has sent a plain GET, and will send a plain SET.
+    PlainClient,
+    Origin,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum State {
+    Held(Holder),
+    /// The holder has found that no value exists.
+    Absent,
+    /// The origin has failed for this reason.
+    Failed(Arc<str>),
+    /// The lease has ended, and only `Lease::suspect_until` matters.
+    Ended,
+}
+
+#[derive(Debug)]
+pub struct Lease {
+    pub key: OwnedKey,
+    pub token: Stamp,
+    pub state: State,
+    /// Times are on the steady clock.
+    pub end: Millis,
+    /// Until then, a plain SET may come from the holder of a lease that was voided.
+    pub suspect_until: Millis,
+}
+
+#[derive(Default)]
+pub struct Leases {
+    by_token: BTreeMap<Stamp, Lease>,
+    /// Keys with the same hash share a place.
+    by_key: BTreeMap<(u64, Database), Stamp>,
+    by_end: BTreeSet<(Millis, Stamp)>,
+    key_bytes: usize,
+    /// When a tag with this hash was last invalidated. This and the next table exist only while there are leases.
+    recent_tags: Vec<Stamp>,
+    /// In each shard, the leases up to this token are void.
+    floors: Vec<Stamp>,
+}
+
+impl Leases {
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.by_token.len()
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.by_token.is_empty()
+    }
+
+    /// The key's lease, even if it has run out or is void.
+    pub fn get(&self, key: &Key<'_>) -> Option<&Lease> {
+        self.by_token
+            .get(self.by_key.get(&(key.hash.0, key.database))?)
+            .filter(|lease| *lease.key.bytes == *key.bytes)
+    }
+
+    /// The first lease that is newer than this token.
+    pub fn after(&self, token: Stamp) -> Option<&Lease> {
+        self.by_token.range(Stamp(token.0 + 1)..).next().map(|(_, lease)| lease)
+    }
+
+    /// Adds a lease in place of the key's previous one.
+    pub fn insert(&mut self, lease: Lease) {
+        let place = (lease.key.hash.0, lease.key.database);
+        if let Some(previous) = self.by_key.get(&place) {
+            self.remove(*previous);
+        }
+        while (self.len() >= LEASES_MAX || self.key_bytes + lease.key.bytes.len() > KEY_BYTES_MAX)
+            && let Some((oldest, _)) = self.by_token.first_key_value()
+        {
+            self.remove(*oldest);
+        }
+        self.key_bytes += lease.key.bytes.len();
+        self.by_key.insert(place, lease.token);
+        self.by_end.insert((lease.end, lease.token));
+        self.by_token.insert(lease.token, lease);
+    }
+
+    pub fn remove(&mut self, token: Stamp) -> Option<Lease> {
+        let lease = self.by_token.remove(&token)?;
+        self.by_key.remove(&(lease.key.hash.0, lease.key.database));
+        self.by_end.remove(&(lease.end, token));
+        self.key_bytes -= lease.key.bytes.len();
+        Some(lease)
+    }
+
+    pub fn has_run_out(&self, now: Millis) -> bool {
+        self.by_end.first().is_some_and(|(end, _)| *end <= now)
+    }
+
+    /// Drops up to `most` leases that have run out, and returns their number.
+    pub fn drop_run_out(&mut self, now: Millis, most: usize) -> usize {
+        let mut count = 0;
+        while count < most
+            && self.has_run_out(now)
+            && let Some((_, token)) = self.by_end.pop_first()
+        {
+            self.remove(token);
+            count += 1;
+        }
+        if self.is_empty() {
+            (self.recent_tags, self.floors) = Default::default();
+        }
+        count
+    }
+
+    /// Notes that a tag is invalidated. `clock` is at least as great as every token so far.
+    pub fn note_invalidated(&mut self, tag: &[u8], clock: Stamp) {
+        if !self.is_empty() {
+            self.recent_tags.resize(RECENT_TAGS, Stamp(0));
+            self.recent_tags[member_hash(tag) as usize % RECENT_TAGS] = clock;
+        }
+    }
+
+    /// Whether the tag may have been invalidated since this token was issued.
+    pub fn is_invalidated_since(&self, tag: &[u8], token: Stamp) -> bool {
+        self.recent_tags.get(member_hash(tag) as usize % RECENT_TAGS).is_some_and(|at| *at >= token)
+    }
+
+    /// Voids the leases of one shard, or of all.
+    pub fn void_all(&mut self, shard: Option<Shard>, clock: Stamp) {
+        if !self.is_empty() {
+            self.floors.resize(SHARD_COUNT, Stamp(0));
+            match shard {
+                Some(shard) => self.floors[shard.index()] = clock,
+                None => self.floors.fill(clock),
+            }
+        }
+    }
+
+    pub fn is_below_floor(&self, lease: &Lease) -> bool {
+        self.floors
+            .get(Shard::of(lease.key.slot).index())
+            .is_some_and(|floor| *floor >= lease.token)
+    }
+}

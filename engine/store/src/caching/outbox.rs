@@ -1,0 +1,85 @@
+//! This module defines the outbox of a slot, which is a hash of the writes that an origin has not taken yet. The name of
+//! a field is the written key.
+//!
+//! ```text
+//! value of a field: | format version 1 | stamp 8 | length of the class's prefix 2 | origin | value, unless deleted |
+//! ```
+
+use std::sync::LazyLock;
+
+use ringlane_base::wire::{Malformed, Reader, Wire};
+use ringlane_base::{SLOT_COUNT, Slot};
+
+use super::classes::OUTBOX_PREFIX;
+use crate::metadata::Stamp;
+
+const FORMAT_VERSION: u8 = 1;
+
+/// For each slot, the smallest number whose decimal digits hash to it.
+static HASH_TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+    let (mut tags, mut missing, mut number) = (vec![u32::MAX; SLOT_COUNT], SLOT_COUNT, 0);
+    while missing > 0 {
+        let tag = &mut tags[Slot::of(itoa::Buffer::new().format(number).as_bytes()).index()];
+        missing -= usize::from(*tag == u32::MAX);
+        *tag = number.min(*tag);
+        number += 1;
+    }
+    tags
+});
+
+/// The key of a slot's outbox. The first call takes about a millisecond.
+pub fn outbox_name(slot: Slot) -> Vec<u8> {
+    [OUTBOX_PREFIX, b"{", itoa::Buffer::new().format(HASH_TAGS[slot.index()]).as_bytes(), b"}"]
+        .concat()
+}
+
+/// A write in an outbox. It can be delivered even if its class has changed since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Undelivered<'a> {
+    pub stamp: Stamp,
+    pub prefix_bytes: u16,
+    pub origin: &'a str,
+    /// None for a deletion.
+    pub value: Option<&'a [u8]>,
+}
+
+impl<'a> Wire<'a> for Undelivered<'a> {
+    fn write(&self, out: &mut Vec<u8>) {
+        ((FORMAT_VERSION, self.stamp), (self.prefix_bytes, (self.origin.as_bytes(), self.value)))
+            .write(out);
+    }
+
+    fn read(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+        match u8::read(from)? {
+            FORMAT_VERSION => {}
+            other => return Err(Malformed::OtherFormatVersion(other)),
+        }
+        let (stamp, prefix_bytes) = Wire::read(from)?;
+        let origin = str::from_utf8(Wire::read(from)?).map_err(|_| Malformed::Meaningless)?;
+        Ok(Self { stamp, prefix_bytes, origin, value: Wire::read(from)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlane_base::wire::{bytes_of, read_whole};
+
+    use super::*;
+
+    #[test]
+    fn each_outbox_is_in_its_slot() {
+        for slot in (0..).map_while(Slot::new) {
+            assert_eq!(Slot::of(&outbox_name(slot)), slot);
+        }
+        assert_eq!(outbox_name(Slot::of(b"7")), b"ringlane:outbox:{7}");
+    }
+
+    #[test]
+    fn format_version_1_opens() {
+        let bytes = b"\x01\x09\0\0\0\0\0\0\0\x05\0\x02db\x01\x01v";
+        let write =
+            Undelivered { stamp: Stamp(9), prefix_bytes: 5, origin: "db", value: Some(b"v") };
+        assert_eq!(read_whole(bytes), Ok(write));
+        assert_eq!(bytes_of(&write), bytes);
+    }
+}

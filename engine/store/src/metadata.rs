@@ -1,0 +1,157 @@
+//! This module defines what a key may have besides its value and expiry: a stamp, attributes and tags.
+
+use std::fmt;
+
+use bitflags::bitflags;
+use ringlane_base::wire::{Malformed, Reader, Wire, fields};
+use ringlane_base::{Millis, number};
+
+/// The most tags that clients may give one key.
+pub const TAGS_MAX: usize = 1024;
+/// The most tags of an entry, which also has those of its class.
+pub(crate) const ENTRY_TAGS_MAX: usize = TAGS_MAX + 64;
+pub const TAG_BYTES_MAX: usize = 256;
+/// The tag of a class is this prefix and the name of the class.
+pub const CLASS_TAG_PREFIX: &str = "class:";
+
+/// Whether these bytes may be the name of a tag.
+pub fn is_valid_tag(name: &[u8]) -> bool {
+    (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.iter().any(|byte| b" ,".contains(byte))
+}
+
+/// A reading of a store's hybrid clock. It serves as a version, a time of the last write, and a token.
+///
+/// ```text
+/// | 0 | wall clock in milliseconds 42 | counter 13 | epoch of the shard, modulo 16: 4 | region 4 |
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Stamp(pub u64);
+
+const TIME_SHIFT: u32 = 21;
+const COUNTER_SHIFT: u32 = 8;
+const EPOCH_SHIFT: u32 = 4;
+const STAMP_MAX: u64 = i64::MAX as u64;
+
+impl Stamp {
+    /// The first stamp of this millisecond.
+    pub fn at(wall: Millis) -> Self {
+        Self(wall.0.min(STAMP_MAX >> TIME_SHIFT) << TIME_SHIFT)
+    }
+
+    /// Reads a decimal number.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        u64::try_from(number::parse_integer(text)?).ok().map(Self)
+    }
+
+    pub fn time(self) -> Millis {
+        Millis(self.0 >> TIME_SHIFT)
+    }
+
+    /// Returns a greater stamp that is no older than the wall clock.
+    pub(crate) fn next(self, wall: Millis, epoch: u8) -> Self {
+        let count = ((self.0 >> COUNTER_SHIFT) + 1).min(STAMP_MAX >> COUNTER_SHIFT);
+        Self((count << COUNTER_SHIFT).max(Self::at(wall).0) | u64::from(epoch & 15) << EPOCH_SHIFT)
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+bitflags! {
+    /// The two lowest bits belong to the layout of an entry, and the three highest are free.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Marks: u8 {
+        /// The key is never evicted.
+        const KEPT = 1 << 2;
+        /// The key belongs to no class, whatever its prefix is.
+        const UNCLASSED = 1 << 3;
+        /// The value is stale, and its expiry has been extended because its origin has failed.
+        const STALE = 1 << 4;
+        /// The key is a lock or an outbox.
+        const INTERNAL = Self::KEPT.bits() | Self::UNCLASSED.bits();
+    }
+}
+
+impl Wire<'_> for Marks {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.bits().write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Self::from_bits(u8::read(from)?).ok_or(Malformed::Meaningless)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    pub marks: Marks,
+    /// When the key got its first stamp. It is left out while that is the time of its current stamp.
+    pub created: Option<Millis>,
+    /// A read extends the expiry to at least this many milliseconds.
+    pub sliding_ms: Option<u32>,
+}
+
+fields! {
+    Stamp { 0 }
+    Attributes { marks, created, sliding_ms }
+}
+
+/// The metadata of a key, in a form that is valid in any store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Metadata {
+    pub stamp: Option<Stamp>,
+    pub attributes: Attributes,
+    /// The names of the tags, separated by commas. The tag of the class comes first.
+    pub tags: Vec<u8>,
+}
+
+impl Metadata {
+    pub fn class(&self) -> Option<&[u8]> {
+        split_tags(&self.tags).next()?.strip_prefix(CLASS_TAG_PREFIX.as_bytes())
+    }
+
+    /// The tags other than that of the class.
+    pub fn tags(&self) -> impl Iterator<Item = &[u8]> {
+        split_tags(&self.tags).skip(usize::from(self.class().is_some()))
+    }
+
+    pub fn created(&self) -> Option<Millis> {
+        self.attributes.created.or(self.stamp.map(Stamp::time))
+    }
+}
+
+pub(crate) fn split_tags(tags: &[u8]) -> impl Iterator<Item = &[u8]> {
+    tags.split(|byte| *byte == b',').filter(|name| !name.is_empty()).take(ENTRY_TAGS_MAX)
+}
+
+/// The metadata that a client asks for with a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Annotations<'a> {
+    /// Valid names, none of which is the tag of a class.
+    pub tags: &'a [&'a [u8]],
+    pub sliding_ms: Option<u32>,
+    pub is_versioned: bool,
+}
+
+/// Where the metadata of a written key comes from.
+#[derive(Clone, Copy, Debug)]
+pub enum Intent<'a> {
+    /// It follows from these annotations, the key's class and what the key had.
+    Annotated(Annotations<'a>),
+    /// The key is a lock with this token.
+    Lock(Stamp),
+    /// The key is the state of a rate limit.
+    RateLimit,
+    /// The key gets exactly this metadata.
+    Exact(Option<&'a Metadata>),
+    /// The key is renamed or copied from one with this metadata.
+    Carried(Option<&'a Metadata>),
+}
+
+impl Intent<'_> {
+    pub(crate) const PLAIN: Self =
+        Self::Annotated(Annotations { tags: &[], sliding_ms: None, is_versioned: false });
+}

@@ -1,0 +1,131 @@
+//! This module implements CLASS.
+
+use ringlane_command::caching::no_such_class;
+use ringlane_command::{Args, CommandError, Reply};
+use ringlane_settings::{OriginKind, OriginSettings};
+use ringlane_store::{Class, WriteMode};
+
+use crate::caching::adapter::classes;
+use crate::caching::class_changes::{Change, refusal};
+use crate::execute::served::{Served, Step, Subcommand, done, session};
+use crate::io::reply::RespReply;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::ask::{Answers, Question, reports};
+use crate::metrics::report::{self, CLASS_FIELDS};
+
+pub const SUBCOMMANDS: &[Subcommand] = &[
+    ("del", |state, id, args| Ok(change(state, id, Change::Delete(args[2].to_vec())))),
+    ("list", list),
+    ("origins", origins),
+    ("set", set),
+    ("stats", stats),
+];
+
+/// `CLASS SET name prefix [option value ...]`
+fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
+    let words: Result<Vec<&str>, _> =
+        args.from(2).iter().map(|word| str::from_utf8(word)).collect();
+    let words =
+        words.map_err(|_| refusal("the name, prefix and options of a class must be UTF-8"))?;
+    let class = Class::parse(&words).map_err(|reason| refusal(&reason))?;
+    if let Some(name) = &class.origin {
+        check_origin(&state.settings.start().origins, name, class.write)?;
+    }
+    Ok(change(state, id, Change::Set(Box::new(class))))
+}
+
+fn check_origin(
+    origins: &[OriginSettings],
+    name: &str,
+    write: WriteMode,
+) -> Result<(), CommandError> {
+    match origins.iter().find(|it| it.name == name).map(|it| &it.kind) {
+        None => Err(refusal(&format!(
+            "no such origin '{name}': origins are defined in the settings file"
+        ))),
+        Some(OriginKind::Postgres { store: None, .. }) if write != WriteMode::No => {
+            Err(refusal(&format!(
+                "the origin {name} has no store statement, which the class option write needs"
+            )))
+        }
+        Some(_) => Ok(()),
+    }
+}
+
+fn change(state: &mut LaneState, id: ConnectionId, change: Change) -> Step {
+    let (protocol, to) = (session(state, id).version, state.reserve(id, true));
+    classes::change(state, change, to, protocol);
+    Step::Done
+}
+
+fn list(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
+    let classes = state.store.classes().clone();
+    done(state, id, |reply| {
+        reply.array(classes.all().len());
+        for class in classes.all() {
+            let options = class.options();
+            reply.map(2 + options.len());
+            let options = options.iter().flat_map(|(name, value)| [*name, value]);
+            for word in ["name", class.name(), "prefix", class.prefix()].into_iter().chain(options)
+            {
+                reply.bulk(word.as_bytes());
+            }
+        }
+    })
+}
+
+/// `CLASS STATS [name]`
+fn stats(state: &mut LaneState, _: ConnectionId, args: Args<'_>) -> Served {
+    match args.from(2) {
+        [name] if state.store.classes().named(name).is_none() => Err(no_such_class(name)),
+        [] | [_] => Ok(Step::Ask(Question::Report { histograms: false }, finish_stats)),
+        _ => Err(CommandError::WrongArity("class|stats")),
+    }
+}
+
+fn finish_stats(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
+    let mut classes = report::classes(&reports(answers.by_lane));
+    classes.retain(|name, _| answers.args.get(2).is_none_or(|wanted| wanted == name.as_bytes()));
+    reply.map(classes.len());
+    for (name, numbers) in classes {
+        reply.bulk(name.as_bytes());
+        reply.map(numbers.len());
+        write_numbers(reply, CLASS_FIELDS.into_iter().zip(numbers));
+    }
+}
+
+fn origins(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
+    let shared = std::sync::Arc::clone(&state.shared);
+    done(state, id, |reply| {
+        reply.map(shared.origins.len());
+        for origin in &shared.origins {
+            let health = origin.health().clone();
+            let numbers = [
+                ("healthy", u64::from(!health.is_failing)),
+                ("calls", health.calls),
+                ("failures", health.failures),
+                ("refusals", health.refusals),
+                ("queued", origin.jobs().len() as u64),
+            ];
+            reply.bulk(origin.name.as_bytes());
+            reply.map(numbers.len() + 1);
+            write_numbers(reply, numbers);
+            reply.bulk(b"last_error");
+            match health.last_error {
+                Some(error) => reply.bulk(error.as_bytes()),
+                None => reply.null(),
+            }
+        }
+    })
+}
+
+fn write_numbers(
+    reply: &mut RespReply<'_>,
+    numbers: impl IntoIterator<Item = (&'static str, u64)>,
+) {
+    for (name, number) in numbers {
+        reply.bulk(name.as_bytes());
+        reply.integer(number as i64);
+    }
+}

@@ -1,0 +1,124 @@
+//! This file changes the classes for clients, and holds classes to their shares of memory and outboxes to their limit.
+
+use std::sync::{Arc, PoisonError};
+
+use ringlane_cluster_core::interface::Report;
+use ringlane_command::{Args, CommandError, table};
+use ringlane_resp::Version;
+use ringlane_store::{Class, ClassSet, ClassUses, WriteMode};
+
+use crate::caching::class_changes::{Change, Next, Pending, refusal};
+use crate::io::reply::RespReply;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::lane::state::LaneState;
+use crate::message::exec_options::ExecOptions;
+use crate::message::gather::{Recipient, Spread};
+
+/// Without `outbox-max`, outboxes may take this part of `maxmemory`, or this many bytes if there is none.
+const OUTBOX_PART: u64 = 8;
+const OUTBOX_BYTES: u64 = 256 << 20;
+
+/// Makes a change, and answers once it applies to all keys.
+pub fn change(state: &mut LaneState, change: Change, to: Recipient, protocol: Version) {
+    let deadline =
+        state.store.now().steady.plus(state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()));
+    state.caching.class_changes.pending.push(Pending::new(change, to, protocol, deadline));
+    state.caching.is_due = true;
+}
+
+pub(super) fn propose_changes(state: &mut LaneState) {
+    for mut pending in std::mem::take(&mut state.caching.class_changes.pending) {
+        let Some(cluster_state) = &state.shared.cluster_state else {
+            let result = state.settings.update_classes(|classes| pending.apply(classes));
+            finish(state, &pending, result.map_err(|reason| refusal(&reason)));
+            continue;
+        };
+        let based_on = state.caching.class_changes.version();
+        match pending.next(based_on, state.store.classes(), state.store.now().steady) {
+            Next::Wait => {}
+            Next::Propose(classes) => cluster_state
+                .report([Report::SetClasses { based_on, classes: Arc::from(classes.encode()) }]),
+            Next::Finish(result) => {
+                finish(state, &pending, result);
+                continue;
+            }
+        }
+        state.caching.class_changes.pending.push(pending);
+    }
+}
+
+fn finish(state: &mut LaneState, pending: &Pending, result: Result<(), CommandError>) {
+    let Pending { to, protocol, count, .. } = *pending;
+    if let Err(error) = result {
+        let mut reply = ReplyBuffer::default();
+        RespReply::new(&mut reply, protocol).error_line(&error);
+        state.stats.note_error(&error.text());
+        return state.fill(to, &reply, reply.whole());
+    }
+    let spec = table::find(b"class|wait").expect("it is in the table");
+    let words =
+        ["class".to_owned(), "wait".to_owned(), state.caching.class_changes.version().to_string()];
+    let args: Vec<Vec<u8>> =
+        words.into_iter().chain(count.map(|it| it.to_string())).map(String::into_bytes).collect();
+    let options = ExecOptions { version: protocol, ..ExecOptions::default() };
+    if state.is_spread {
+        return state.run_everywhere(Box::new(Spread { to, spec, options, args, since: None }));
+    }
+    let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    state.spread(to, spec, options, Args::new(&words, &[]), state.lanes_concerned(false));
+}
+
+/// Finds the classes that are over their shares on this node. The node's demands for memory name them to the primaries.
+pub(super) fn compare_shares(state: &mut LaneState) {
+    let classes = state.store.classes();
+    let over_share = match state.live.maxmemory.filter(|_| classes.uses(ClassUses::SHARES)) {
+        None => ClassSet(0),
+        Some(limit) => {
+            let mut lanes = state.shared.class_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+            let own = (0..classes.all().len())
+                .map(|class| state.store.class_bytes(class) as u64)
+                .collect();
+            lanes[state.lane.index()] = (classes.clone(), own);
+            let current: Vec<_> = lanes.iter().filter(|it| it.0 == *classes).collect();
+            classes.select(|index, class| {
+                class.share_percent > 0
+                    && current.iter().map(|it| it.1[index]).sum::<u64>()
+                        > limit / 100 * u64::from(class.share_percent)
+            })
+        }
+    };
+    if state.caching.shares.set_own(over_share) {
+        state
+            .shared
+            .ledger
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .set_over_share(over_share);
+        state.pacer.note_news();
+    }
+    apply_limits(state);
+}
+
+/// Tells the store which classes to evict first, and in which to refuse writes.
+pub(super) fn apply_limits(state: &mut LaneState) {
+    let (classes, shared, live) = (state.store.classes(), &state.shared, &state.live);
+    if !classes.uses(ClassUses::SHARES | ClassUses::ORIGIN_WRITES) {
+        return;
+    }
+    let over_share =
+        state.caching.shares.over(classes, state.pacer.over_share(), state.store.now().steady);
+    let is_over = |index, class: &Class| class.share_percent > 0 && over_share.has(index);
+    let outbox_bytes =
+        live.outbox_bytes_max.or(live.maxmemory.map(|it| it / OUTBOX_PART)).unwrap_or(OUTBOX_BYTES);
+    let bytes_max = outbox_bytes as usize / shared.lanes() / shared.origins.len().max(1);
+    let has_full_outbox = |class: &Class| {
+        class.write != WriteMode::No
+            && class.origin.as_ref().is_some_and(|name| {
+                state.caching.deliveries.bytes_for(shared.origin_position(name)) > bytes_max
+            })
+    };
+    let evicted = classes.select(|index, class| is_over(index, class) && !class.is_kept);
+    let full = classes
+        .select(|index, class| (is_over(index, class) && class.is_kept) || has_full_outbox(class));
+    state.store.set_class_limits(evicted, full);
+}

@@ -1,0 +1,142 @@
+//! This file drives the lane's jobs, waits until the replicas have their changes, and answers them.
+
+use std::sync::Arc;
+
+use ringlane_base::Shard;
+use ringlane_cluster_copies::{Kept, Level};
+use ringlane_cluster_core::Epoch;
+use ringlane_command::Reply;
+
+use crate::caching::jobs::{Progress, Running};
+use crate::io::reply::RespReply;
+use crate::lane::state::LaneState;
+use crate::nodes::outputs::Failure;
+use crate::nodes::work::Work;
+
+enum Status {
+    More,
+    WaitsHere,
+    WaitsForNodes,
+    Done,
+    Moved,
+}
+
+/// Does one step of the next job. Returns whether that job can go on at once.
+pub fn step(state: &mut LaneState) -> bool {
+    let Some(mut job) = state.caching.jobs.take() else { return false };
+    let (status, met, now) = (advance(state, &mut job), job.take_met(), state.store.now().steady);
+    if met.was_tracked || (met.shards > 0 && state.key_watchers.wants_all()) {
+        state.invalidate_all(None);
+    }
+    job.waits_since =
+        matches!(status, Status::WaitsForNodes).then(|| job.waits_since.unwrap_or(now));
+    let wait_ms_max = state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max());
+    match status {
+        Status::Done => answer(state, job, true),
+        Status::Moved if state.is_spread && job.parcel.requests[0].epoch != Epoch(0) => {
+            state.turn_away(job.from, Work::Request(job.parcel));
+        }
+        Status::Moved => answer(state, job, false),
+        Status::WaitsForNodes if job.waits_since.is_some_and(|it| now.since(it) >= wait_ms_max) => {
+            answer(state, job, false);
+        }
+        Status::More | Status::WaitsHere | Status::WaitsForNodes => {
+            state.caching.jobs.put_back(job);
+        }
+    }
+    // This may release slots, so the job must be back first.
+    state.hand_out_changes();
+    matches!(status, Status::More)
+}
+
+fn advance(state: &mut LaneState, job: &mut Running) -> Status {
+    if has_moved(state, job) {
+        return Status::Moved;
+    }
+    if job.acks.is_none() {
+        if job.classes_version().is_some() {
+            state.refresh_settings();
+        }
+        if !state.gate.is_open()
+            || job.classes_version() > Some(state.caching.class_changes.version())
+        {
+            return Status::WaitsForNodes;
+        }
+        state.store.begin_command();
+        match job.step(&mut state.store, &state.locks.held().to_set()) {
+            Progress::More => {
+                if let Some(nodes) = &mut state.nodes {
+                    nodes.log_changes(&mut state.store);
+                }
+                return Status::More;
+            }
+            Progress::Waits => return Status::WaitsHere,
+            Progress::Done => {}
+        }
+    }
+    await_replicas(state, job)
+}
+
+/// Whether the lane has other shards or epochs than when the job began.
+fn has_moved(state: &LaneState, job: &mut Running) -> bool {
+    if Arc::ptr_eq(&job.owners, &state.owners) {
+        return false;
+    }
+    let old = std::mem::replace(&mut job.owners, Arc::clone(&state.owners));
+    let epochs = state
+        .nodes
+        .as_ref()
+        .filter(|_| state.is_spread)
+        .map_or(Epoch(0), |nodes| nodes.own_epochs());
+    epochs != job.parcel.requests[0].epoch
+        || Shard::all().any(|it| {
+            (old.lane_of_shard(it) == state.lane) != (state.owners.lane_of_shard(it) == state.lane)
+        })
+}
+
+/// Waits in all shards, because a replica may still have a tagged key that this lane has dropped. In the layout `single`
+/// the request has no level, and its connection waits instead.
+fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
+    let level = job.parcel.requests[0].level;
+    let Some(replicas) = state
+        .nodes
+        .as_mut()
+        .filter(|_| level != Level::Async)
+        .and_then(|nodes| nodes.replicas_mut())
+    else {
+        return Status::Done;
+    };
+    if job.acks.is_none() {
+        let own = Shard::all().filter(|shard| state.owners.lane_of_shard(*shard) == state.lane);
+        job.acks = own
+            .map(|shard| {
+                Some((
+                    shard,
+                    replicas.pending_ack(shard, level == Level::Quorum, &mut state.store)?,
+                ))
+            })
+            .collect();
+    }
+    let Some(acks) = &mut job.acks else { return Status::Moved };
+    while let Some((shard, ack)) = acks.last() {
+        match replicas.is_kept(ack) {
+            Kept::Lost => return Status::Moved,
+            Kept::NotYet if replicas.has_others(*shard) => return Status::WaitsForNodes,
+            Kept::Yes | Kept::NotYet => acks.pop(),
+        };
+    }
+    Status::Done
+}
+
+fn answer(state: &mut LaneState, job: Running, is_done: bool) {
+    let (count, request, mut parcel) = (job.count(), job.parcel.requests[0], job.parcel);
+    let mut reply = RespReply::new(&mut parcel.replies, request.version);
+    match count {
+        _ if !is_done => reply.error(&Failure::Incomplete.error()),
+        Some(count) => reply.integer(count),
+        None => reply.simple("OK"),
+    }
+    parcel.answers.push((request.return_to, parcel.replies.whole()));
+    parcel.clear_requests();
+    state.deliver(job.from, parcel);
+}

@@ -1,0 +1,91 @@
+//! This module connects the parts of `caching` to the lane.
+
+pub mod classes;
+mod jobs;
+mod origins;
+
+use std::sync::atomic::Ordering;
+
+use ringlane_base::{LaneId, Slot};
+use ringlane_store::OwnedKey;
+
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::message::notes::Note;
+
+/// The time of each of the three kinds of work in a turn.
+pub const CACHING_SLICE_US: u64 = 75;
+
+#[inline]
+pub fn turn(state: &mut LaneState) {
+    if !state.caching.is_idle() || state.store.has_events() {
+        work(state);
+    }
+}
+
+#[inline(never)]
+fn work(state: &mut LaneState) {
+    state.caching.is_due = false;
+    classes::propose_changes(state);
+    let mut left = state.caching.jobs.begin_round();
+    repeat(state, |state| {
+        left.checked_sub(1).is_some_and(|rest| {
+            left = rest + usize::from(jobs::step(state));
+            true
+        })
+    });
+    // Events come from the commands of this turn, or from a bounded slice of upkeep.
+    while origins::take_event(state) {}
+    let mut left = state.caching.tasks.len();
+    repeat(state, |state| {
+        left.checked_sub(1).is_some_and(|rest| {
+            left = rest;
+            origins::run_task(state);
+            true
+        })
+    });
+    repeat(state, origins::send_writes);
+    state.shared.lines[state.lane.index()]
+        .undelivered
+        .store(state.caching.deliveries.count(), Ordering::Relaxed);
+    classes::apply_limits(state);
+}
+
+/// Calls `step` until it returns false. If the time is up first, the next turn goes on.
+fn repeat(state: &mut LaneState, mut step: impl FnMut(&mut LaneState) -> bool) {
+    let begun = clock::ticks();
+    while step(state) {
+        if clock::ticks().wrapping_sub(begun) > CACHING_SLICE_US * state.ticks_per_us {
+            state.caching.is_due = true;
+            return;
+        }
+    }
+}
+
+pub fn tick(state: &mut LaneState) {
+    if state.caching.hot_copies.tick(state.store.now().steady) {
+        state.store.forget_ended_copies();
+    }
+    let leads = Slot::new(0).is_some_and(|slot| {
+        state.store.is_primary_of(ringlane_base::Shard::of(slot))
+            && (state.is_spread || state.owns(slot))
+    });
+    state.shared.lines[state.lane.index()].leads_first_shard.store(leads, Ordering::Relaxed);
+    classes::compare_shares(state);
+    origins::tick(state);
+}
+
+/// Whether the lane may read and write the keys of a slot as their primary.
+fn serves(state: &LaneState, slot: Slot) -> bool {
+    state.owns(slot) && state.gate.is_open()
+}
+
+/// Answers another lane that asks for a copy of a hot key.
+pub fn lend(state: &mut LaneState, to: LaneId, key: &OwnedKey) {
+    if serves(state, key.slot) && !state.locks.is_closed(key.slot) {
+        if let Some(copy) = state.store.lend(&key.as_key()) {
+            state.outbox.post_note(to, Note::Lent(copy));
+        }
+        state.hand_out_changes(); // The key may have been found to have expired.
+    }
+}

@@ -1,0 +1,197 @@
+//! This file decides when each write in this lane's outboxes is sent to its origin. It holds keys only; the values stay in
+//! the store. A key has at most one call in progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlane_base::Millis;
+
+/// A write-behind waits this long, so that later writes of its key replace it.
+pub const DELAY_MS: u64 = 1000;
+
+/// The pause after a failure doubles from the first value to the second.
+const PAUSE_MS_MIN: u64 = 250;
+const PAUSE_MS_MAX: u64 = 30_000;
+
+/// The memory of a write besides its key and value, here and in its outbox.
+const OVERHEAD_BYTES: usize = 192;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Write {
+    /// A position in `Shared::origins`, or their number if this node does not know the origin.
+    pub origin: usize,
+    pub prefix_bytes: usize,
+    pub value_bytes: usize,
+}
+
+struct Delivery {
+    write: Write,
+    /// None while a call is in progress.
+    due: Option<Millis>,
+    pause_ms: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    due: BTreeSet<(Millis, Arc<[u8]>)>,
+    calls: usize,
+    bytes: usize,
+}
+
+/// What follows a call.
+#[derive(Clone, Copy, Debug)]
+pub enum Then {
+    Forget,
+    SendAt(Millis),
+    PauseFrom(Millis),
+}
+
+#[derive(Default)]
+pub struct Deliveries {
+    by_key: BTreeMap<Arc<[u8]>, Delivery>,
+    by_origin: BTreeMap<usize, Queue>,
+    by_prefix: BTreeMap<Box<[u8]>, usize>,
+    is_hurried: bool,
+}
+
+impl Deliveries {
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub fn count_of(&self, prefix: &str) -> usize {
+        self.by_prefix.get(prefix.as_bytes()).copied().unwrap_or(0)
+    }
+
+    pub fn bytes_for(&self, origin: usize) -> usize {
+        self.by_origin.get(&origin).map_or(0, |queue| queue.bytes)
+    }
+
+    /// Notes a write, which replaces the key's previous one and is sent no later than that.
+    pub fn add(&mut self, key: &[u8], write: Write, due: Millis) {
+        let delivery = match self.remove(key) {
+            None => Delivery { write, due: Some(due), pause_ms: 0 },
+            Some(old) => Delivery { write, due: old.due.map(|it| it.min(due)), ..old },
+        };
+        self.insert(key, delivery);
+    }
+
+    /// Begins a call for a key that is due. `end_call` must follow.
+    pub fn begin_call(
+        &mut self,
+        origin: usize,
+        calls_max: usize,
+        now: Millis,
+    ) -> Option<Arc<[u8]>> {
+        let queue = self.by_origin.get_mut(&origin).filter(|it| it.calls < calls_max)?;
+        queue.due.first().filter(|(due, _)| *due <= now)?;
+        let (_, key) = queue.due.pop_first()?;
+        self.by_key.get_mut(&key)?.due = None;
+        queue.calls += 1;
+        Some(key)
+    }
+
+    pub fn end_call(&mut self, key: &[u8], then: Then) {
+        let Some(old) = self.remove(key) else { return };
+        let pause_ms = (2 * old.pause_ms).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+        match then {
+            Then::Forget => {}
+            Then::SendAt(due) => self.insert(key, Delivery { due: Some(due), pause_ms: 0, ..old }),
+            Then::PauseFrom(now) => {
+                self.insert(key, Delivery { due: Some(now.plus(pause_ms)), pause_ms, ..old });
+            }
+        }
+    }
+
+    /// Makes all writes due, once, because the server is stopping.
+    pub fn hurry(&mut self) {
+        if !std::mem::replace(&mut self.is_hurried, true) {
+            for key in self.waiting() {
+                self.end_call(&key, Then::SendAt(Millis(0)));
+            }
+        }
+    }
+
+    /// Forgets the writes that have no call in progress.
+    pub fn clear(&mut self) {
+        let calls = std::mem::take(self).by_key.into_iter().filter(|(_, it)| it.due.is_none());
+        calls.for_each(|(key, delivery)| self.insert(&key, delivery));
+    }
+
+    fn waiting(&self) -> Vec<Arc<[u8]>> {
+        self.by_origin
+            .values()
+            .flat_map(|queue| &queue.due)
+            .map(|(_, key)| Arc::clone(key))
+            .collect()
+    }
+
+    fn insert(&mut self, key: &[u8], delivery: Delivery) {
+        let (key, write): (Arc<[u8]>, _) = (key.into(), delivery.write);
+        let queue = self.by_origin.entry(write.origin).or_default();
+        queue.bytes += bytes_of(&key, write);
+        queue.calls += usize::from(delivery.due.is_none());
+        queue.due.extend(delivery.due.map(|due| (due, Arc::clone(&key))));
+        *self.by_prefix.entry(key[..write.prefix_bytes].into()).or_default() += 1;
+        self.by_key.insert(key, delivery);
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<Delivery> {
+        let (shared, delivery) = self.by_key.remove_entry(key)?;
+        let queue = self.by_origin.get_mut(&delivery.write.origin)?;
+        queue.bytes -= bytes_of(key, delivery.write);
+        if let Some(due) = delivery.due {
+            queue.due.remove(&(due, shared));
+        } else {
+            queue.calls -= 1;
+        }
+        let prefix = &key[..delivery.write.prefix_bytes];
+        let count = self.by_prefix.get_mut(prefix)?;
+        *count -= 1;
+        if *count == 0 {
+            self.by_prefix.remove(prefix);
+        }
+        Some(delivery)
+    }
+}
+
+fn bytes_of(key: &[u8], write: Write) -> usize {
+    2 * key.len() + write.value_bytes + OVERHEAD_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRITE: Write = Write { origin: 0, prefix_bytes: 1, value_bytes: 10 };
+
+    #[test]
+    fn a_key_has_one_call_at_a_time_and_an_origin_a_limited_number() {
+        let mut deliveries = Deliveries::default();
+        deliveries.add(b"ka", WRITE, Millis(5));
+        assert!(deliveries.begin_call(0, 2, Millis(4)).is_none());
+        assert!(deliveries.begin_call(0, 2, Millis(5)).is_some());
+        deliveries.add(b"ka", WRITE, Millis(0));
+        assert!(deliveries.begin_call(0, 2, Millis(5)).is_none());
+        deliveries.add(b"kb", WRITE, Millis(0));
+        assert!(deliveries.begin_call(0, 1, Millis(5)).is_none());
+        assert_eq!(deliveries.count_of("k"), 2);
+        deliveries.clear();
+        assert_eq!(deliveries.count(), 1);
+        deliveries.end_call(b"ka", Then::Forget);
+        assert_eq!((deliveries.count_of("k"), deliveries.bytes_for(0)), (0, 0));
+    }
+
+    #[test]
+    fn pauses_double_up_to_their_limit() {
+        let (mut deliveries, mut now) = (Deliveries::default(), Millis(0));
+        deliveries.add(b"k", WRITE, now);
+        for pause in [250, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000] {
+            assert!(deliveries.begin_call(0, 1, now).is_some());
+            deliveries.end_call(b"k", Then::PauseFrom(now));
+            assert!(deliveries.begin_call(0, 1, now.plus(pause - 1)).is_none());
+            now = now.plus(pause);
+        }
+    }
+}

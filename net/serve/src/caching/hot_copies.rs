@@ -1,0 +1,111 @@
+//! This file finds the hot keys among the reads that a lane forwards, and holds the copies that their lanes lend it.
+
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use ringlane_base::Millis;
+use ringlane_store::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy, Key};
+
+use crate::threshold::Threshold;
+
+/// One in this many forwarded reads is sampled, on average.
+const READS_A_SAMPLE: Threshold = Threshold::new(64, 1);
+
+/// A key is borrowed at this sample within `COPY_MS`.
+const SAMPLES_MIN: Threshold = Threshold::new(4, 1);
+
+/// The most keys whose samples are counted in that time.
+const SAMPLED_MAX: usize = 4096;
+
+/// A copy that has served this many reads is renewed at once. Other keys wait for the next period.
+const RENEWAL_HITS_MIN: u64 = 16;
+
+struct Borrowed {
+    copy: Arc<HotCopy>,
+    hits: u64,
+}
+
+pub enum Read<'a> {
+    Copy(&'a HotCopy),
+    Forward,
+    /// Forward the read, and ask the key's lane for a copy.
+    Borrow,
+}
+
+#[derive(Default)]
+pub struct HotCopies {
+    copies: HashTable<Borrowed>,
+    bytes: usize,
+    /// The hashes of keys, each with its number of samples.
+    samples: HashTable<(u64, usize)>,
+    reads_to_skip: usize,
+    random: u64,
+    period_end: Millis,
+}
+
+impl HotCopies {
+    #[inline]
+    pub fn read(&mut self, key: &Key<'_>, now: Millis) -> Read<'_> {
+        let hash = key.hash.0;
+        if !self.copies.is_empty()
+            && let Ok(entry) = self.copies.find_entry(hash, |it| it.copy.key.as_key() == *key)
+        {
+            if entry.get().copy.is_valid(now) {
+                let borrowed = entry.into_mut();
+                borrowed.hits += 1;
+                return Read::Copy(&borrowed.copy);
+            }
+            let (ended, _) = entry.remove();
+            self.bytes -= ended.copy.bytes();
+            return if ended.hits >= RENEWAL_HITS_MIN { Read::Borrow } else { Read::Forward };
+        }
+        if let Some(left) = self.reads_to_skip.checked_sub(1) {
+            self.reads_to_skip = left;
+            return Read::Forward;
+        }
+        // A fixed distance could fall into step with a client's loop.
+        self.random += 1;
+        self.reads_to_skip =
+            fastrand::Rng::with_seed(self.random).usize(..2 * READS_A_SAMPLE.get() - 1);
+        if key.bytes.len() <= COPY_BYTES_MAX && sample(&mut self.samples, hash) {
+            Read::Borrow
+        } else {
+            Read::Forward
+        }
+    }
+
+    /// Keeps a copy, unless there are too many.
+    pub fn add(&mut self, copy: Arc<HotCopy>) {
+        let hash = copy.key.hash.0;
+        if let Ok(old) = self.copies.find_entry(hash, |it| it.copy.key == copy.key) {
+            self.bytes -= old.remove().0.copy.bytes();
+        }
+        if self.copies.len() < COPIES_MAX && self.bytes + copy.bytes() <= COPIES_BYTES_MAX {
+            self.bytes += copy.bytes();
+            self.copies.insert_unique(hash, Borrowed { copy, hits: 0 }, |it| it.copy.key.hash.0);
+        }
+    }
+
+    /// Begins a new period if it is time, and returns whether it was.
+    pub fn tick(&mut self, now: Millis) -> bool {
+        if now < self.period_end {
+            return false;
+        }
+        (self.period_end, self.samples) = (now.plus(COPY_MS), HashTable::new());
+        self.copies.retain(|it| it.copy.is_valid(now));
+        self.bytes = self.copies.iter().map(|it| it.copy.bytes()).sum();
+        true
+    }
+}
+
+/// Counts a sample, and returns whether its key has just become hot.
+#[cold]
+fn sample(samples: &mut HashTable<(u64, usize)>, hash: u64) -> bool {
+    if samples.len() == SAMPLED_MAX {
+        samples.clear();
+    }
+    let (_, count) =
+        samples.entry(hash, |it| it.0 == hash, |it| it.0).or_insert((hash, 0)).into_mut();
+    *count += 1;
+    *count == SAMPLES_MIN.get()
+}

@@ -1,0 +1,24 @@
+//! This module is a lane's part in the features of `docs/caching.md`. The store keeps tags, leases and outboxes; the lane
+//! does what involves time, other lanes, replicas or origins. Only `adapter` knows the lane.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `state.rs` | holds the parts below |
+//! | `policy.rs` | what the classes of its keys mean for the route and the level of a command |
+//! | `jobs.rs` | invalidations in progress |
+//! | `class_changes.rs` | changes of classes that wait for the Raft log |
+//! | `shares.rs` | the classes that are over their shares of memory |
+//! | `deliveries.rs` | when each write in an outbox is sent to its origin |
+//! | `write_waits.rs` | replies that wait for a write-through |
+//! | `hot_copies.rs` | the copies that the lane holds of other lanes' hot keys |
+//! | `adapter/` | drives the parts in each turn and each tick |
+
+pub mod adapter;
+pub mod class_changes;
+mod deliveries;
+pub mod hot_copies;
+mod jobs;
+pub mod policy;
+mod shares;
+pub mod state;
+mod write_waits;

@@ -1,0 +1,103 @@
+//! This file says what the classes of its keys mean for the route and the consistency level of a command.
+
+use ringlane_base::{Database, Slot};
+use ringlane_cluster_copies::Level;
+use ringlane_command::{Args, CommandSpec, Flags, Keys, Run};
+use ringlane_store::{Class, ClassUses, Classes, Consistency, WriteMode};
+
+fn classes_of<'a>(
+    classes: &'a Classes,
+    spec: &CommandSpec,
+    args: Args<'a>,
+) -> impl Iterator<Item = &'a Class> {
+    spec.keys_of(args).filter_map(move |index| Some(classes.find(&args[index])?.1))
+}
+
+/// The highest level that a class of the command's keys asks for.
+#[inline]
+pub fn class_level(classes: &Classes, spec: &CommandSpec, args: Args<'_>) -> Level {
+    if !classes.uses(ClassUses::CONSISTENCY)
+        || spec.flags.contains(Flags::UNCLASSED)
+        || matches!(spec.run, Run::Serve(_))
+    {
+        return Level::Async;
+    }
+    match classes_of(classes, spec, args).map(|class| class.consistency).max().unwrap_or_default() {
+        Consistency::Async => Level::Async,
+        Consistency::Quorum => Level::Quorum,
+        Consistency::Strong => Level::Strong,
+    }
+}
+
+/// Whether the command's reply waits until an origin has its write.
+#[inline]
+pub fn writes_through(
+    classes: &Classes,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    database: Database,
+) -> bool {
+    classes.uses(ClassUses::WRITE_THROUGH)
+        && spec.flags.contains(Flags::REACHES_ORIGIN)
+        && database == Database(0)
+        && classes_of(classes, spec, args).any(|class| class.write == WriteMode::Through)
+}
+
+/// Whether a command of several keys runs as one request for each, because each may have to wait.
+#[inline]
+pub fn is_scattered(
+    classes: &Classes,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    database: Database,
+) -> bool {
+    let loads = || {
+        classes.uses(ClassUses::FILLS)
+            && spec.flags.contains(Flags::AWAITS_FILL)
+            && classes_of(classes, spec, args).any(|class| class.origin.is_some())
+    };
+    !matches!(spec.keys, Keys::None | Keys::First)
+        && (spec.flags.contains(Flags::INVALIDATES)
+            || loads()
+            || writes_through(classes, spec, args, database))
+}
+
+/// The bit of a slot in the masks of a connection.
+#[inline]
+pub fn bit_of(slot: Slot) -> u64 {
+    1 << (slot.index() % 64)
+}
+
+/// Whether a write must wait for the replies that its connection `is_owed`, because it would change what an earlier read is
+/// loading. A read is noted in `loading_slots`.
+#[inline]
+pub fn overtakes_load(
+    classes: &Classes,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    (loading_slots, is_owed): (&mut u64, bool),
+) -> bool {
+    if !classes.uses(ClassUses::FILLS) {
+        return false;
+    }
+    if !is_owed {
+        *loading_slots = 0;
+    }
+    let keys = spec.keys_of(args).map(|index| &args[index]);
+    let mut bits = keys
+        .filter(|key| classes.find(key).is_some_and(|it| it.1.origin.is_some()))
+        .map(|key| bit_of(Slot::of(key)));
+    if spec.flags.contains(Flags::AWAITS_FILL) && !spec.flags.contains(Flags::NO_MULTI) {
+        bits.for_each(|bit| *loading_slots |= bit);
+        return false;
+    }
+    *loading_slots != 0
+        && (spec.may_replicate() || spec.runs_script())
+        && bits.any(|bit| *loading_slots & bit != 0)
+}
+
+/// Whether no replica may answer a read of this key.
+#[inline]
+pub fn needs_primary(classes: &Classes, key: &[u8]) -> bool {
+    classes.find(key).is_some_and(|(_, class)| class.needs_primary())
+}

@@ -1,0 +1,76 @@
+//! This file holds the parts of `caching`, and takes the inputs that other modules have for them.
+
+use std::collections::VecDeque;
+
+use ringlane_base::Millis;
+use ringlane_store::OwnedKey;
+
+use crate::caching::class_changes::ClassChanges;
+use crate::caching::deliveries::Deliveries;
+use crate::caching::hot_copies::HotCopies;
+use crate::caching::jobs::Jobs;
+use crate::caching::shares::Shares;
+use crate::caching::write_waits::WriteWaits;
+use crate::message::origins::{OriginAnswer, OriginJob};
+
+/// Something that needs the slot of its key to be free.
+pub(super) enum Task {
+    Queued(OwnedKey),
+    Answered(Box<(OriginJob, OriginAnswer)>),
+}
+
+#[derive(Default)]
+pub struct Caching {
+    pub(super) jobs: Jobs,
+    pub(super) class_changes: ClassChanges,
+    pub(super) deliveries: Deliveries,
+    pub(super) write_waits: WriteWaits,
+    pub(super) hot_copies: HotCopies,
+    /// The queues of the origins bound the answers, and `outbox-max` the writes.
+    pub(super) tasks: VecDeque<Task>,
+    pub(super) shares: Shares,
+    pub(super) refusal_logged_at: Option<Millis>,
+    /// There is work for the next turn that waits for no event.
+    pub(super) is_due: bool,
+}
+
+impl Caching {
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.is_due || self.jobs.has_news()
+    }
+
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_due
+            && self.jobs.is_empty()
+            && self.class_changes.is_empty()
+            && self.tasks.is_empty()
+            && self.deliveries.count() == 0
+    }
+
+    pub fn jobs(&mut self) -> &mut Jobs {
+        &mut self.jobs
+    }
+
+    pub fn class_changes(&mut self) -> &mut ClassChanges {
+        &mut self.class_changes
+    }
+
+    pub fn write_waits(&mut self) -> &mut WriteWaits {
+        &mut self.write_waits
+    }
+
+    #[inline]
+    pub fn hot_copies(&mut self) -> &mut HotCopies {
+        &mut self.hot_copies
+    }
+
+    pub fn deliveries(&self) -> &Deliveries {
+        &self.deliveries
+    }
+
+    pub fn on_origin_answer(&mut self, answer: Box<(OriginJob, OriginAnswer)>) {
+        self.tasks.push_back(Task::Answered(answer));
+    }
+}

@@ -1,0 +1,65 @@
+//! This module runs the requests whose replies may come late, and which therefore leave their parcel.
+
+use std::sync::Arc;
+
+use ringlane_base::LaneId;
+use ringlane_command::caching::{Job, NOT_UPGRADED};
+use ringlane_command::{Args, Flags, Merge};
+use ringlane_store::ClassUses;
+
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::message::parcel::{Parcel, Request, ReturnTo};
+
+/// `left_ms` is how long the request may go on waiting, if it has waited elsewhere.
+#[inline(never)]
+pub(super) fn run_alone(
+    state: &mut LaneState,
+    (from, request, args): (LaneId, &Request, Args<'_>),
+    left_ms: Option<u64>,
+) {
+    let (flags, is_whole) =
+        (request.spec.flags, matches!(request.return_to, ReturnTo::Place { .. }));
+    // An MGET that may wait has been split by key.
+    let awaits_fill = flags.contains(Flags::AWAITS_FILL)
+        && !(is_whole && request.spec.merge.is_by_key())
+        && (flags.contains(Flags::NO_MULTI) || state.store.classes().uses(ClassUses::FILLS));
+    if request.spec.merge == Merge::SpreadJoin {
+        state.start_job(from, request, args);
+    } else if flags.contains(Flags::JOB) {
+        begin_job(state, from, request, args);
+    } else if awaits_fill || flags.contains(Flags::BLOCKING) {
+        if awaits_fill {
+            state.tell_late(from, request.return_to);
+        }
+        let begun = clock::ticks();
+        let is_offloaded = state.run_blocking(from, request, args, left_ms);
+        // A blocking command of this lane's clients was counted when they sent it, and an offloaded one is counted where it runs.
+        if is_whole && !is_offloaded && (awaits_fill || from != state.lane) {
+            state.observe_request(
+                from,
+                request,
+                (clock::ticks().wrapping_sub(begun), args.from(0)),
+                None,
+            );
+        }
+    } else {
+        state.run_with_acks(from, request, args);
+    }
+}
+
+fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<'_>) {
+    let mut parcel = Parcel::of_one(*request, args);
+    match if state.store.is_legacy() {
+        Err(NOT_UPGRADED)
+    } else {
+        Job::parse(args, state.store.classes())
+    } {
+        Ok(job) => state.caching.jobs().add(from, parcel, job, Arc::clone(&state.owners)),
+        Err(error) => {
+            parcel.refuse(request.return_to, request.version, &error);
+            parcel.clear_requests();
+            state.deliver(from, parcel);
+        }
+    }
+}

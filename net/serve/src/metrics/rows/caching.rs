@@ -1,0 +1,32 @@
+//! These are the rows of the metrics about tags, leases, hot copies, classes and origins.
+
+use crate::metrics::table::Source::{Class, Origin, Sum};
+use crate::metrics::table::{Metric, metrics};
+
+pub const CACHING: &[Metric] = metrics! {
+    "tags" Gauge Count Sum(|lane| lane.store.tag_count() as u64), "Tags in use. A tag counts once for each lane that has it.";
+    "leases" Gauge Count Sum(|lane| lane.store.lease_count() as u64), "Leases, including remembered absences and failures.";
+    "undelivered_writes" Gauge Count Sum(|lane| lane.caching.deliveries().count() as u64),
+        "Writes that their origins have not taken yet.";
+    "hot_copy_hits" Counter Count Sum(|lane| lane.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
+};
+
+pub const CLASSES: &[Metric] = metrics! {
+    "keys" Gauge Count Class("keys"), "Keys of the class whose primary is this node.";
+    "bytes" Gauge Bytes Class("bytes"), "Memory of those keys.";
+    "hits" Counter Count Class("hits"), "Reads that found a key of the class.";
+    "misses" Counter Count Class("misses"), "Reads in the class that found no key.";
+    "stale_hits" Counter Count Class("stale_hits"), "Hits that found a stale value.";
+    "evictions" Counter Count Class("evictions"), "Keys of the class that were evicted.";
+    "leases" Counter Count Class("leases"), "Leases that clients were given.";
+    "loads" Counter Count Class("loads"), "Loads from the origin of the class.";
+    "undelivered" Gauge Count Class("undelivered"), "Writes in the class that its origin has not taken yet.";
+};
+
+pub const ORIGINS: &[Metric] = metrics! {
+    "healthy" Gauge Count Origin(|it| (!it.health().is_failing).into()), "0 if the latest call has failed, otherwise 1.";
+    "queued" Gauge Count Origin(|it| it.jobs().len() as u64), "Calls that wait for a connection.";
+    "calls" Counter Count Origin(|it| it.health().calls), "Loads, writes and deletions.";
+    "failures" Counter Count Origin(|it| it.health().failures), "Calls that have failed or timed out.";
+    "refusals" Counter Count Origin(|it| it.health().refusals), "Calls that the origin has refused for good.";
+};

@@ -1,0 +1,117 @@
+//! Reads the classes and origins that the configuration defines. They have no row in the table of settings. Both file
+//! formats reduce a definition to the words of its line in Redis's format, which are interpreted here.
+
+pub(crate) mod conf;
+#[cfg(test)]
+mod tests;
+pub(crate) mod toml;
+
+use ringlane_store::{Class, Classes, WriteMode, check_name};
+
+use crate::conf::{quote, words};
+use crate::file::Entry;
+use crate::origin::{ORIGINS_MAX, OriginKind, OriginSettings};
+use crate::sources::{Origin, SourceError};
+
+const CLASS: &str = "class";
+const ORIGIN: &str = "origin";
+
+#[derive(Clone, Default)]
+pub(crate) struct Definitions {
+    pub classes: Classes,
+    pub origins: Vec<OriginSettings>,
+}
+
+impl Definitions {
+    /// Reads the definitions among these entries. A definition replaces an earlier one of the same name.
+    pub(crate) fn of(entries: &[Entry]) -> Result<Self, SourceError> {
+        let mut all = Self::default();
+        for (origin, entry) in latest(entries, ORIGIN, OriginSettings::parse)? {
+            if all.origins.len() == ORIGINS_MAX {
+                return Err(refused(entry, format!("there may be at most {ORIGINS_MAX} origins")));
+            }
+            all.origins.push(origin);
+        }
+        for (class, entry) in latest(entries, CLASS, parse_class)? {
+            let added = all.check_origin_of(&class).and_then(|()| all.classes.with(class));
+            all.classes = added.map_err(|reason| refused(entry, reason))?;
+        }
+        Ok(all)
+    }
+
+    /// Checks that a server would start with these definitions. Classes that were set at run time may have come from
+    /// a node with other origins.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        self.classes.all().iter().try_for_each(|class| self.check_origin_of(class))
+    }
+
+    fn check_origin_of(&self, class: &Class) -> Result<(), String> {
+        let Some(name) = class.origin.as_deref() else { return Ok(()) };
+        let fault = match self.origins.iter().find(|it| it.name == name).map(|it| &it.kind) {
+            None => "is not defined in this server's configuration",
+            Some(OriginKind::Postgres { store: None, .. }) if class.write != WriteMode::No => {
+                "has no store statement, which the option write needs"
+            }
+            Some(OriginKind::Postgres { .. } | OriginKind::Http { .. }) => return Ok(()),
+        };
+        Err(format!("class {}: the origin {name} {fault}", class.name()))
+    }
+}
+
+/// Whether this word begins a definition.
+pub(crate) fn is_keyword(word: &str) -> bool {
+    [CLASS, ORIGIN].contains(&word)
+}
+
+/// Only files can contain definitions.
+pub(crate) fn is_definition(entry: &Entry) -> bool {
+    is_keyword(&entry.name) && matches!(entry.origin, Origin::File { .. })
+}
+
+/// Joins words into a single line that `words` reads back. A client can put any character in the prefix of a class.
+pub(crate) fn line_of(words: &[String]) -> String {
+    let quoted: Vec<String> = words.iter().map(|word| quote(word)).collect();
+    let escaped = |it: char| {
+        if it.is_ascii_control() { format!("\\x{:02x}", u32::from(it)) } else { it.to_string() }
+    };
+    quoted.join(" ").chars().map(escaped).collect()
+}
+
+/// Parses the definitions with this keyword, and returns the last one of each name.
+fn latest<'a, T>(
+    entries: &'a [Entry],
+    keyword: &str,
+    parse: fn(&[String]) -> Result<T, String>,
+) -> Result<Vec<(T, &'a Entry)>, SourceError> {
+    let mut found = Vec::new();
+    for entry in entries.iter().filter(|it| is_definition(it) && it.name == keyword) {
+        let words =
+            words(entry.text.as_bytes()).map_err(|reason| refused(entry, reason.to_owned()))?;
+        let parsed = parse(&words).map_err(|reason| refused(entry, reason))?;
+        let name = words.into_iter().next();
+        found.retain(|(earlier, _)| *earlier != name);
+        found.push((name, (parsed, entry)));
+    }
+    Ok(found.into_iter().map(|(_, definition)| definition).collect())
+}
+
+fn parse_class(words: &[String]) -> Result<Class, String> {
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    Class::parse(&words).map_err(|reason| match words[..] {
+        // The value is not shown, because it may be a URL with a password.
+        [_, _, ref options @ ..] if options.chunks_exact(2).any(is_bad_origin) => {
+            "the class option origin takes the name of an origin, which has its own definition"
+                .to_owned()
+        }
+        [name, ..] if check_name(CLASS, name).is_ok() => format!("class {name}: {reason}"),
+        _ => reason,
+    })
+}
+
+fn is_bad_origin(pair: &[&str]) -> bool {
+    pair[0].eq_ignore_ascii_case(ORIGIN) && check_name(ORIGIN, pair[1]).is_err()
+}
+
+fn refused(entry: &Entry, reason: String) -> SourceError {
+    SourceError::Definition { origin: entry.origin.clone(), reason }
+}

@@ -1,0 +1,237 @@
+//! This module measures what tags, classes and hot copies cost, as ratios within one run.
+
+use std::{
+    ops::Range,
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use ringlane_perf::{
+    client::{Client, Reply},
+    cpu::{Cores, CpuMeter, settled_resident_bytes},
+    keyspace::Shape,
+    load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
+    machine::Saved,
+    protocol::{Protocol, push_command},
+    servers::{Kind, Server, Setup},
+    signals,
+    table::{Table, median},
+    zipf::Popularity,
+};
+use serde::Serialize;
+
+use crate::{Options, groups::Group, scenarios::has_task_clock};
+
+const CLASSES: u64 = 64;
+/// The keys of one class differ in this many last digits.
+const CLASS_DIGITS: u32 = 4;
+const CLASS_KEYS: u64 = 10_u64.pow(CLASS_DIGITS);
+const KEYS: u64 = CLASSES * CLASS_KEYS;
+const SECONDS: f64 = 0.5;
+/// The commands that are sent before their replies are read.
+const BATCH: u64 = 1000;
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The time for replicas to apply the last writes.
+const CATCH_UP: Duration = Duration::from_millis(300);
+
+/// What a server has that its baseline has not.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Feature {
+    Tags,
+    Classes,
+    TwoLanes,
+}
+
+#[derive(Serialize)]
+struct Ratio {
+    title: &'static str,
+    goal: f64,
+    /// The baseline and the measured figure of each round.
+    rounds: Vec<[f64; 2]>,
+}
+
+struct Comparison<'a> {
+    options: &'a Options,
+    binary: PathBuf,
+    server_cores: &'a [usize],
+    load_cores: &'a [usize],
+}
+
+pub fn run(
+    options: &Options,
+    Cores(server_cores): &Cores,
+    Cores(load_cores): &Cores,
+) -> Result<()> {
+    let found = options.choice.found()?.into_iter().find(|(kind, _)| *kind == Kind::Ringlane);
+    let (_, binary) = found.context("--caching needs ringlane")?;
+    let it = Comparison { options, binary, server_cores, load_cores };
+    let mut table = Table::new(["measurement", "baseline", "measured", "ratio", "goal"]);
+    let mut ratios = Vec::new();
+    let mut add = |title: &'static str, goal: f64, rounds: Vec<[f64; 2]>| {
+        let middle = |of: fn(&[f64; 2]) -> f64| {
+            median(&rounds.iter().map(of).collect::<Vec<_>>()).unwrap_or(f64::NAN)
+        };
+        let ratio = middle(|pair| pair[1] / pair[0]);
+        eprintln!("{title}: {ratio:.2}");
+        table.row([
+            title.to_owned(),
+            format!("{:.0}", middle(|pair| pair[0])),
+            format!("{:.0}", middle(|pair| pair[1])),
+            format!("{ratio:.2}"),
+            format!("{goal:.2}, {}", if ratio <= goal { "met" } else { "missed" }),
+        ]);
+        ratios.push(Ratio { title, goal, rounds });
+    };
+    add("GET with three tags against none, CPU ns", 1.1, it.cpu(Feature::Tags, 1.0)?);
+    add("GET with 64 classes against none, CPU ns", 1.05, it.cpu(Feature::Classes, 1.0)?);
+    add("SET with 64 classes against none, CPU ns", 1.15, it.cpu(Feature::Classes, 0.0)?);
+    add("Zipf 1.2 GET on two lanes against one, CPU ns", 1.1, it.cpu(Feature::TwoLanes, 1.0)?);
+    add("invalidating 1,000,000 keys against 10,000, three nodes, µs", 2.0, it.invalidation()?);
+    add("resident KiB after ten million tags against the first 10,000", 1.05, it.memory()?);
+
+    let markdown = format!("Medians of {} rounds.\n\n{}", options.rounds, table.markdown());
+    println!("{markdown}");
+    let save = |path: &PathBuf| Saved::new("compare-caching", markdown, &ratios)?.write(path);
+    options.json.as_ref().map_or(Ok(()), save)
+}
+
+impl Comparison<'_> {
+    fn all_cores(&self) -> Vec<usize> {
+        let mut cores = [self.server_cores, self.load_cores].concat();
+        cores.sort_unstable();
+        cores.dedup();
+        cores
+    }
+
+    fn start(&self, lanes: usize) -> Result<Server> {
+        let cores = if lanes == 1 { self.server_cores.to_vec() } else { self.all_cores() };
+        Server::start(&Setup { lanes, ..Setup::new(Kind::Ringlane, self.binary.clone(), &cores) })
+    }
+
+    fn plan(&self, server: &Server, work: Work) -> Plan {
+        let address = server.address;
+        Plan {
+            target: Target { address, protocol: Protocol::Resp2, cluster: false, password: None },
+            shape: Shape { keys: KEYS, ..self.options.shape() },
+            work,
+            pace: Pace::Closed,
+            lifetimes: Lifetimes::default(),
+            connections: 50,
+            depth: 16,
+            cores: self.load_cores.to_vec(),
+            misses_allowed: false,
+            seed: 1,
+        }
+    }
+
+    fn start_filled(&self, feature: Option<Feature>) -> Result<Server> {
+        let server = self.start(if feature == Some(Feature::TwoLanes) { 2 } else { 1 })?;
+        let (mut client, plan) = (server.client()?, self.plan(&server, Work::Preload));
+        plan.check()?;
+        let key = |number| {
+            let mut key = Vec::new();
+            plan.shape.push_key(number, &mut key);
+            String::from_utf8_lossy(&key).into_owned()
+        };
+        if feature == Some(Feature::Classes) {
+            let prefix_bytes = plan.shape.key_bytes - CLASS_DIGITS as usize;
+            send_all(&mut client, 0..CLASSES, |class| {
+                format!("CLASS SET c{class} {}", &key(class * CLASS_KEYS)[..prefix_bytes])
+            })?;
+        }
+        load::run(&plan, None, None)?.check()?;
+        if feature == Some(Feature::Tags) {
+            send_all(&mut client, 0..KEYS, |at| {
+                format!("TAG.ADD {} all group:{} user:{}", key(at), at % 10, at % 100)
+            })?;
+        }
+        Ok(server)
+    }
+
+    /// Measures the CPU time of a request. Each round has new servers, because two starts of one program differ.
+    fn cpu(&self, feature: Feature, read_share: f64) -> Result<Vec<[f64; 2]>> {
+        let is_about_lanes = feature == Feature::TwoLanes;
+        let by_task_clock = is_about_lanes && !self.options.process_clock && has_task_clock();
+        let work = Work::Mixed {
+            read_share,
+            popularity: if is_about_lanes { Popularity::Zipf(1.2) } else { Popularity::Uniform },
+            limit: self.options.operations.map_or(Limit::Seconds(SECONDS), Limit::Operations),
+            warm_up_seconds: SECONDS / 2.0,
+        };
+        let measure = |server: &Server| -> Result<f64> {
+            let meter =
+                if by_task_clock { CpuMeter::of_shared_core(server.pid()) } else { server.meter() };
+            let outcome = load::run(&self.plan(server, work), Some(meter?), None)?;
+            outcome.check()?;
+            outcome.server_cpu_ns.context("no request was answered")
+        };
+        let round = |_| {
+            let servers = [self.start_filled(None)?, self.start_filled(Some(feature))?];
+            Ok([measure(&servers[0])?, measure(&servers[1])?])
+        };
+        (0..self.options.rounds).map(round).collect()
+    }
+
+    fn invalidation(&self) -> Result<Vec<[f64; 2]>> {
+        let group = Group::cluster(&self.binary, &self.all_cores(), "")?;
+        let mut client = group.servers[0].client()?;
+        let mut measure = |keys: u64| -> Result<f64> {
+            send_all(&mut client, 0..keys, |at| format!("SET key:{at} value TAGS 1 all"))?;
+            thread::sleep(CATCH_UP);
+            let began = Instant::now();
+            client.command("INVALIDATE TAGS all")?;
+            let time = began.elapsed();
+            for server in &group.servers {
+                let reply = server.client()?.command(&format!("EXISTS key:0 key:{}", keys - 1))?;
+                ensure!(reply == Reply::Integer(0), "a key has survived its invalidation");
+            }
+            wait_until_empty(&mut client)?;
+            Ok(time.as_secs_f64() * 1e6)
+        };
+        (0..self.options.rounds).map(|_| Ok([measure(10_000)?, measure(1_000_000)?])).collect()
+    }
+
+    /// Each batch writes keys with ten new tags each, and invalidates them. The first one makes the buffers resident.
+    fn memory(&self) -> Result<Vec<[f64; 2]>> {
+        let server = self.start(1)?;
+        let mut client = server.client()?;
+        let mut measure = |batches: Range<u64>| -> Result<f64> {
+            for batch in batches {
+                send_all(&mut client, 0..BATCH, |at| {
+                    let tags: Vec<_> = (0..10).map(|tag| format!("{batch}:{at}:{tag}")).collect();
+                    format!("SET key:{at} value TAGS 11 all {}", tags.join(" "))
+                })?;
+                client.command("INVALIDATE TAGS all")?;
+            }
+            wait_until_empty(&mut client)?;
+            Ok(settled_resident_bytes(server.pid(), PATIENCE)?.0 as f64 / 1024.0)
+        };
+        Ok(vec![[measure(0..1)?, measure(1..1000)?]])
+    }
+}
+
+/// Sends one command for each number, in pipelines. An error reply ends the run.
+fn send_all(client: &mut Client, numbers: Range<u64>, line: impl Fn(u64) -> String) -> Result<()> {
+    for first in numbers.clone().step_by(BATCH as usize) {
+        signals::check()?;
+        let (mut batch, mut requests) = (first..numbers.end.min(first + BATCH), Vec::new());
+        for line in batch.clone().map(&line) {
+            push_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut requests);
+        }
+        client.send(&requests)?;
+        batch.try_for_each(|_| client.skip())?;
+    }
+    Ok(())
+}
+
+fn wait_until_empty(client: &mut Client) -> Result<()> {
+    let began = Instant::now();
+    while client.command("DBSIZE")? != Reply::Integer(0) {
+        signals::check()?;
+        ensure!(began.elapsed() < PATIENCE, "the invalidated keys were not removed");
+        thread::sleep(Duration::from_millis(20));
+    }
+    Ok(())
+}

@@ -1,0 +1,71 @@
+"""Runs a real PostgreSQL on loopback, in a temporary directory."""
+
+import contextlib
+import glob
+import os
+import pathlib
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+
+from cluster import PATIENCE_SECONDS, free_port, until
+
+PASSWORD = "database-secret"
+# Variables such as PGHOSTADDR would lead to another database.
+ENVIRONMENT = {"PATH": os.defpath, "LC_ALL": "C"}
+
+
+def program(name):
+    initdb = max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None) or shutil.which("initdb")
+    assert initdb, "PostgreSQL is not installed; scripts/test installs it"
+    return pathlib.Path(initdb).resolve().with_name(name)
+
+
+class Postgres:
+    """Use it in a `with`. TCP needs the password, and the Unix socket does not."""
+
+    def __enter__(self):
+        with contextlib.ExitStack() as cleanup:
+            # Another user may be unable to enter pytest's directories or TMPDIR.
+            self.directory = cleanup.enter_context(tempfile.TemporaryDirectory(dir="/tmp"))
+            self.options = {"cwd": self.directory, "env": ENVIRONMENT}
+            # PostgreSQL refuses to run as root.
+            if os.geteuid() == 0:
+                user = pwd.getpwnam("nobody")
+                os.chown(self.directory, user.pw_uid, user.pw_gid)
+                self.options |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
+            arguments = "-D data -U cache -E UTF8 --no-sync --auth-local=trust --auth-host=scram-sha-256"
+            subprocess.run(
+                [program("initdb"), *arguments.split()], check=True, stdout=subprocess.DEVNULL, **self.options
+            )
+            self.port = free_port()
+            self.url = f"postgres://cache:{PASSWORD}@127.0.0.1:{self.port}/postgres"
+            self.address = ["-h", self.directory, "-p", str(self.port), "-U", "cache", "-d", "postgres"]
+            cleanup.callback(self.stop)
+            self.start()
+            self.sql(f"SET password_encryption = 'scram-sha-256'; ALTER ROLE cache PASSWORD '{PASSWORD}'")
+            self.cleanup = cleanup.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self.cleanup.close()
+
+    def start(self):
+        arguments = f"-D data -F -h 127.0.0.1 -p {self.port} -k {self.directory} -c shared_buffers=16MB"
+        self.process = subprocess.Popen([program("postgres"), *arguments.split()], **self.options)
+        until(self.is_ready)
+
+    def is_ready(self):
+        assert self.process.poll() is None, "PostgreSQL did not start"
+        return subprocess.run([program("pg_isready"), "-q", *self.address], env=ENVIRONMENT).returncode == 0
+
+    def stop(self):
+        self.process.send_signal(signal.SIGINT)
+        self.process.wait(PATIENCE_SECONDS)
+
+    def sql(self, text):
+        """Returns a line for each row, with `|` between the columns."""
+        command = [program("psql"), "-XqAt", *self.address, "-c", text]
+        return subprocess.check_output(command, env=ENVIRONMENT, text=True).splitlines()

@@ -1,0 +1,1 @@
+"""These tests form a package so that they can share their servers."""
