@@ -45,7 +45,8 @@ def routes(server):
 
 def json_keys(server):
     schemas = json.loads(fetch(server, "/openapi.json"))["components"]["schemas"]
-    return {(name, key) for name, schema in schemas.items() for key in schema.get("properties", [])}
+    parts = [(name, part) for name, schema in schemas.items() for part in [schema, *schema.get("allOf", [])]]
+    return {(name, key) for name, part in parts for key in part.get("properties", [])}
 
 
 def metrics(server):
