@@ -157,7 +157,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] [SLIDING ms] [VERSIONED]`
+/// `[TAGS count tag ...]`
 pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     let options = Options::parse(context.args.from(4))?;
     let key = context.new_key(1)?;

@@ -75,7 +75,8 @@ pub fn delifeq(context: &mut Context<'_>) -> Result<(), CommandError> {
     delete_if(context, Condition::Equals(value))
 }
 
-/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`: with a condition only a string.
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest | IFVERSION version]`. All conditions but
+/// IFVERSION need a string.
 pub fn delex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let condition = match context.args.from(2) {
         [] => return delete_if(context, Condition::Always),

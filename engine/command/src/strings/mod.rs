@@ -258,8 +258,8 @@ pub fn mget_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     write_value(context.reply, string)
 }
 
-/// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
-/// [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest | IFVERSION version] [GET]
+/// [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] [SLIDING] [VERSIONED] [TAGS count tag ...]`
 pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let value = new_value(context.args, 2);

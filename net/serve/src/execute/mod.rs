@@ -1,7 +1,8 @@
 //! This module takes one command from bytes to reply. The command is parsed and routed (`plan`), sent to where it runs
 //! (`dispatch`), admitted to that lane's store (`visit`) and run (`run`). If several lanes took part, their replies are
 //! merged (`gather`). `refusals` and `pause` handle commands that are refused or held back on the way. Most commands
-//! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can.
+//! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can. `policies` sets a
+//! command's consistency level, and `alone` runs the requests whose replies may come late.
 
 mod admission;
 mod alone;
