@@ -99,3 +99,11 @@ groups:
         annotations:
           summary: "Some nodes have no in-sync replica, and are probably down."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglanePersistence
+        expr: ringlane_persistence_problems >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Data could not be saved or loaded; INFO persistence gives the cause."
+          description: "{{ $labels.instance }}: {{ $value }}"

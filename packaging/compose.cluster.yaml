@@ -19,9 +19,10 @@ x-node: &node
     interval: 5s
     timeout: 5s
     retries: 3
-    start_period: 30s
-  # A stopping node first hands its shards over, for up to shutdown-timeout.
-  stop_grace_period: 15s
+    # A node is not ready while it loads its journal.
+    start_period: 5m
+  # A stopping node first hands its shards over, for up to shutdown-timeout, and then syncs its journal.
+  stop_grace_period: 2m
 
 x-environment: &environment
   RINGLANE_JOIN: cache1,cache2,cache3
@@ -30,6 +31,8 @@ x-environment: &environment
   RINGLANE_LAYOUT: ${RINGLANE_LAYOUT:-spread}
   # Without this setting, each node starts a lane for every CPU of the host.
   RINGLANE_LANES: "2"
+  # The journal keeps the data when all nodes stop.
+  RINGLANE_APPENDONLY: "yes"
   RINGLANE_REQUIREPASS: ${RINGLANE_REQUIREPASS:?set it to the password that clients send}
   # The nodes authenticate each other with this password. Without it they use the clients' password.
   RINGLANE_CLUSTER_PASSWORD: ${RINGLANE_CLUSTER_PASSWORD:-}

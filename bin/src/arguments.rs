@@ -1,5 +1,5 @@
 //! This module parses the command line. Each setting is an option, and is parsed as Redis parses it: everything up to
-//! the next option is its value. clap prints the help and parses `import`, `cluster`, `top`, `warm` and `manual`.
+//! the next option is its value. clap prints the help and parses the subcommands other than `ping`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use ringlane_settings::{Group, INCLUDE, Kind, ROWS, Row, nearest, row_named};
 
+use crate::check::Check;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
 use crate::import::Import;
@@ -28,10 +29,11 @@ const READY: &str = "ready";
 const HOST: &str = "host";
 const TOP: &str = "top";
 const WARM: &str = "warm";
+const CHECK: &str = "check";
 const MANUAL: &str = "manual";
 const DIRECTORY: &str = "directory";
 /// Subcommands that take no settings.
-const COMMANDS: [&str; 5] = [IMPORT, CLUSTER, TOP, WARM, MANUAL];
+const COMMANDS: [&str; 6] = [IMPORT, CLUSTER, TOP, WARM, CHECK, MANUAL];
 
 const AFTER_HELP: &str = "\
 Every option is also an environment variable (RINGLANE_MAXMEMORY_POLICY for --maxmemory-policy) and \
@@ -51,6 +53,7 @@ Examples:
   ringlane cluster status                         show the health of the cluster
   ringlane top                                    show live statistics
   ringlane ping --ready                           check that the server is ready for clients
+  ringlane check dump.rdb                         verify a snapshot and show what it holds
   ringlane warm keys.txt                          load the listed keys from their origins
   ringlane import --from redis://old-host:6379    copy the keys of a running Redis or Valkey to this server";
 
@@ -66,6 +69,8 @@ pub enum Request {
     Top(Top),
     /// Load keys from their origins.
     Warm(Warm),
+    /// Verify an RDB file or a journal.
+    Check(Check),
     /// Write the pages of the manual.
     Write(Box<Manual>),
     /// Check the health of the server that has these settings.
@@ -286,6 +291,7 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
         Some((TOP, matches)) => Request::Top(top::read(matches)),
         Some((WARM, matches)) => Request::Warm(warm::read(matches)),
+        Some((CHECK, matches)) => Request::Check(Check::read(matches)),
         Some((MANUAL, matches)) => {
             let directory = matches.get_one::<PathBuf>(DIRECTORY).expect("it is required").clone();
             Request::Write(Box::new(Manual { command: command(), directory }))
@@ -325,6 +331,7 @@ fn command() -> Command {
         .subcommand(cluster::command(CLUSTER))
         .subcommand(top::command(TOP))
         .subcommand(warm::command(WARM))
+        .subcommand(Check::command(CHECK))
         .subcommand(ping_command())
         .subcommand(manual_command());
     for group in Group::ALL {
@@ -374,23 +381,38 @@ fn manual_command() -> Command {
 fn import_command() -> Command {
     let number = |name, value, text| Arg::new(name).long(name).value_name(value).help(text);
     Command::new(IMPORT)
-        .about("Copy every key of a running Redis, Valkey or Ringlane into another server")
+        .about("Copy every key of a running Redis, Valkey or Ringlane, or of a file, into a server")
         .after_help(
             "Keys keep their expiry. Between Ringlane servers they also keep their tags and sliding expiry, and \
              versioned keys get a new version. Writes to the source during the import may be missed. To avoid \
-             that, point the application at the new server first, and import with --keep-existing so \
-             that its new writes are kept.\n\nFunctions are not copied. Use FUNCTION DUMP on the source \
-             and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
+             that, use --follow, or point the application at the new server first, and import with --keep-existing so \
+             that its new writes are kept.\n\nFunctions are copied only with --follow or from a file. Otherwise, use \
+             FUNCTION DUMP on the source and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
              an interrupted import. Without it, the import starts over.",
         )
         .arg(
-            number("from", "URL", "The source server, as redis://[user:password@]host:port[/database]; ?db=N also selects the database")
+            number("from", "URL", "The source server, as redis://[user:password@]host:port[/database]; ?db=N also selects the database. \
+                It may also be the path of an RDB file, an append-only file or an appendonlydir")
                 .required(true),
         )
         .arg(
             number("to", "URL", "The target server [default: redis://127.0.0.1:6379]")
                 .default_value("redis://127.0.0.1:6379")
                 .hide_default_value(true),
+        )
+        .arg(
+            Arg::new("follow")
+                .long("follow")
+                .action(ArgAction::SetTrue)
+                .conflicts_with_all(["match", "database", "keep-existing", "state"])
+                .help("Replicate from a Redis or Valkey server or cluster until interrupted"),
+        )
+        .arg(
+            Arg::new("flush")
+                .long("flush")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("keep-existing")
+                .help("Remove the target's keys and functions first; only with --follow or a file"),
         )
         .arg(number("match", "PATTERN", "Copy only the keys that match this glob pattern"))
         .arg(
@@ -427,6 +449,8 @@ fn import_of(matches: &ArgMatches) -> Import {
         batch: usize::try_from(*matches.get_one::<u64>("batch").expect("it has a default"))
             .expect("bounded by its range"),
         state: matches.get_one::<PathBuf>("state").cloned(),
+        follow: matches.get_flag("follow"),
+        flush: matches.get_flag("flush"),
     }
 }
 
@@ -512,6 +536,7 @@ mod tests {
             Ok(Request::Import(import)) => format!("{import:?}"),
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
             Ok(Request::Top(top)) => format!("{top:?}"),
+            Ok(Request::Check(check)) => format!("{check:?}"),
             Ok(Request::Warm(warm)) => format!("{} {:?}", warm.endpoint, warm.file),
             Err(line) => format!("! {line}"),
         }

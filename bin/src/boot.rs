@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::process;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_base::HashSeed;
 use ringlane_http::{Http, HttpListeners};
@@ -11,7 +10,6 @@ use ringlane_origin::Origins;
 use ringlane_serve::Server;
 use ringlane_settings::Settings;
 
-use crate::allocator;
 use crate::background::Background;
 use crate::cluster::node::{self, Node};
 use crate::ending::{PidFile, SignalHandler};
@@ -21,6 +19,7 @@ use crate::mapped;
 use crate::sentinel;
 use crate::signals::Signals;
 use crate::systemd;
+use crate::{allocator, import};
 
 /// Serves until a signal or `SHUTDOWN` ends it. The error is one line that says what to change.
 pub fn serve(
@@ -47,7 +46,7 @@ pub fn serve(
         }
         None => HttpListeners::none(),
     };
-    let (server, node) = start_server(settings)?;
+    let (mut server, node) = start_server(settings)?;
     let started = origins.start(settings, server.lanes());
     if let Err(reason) = started.and_then(|()| sentinel::start(settings, &server)) {
         end(server);
@@ -63,10 +62,6 @@ pub fn serve(
     };
     let node = node.map(Arc::new);
     let pidfile = PidFile::write(start.pidfile);
-    announce(&server, &http, settings);
-    if let Some(Err(error)) = background.map(Background::ready) {
-        tracing::warn!(%error, "could not detach from the command that started the server");
-    }
     let signal_handler = SignalHandler {
         signals,
         logs,
@@ -76,26 +71,45 @@ pub fn serve(
         settings: Arc::clone(settings),
     };
     signal_handler.start().map_err(|error| format!("cannot start the signal thread: {error}"))?;
-    server.wait();
+    let loaded = load(&mut server, settings);
+    if loaded == Ok(true) {
+        announce(&server, &http, settings);
+        if let Some(Err(error)) = background.map(Background::ready) {
+            tracing::warn!(%error, "could not detach from the command that started the server");
+        }
+    } else {
+        server.stopper().stop();
+    }
+    let failure = loaded.err().or(server.wait());
     http.end();
     systemd::notify("STOPPING=1");
     pidfile.remove();
-    match node.as_ref().and_then(|node| node.failure()) {
-        Some(reason) => Err(reason.to_owned()),
-        None => Ok(()),
+    failure.or_else(|| node?.failure().map(str::to_owned)).map_or(Ok(()), Err)
+}
+
+/// Loads the data, and begins to follow the setting `replicaof`. Returns false if the server was told to stop meanwhile.
+fn load(server: &mut Server, settings: &Arc<Settings>) -> Result<bool, String> {
+    let (start, lanes, _extension) = (settings.start(), server.lanes(), systemd::extend_timeout());
+    let is_serving = server.load(&|path| import::load_log(path, &lanes))?;
+    if is_serving && start.cluster.is_none() {
+        import::replica::start(settings, lanes)?;
     }
+    Ok(is_serving)
 }
 
 /// Starts the server and, if `join` is set, the node's control plane.
 fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<Node>), String> {
     let start = settings.start();
     let Some(cluster) = &start.cluster else {
-        let server = ringlane_serve::start(settings).map_err(|error| error.to_string())?;
+        let server = ringlane_serve::start_unloaded(settings, None, start.directory)
+            .map_err(|error| error.to_string())?;
         return Ok((server, None));
     };
     let options = node::options(settings, cluster)?;
-    let server = ringlane_serve::start_with_hash_seed(settings, HashSeed(options.hash_seed))
-        .map_err(|error| error.to_string())?;
+    let directory = ringlane_cluster_control::directory(&start.directory, start.port);
+    let server =
+        ringlane_serve::start_unloaded(settings, Some(HashSeed(options.hash_seed)), directory)
+            .map_err(|error| error.to_string())?;
     match Node::start(&server, options) {
         Ok(node) => Ok((server, Some(node))),
         Err(reason) => {
@@ -111,7 +125,7 @@ fn end(server: Server) {
     server.wait();
 }
 
-/// Logs the settings that have no effect, and warns about those that do not apply as given, above all persistence.
+/// Logs the settings that have no effect, and warns about those that do not apply as given.
 fn log_ineffective_settings(settings: &Settings) {
     let names = settings.without_effect();
     if !names.is_empty() {
@@ -135,21 +149,6 @@ fn log_ineffective_settings(settings: &Settings) {
             directory.display()
         );
     }
-    let warn = |expected: bool| {
-        if expected {
-            tracing::warn!(
-                "all data is lost on restart: save and appendonly are accepted, but Ringlane does \
-                 not write keys to disk"
-            );
-        }
-    };
-    let expected = settings.live().expects_persistence;
-    warn(expected);
-    let warned = AtomicBool::new(expected);
-    settings.on_change(move |live| {
-        let expected = live.expects_persistence;
-        warn(expected && !warned.swap(expected, Ordering::Relaxed));
-    });
 }
 
 /// A lane that panicked leaves its keys unreachable, so the process ends with the reason.

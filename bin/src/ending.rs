@@ -19,6 +19,9 @@ use crate::systemd;
 const STOP_MAX: Duration = Duration::from_millis(950);
 /// How long a node may take after its handover to find out whether it holds the last replica of any shard.
 const FINAL_CHECK_MAX: Duration = Duration::from_millis(2500);
+/// The longest time for the last save and the last sync of the journal.
+const DISK_MAX: Duration = Duration::from_secs(3600);
+
 /// The interval at which a wait checks whether it is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -50,8 +53,13 @@ impl SignalHandler {
             }
         }
         systemd::notify("STOPPING=1");
+        let waits_for_disk = self.stopper.waits_for_disk(&self.settings.live());
+        let _extension = waits_for_disk.then(systemd::extend_timeout);
         let seconds = u64::from(self.settings.live().shutdown_timeout_seconds);
         if let Some(node) = self.node.as_ref().filter(|_| seconds > 0) {
+            if waits_for_disk {
+                self.wait(Instant::now() + DISK_MAX, || self.stopper.save_before_handover());
+            }
             self.hand_over(node, Duration::from_secs(seconds));
         }
         tracing::info!(
@@ -59,10 +67,20 @@ impl SignalHandler {
         );
         self.stopper.stop();
         // The main thread exits as soon as the connections are drained.
-        self.wait(Instant::now() + STOP_MAX + self.stopper.outbox_wait(), || false);
-        tracing::warn!("some connections did not drain in time");
+        let limit = if waits_for_disk { DISK_MAX } else { STOP_MAX + self.stopper.outbox_wait() };
+        self.wait(Instant::now() + limit, || false);
+        tracing::warn!(
+            "{}",
+            if waits_for_disk {
+                "the data was not written in time"
+            } else {
+                "some connections did not drain in time"
+            }
+        );
         self.pidfile.remove();
-        process::exit(i32::from(self.node.as_ref().is_some_and(|node| node.failure().is_some())));
+        process::exit(i32::from(
+            waits_for_disk || self.node.as_ref().is_some_and(|node| node.failure().is_some()),
+        ));
     }
 
     /// Hands this node's shards over to other nodes, within `shutdown-timeout`.

@@ -9,6 +9,7 @@ mod allocator;
 mod arguments;
 mod background;
 mod boot;
+mod check;
 mod cluster;
 mod ending;
 mod import;
@@ -62,6 +63,7 @@ fn run() -> Result<(), String> {
             return Ok(());
         }
         Request::Warm(warm) => return warm.run(),
+        Request::Check(check) => return check.run(),
         Request::Write(manual) => return manual.write(),
         Request::Ping(ping, given) => {
             print!("{}", ping.run(&load(&sources(given)?)?)?);

@@ -18,6 +18,9 @@ pub struct Signals(libc::sigset_t);
 impl Signals {
     /// Blocks them for this thread and for all that it starts from now on.
     pub fn block() -> Self {
+        // A write beyond `ulimit -f` then fails, instead of ending the process.
+        // SAFETY: ignoring a signal installs no handler.
+        unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
         let mut set = std::mem::MaybeUninit::<libc::sigset_t>::uninit();
         // SAFETY: sigemptyset initialises the set that the other calls read; all pointers are to
         // locals, and the old mask is not asked for.

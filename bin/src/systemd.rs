@@ -4,6 +4,8 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::mpsc;
+use std::time::Duration;
 
 /// Names the socket; an `@` in front stands for the zero byte of an abstract address.
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
@@ -19,6 +21,23 @@ pub fn notify(state: &str) {
     if let Err(error) = send(name.as_bytes(), state) {
         tracing::warn!(%error, "could not notify systemd");
     }
+}
+
+/// Keeps systemd from timing out a start or a stop, until the result is dropped.
+pub fn extend_timeout() -> impl Sized {
+    const EXTENSION: Duration = Duration::from_secs(30);
+    let (guard, ended) = mpsc::channel::<()>();
+    let extend = move || {
+        while ended.recv_timeout(Duration::from_secs(1)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            notify(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+        }
+    };
+    if waits()
+        && let Err(error) = std::thread::Builder::new().name("systemd".to_owned()).spawn(extend)
+    {
+        tracing::warn!(%error, "cannot ask systemd for more time");
+    }
+    guard
 }
 
 fn send(name: &[u8], state: &str) -> io::Result<()> {

@@ -51,8 +51,8 @@ spec:
     metadata:
       labels: {app: ringlane}
     spec:
-      # This must be longer than shutdown-timeout.
-      terminationGracePeriodSeconds: 130
+      # This must be longer than shutdown-timeout plus the time to finish writing to the disk.
+      terminationGracePeriodSeconds: 240
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
@@ -90,6 +90,9 @@ spec:
             # A stopping node waits until other nodes have all of its data, so the next pod can be restarted safely.
             - name: RINGLANE_SHUTDOWN_TIMEOUT
               value: "120"
+            # The journal keeps the data when all nodes stop.
+            - name: RINGLANE_APPENDONLY
+              value: "yes"
             - name: RINGLANE_REQUIREPASS
               valueFrom:
                 secretKeyRef: {name: ringlane, key: password}
@@ -101,7 +104,7 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: http, containerPort: 8379}
             - {name: node, containerPort: 16379}
-          # A restart loses the node's replicas, so it happens only after a minute without a response.
+          # This probe passes while the data is loading, so a long start needs no startup probe.
           livenessProbe:
             exec: {command: [ringlane, ping]}
             periodSeconds: 10
@@ -123,11 +126,11 @@ spec:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-  # This volume holds the node's cluster state, which is a few megabytes and contains no keys.
+  # This volume holds the node's cluster state and journal. docs/persistence.md explains how to size it.
   volumeClaimTemplates:
     - metadata:
         name: node
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 1Gi}
+          requests: {storage: 5Gi}

@@ -1,4 +1,4 @@
-# This file runs a single server, which is empty after each restart. Set `image` to the name that the image of
+# This file runs a single server, which keeps a snapshot in a volume. Set `image` to the name that the image of
 # docs/install.md has in your registry.
 #   kubectl create secret generic ringlane --from-literal=password="$PASSWORD"
 #   kubectl apply -f packaging/kubernetes/single.yaml
@@ -11,6 +11,16 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: http, port: 8379}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: ringlane
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    # docs/persistence.md explains how to size the volume.
+    requests: {storage: 5Gi}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -26,22 +36,31 @@ spec:
     metadata:
       labels: {app: ringlane}
     spec:
+      # The server saves before it exits.
+      terminationGracePeriodSeconds: 120
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
+        fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      volumes:
+        - name: data
+          persistentVolumeClaim: {claimName: ringlane}
       containers:
         - name: ringlane
           image: ringlane
           env:
+            # Save a snapshot periodically and at shutdown. RINGLANE_APPENDONLY also keeps the writes in between.
+            - name: RINGLANE_SAVE
+              value: "3600 1 300 100 60 10000"
             - name: RINGLANE_REQUIREPASS
               valueFrom:
                 secretKeyRef: {name: ringlane, key: password}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: http, containerPort: 8379}
-          # A restart loses all data, so it happens only after a minute without a response.
+          # This probe passes while the data is loading, so a long start needs no startup probe.
           livenessProbe:
             exec: {command: [ringlane, ping]}
             periodSeconds: 10
@@ -55,6 +74,8 @@ spec:
             requests: {cpu: "1", memory: 1Gi}
             # maxmemory defaults to 80% of this limit.
             limits: {memory: 1Gi}
+          volumeMounts:
+            - {name: data, mountPath: /data}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

@@ -14,13 +14,15 @@ use anyhow::{Context, Result, bail};
 use serde::Serialize;
 
 use crate::{
-    client::{Client, Reply},
+    client::{Client, ErrorReply, Reply},
     cpu::{CpuMeter, while_pinned},
     protocol::Protocol,
     signals,
 };
 
 const START_PATIENCE: Duration = Duration::from_secs(20);
+/// How long a server may take to load or save its data.
+pub const DISK_PATIENCE: Duration = Duration::from_secs(600);
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A server that the tools can start.
@@ -277,7 +279,12 @@ impl Server {
     }
 
     fn wait_until_ready(&mut self) -> Result<()> {
-        let deadline = Instant::now() + START_PATIENCE;
+        let began = Instant::now();
+        let patience = |error: &anyhow::Error| {
+            let is_loading =
+                error.downcast_ref::<ErrorReply>().is_some_and(|it| it.kind() == "LOADING");
+            if is_loading { DISK_PATIENCE } else { START_PATIENCE }
+        };
         loop {
             signals::check()?;
             if let Some(status) = self.child.try_wait()? {
@@ -289,7 +296,7 @@ impl Server {
             }
             match self.answers() {
                 Ok(()) => return Ok(()),
-                Err(error) if Instant::now() > deadline => {
+                Err(error) if began.elapsed() > patience(&error) => {
                     bail!(
                         "{} does not answer: {error:#}; its output was:\n{}",
                         self.setup.binary.display(),
@@ -299,6 +306,26 @@ impl Server {
                 Err(_) => std::thread::sleep(Duration::from_millis(20)),
             }
         }
+    }
+
+    /// Sends SHUTDOWN with this option, and returns the time until the process has exited successfully.
+    pub fn shut_down(&mut self, option: &str) -> Result<Duration> {
+        let began = Instant::now();
+        // A server that accepts the command closes the connection without a reply.
+        if let Err(error) = self.client()?.command(&format!("SHUTDOWN {option}"))
+            && error.is::<ErrorReply>()
+        {
+            return Err(error);
+        }
+        while began.elapsed() < DISK_PATIENCE {
+            signals::check()?;
+            match self.child.try_wait()? {
+                Some(status) if status.success() => return Ok(began.elapsed()),
+                Some(status) => bail!("SHUTDOWN ended with {status}:\n{}", self.log_tail()),
+                None => std::thread::sleep(Duration::from_millis(5)),
+            }
+        }
+        bail!("the server still runs {DISK_PATIENCE:?} after SHUTDOWN:\n{}", self.log_tail())
     }
 
     /// The last lines that the server logged.
@@ -325,6 +352,10 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // The id of a process that has been reaped may belong to another one by now.
+        if matches!(self.child.try_wait(), Ok(Some(_))) {
+            return;
+        }
         let pid = rustix::process::Pid::from_child(&self.child);
         // Every error here means: it has ended already.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);

@@ -41,7 +41,10 @@ stage_simulation() {
         pass "$simulation_seeds simulated clusters from seed $from" || code=1
     "$target/$profile/ringlane-cluster-sim" --operations --seeds $((simulation_seeds / 10)) --from "$from" &&
         pass "$((simulation_seeds / 10)) simulated operations from seed $from" || code=1
+    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --test recovery -- random_faults || code=1
+    RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- journal::tests::crashes || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
+    RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- cluster_tests::caching::no_seed || code=1
     RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_} || code=1
     return $code
 }
@@ -53,6 +56,14 @@ stage_long_chaos() {
 # Kills the primary of the layout `single` again and again, under transfers between its lanes.
 stage_failovers() {
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python test_single_stream.py -k no_sum_is_off
+}
+
+# Kills a standalone server with a journal again and again, under load and during rewrites.
+# It also runs the recoveries of clusters that take too long for the usual run.
+stage_restarts() {
+    need ss:iproute2
+    TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
+        test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in'
 }
 
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.

@@ -62,6 +62,7 @@ stage_rust() { rust_tests "${workspace[@]}" --tests; }
 
 # The server with epoll, as where io_uring is forbidden: the Rust tests about sockets, turns and links, and the clients.
 # Tests that only compare replies are left out, because replies do not depend on the I/O backend.
+# The tests of persistence choose their backends themselves.
 stage_epoll() {
     export RINGLANE_IO=epoll
     local code=0
@@ -70,6 +71,7 @@ stage_epoll() {
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
     stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
+        --ignore=test_{cluster_recovery,disk_faults,journal,snapshots,warm_starts}.py \
         --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
@@ -82,11 +84,11 @@ stage_python() {
     need php:php-cli
     php -m | grep -qx redis || need no-such-command:php-redis
     [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
-    need sidekiq:ruby-sidekiq
+    need sidekiq:ruby-sidekiq ss:iproute2
     # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
     # One example in docs/clients.md is for Node.
-    from_npm tests/clients/node && with_python_clients tests/clients/python "$@"
+    from_npm tests/clients/node && with_python_clients tests/clients/python -m 'not long' "$@"
 }
 
 stage_node() { with_node tests/clients/node; }

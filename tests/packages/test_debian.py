@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import pathlib
 import shlex
 
@@ -57,10 +58,12 @@ def test_the_package_from_its_first_version_to_its_removal(
     # As systemd starts it: the unit's user, and its state directory.
     state = debian / "var/lib/ringlane"
     state.mkdir()
+    os.chown(state, owner, -1)
     options = [
         "--user=ringlane",
         "--workdir=/var/lib/ringlane",
         f"--volume={settings.parent}:/etc/ringlane",
+        f"--volume={state}:/var/lib/ringlane",
         "--rootfs",
     ]
     with podman.start(network, "cache", *options, debian, *shlex.split(start)) as container:
@@ -68,11 +71,13 @@ def test_the_package_from_its_first_version_to_its_removal(
         assert network.redis("cache", "config", "get", "maxmemory-policy").endswith("allkeys-lru")
         assert network.redis("cache", "config", "set", "maxclients", "77") == "OK"
         assert network.redis("cache", "config", "rewrite") == "OK"
+        assert network.redis("cache", "set", "greeting", "hello") == "OK"
         podman.stop(container)
     assert "maxclients = 77" in settings.read_text()
 
     dpkg("--remove", "ringlane")
     assert settings.exists()
+    assert b"greeting" in (state / "dump.rdb").read_bytes()
     assert not (debian / "usr/bin/ringlane").exists()
     dpkg("--purge", "ringlane")
     assert not settings.parent.exists()

@@ -43,6 +43,24 @@ def environment(container: dict[str, Any], pod: str) -> dict[str, str]:
     return found
 
 
+def test_the_single_server_keeps_its_keys_in_its_volume(
+    image: str, podman: Podman, network: Network, tmp_path: pathlib.Path
+) -> None:
+    of_kind = {document["kind"]: document["spec"] for document in documents(DIRECTORY / "single.yaml")}
+    (container,) = of_kind["Deployment"]["template"]["spec"]["containers"]
+    (mount,) = container["volumeMounts"]
+    directory = tmp_path / "volume"
+    directory.mkdir()
+    directory.chmod(0o777)
+    volume = f"--volume={directory}:{mount['mountPath']}"
+    variables = [f"--env={name}={value}" for name, value in environment(container, "cache").items()]
+    for starts in ("1", "2"):
+        with podman.start(network, "cache", "--cap-drop=ALL", volume, *variables, image) as pod:
+            until(lambda pod=pod: podman.succeeds(pod, *container["readinessProbe"]["exec"]["command"]))
+            assert network.redis("cache", "incr", "starts", password="secret") == starts
+            podman.stop(pod)
+
+
 @pytest.mark.parametrize("network", [PODS], indirect=True)
 def test_the_pods_of_the_cluster_find_each_other(
     image: str, podman: Podman, network: Network, tmp_path: pathlib.Path

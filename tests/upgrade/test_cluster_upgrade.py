@@ -13,6 +13,7 @@ import redis
 
 from cluster import until
 from nodes import PASSWORD, Cluster, cluster_command, connect
+from persistence import rewrite
 from samples import content, fill
 from server import BINARY
 
@@ -135,6 +136,26 @@ def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):
     for port in cluster.ports:
         with connect(port) as client:
             assert client.incr("restarts") == cluster.ports.index(port) + 1
+
+
+def test_a_cluster_with_appendonly_keeps_its_data_on_disk_after_an_upgrade(released, cluster):
+    cluster.settings["appendonly"] = "yes"
+    cluster.start_all(released)
+    with connect(cluster.ports[0]) as client:
+        fill(client)
+        stored = content(client)
+    for port in cluster.ports:
+        cluster.stop(port)
+        cluster.start(port)
+        cluster.wait_until_replicated(port)
+    until(lambda: cluster.status()["protocol"] >= 3)
+    for port in cluster.ports:
+        with connect(port) as client:
+            rewrite(client)
+    cluster.kill_all()
+    cluster.start_all()
+    with connect(cluster.ports[0]) as client:
+        assert content(client) == stored
 
 
 def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_then(released, cluster):

@@ -32,6 +32,24 @@ def test_a_rewritten_settings_file_is_read(released, tmp_path, name, text):
         assert client.config_get("databases", *CHANGES) == CHANGES | {"databases": "4"}
 
 
+@pytest.mark.parametrize("directory", ["empty", "missing", "damaged"])
+def test_persistence_settings_still_start_with_any_directory(released, tmp_path, directory):
+    for name, binary in [("old", released), ("new", BINARY)]:
+        data = tmp_path / name
+        if directory != "missing":
+            data.mkdir()
+        if directory == "damaged":
+            (data / "dump.rdb").write_text("not an RDB file")
+        settings = {
+            "dir": data,
+            "appendonly": "yes",
+            "appendfsync": "always",
+            "stop_writes_on_bgsave_error": "yes",
+        }
+        with Server(binary=binary, **settings) as server, redis.Redis(port=server.port) as client:
+            assert client.incr("k") == 1
+
+
 def test_dumped_values_are_restored(released):
     with (
         Server(binary=released) as old,

@@ -127,7 +127,11 @@ impl Node {
     pub fn hand_over(&self, deadline: Instant) {
         self.wait_for_others(deadline);
         let shards = self.leadership.last_replicas();
-        if shards > 0 && self.lanes.holds_keys() {
+        if shards > 0 && self.lanes.has_journal() {
+            tracing::warn!(
+                "this node is exiting with the only replica of {shards} shards, which wait until it starts from its journal"
+            );
+        } else if shards > 0 && self.lanes.holds_keys() {
             let reason = format!(
                 "this node is exiting with the only replica of {shards} shards, so their keys are lost"
             );

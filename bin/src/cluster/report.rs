@@ -38,7 +38,7 @@ fn warnings(status: &Status) -> Vec<String> {
         if *lives == Some(false) {
             return format!(
                 "{address} is down and holds {shards} with no replica on a running node. Their keys are unavailable \
-                 until it is back or removed, and are lost if its process has exited."
+                 until it is back or removed, and are lost if its process has exited without a journal."
             );
         }
         // Without a Raft leader, the other replicas may be running out of this node's reach.

@@ -3,6 +3,7 @@
 
 use ringlane_client::{Connection, Error, bytes, elements, number};
 use ringlane_resp::Value;
+use ringlane_store::Metadata;
 
 /// Whether a server has META, and with it the options of RESTORE.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +51,22 @@ pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error
     }
     // The target assigns its own classes.
     tags.retain(|tag| !tag.starts_with(b"class:"));
+    Ok(options(if expires { sliding_ms } else { 0 }, is_versioned, tags))
+}
+
+/// Converts the metadata that an RDB file holds to options of RESTORE.
+pub fn options_of(metadata: &Metadata, expires: bool) -> Vec<Vec<u8>> {
+    let sliding_ms = metadata.attributes.sliding_ms.filter(|_| expires).unwrap_or(0);
+    options(
+        sliding_ms.into(),
+        metadata.stamp.is_some(),
+        metadata.tags().map(<[u8]>::to_vec).collect(),
+    )
+}
+
+fn options(sliding_ms: i64, is_versioned: bool, tags: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let mut options: Vec<Vec<u8>> = Vec::new();
-    if sliding_ms > 0 && expires {
+    if sliding_ms > 0 {
         options.extend(["SLIDING".into(), sliding_ms.to_string().into()]);
     }
     if is_versioned {
@@ -61,5 +76,5 @@ pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error
         options.extend(["TAGS".into(), tags.len().to_string().into()]);
         options.extend(tags);
     }
-    Ok(options)
+    options
 }

@@ -113,10 +113,13 @@ fn redis_and_valkey_files_work_unchanged() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/configurations");
     let files: Vec<_> = fs::read_dir(directory).expect("it is there").collect();
     assert!(files.len() >= 4);
+    let data = Directory::new("files");
     for file in files {
         let path = file.expect("readable").path();
         // Where a test may not write or listen.
         let elsewhere = [
+            "--dir",
+            &data.path(""),
             "--port",
             "0",
             "--bind",
@@ -136,7 +139,6 @@ fn redis_and_valkey_files_work_unchanged() {
         let told =
             log.lines().filter(|line| line.contains("these settings have no effect")).count();
         assert_eq!(told, 1, "{log}");
-        assert!(!log.contains("all data is lost on restart"), "{log}");
     }
 }
 
@@ -145,15 +147,10 @@ fn redis_and_valkey_arguments_work_unchanged() {
     let directory = Directory::new("arguments");
     let sentry = directory
         .write("sentry.conf", "maxmemory 0\nmaxmemory-policy volatile-lru\nbind 127.0.0.1\n");
-    let persists = "all data is lost on restart";
     for (whose, arguments, logged) in [
         ("immich, n8n and Nextcloud", &["redis-server"][..], ""),
-        (
-            "the official image",
-            &["redis-server", "--save", "60", "1", "--loglevel", "warning"],
-            persists,
-        ),
-        ("the official image", &["redis-server", "--appendonly", "yes"], persists),
+        ("the official image", &["redis-server", "--save", "60", "1", "--loglevel", "warning"], ""),
+        ("the official image", &["redis-server", "--appendonly", "yes"], ""),
         ("GitLab", &["--loglevel warning"], ""),
         ("Sentry", &["redis-server", &sentry], ""),
         ("Nextcloud", &["redis-server", "--requirepass", "secret", "--save", ""], ""),
@@ -176,13 +173,18 @@ fn redis_and_valkey_arguments_work_unchanged() {
         ),
     ] {
         let all = [arguments, &["--port", "0", "--lanes", "1"]].concat();
-        let mut server = Started::with(&all);
+        let data = Directory::new("arguments-data");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlane"));
+        let mut server = Started::by(command.args(all).current_dir(&data.0));
         let answer = server.says("PING");
         let expected = if arguments.contains(&"secret") { "-NOAUTH" } else { "+PONG" };
         assert!(answer.starts_with(expected), "{whose}: {answer}");
         let log = server.log();
         assert!(log.contains(logged), "{whose}: {log}");
-        assert_eq!(log.contains(persists), logged == persists, "{whose}: {log}");
+        for (argument, file) in [("--save 60", "dump.rdb"), ("--appendonly yes", "journal")] {
+            let is_expected = arguments.join(" ").contains(argument);
+            assert_eq!(data.0.join(file).exists(), is_expected, "{whose}: {file}: {log}");
+        }
     }
 }
 
@@ -191,8 +193,6 @@ fn settings_that_cannot_be_ignored_are_refused_with_advice() {
     let directory = Directory::new("refused");
     for (line, expected) in [
         ("tls-port 6380", "terminate TLS in a proxy"),
-        ("replicaof 10.0.0.1 6379", "`ringlane import --from redis://HOST:PORT`"),
-        ("slaveof 10.0.0.1 6379", "`ringlane import --from redis://HOST:PORT`"),
         ("user ada on >secret ~* +@all", "set the password with requirepass"),
         ("aclfile /etc/redis/users.acl", "set the password with requirepass"),
         ("cluster-enabled yes", "start every node with `--join"),

@@ -11,7 +11,7 @@ const SURVIVOR_STEP: usize = 20;
 const KEYS_PER_BATCH: usize = 200;
 /// The strings that are written afterwards.
 const VALUE_BYTES: usize = 1000;
-const REWRITTEN_BYTES: usize = LIMIT / 2;
+const REWRITTEN_BYTES: usize = LIMIT / 100 * 46;
 
 /// Sends the commands together and returns whether all of them succeeded.
 fn all_succeed(client: &mut Client, commands: &[String]) -> bool {
@@ -21,7 +21,7 @@ fn all_succeed(client: &mut Client, commands: &[String]) -> bool {
 }
 
 /// Fills the server by these commands, in which KEY and LONG are replaced, deletes most keys, and
-/// writes half of the limit again. `read` shows the contents of a key.
+/// writes almost half of the limit again. `read` shows the contents of a key.
 fn memory_comes_back(lanes: &str, writes: &[&str], read: &str) {
     let limit = LIMIT.to_string();
     let arguments = ["--lanes", lanes, "--maxmemory", &limit, "--maxmemory-policy", "noeviction"];

@@ -6,11 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str]); 21] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
     ("engine/script", &["base", "store", "command", "resp"]),
+    ("engine/journal", &["base"]),
+    ("net/disk", &["base", "store", "command", "journal"]),
     ("net/resp", &[]),
     ("net/client", &["resp"]),
     ("net/settings", &["base", "store"]),
@@ -23,6 +25,8 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "script",
             "resp",
             "settings",
+            "journal",
+            "disk",
             "cluster-core",
             "cluster-copies",
         ],
@@ -30,7 +34,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     ("net/origin", &["store", "serve", "settings"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings"]),
     ("cluster/core", &["base"]),
-    ("cluster/copies", &["base", "store", "cluster-core"]),
+    ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
     ("cluster/control", &["base", "cluster-core"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
     (
@@ -44,17 +48,23 @@ const ALLOWED: [(&str, &[&str]); 19] = [
             "serve",
             "http",
             "origin",
+            "command",
+            "disk",
             "cluster-control",
         ],
     ),
     ("benches", &["base", "store", "command", "resp"]),
     ("perf", &["base", "store", "resp", "client", "cluster-sim"]),
-    ("tests/fuzz", &["base", "store", "command", "resp", "cluster-core", "cluster-copies"]),
+    (
+        "tests/fuzz",
+        &["base", "journal", "store", "command", "resp", "cluster-core", "cluster-copies"],
+    ),
     ("tests/support", &["command", "resp", "client"]),
 ];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
+    "engine/journal",
     "engine/base",
     "engine/store",
     "engine/command",
@@ -226,14 +236,14 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 14] = [
-    "io", "metrics", "message", "caching", "nodes", "execute", "pubsub", "tracking", "wait",
-    "offload", "multi", "clients", "memory", "lane",
+const STATE_MODULES: [&str; 15] = [
+    "io", "metrics", "message", "disk", "caching", "nodes", "execute", "pubsub", "tracking",
+    "wait", "offload", "multi", "clients", "memory", "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 12] = [
+const WORK_MODULES: [&str; 13] = [
     "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub", "tracking",
-    "caching", "admin", "lane",
+    "caching", "disk", "admin", "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.

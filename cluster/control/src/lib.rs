@@ -50,7 +50,7 @@ pub use admin_api::{
     CapacityStatus, Health, MemoryStatus, NodeStatus, Question, Reply, ShardsStatus,
     StandingStatus, Status, ask,
 };
-pub use disk::DiskError;
+pub use disk::{DiskError, directory};
 pub use hash_seed::find_hash_seed;
 pub use live::{LiveOptions, PlainOptions, Timeouts};
 pub use ringlane_cluster_core::Layout;

@@ -119,7 +119,7 @@ pub fn groups_of(message: &mut Message<Group>) -> impl Iterator<Item = &mut Grou
     let (frame, slice) = match &mut message.body {
         Body::Frame { groups, .. } => (Some(groups), None),
         Body::Slice(slice) => (None, Some(slice)),
-        Body::Have(_) => (None, None),
+        Body::Have(_) | Body::HaveOnDisk(..) => (None, None),
     };
     let groups = frame.into_iter().flatten().map(|group| &mut group.payload);
     groups.chain(slice.map(|slice| &mut slice.payload))

@@ -15,10 +15,12 @@
 //! | `outgoing.rs` | full syncs that this lane sends |
 //! | `shadow.rs` | full syncs that this lane receives while its old data stays in sync |
 //! | `stream/` | the layout `single`, in which all lanes of a node share one ordered stream |
+//! | `disk/` | what the journal and snapshots get of a node's changes |
 //! | `fresh/` | when a replica may answer a read |
 //! | `memory.rs` | what full replicas ask their primaries to evict |
 //! | `pending_ack.rs` | consistency levels, and replies that wait for replicas |
 
+pub mod disk;
 pub mod fresh;
 mod group;
 mod links;
@@ -31,6 +33,7 @@ pub mod stream;
 
 pub use group::{GROUP_BYTES_MAX, Group};
 pub use links::MESSAGE_BYTES_MAX;
+pub use outgoing::SLICE_BYTES;
 pub use pending_ack::{ACK_MS_MAX, Kept, Level, PendingAck};
 pub use ringlane_cluster_core::lane::TURN_MS_MAX;
 pub use steady::DELAY_MS;
@@ -39,6 +42,7 @@ use std::collections::VecDeque;
 
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_cluster_core::batch::{Batch, ReplicationMessage};
+use ringlane_cluster_core::durable::ReplicaState;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::lane::{Lane, LaneInput, LaneLimits, LaneOutputs, Ping};
 use ringlane_cluster_core::replication::{BorrowedGroup, Output, Replica};
@@ -75,6 +79,9 @@ pub struct Replicas {
     stats: Stats,
     /// The time of the latest turn or batch.
     now: Millis,
+    records: disk::Records,
+    /// The replicas of the node's journal, until the first table.
+    found: Vec<(Shard, ReplicaState)>,
 }
 
 /// What a step asks of the lane.
@@ -112,6 +119,10 @@ impl Replicas {
                 store.set_role(shard, Role::Absent);
             }
         }
+        Self::with_found(me, log_bytes_max, Vec::new())
+    }
+
+    fn with_found(me: Member, log_bytes_max: usize, found: Vec<(Shard, ReplicaState)>) -> Self {
         Self {
             lane: Lane::new(
                 me,
@@ -130,6 +141,8 @@ impl Replicas {
             log_bytes_max,
             stats: Stats::default(),
             now: Millis(0),
+            records: disk::Records::default(),
+            found,
         }
     }
 
@@ -166,7 +179,7 @@ impl Replicas {
         }
         self.note(store);
         while self.shadow.moves() {
-            for (shard, output) in self.shadow.go_on(store) {
+            for (shard, output) in self.shadow.go_on(store, &mut self.records) {
                 self.do_one(shard, output, (store, now), &mut Outputs::default());
             }
         }
@@ -177,8 +190,10 @@ impl Replicas {
         let log_bytes =
             self.log_bytes_max.saturating_mul(if table.is_single() { lanes.into() } else { 1 });
         self.lane.restart(LaneLimits { log_bytes, link_bytes: LINK_BYTES_MAX });
+        let mut found = ShardSet::default();
+        found.extend(self.found.iter().map(|(shard, _)| *shard));
         for shard in Shard::all().filter(|_| !table.is_single()) {
-            let inherits = table.inherits(shard, self.lane.me());
+            let inherits = found.has(shard) || table.inherits(shard, self.lane.me());
             store.set_role(shard, if inherits { Role::Replica } else { Role::Absent });
         }
     }
@@ -187,7 +202,10 @@ impl Replicas {
     /// unrecorded changes in its full sync, in which checked-out slots come last, once they are back.
     fn listen(&self, store: &mut Store) {
         let has_others = |(_, replica): (_, &Replica<Group>)| replica.row().assignments.len() > 1;
-        let is_heard = self.for_stream.is_some() || self.lane.replicas().any(has_others);
+        let is_heard = self.for_stream.is_some()
+            || self.records.is_on()
+            || self.lane.must_log()
+            || self.lane.replicas().any(has_others);
         let detail = if is_heard { Detail::Changes } else { Detail::Nothing };
         store.listen(Listener::Replicas, detail);
     }
@@ -288,7 +306,7 @@ impl Replicas {
             self.send_slices(store, now, outputs);
         }
         if self.shadow.is_needed() {
-            for (shard, output) in self.shadow.go_on(store) {
+            for (shard, output) in self.shadow.go_on(store, &mut self.records) {
                 self.do_one(shard, output, (store, now), outputs);
             }
             self.act(store, now, outputs);
@@ -368,6 +386,11 @@ impl Replicas {
         self.shadow.is_moving(shard)
     }
 
+    /// Whether a join, a seal or a report waits for the journal to be synced.
+    pub fn wants_sync(&self) -> bool {
+        self.lane.wants_sync()
+    }
+
     pub fn stats(&self) -> Stats {
         self.stats
     }
@@ -391,6 +414,7 @@ impl Replicas {
 
         store.take_groups(&mut |shard, bytes| {
             self.stats.written += 1;
+            self.records.group(Some(shard), bytes, made_at);
             if self.append(shard, BorrowedGroup { bytes, made_at }, self.now) {
                 return;
             }
@@ -422,6 +446,7 @@ impl Replicas {
                     continue;
                 }
                 if let Some(queue) = self.for_stream.as_mut().filter(|_| changes_store(&output)) {
+                    self.records.output(None, &output);
                     queue.push_back(output);
                 } else if self.shadow.moves()
                     && changes_store(&output)
@@ -448,6 +473,7 @@ impl Replicas {
         (store, now): (&mut Store, Millis),
         outputs: &mut Outputs,
     ) -> bool {
+        self.records.output(Some(shard), &output);
         match output {
             Output::Serve => {
                 self.ending.retain(|ending| *ending != shard);
@@ -490,6 +516,7 @@ impl Replicas {
             }
             Output::Discard => self.shadow.discard(shard),
             Output::Read { to, sync, from: _ } => self.outgoing.want(SyncJob { shard, to, sync }),
+            Output::Report(report) => outputs.reports.push(report),
             Output::Ask(change) => outputs.reports.push(Report::Ask(change)),
             Output::Tell { epoch, last } => {
                 let member = self.lane.me();
@@ -544,7 +571,7 @@ impl Replicas {
 /// Whether an output concerns the shard's data rather than a message.
 fn changes_store(output: &Output<Group>) -> bool {
     match output {
-        Output::Send { .. } | Output::Ask(_) | Output::Tell { .. } => false,
+        Output::Send { .. } | Output::Ask(_) | Output::Tell { .. } | Output::Report(_) => false,
         Output::Serve
         | Output::Rest
         | Output::Apply { .. }

@@ -87,6 +87,16 @@ impl Replicas {
         if is_kept { Kept::Yes } else { Kept::NotYet }
     }
 
+    /// Whether this node's journal has synced every group up to this pending acknowledgement, and how many others have.
+    pub fn journals_caught_up(
+        &self,
+        PendingAck { shard, place, .. }: &PendingAck,
+    ) -> (bool, usize) {
+        self.replica(*shard).map_or((false, 0), |it| {
+            (it.has_synced(place.number), it.others_synced_with(place.number))
+        })
+    }
+
     /// How many other replicas have every group up to this pending acknowledgement.
     pub fn replicas_caught_up(&self, pending_ack: &PendingAck) -> usize {
         self.replica(pending_ack.shard)

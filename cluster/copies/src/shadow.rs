@@ -8,6 +8,7 @@ use ringlane_base::Shard;
 use ringlane_cluster_core::replication::{Output, Payload};
 use ringlane_store::{Budget, Copied, Detail, Listener, Misfit, Role, Store, SyncId};
 
+use crate::disk::Records;
 use crate::group::Group;
 use crate::outgoing::SLICE_BYTES;
 
@@ -83,7 +84,11 @@ impl ShadowCopies {
     }
 
     /// Moves the next slice or, after the last one, returns some of the queued outputs.
-    pub fn go_on(&mut self, main: &mut Store) -> Vec<(Shard, Output<Group>)> {
+    pub(crate) fn go_on(
+        &mut self,
+        main: &mut Store,
+        records: &mut Records,
+    ) -> Vec<(Shard, Output<Group>)> {
         let Some(store) = &mut self.store else { return Vec::new() };
         store.begin_turn(main.now());
         let Some(moving) = self.moves.front_mut() else {
@@ -95,6 +100,7 @@ impl ShadowCopies {
         let shard = moving.shard;
         if let Some(sync) = moving.sync {
             let (copied, group) = store.next_sync_part(sync, SLICE_BYTES);
+            records.group(Some(shard), &group, main.now().steady);
             let fits = main.follow(shard, &group, main.now().steady);
             debug_assert_eq!(fits, Ok(()), "the store has just written it");
             if copied == Copied::All {

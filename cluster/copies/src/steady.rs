@@ -116,6 +116,11 @@ impl Replicas {
 
     fn apply_run(&mut self, run: &mut Run<'_>, store: &mut Store, now: Millis) {
         self.stats.appended += run.len() as u64;
+        if self.records.is_on() {
+            for &(shard, group, made_at) in &*run {
+                self.records.group(self.for_stream.is_none().then_some(shard), group, made_at);
+            }
+        }
         if let Some(queue) = &mut self.for_stream {
             queue.extend(run.iter().map(|&(_, bytes, made_at)| {
                 let payload = Group::copy_of(BorrowedGroup { bytes, made_at });

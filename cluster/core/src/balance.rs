@@ -4,9 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::durable::{Recovery, Verdict};
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Version};
 use crate::lane_assignment::{self, Place};
-use crate::layout::STREAM_LANE;
+use crate::layout::{STREAM_LANE, STREAM_ROW};
 use crate::lease::Grants;
 use crate::ring::{self, Host};
 use crate::row::{Assignment, IN_SYNC_MIN, Row, Step};
@@ -48,6 +49,9 @@ pub struct Planner {
     /// The `LayoutState::since` of the rows that `wanted` was computed for.
     since: Version,
     takes_max: usize,
+    recovery: Recovery,
+    /// The `Recovery::arrivals` that `wanted` was computed for.
+    arrivals: u64,
 }
 
 impl Default for Planner {
@@ -67,7 +71,16 @@ impl Planner {
     /// A planner whose limits are in proportion to a table of so many shards. Simulations have few.
     pub fn for_shards(shards: usize) -> Self {
         let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(REPLICAS);
-        Self { hosts: Vec::new(), wanted: Vec::new(), since: Version::default(), takes_max }
+        let (hosts, wanted, since, recovery, arrivals) = Default::default();
+        Self { hosts, wanted, since, takes_max, recovery, arrivals }
+    }
+
+    pub(crate) fn recovery(&self) -> &Recovery {
+        &self.recovery
+    }
+
+    pub(crate) fn recovery_mut(&mut self) -> &mut Recovery {
+        &mut self.recovery
     }
 
     /// What should change next; at most one step a shard.
@@ -77,18 +90,25 @@ impl Planner {
         grants: &Grants,
         obstacles: &Obstacles,
     ) -> Vec<RowChange> {
-        let hosts = hosts(table, grants);
+        self.recovery.follow(table, grants);
+        let recovery = &self.recovery;
+        let mut hosts = hosts(table, grants);
+        hosts.retain(|host| !recovery.is_overdue(host.node));
         let lanes = |host: &Host| (*host, table.node(host.node).map_or(1, |facts| facts.lanes));
         let is_current = self.since == table.layout().since()
+            && self.arrivals == recovery.arrivals()
             && hosts.iter().map(lanes).eq(self.hosts.iter().copied());
         if table.is_single() {
-            let place = |(_, row)| place_single(row, table, &hosts, grants, obstacles);
+            let place = |(_, row)| place_single(row, table, &hosts, grants, obstacles, recovery);
             self.wanted = table.rows().map(place).collect();
         } else if !is_current || !holds(Rule::KeepPlacement) {
-            let now: Vec<Vec<NodeId>> = table.rows().map(|(_, row)| holders(row, table)).collect();
-            self.wanted = lane_assignment::assignment(table, &ring::place(&now, &hosts, REPLICAS));
+            let now: Vec<Vec<NodeId>> =
+                table.rows().map(|row| holders(row, table, recovery)).collect();
+            self.wanted =
+                lane_assignment::assignment(table, &ring::place(&now, &hosts, REPLICAS), recovery);
         }
         (self.hosts, self.since) = (hosts.iter().map(lanes).collect(), table.layout().since());
+        self.arrivals = recovery.arrivals();
         self.steps(table, grants, obstacles)
     }
 
@@ -119,18 +139,18 @@ impl Planner {
         });
         for ((shard, row), wanted) in rows {
             let count = |node: NodeId| counts.get(&node).copied().unwrap_or_default();
-            let is_free = |node| grants.has_lease(node) && count(node).syncing < self.takes_max;
+            let is_ready = |node| grants.has_lease(node) && !self.recovery.is_pending(node);
+            let is_free = |node| is_ready(node) && count(node).syncing < self.takes_max;
             let may = May {
-                begin: &|node| {
-                    is_free(node) || (grants.has_lease(node) && holds(Rule::SyncNeedsPrimary))
-                },
+                begin: &|node| is_free(node) || (is_ready(node) && holds(Rule::SyncNeedsPrimary)),
                 take: &|node| has_source(row) && is_free(node),
                 fit: &|node| {
                     obstacles.replicas_max.get(&node).is_none_or(|it| count(node).all < *it)
+                        || self.recovery.lane_with(node, shard).is_some()
                 },
                 be_primary: &|node| grants.may_be_primary(node) == Some(true),
             };
-            let shard = Placing { shard, row, wanted, table, may };
+            let shard = Placing { shard, row, wanted, table, may, recovery: &self.recovery };
             let step = shard.step(&self.hosts, grants, obstacles);
             let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_)))
             else {
@@ -180,6 +200,10 @@ enum Claim {
     Primary,
     InSync,
     Syncing,
+    /// It has found the data in its journal.
+    Found,
+    /// It may still find it.
+    Loading,
     Spare,
     /// A member that is leaving stays only if no spare can replace it.
     Leaving,
@@ -193,6 +217,7 @@ fn place_single(
     hosts: &[Host],
     grants: &Grants,
     obstacles: &Obstacles,
+    recovery: &Recovery,
 ) -> Vec<Place> {
     let rank = |&Host { node, weight }: &Host| {
         let is_its = |it: &&Assignment| it.member.node == node && !table.is_gone(it.member);
@@ -202,7 +227,11 @@ fn place_single(
             Some(it) if row.primary == Some(it.member) => Claim::Primary,
             Some(it) if it.in_sync => Claim::InSync,
             Some(_) if fits => Claim::Syncing,
-            None if fits && stays_up(node, grants) => Claim::Spare,
+            None if fits && stays_up(node, grants) => match recovery.lane_with(node, STREAM_ROW) {
+                Some(_) => Claim::Found,
+                None if recovery.is_pending(node) => Claim::Loading,
+                None => Claim::Spare,
+            },
             // A full sync that cannot finish is given up. Its full node would make the primary refuse writes.
             Some(_) | None => return None,
         };
@@ -218,8 +247,8 @@ fn place_single(
     ranked.into_iter().take(REPLICAS).map(|(.., node)| (node, STREAM_LANE)).collect()
 }
 
-/// The nodes that hold the shard and are not leaving it, with the primary first.
-fn holders(row: &Row, table: &Topology) -> Vec<NodeId> {
+/// The nodes that hold the shard and are not leaving it, with the primary first, and then those that have found it.
+fn holders((shard, row): (Shard, &Row), table: &Topology, recovery: &Recovery) -> Vec<NodeId> {
     let stays = row
         .assignments
         .iter()
@@ -229,7 +258,12 @@ fn holders(row: &Row, table: &Topology) -> Vec<NodeId> {
         let in_sync = row.assignment(*member).is_some_and(|assignment| assignment.in_sync);
         (row.primary != Some(*member), !in_sync)
     });
-    members.into_iter().map(|member| member.node).collect()
+    let mut finders: Vec<NodeId> =
+        recovery.finders(shard).filter(|node| members.iter().all(|it| it.node != *node)).collect();
+    finders.sort_by_key(|node| {
+        (row.primary.is_none_or(|it| it.node != *node), row.in_sync().all(|it| it.node != *node))
+    });
+    members.into_iter().map(|member| member.node).chain(finders).collect()
 }
 
 /// What each node is currently allowed to do.
@@ -249,6 +283,7 @@ struct Placing<'a> {
     wanted: &'a [Place],
     table: &'a Topology,
     may: May<'a>,
+    recovery: &'a Recovery,
 }
 
 impl Placing<'_> {
@@ -259,6 +294,13 @@ impl Placing<'_> {
             table.is_gone(member)
                 || !(holds(Rule::EmptyWhenAllGone) || grants.has_lease(member.node))
         });
+        if table.is_orphaned(row) {
+            match self.recovery.verdict((self.shard, row), wanted) {
+                Verdict::WaitFor(_) => return None,
+                Verdict::Revive(member) => return Some(Step::Revive(member)),
+                Verdict::BeginEmpty => {}
+            }
+        }
         if is_lost {
             let mut ready = wanted.iter().filter(|(node, _)| (may.begin)(*node));
             return ready.find_map(|place| self.member(*place)).map(Step::Begin);
@@ -287,6 +329,8 @@ impl Placing<'_> {
     }
 
     fn member(&self, (node, lane): Place) -> Option<Member> {
+        let found = self.recovery.lane_with(node, self.shard).filter(|_| !self.table.is_single());
+        let lane = found.unwrap_or(lane);
         Some(Member { node, start: self.table.node(node)?.start, lane })
     }
 

@@ -10,7 +10,8 @@ use ringlane_base::Millis;
 use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::classes::{ClassesChange, Throttle};
-use crate::ids::{Epoch, Member, NodeId, Shard};
+use crate::durable::{Inventory, LaneInventories, Recovery};
+use crate::ids::{Epoch, Member, NodeId, Shard, Start};
 use crate::layout::Layout;
 use crate::leader::{AGAIN_MS, Leader};
 use crate::lease::{Answer, Grants, LeaseHolder, LogIndex, Question, Round};
@@ -49,6 +50,8 @@ pub enum ControlMessage {
     Set(Setting),
     Usage(Box<Usage>),
     SetClasses(ClassesChange),
+    /// What this start of the node can contribute to a recovery, or `None` while it loads its journal.
+    Inventory(Start, Option<Box<Inventory>>),
 }
 
 #[derive(Clone, Debug)]
@@ -116,6 +119,8 @@ pub struct Control {
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
     sent_classes: Throttle,
+    inventories: LaneInventories,
+    is_loading: bool,
 }
 
 impl Control {
@@ -135,6 +140,8 @@ impl Control {
             first_layout: Layout::default(),
             first_classes: None,
             sent_classes: Throttle::default(),
+            inventories: LaneInventories::default(),
+            is_loading: false,
         }
     }
 
@@ -164,6 +171,23 @@ impl Control {
     /// Whether this node is the Raft leader and is changing the layout.
     pub fn changes_layout(&self) -> bool {
         self.leadership.as_ref().is_some_and(|it| it.changes_layout(&self.table))
+    }
+
+    /// Says whether this node is loading its journal.
+    pub fn set_loading(&mut self, is_loading: bool) {
+        self.is_loading = is_loading;
+    }
+
+    /// Takes a lane's `Report::Inventory`.
+    pub fn note_inventory(&mut self, member: Member, inventory: Inventory) {
+        if member.start == self.facts.start {
+            self.inventories.note(member.lane, inventory);
+        }
+    }
+
+    /// What the nodes have found in their journals, while this node is the Raft leader.
+    pub fn recovery(&self) -> Option<&Recovery> {
+        self.leadership.as_ref().map(Leader::recovery)
     }
 
     pub fn table(&self) -> &Topology {
@@ -273,10 +297,26 @@ impl Control {
                 let (asks, timeout) =
                     ((self.facts.start, self.lanes), self.table.failure_timeout());
                 if let Some(question) = self.lease_holder.ask(asks, timeout, now) {
+                    self.send_inventory(now, out);
                     self.tell_leader(ControlMessage::Question(question), now, out);
                 }
             }
             ControlInput::Tick { voters } => self.tick(voters, now, out),
+        }
+    }
+
+    fn send_inventory(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
+        let NodeFacts { start, lanes, .. } = self.facts;
+        let inventory = self.inventories.merge(if self.table.is_single() { 1 } else { lanes });
+        let inventory = inventory.filter(|_| !self.is_loading).map(Box::new);
+        // The leader assumes that a first start has found nothing.
+        let has_restarted = start > Start::FIRST;
+        let matters = match &inventory {
+            Some(inventory) => has_restarted || !inventory.answered.is_empty(),
+            None => has_restarted && self.is_loading,
+        };
+        if matters {
+            self.request(ControlMessage::Inventory(start, inventory), now, out);
         }
     }
 
@@ -308,9 +348,10 @@ impl Control {
                         now,
                     )
             }
-            ControlMessage::Lease(..) | ControlMessage::Set(_) | ControlMessage::Usage(_) => {
-                self.table.is_upgraded()
-            }
+            ControlMessage::Lease(..)
+            | ControlMessage::Set(_)
+            | ControlMessage::Usage(_)
+            | ControlMessage::Inventory(..) => self.table.is_upgraded(),
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -368,6 +409,15 @@ impl Control {
                     leadership.set_classes(change, &self.table, now).map(ControlOutput::Propose),
                 );
             }
+            (ControlMessage::Inventory(start, inventory), Some(leadership)) => {
+                let fits = |facts: &NodeFacts| {
+                    let mut holdings = inventory.iter().flat_map(|it| it.holdings.values());
+                    facts.start == start && holdings.all(|it| it.lane.0 < facts.lanes)
+                };
+                if self.table.node(from).is_some_and(fits) {
+                    leadership.note_inventory(from, start, inventory.map(|it| *it));
+                }
+            }
             (ControlMessage::Usage(usage), Some(leadership)) => leadership.note_usage(from, *usage),
             (ControlMessage::Told { shard, member, epoch, last }, Some(leadership)) => {
                 // A member that has no assignment in this node's table yet will repeat its report.
@@ -420,6 +470,9 @@ impl Control {
             self.announced_at = Some(now);
             self.tell_leader(ControlMessage::Here(self.facts.clone()), now, out);
         }
+        if self.inventories.has_news() {
+            self.send_inventory(now, out);
+        }
         if let Some(change) = self.first_classes.clone() {
             self.request(ControlMessage::SetClasses(change), now, out);
         }
@@ -446,5 +499,6 @@ choices! {
         6 Set(setting)
         7 Usage(usage)
         8 SetClasses(change)
+        9 Inventory(start, inventory)
     }
 }

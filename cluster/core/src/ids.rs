@@ -11,7 +11,11 @@ pub struct NodeId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Start(pub u32);
 
-/// A lane of a node *in one of its starts*. Data is lost with the process, so each start is a new, empty member.
+impl Start {
+    pub const FIRST: Self = Self(1);
+}
+
+/// A lane of a node *in one of its starts*. Writes may be lost with the process, so each start is a new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Member {
     pub node: NodeId,

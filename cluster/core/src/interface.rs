@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis};
 
+use crate::durable::Inventory;
 use crate::identity::Identity;
 use crate::ids::{Epoch, Member, Shard};
 use crate::replication::GroupId;
@@ -23,6 +24,9 @@ pub struct Published {
     pub table: Topology,
     /// The addresses of the nodes that keep the cluster at protocol 2.
     pub old_nodes: Vec<String>,
+    /// Names the cluster and the generation in which this node's data originates. A journal with another id must be
+    /// discarded. It is empty until the node has joined a cluster, and does not change when this node takes over.
+    pub cluster_id: Vec<u8>,
 }
 
 /// The purpose of a connection between two lanes. Requests have their own, so they never queue behind bulk data.
@@ -52,6 +56,8 @@ pub enum Report {
     Ask(RowChange),
     /// The shard has no primary, and this is the last group of a member's replica.
     Told { shard: Shard, member: Member, epoch: Epoch, last: GroupId },
+    /// What a lane can contribute to the recovery of shards. Only under protocol 3.
+    Inventory { member: Member, inventory: Box<Inventory> },
     /// A lane needs a connection to a remote one. Only the smaller member of the two connects, so the greater one sends
     /// it an invitation.
     Connect { lane: LaneId, to: Member, carries: Carries },
@@ -96,4 +102,9 @@ pub trait Lanes: Send + Sync {
 
     /// Whether the node is shutting down.
     fn resigns(&self) -> bool;
+
+    /// Whether the node is still loading its journal.
+    fn is_loading(&self) -> bool {
+        false
+    }
 }

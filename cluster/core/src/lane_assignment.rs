@@ -1,10 +1,11 @@
-//! Chooses the lane that holds each of a node's replicas. An existing replica stays on its lane, a new one goes to the
-//! emptiest lane, and the primaries are chosen so that the lanes of a node have equally many.
+//! Chooses the lane that holds each of a node's replicas. An existing or found replica stays on its lane, a new one goes
+//! to the emptiest lane, and the primaries are chosen so that the lanes of a node have equally many.
 
 use std::collections::BTreeMap;
 
 use ringlane_base::LaneId;
 
+use crate::durable::Recovery;
 use crate::ids::NodeId;
 use crate::ring;
 use crate::topology::Topology;
@@ -19,18 +20,23 @@ struct Load {
 }
 
 /// Gives each of the nodes that `ring::place` has chosen a lane. The primary comes first, as there.
-pub fn assignment(table: &Topology, wanted: &[Vec<NodeId>]) -> Vec<Vec<Place>> {
+pub fn assignment(
+    table: &Topology,
+    wanted: &[Vec<NodeId>],
+    recovery: &Recovery,
+) -> Vec<Vec<Place>> {
     let mut loads: BTreeMap<NodeId, Vec<Load>> = BTreeMap::new();
     for node in wanted.iter().flatten() {
         let lanes = table.node(*node).map_or(1, |facts| facts.lanes.max(1));
         loads.entry(*node).or_insert_with(|| vec![Load::default(); usize::from(lanes)]);
     }
     let mut lanes: Vec<Vec<Option<usize>>> = Vec::new();
-    for ((_, row), nodes) in table.rows().zip(wanted) {
+    for ((shard, row), nodes) in table.rows().zip(wanted) {
         let present = |node: &NodeId| {
             let mut members = row.assignments.iter().map(|assignment| assignment.member);
-            let member = members.find(|it| it.node == *node && !table.is_gone(*it))?;
-            Some(member.lane.index()).filter(|lane| *lane < loads[node].len())
+            let member = members.find(|it| it.node == *node && !table.is_gone(*it));
+            let lane = member.map(|it| it.lane).or_else(|| recovery.lane_with(*node, shard))?;
+            Some(lane.index()).filter(|lane| *lane < loads[node].len())
         };
         lanes.push(nodes.iter().map(present).collect());
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use ringlane_base::LaneId;
 use ringlane_base::owners::lane_in_runs;
 
+use crate::identity::Identity;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::row::{ASSIGNMENTS_MAX, Assignment, Refusal, Row, Seal};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list};
@@ -75,6 +76,9 @@ pub struct LayoutState {
     shards: u16,
     /// In `single`, the nodes that have held their shards since the cluster was `spread`.
     inherited: Vec<InheritedLanes>,
+    /// The `since` of the previous layout, and the nodes that kept their data from it.
+    previous_since: Version,
+    heirs: Vec<Identity>,
 }
 
 /// The lane of each shard on one start of a node.
@@ -90,8 +94,17 @@ type LanesOf<'a> = &'a dyn Fn(Member) -> Option<u16>;
 
 impl LayoutState {
     pub(crate) fn new(shards: usize) -> Self {
-        let (current, next, version, since, inherited) = Default::default();
-        Self { current, next, version, since, shards: shards as u16, inherited }
+        let (current, next, version, since, inherited, previous_since, heirs) = Default::default();
+        Self {
+            current,
+            next,
+            version,
+            since,
+            shards: shards as u16,
+            inherited,
+            previous_since,
+            heirs,
+        }
     }
 
     #[inline]
@@ -119,6 +132,15 @@ impl LayoutState {
     /// its node had under the previous layout.
     pub fn since(&self) -> Version {
         self.since
+    }
+
+    pub(crate) fn previous_since(&self) -> Version {
+        self.previous_since
+    }
+
+    /// Whether this start of a node was in sync for all shards when the current layout began.
+    pub(crate) fn is_heir(&self, node: Identity) -> bool {
+        self.heirs.contains(&node)
     }
 
     /// In `single`, the lane that holds a shard on the member's node, which has this many lanes.
@@ -200,6 +222,8 @@ impl LayoutState {
                 (Vec::new(), Shard::all().take(self.shards.into()).map(shard_row).collect())
             }
         };
+        self.heirs = members.into_iter().map(Member::identity).collect();
+        self.previous_since = self.since;
         (self.current, self.next, self.since) = (layout, None, since);
     }
 
@@ -250,6 +274,8 @@ impl Wire<'_> for LayoutState {
         self.since.write(out);
         self.shards.write(out);
         write_list(&self.inherited, out);
+        self.previous_since.write(out);
+        write_list(&self.heirs, out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -260,6 +286,8 @@ impl Wire<'_> for LayoutState {
             since: Wire::read(from)?,
             shards: Wire::read(from)?,
             inherited: from.list(ASSIGNMENTS_MAX)?,
+            previous_since: Wire::read(from)?,
+            heirs: from.list(ASSIGNMENTS_MAX)?,
         })
     }
 }

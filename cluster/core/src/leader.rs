@@ -8,6 +8,7 @@ use ringlane_base::Millis;
 use crate::balance::{self, Obstacles, Planner};
 use crate::census::Census;
 use crate::classes::{ClassesChange, Throttle};
+use crate::durable::{Inventory, Recovery};
 use crate::failover::Reports;
 use crate::ids::{NodeId, Shard, Start};
 use crate::layout::{Layout, STREAM_ROW};
@@ -92,6 +93,16 @@ impl Leader {
 
     pub fn reports(&mut self) -> &mut Reports {
         &mut self.reports
+    }
+
+    pub fn recovery(&self) -> &Recovery {
+        self.planner.recovery()
+    }
+
+    pub fn note_inventory(&mut self, node: NodeId, start: Start, inventory: Option<Inventory>) {
+        if self.planner.recovery_mut().note(node, start, inventory) {
+            self.idle_with = None;
+        }
     }
 
     /// Whether the last plan found nothing to change.
@@ -296,8 +307,15 @@ impl Leader {
         // A failover waits for the replicas' reports, which are not among the circumstances.
         let fails_over =
             table.rows().any(|(_, it)| it.primary.is_none() && !it.assignments.is_empty());
-        let is_idle =
-            may_move && all_known && !fails_over && changes.is_empty() && moves.is_empty();
+        let is_pending = |node| grants.has_lease(node) && self.planner.recovery().is_pending(node);
+        let recovers = table.nodes().any(|(node, _)| is_pending(node))
+            || table.rows().any(|(_, row)| table.is_orphaned(row));
+        let is_idle = may_move
+            && !recovers
+            && all_known
+            && !fails_over
+            && changes.is_empty()
+            && moves.is_empty();
         self.idle_with = is_idle.then_some(circumstances);
         // Moves wait for nodes that cannot keep up with the log.
         if !table.nodes().any(|(node, _)| grants.lags(node) && !grants.resigns(node)) {
@@ -333,7 +351,9 @@ impl Leader {
         let mut overdue = overdue.map(|((node, _), _)| *node).peekable();
         overdue.peek()?;
         let census = Census::of(table, |node| grants.has_lease(node));
-        let node = overdue.find(|node| census.nodes[node].alone == 0)?;
+        let awaited = self.planner.recovery().awaited(table);
+        let node =
+            overdue.find(|node| census.nodes[node].alone == 0 && !awaited.contains_key(node))?;
         let facts = NodeFacts { standing: Standing::Removed, ..table.node(node)?.clone() };
         Some(Entry::Node { node, facts })
     }

@@ -15,7 +15,8 @@
 //! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
 //! | `replication/` | one replica of a shard: replication, full syncs, and which writes are safe |
 //! | `rules.rs` | the named safety rules, which the simulator can disable |
-//! | `lane.rs` | all replicas of one lane, and the health of its links |
+//! | `lane/` | all replicas of one lane, and the health of its links |
+//! | `durable/` | replicas in journals, and the recovery of shards from them |
 //! | `batch.rs` | the encoding of replication messages |
 //! | `lease.rs` | leases and failure detection |
 //! | `failover.rs`, `balance.rs`, `voters.rs` | the Raft leader's plans for primaries, replicas and voters |
@@ -36,6 +37,7 @@ pub mod bootstrap;
 pub mod census;
 pub mod classes;
 pub mod control;
+pub mod durable;
 pub mod election;
 pub mod failover;
 pub mod forward;

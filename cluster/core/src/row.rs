@@ -80,6 +80,8 @@ pub enum Step {
     /// Marks all replicas but the primary as out of sync. Only in `single`, where a replica has no room to keep its old
     /// data during a full sync.
     DropAll,
+    /// No in-sync member is left, so the shard continues with the replica of this member as its primary.
+    Revive(Member),
 }
 
 /// Why a change was refused. No member's role in the row has changed.
@@ -138,6 +140,7 @@ impl Row {
     ) -> Result<(), Refusal> {
         match step {
             Step::Begin(member) => self.begin(member, version, gone)?,
+            Step::Revive(member) => self.revive(member, version, gone)?,
             Step::Add(member) => self.add(member, version, gone)?,
             Step::InSync(member) => {
                 let may = self.primary.is_some();
@@ -216,6 +219,23 @@ impl Row {
         }
         self.assignments.push(Assignment { member, since: version, in_sync: true, leaves: false });
         (self.epoch, self.born, self.primary) = (self.epoch.next(), version, Some(member));
+        Ok(())
+    }
+
+    fn revive(
+        &mut self,
+        member: Member,
+        version: Version,
+        gone: &dyn Fn(Member) -> bool,
+    ) -> Result<(), Refusal> {
+        let (epoch, born) = (self.epoch, self.born);
+        // A member that is already assigned must keep its assignment, to which its data belongs.
+        let since = self.assignment(member).map_or(version, |assignment| assignment.since);
+        self.begin(member, since, gone)?;
+        (self.born, self.preferred) = (born, None);
+        if !holds(Rule::ReviveInNewEpoch) {
+            self.epoch = epoch;
+        }
         Ok(())
     }
 
@@ -321,6 +341,7 @@ choices! {
         7 Promote(member)
         8 Seal
         9 DropAll
+        10 Revive(member)
     }
     Seal { 0 Open 1 Wanted 2 Done }
 }

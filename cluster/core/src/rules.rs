@@ -69,6 +69,34 @@ pub enum Rule {
     EvictForReplicas,
     /// A replica is placed and copied only where it fits.
     PlaceWhereItFits,
+    /// A found replica counts only if its shard has not begun empty since.
+    FoundOfSameBirth,
+    /// A member with a journal is marked as in sync only once its disk has every durable write.
+    JoinAfterDisk,
+    /// A member without a journal is marked as in sync only once its memory has every durable write.
+    JoinAfterMemory,
+    /// Under `appendfsync always`, a member counts for replies only as far as its disk is synced.
+    AlwaysCountsDisk,
+    /// An orphaned shard continues with a found replica if a node that was in sync has one.
+    ReviveFromJournals,
+    /// A recovery waits until every node that was in sync has reported or is removed.
+    AwaitAllInSync,
+    /// A recovery also considers the replicas of all other running nodes.
+    AskOtherNodes,
+    /// A node syncs its journal before it offers a replica for a recovery.
+    SyncBeforeTelling,
+    /// A shard begins empty if no node that was in sync has a replica, whatever others have.
+    InSyncNodeVouches,
+    /// A revived replica contains the newest replica of the nodes that were in sync.
+    ContainFloor,
+    /// A revived shard begins a new epoch.
+    ReviveInNewEpoch,
+    /// A node that stops writing its journal removes it before it acknowledges more.
+    RemoveDeadJournal,
+    /// A row is sealed for a change of the layout only once all in-sync members have synced it.
+    SyncBeforeSeal,
+    /// A journal of the previous layout counts only on the nodes that were in sync at the change.
+    OnlyHeirsInherit,
     /// A lane numbers its changes before any reply or message of that turn leaves.
     NumberBeforeReplies,
     /// Changes to locked slots enter the stream only when the slots are released.
@@ -151,6 +179,24 @@ impl Rule {
         Self::ApplyBeforeFresh,
         Self::AnswerUnderLease,
         Self::AnswerInOrder,
+    ];
+
+    /// The rules of recovery from journals, which have a simulation of their own.
+    pub const OF_RECOVERY: [Self; 14] = [
+        Self::FoundOfSameBirth,
+        Self::JoinAfterDisk,
+        Self::JoinAfterMemory,
+        Self::AlwaysCountsDisk,
+        Self::ReviveFromJournals,
+        Self::AwaitAllInSync,
+        Self::AskOtherNodes,
+        Self::SyncBeforeTelling,
+        Self::InSyncNodeVouches,
+        Self::ContainFloor,
+        Self::ReviveInNewEpoch,
+        Self::RemoveDeadJournal,
+        Self::SyncBeforeSeal,
+        Self::OnlyHeirsInherit,
     ];
 
     /// The rules of the stream in the layout `single`, which have a simulation of their own.

@@ -244,6 +244,14 @@ impl Topology {
         is_gone(&self.nodes, member)
     }
 
+    /// Whether a row had in-sync members and all are certainly dead, so that only journals can have its data. Protocol 2
+    /// has no such state, because those shards begin empty at once.
+    pub fn is_orphaned(&self, row: &Row) -> bool {
+        self.is_upgraded()
+            && !row.assignments.is_empty()
+            && row.in_sync().all(|member| self.is_gone(member))
+    }
+
     /// Whether a node can stop without losing data or stalling writes. For each of its shards, the primary must be
     /// elsewhere, there must be `REPLICAS_LEFT` replicas elsewhere (or one on each serving node if those are fewer),
     /// and its own replica must be out of sync unless it is still needed. A shard that no other node can take does not
@@ -357,6 +365,11 @@ impl Topology {
         }
         let epoch = row.epoch;
         row.step(change.step, &|member| is_gone(nodes, member))?;
+        // No assignment outlives the data that it was made for, so that old data is never journaled as new.
+        if matches!(change.step, Step::Begin(_)) && self.settings.is_some() {
+            row.assignments.retain(|assignment| assignment.in_sync);
+            row.preferred = None;
+        }
         // A new primary has not checked that its data suits the next layout.
         if row.epoch != epoch && self.layout.next().is_some() {
             self.apply_layout(LayoutChange {

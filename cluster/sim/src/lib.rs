@@ -12,11 +12,13 @@
 //! | `log.rs` | a model of the Raft log |
 //! | `clients.rs`, `linear.rs` | the clients' history, and whether it is linearizable |
 //! | `stream/` | a separate simulation of the stream of the layout `single`, with several lanes on each node |
+//! | `recovery/` | a separate simulation of nodes with journals, in both layouts |
 //! | `reads/` | a separate simulation of reads from replicas, in both layouts |
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod linear;
 pub mod reads;
+pub mod recovery;
 pub mod stream;
 
 mod bootstrap;

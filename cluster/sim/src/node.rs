@@ -322,6 +322,10 @@ impl Node {
                 Report::Told { shard, member, epoch, last } => {
                     ControlMessage::Told { shard, member, epoch, last }
                 }
+                Report::Inventory { member, inventory } => {
+                    self.control.note_inventory(member, *inventory);
+                    continue;
+                }
                 // Every lane reaches every other, and replication does not change classes.
                 Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
                     continue;

@@ -464,9 +464,8 @@ const ONE_USER: &str =
     "the only user is `default`, which has all permissions; `requirepass` sets its password";
 const MODULES: &str = "modules are not supported";
 const VECTORS: &str = "vector sets are not supported";
-const NO_PERSISTENCE: &str = "keys are never saved to disk";
 const NO_MIGRATION: &str = "a cluster moves its shards automatically";
-const NO_REPLICATION: &str = "Redis's replication protocol is not supported; use `--join` to form a replicated cluster, or `ringlane \
+const NO_REPLICATION: &str = "no Redis replica can follow Ringlane; use `--join` to form a replicated cluster, or `ringlane \
      import` to copy another server's keys";
 
 /// Why a command is not supported, by its name or that of its container. Each reason also ends the error for an
@@ -480,11 +479,6 @@ const ABSENT: &[(&str, &str)] = &[
     ("acl|save", ONE_USER),
     ("acl|setuser", ONE_USER),
     ("ar*", "arrays are not supported"),
-    ("bgrewriteaof", "there is no append-only file"),
-    ("bgsave", NO_PERSISTENCE),
-    ("lastsave", NO_PERSISTENCE),
-    ("save", NO_PERSISTENCE),
-    ("client|import-source", "use `ringlane import` to copy another server's keys"),
     ("cluster|migration", NO_MIGRATION),
     ("cluster|slot-stats", "no statistics are kept per slot"),
     ("cluster|syncslots", NO_MIGRATION),
@@ -502,12 +496,8 @@ const ABSENT: &[(&str, &str)] = &[
     ("pfdebug", "it exists only for Redis's own tests"),
     ("pfselftest", "it exists only for Redis's own tests"),
     ("psync", NO_REPLICATION),
-    ("replconf", NO_REPLICATION),
-    ("replicaof", NO_REPLICATION),
     ("restore-asking", NO_MIGRATION),
     ("script|debug", "there is no script debugger"),
-    ("slaveof", NO_REPLICATION),
-    ("sync", NO_REPLICATION),
     ("trimslots", NO_MIGRATION),
     ("xcfgset", "XADD does not support IDMP"),
     ("xidmprecord", "XADD does not support IDMP"),
@@ -694,7 +684,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     ),
     (
         "role",
-        "It always reports a primary. In a cluster, it lists the nodes that have in-sync replicas of this node's \
+        "It reports a primary, except under `replicaof`. In a cluster, it lists the nodes that have in-sync replicas of this node's \
          primaries.",
     ),
     (
@@ -716,7 +706,22 @@ const DIFFERENT: &[(&str, &str)] = &[
          lowest count, or 0 if one of these shards has changed its primary since the write. \
          A standalone server has no replicas and returns 0 at once.",
     ),
-    ("waitaof", "It returns 0 and 0 at once, because no node has an append-only file."),
+    (
+        "waitaof",
+        "It has a standalone server sync at once, and does not wait for replicas there. In a cluster, the local journal \
+         is that of each written key's primary.",
+    ),
+    ("bgrewriteaof", "It rewrites the journal, and is refused without `appendonly yes`."),
+    (
+        "bgsave",
+        "It does not fork, and waits for a rewrite also without SCHEDULE. The file shows the keys as they are when \
+         the copy ends, not when it begins.",
+    ),
+    ("save", "Only its own client waits."),
+    ("replconf", "It accepts only what `redis-cli --rdb` sends."),
+    ("replicaof", "It follows Redis or Valkey, for moving in. A cluster refuses it."),
+    ("shutdown", "The save follows the last reply. If it fails, the process exits with status 1."),
+    ("sync", "The connection is closed after the RDB file."),
     (
         "watch",
         "A change to a stream's consumer groups (XREADGROUP, XGROUP) counts as a change to the stream.",

@@ -186,7 +186,7 @@ impl Lookups {
 
 /// What a key holds in this store, a string or a field of a hash: whatever else it holds is nothing.
 pub fn look_up(store: &mut Store, key: &Key<'_>, field: Option<&[u8]>) -> Option<Bytes> {
-    let now = store.now();
+    let now = store.expiry_now();
     match (store.get(key)?, field) {
         (Value::Collection(view), Some(field)) if view.type_name == TypeName::Hash => {
             Hash::view(view.body, now).get(field).map(|item| Bytes::from(item.to_vec()))

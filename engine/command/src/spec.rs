@@ -81,6 +81,8 @@ pub enum ServeCommand {
     Acl,
     Asking,
     Auth,
+    BgRewriteAof,
+    BgSave,
     Class,
     Client,
     Cluster,
@@ -93,6 +95,7 @@ pub enum ServeCommand {
     Hello,
     HotKeys,
     Info,
+    LastSave,
     Latency,
     /// MEMORY's subcommands but USAGE, which is a row of its own for routing.
     Memory,
@@ -108,8 +111,11 @@ pub enum ServeCommand {
     Quit,
     ReadOnly,
     ReadWrite,
+    ReplConf,
+    ReplicaOf,
     Reset,
     Role,
+    Save,
     Script,
     Select,
     Shutdown,
@@ -118,6 +124,7 @@ pub enum ServeCommand {
     Ssubscribe,
     Subscribe,
     Sunsubscribe,
+    Sync,
     Time,
     Unsubscribe,
     Unwatch,
@@ -197,12 +204,14 @@ bitflags! {
         const INVALIDATES = 1 << 37;
         /// Every lane runs it as a `caching::Job`, in slices and without locks.
         const JOB = 1 << 38;
+        /// Only `COMMAND` reports this mark of Redis.
+        const NO_ASYNC_LOADING = 1 << 39;
     }
 }
 
 impl Flags {
     /// Every mark that `COMMAND` prints, with its name, in Redis's order.
-    pub const NAMES: [(Self, &'static str); 14] = [
+    pub const NAMES: [(Self, &'static str); 15] = [
         (Self::DENYOOM, "denyoom"),
         (Self::ADMIN, "admin"),
         (Self::PUBSUB, "pubsub"),
@@ -215,6 +224,7 @@ impl Flags {
         (Self::FAST, "fast"),
         (Self::NO_AUTH, "no_auth"),
         (Self::ALLOW_BUSY, "allow_busy"),
+        (Self::NO_ASYNC_LOADING, "no_async_loading"),
         (Self::NO_MULTI, "no_multi"),
         (Self::NO_MANDATORY_KEYS, "no_mandatory_keys"),
     ];
@@ -303,7 +313,7 @@ pub enum Secrets {
     None,
     /// Every argument after the name.
     All,
-    /// So many behind this word.
+    /// So many behind any of these words, which are separated by spaces.
     Behind(&'static str, usize),
 }
 
@@ -385,9 +395,9 @@ impl CommandSpec {
         match self.secrets {
             Secrets::None => false,
             Secrets::All => index > 0,
-            Secrets::Behind(word, count) => {
+            Secrets::Behind(words, count) => {
                 let before = index.saturating_sub(count).max(1)..index;
-                before.into_iter().any(|at| parse::is(args[at], word))
+                before.into_iter().any(|at| words.split(' ').any(|word| parse::is(args[at], word)))
             }
         }
     }

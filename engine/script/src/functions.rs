@@ -158,6 +158,11 @@ impl LaneScripts {
         Ok(())
     }
 
+    /// Takes a library from an RDB file, as older than any change. Returns false if the text is not a library.
+    pub fn restore_library(&mut self, text: &[u8]) -> bool {
+        self.receive_library(Stamp { time_us: 1, server: 0 }, text)
+    }
+
     /// Another server has this library. False: it is none.
     pub(crate) fn receive_library(&mut self, at: Stamp, text: &[u8]) -> bool {
         let Ok((name, _)) = flags::of_library(text) else { return false };

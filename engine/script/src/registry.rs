@@ -298,6 +298,18 @@ impl Registry {
         self.libraries_version.fetch_add(1, Ordering::Release);
     }
 
+    /// The libraries and their deletions, as updates.
+    pub fn library_news(&self) -> Vec<Bytes> {
+        self.read().catalogue.news().map(News::to_bytes).collect()
+    }
+
+    /// Forgets all libraries as if they had never been loaded, so that no other server deletes its own.
+    pub fn forget_libraries(&self) {
+        let mut books = self.write();
+        books.catalogue = LibraryCatalogue::default();
+        self.set_out(&mut books);
+    }
+
     /// Everything that is known here, for a server that may know nothing.
     pub fn all_news(&self) -> Vec<Bytes> {
         let books = self.read();

@@ -13,6 +13,7 @@
 //! | `metadata`, `caching` | versions, tags, leases, classes, outboxes and hot copies |
 //! | `maintenance` | background work, done in bounded steps |
 //! | `replication` | the effect log, replay on replicas, full sync and shard roles |
+//! | `loading` | loading a file, also with less memory or other lanes than its writer had |
 //! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
 //!
 //! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
@@ -24,6 +25,7 @@ mod curve;
 mod databases;
 mod eviction;
 mod expiry;
+mod loading;
 mod maintenance;
 mod memory;
 mod metadata;
@@ -54,6 +56,9 @@ pub use caching::state::{ClassCounts, Event, WritePolicy};
 pub use caching::tags::Usage;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT};
 pub use databases::DATABASES_MAX;
+pub use loading::adapter::Unloadable;
+pub use loading::shards::{DatabaseChange, ShardWalk};
+pub use loading::shedding::{LoadPressure, Shedding};
 pub use memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
@@ -67,6 +72,7 @@ pub use metadata::{
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until};
+pub use operations::snapshot::KeyState;
 pub use operations::strings::bytes_to_patch;
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};
 pub use pace::pacer::{HolderId, Pacer};

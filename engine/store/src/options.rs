@@ -102,11 +102,13 @@ pub struct Traces {
     pub used: bool,
     /// Written keys store the time of their last write from then on.
     pub updated: bool,
+    /// The client imports from another server, so it sees and writes keys and hash fields that are due.
+    pub imports: bool,
 }
 
 impl Default for Traces {
     fn default() -> Self {
-        Self { used: true, updated: false }
+        Self { used: true, updated: false, imports: false }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::eviction::{Eviction, Hands, queue_bits, weight_of};
 use crate::expiry::wheel::Item;
 use crate::expiry::wheels::Wheels;
 use crate::expiry::{is_fielded, soonest};
+use crate::loading::Loading;
 use crate::maintenance::state::{Defrag, Upkeep};
 use crate::memory::slab::{Handle, Slab};
 use crate::metadata::Intent;
@@ -69,7 +70,10 @@ pub struct Store {
     pub(crate) notices: Notices,
     pub(crate) log: Log,
     pub(crate) groups: Groups,
+    /// The bits of the effect that was replayed last, if that was an `Effect::Usage`.
+    pub(crate) next_usage: Option<u8>,
     pub(crate) shards: Shards,
+    pub(crate) loading: Loading,
     pub(crate) pack_limits: PackLimits,
     /// Where packed blocks are changed.
     pub(crate) spare_block: Vec<u8>,
@@ -81,6 +85,8 @@ pub struct Store {
     pub(crate) every_slot: bool,
     /// `set_traces`.
     pub(crate) traces: Traces,
+    /// `set_import_mode`.
+    pub(crate) import_mode: bool,
     /// `replaying`.
     pub(crate) is_replaying: bool,
     pub(crate) caching: Caching,
@@ -160,13 +166,16 @@ impl Store {
             notices: Notices::default(),
             log: Log::default(),
             groups: Groups::default(),
+            next_usage: None,
             shards: Shards::default(),
+            loading: Loading::default(),
             pack_limits: PackLimits::default(),
             spare_block: Vec::new(),
             pinned: vec![0; options.slots.len().div_ceil(64)],
             excerpt: false,
             every_slot: options.slots.len() == SLOT_COUNT,
             traces: Traces::default(),
+            import_mode: false,
             is_replaying: false,
             caching: Caching::default(),
             slab,
@@ -185,6 +194,7 @@ impl Store {
         other.pack_limits = self.pack_limits;
         other.set_write_policy(self.write_policy().clone());
         other.now = self.now;
+        other.import_mode = self.import_mode;
         other
     }
 
@@ -299,14 +309,16 @@ impl Store {
     /// Whether an entry has expired or has been invalidated. Neither holds while effects are replayed.
     #[inline(always)]
     pub(crate) fn is_gone(&self, entry: Entry<'_>) -> bool {
-        entry.is_due(self.now) || (self.caching.is_invalidated(entry) && !self.is_replaying)
+        (entry.is_due(self.now) && !self.traces.imports)
+            || (self.caching.is_invalidated(entry) && !self.is_replaying)
     }
 
     /// Why an entry is gone, if it is.
     pub(crate) fn why_gone(&self, found: Found) -> Option<Removal> {
         let entry = self.entry(found);
-        self.is_gone(entry)
-            .then(|| if entry.is_due(self.now) { Removal::Expired } else { Removal::Invalidated })
+        self.is_gone(entry).then(|| {
+            if entry.is_due(self.expiry_now()) { Removal::Expired } else { Removal::Invalidated }
+        })
     }
 
     /// Finds the key. An expired or invalidated key is removed and not found.
@@ -319,11 +331,12 @@ impl Store {
         Some(found)
     }
 
-    /// Removes an entry that is gone. On a replica it is only hidden until the primary removes it.
+    /// Removes an entry that is gone. On a replica or in import mode it is only hidden until the primary removes it.
     #[cold]
     fn meet_due(&mut self, found: Found) {
         if self.shards.is_own(found.slot())
             && let Some(cause) = self.why_gone(found)
+            && !(self.import_mode && cause == Removal::Expired)
         {
             self.remove_found(found, cause);
         }
@@ -575,7 +588,7 @@ impl Store {
         let old = found.map(|found| self.entry(found));
         let old_expiry = old.and_then(Entry::expiry);
         let expiry = expiry.or_kept(old_expiry);
-        if expiry.is_some_and(|at| at.is_due(self.now)) {
+        if expiry.is_some_and(|at| at.is_due(self.now)) && !self.traces.imports {
             if let Some(found) = found {
                 self.remove_found(found, Removal::Deleted);
             }
@@ -667,6 +680,9 @@ impl Store {
         if key.bytes.len() > KEY_BYTES_MAX {
             return Err(OutOfMemory);
         }
+        if self.import_mode {
+            self.remove_hidden(key);
+        }
         let physical = self.databases.physical(key.database);
         let clock = if self.shards.is_own(self.slot_index(key.slot)) {
             self.eviction.newborn(Hashing::placed(key.hash, physical), &mut self.stats)
@@ -694,7 +710,7 @@ impl Store {
     }
 
     /// Puts a new entry into the table and into all accounts.
-    fn add(&mut self, key: &Key<'_>, handle: Handle) {
+    pub(crate) fn add(&mut self, key: &Key<'_>, handle: Handle) {
         let entry = Entry::of(&self.slab, &handle);
         let counted = Counted::of(entry);
         self.caching.count(entry, 1, || weight_of(entry) as isize);
@@ -849,7 +865,7 @@ impl Store {
         let (header, old) = (entry.header(), entry.expiry());
         let physical = header.physical();
         match (old, expiry) {
-            (_, Some(at)) if at.is_due(self.now) => {
+            (_, Some(at)) if at.is_due(self.now) && !self.traces.imports => {
                 self.remove_found(found, Removal::Deleted);
                 self.note_written(key);
                 return true;
@@ -924,12 +940,8 @@ impl Store {
     /// Sets value and times to those of `exported`, whatever was there.
     pub fn import(&mut self, key: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
-        self.set_with(
-            key,
-            exported.value.as_new(),
-            expiry,
-            Intent::Exact(exported.metadata.as_deref()),
-        )
+        let intent = Intent::Exact(exported.metadata.as_deref());
+        self.with_hidden_keys(|store| store.set_with(key, exported.value.as_new(), expiry, intent))
     }
 
     pub fn stats(&self) -> &Stats {

@@ -49,7 +49,7 @@ impl Connection {
         login: Option<&Login>,
         timeout: Duration,
     ) -> Result<Self, Error> {
-        let mut connection = Self::new(endpoint.connect(timeout)?);
+        let mut connection = Self::new(endpoint.connect(timeout)?.into_stream());
         if let Some(login) = login {
             connection.log_in(login)?;
         }
@@ -108,7 +108,7 @@ impl<S: Read + Write> Connection<S> {
         self.replies.read(&mut self.stream)
     }
 
-    fn log_in(&mut self, Login { user, password }: &Login) -> Result<(), Error> {
+    pub fn log_in(&mut self, Login { user, password }: &Login) -> Result<(), Error> {
         if let Some(user) = user {
             match self.call(&[b"AUTH", user, password]) {
                 // Redis before version 6 has no users.

@@ -7,6 +7,8 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::Socket;
+
 /// A socket of either kind.
 pub trait Stream: Read + Write + Send {}
 
@@ -21,14 +23,14 @@ pub enum Endpoint {
 
 impl Endpoint {
     /// Opens a socket on which each read and write fails after `timeout` without progress.
-    pub(crate) fn connect(&self, timeout: Duration) -> io::Result<Box<dyn Stream>> {
+    pub fn connect(&self, timeout: Duration) -> io::Result<Socket> {
         match self {
-            Self::Tcp(host, port) => Ok(Box::new(connect_host(host, *port, timeout)?)),
+            Self::Tcp(host, port) => Ok(Socket::Tcp(connect_host(host, *port, timeout)?)),
             Self::Unix(path) => {
                 let stream = UnixStream::connect(path)?;
                 stream.set_read_timeout(Some(timeout))?;
                 stream.set_write_timeout(Some(timeout))?;
-                Ok(Box::new(stream))
+                Ok(Socket::Unix(stream))
             }
         }
     }

@@ -5,10 +5,12 @@ mod connection;
 mod endpoint;
 mod error;
 mod reader;
+mod socket;
 mod values;
 
 pub use connection::{Connection, Login, Pipeline};
 pub use endpoint::{Endpoint, Stream, connect_tcp};
 pub use error::Error;
 pub use reader::ReplyReader;
+pub use socket::Socket;
 pub use values::{accepted, bytes, elements, number};

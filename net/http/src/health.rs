@@ -34,7 +34,7 @@ fn well() -> Response {
 )))]
 pub async fn health(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     for lane in 0..state.lanes.count() {
-        // An error reply also shows that the lane is alive.
+        // An error reply, such as LOADING, also shows that the lane is alive.
         ask(&state, LaneId(lane as u16), &[b"PING"]).await?;
     }
     Ok(well())

@@ -22,7 +22,7 @@ pub struct Problem {
 }
 
 /// Maps the error code of a command to an HTTP status. Any other error is a 400.
-const STATUS_OF_CODES: [(&str, StatusCode); 17] = [
+const STATUS_OF_CODES: [(&str, StatusCode); 19] = [
     ("NOAUTH", StatusCode::UNAUTHORIZED),
     ("WRONGPASS", StatusCode::UNAUTHORIZED),
     ("NOPERM", StatusCode::FORBIDDEN),
@@ -30,6 +30,7 @@ const STATUS_OF_CODES: [(&str, StatusCode); 17] = [
     ("WRONGTYPE", StatusCode::CONFLICT),
     ("BUSYKEY", StatusCode::CONFLICT),
     ("BUSYGROUP", StatusCode::CONFLICT),
+    ("READONLY", StatusCode::FORBIDDEN),
     ("ORIGIN", StatusCode::BAD_GATEWAY),
     ("UNKNOWN", StatusCode::GATEWAY_TIMEOUT),
     ("NOREPLICAS", StatusCode::CONFLICT),
@@ -39,6 +40,7 @@ const STATUS_OF_CODES: [(&str, StatusCode); 17] = [
     ("LOADING", StatusCode::SERVICE_UNAVAILABLE),
     ("BUSY", StatusCode::SERVICE_UNAVAILABLE),
     ("ERR max number of clients", StatusCode::SERVICE_UNAVAILABLE),
+    ("MISCONF", StatusCode::INSUFFICIENT_STORAGE),
     ("OOM", StatusCode::INSUFFICIENT_STORAGE),
 ];
 
@@ -149,6 +151,9 @@ mod tests {
             ("BUSYNESS is no code", 400),
             ("ORIGIN the call failed", 502),
             ("OOM command not allowed", 507),
+            ("LOADING Redis is loading the dataset in memory", 503),
+            ("MISCONF Errors writing to the AOF file", 507),
+            ("READONLY You can't write against a read only replica.", 403),
             ("WRONGPASS invalid", 401),
             ("ERR max number of clients reached", 503),
             ("", 400),

@@ -22,6 +22,7 @@ use crate::io::session::PortKind;
 use crate::memory::controller::resident_bytes;
 use crate::message::alerts::AlertState;
 use crate::message::cluster_state::{LaneUsage, SharedClusterState};
+use crate::message::disk::{ImportLink, ImportStatus};
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Asked, Call, Caller, Message};
 use crate::message::origins::{OriginAnswer, OriginJob};
@@ -104,9 +105,34 @@ impl Lanes {
     /// # Errors
     /// The socket, if the lane with the fewest clients has no room for it.
     pub fn serve(&self, socket: OwnedFd, speaks_for: Option<SpeaksFor>) -> Result<(), OwnedFd> {
-        let lane = self.emptiest();
-        self.0.post(lane, Message::Serve(socket, speaks_for)).map_err(|message| match message {
-            Message::Serve(socket, _) => socket,
+        self.post_socket(Message::Serve(socket, speaks_for))
+    }
+
+    /// The same for the server's own import, which needs no password and may write while other clients may not.
+    pub fn serve_import(&self, socket: OwnedFd) -> Result<(), OwnedFd> {
+        self.post_socket(Message::Import(socket))
+    }
+
+    /// Publishes the state of `replicaof`. The server stays read-only until this is None.
+    pub fn set_import(&self, import: Option<ImportStatus>) {
+        let is_importing = import.is_some();
+        let mut status = self.0.disk.status();
+        status.has_partial_copy = match import.as_ref().map(|it| it.link) {
+            Some(ImportLink::Syncing) => true,
+            Some(ImportLink::Up) | None if self.serve_on() => false,
+            Some(_) | None => status.has_partial_copy,
+        };
+        let before = std::mem::replace(&mut status.import, import);
+        drop(status);
+        if before.is_some() != is_importing {
+            self.0.disk.raise_version();
+            self.0.ring_doorbells();
+        }
+    }
+
+    fn post_socket(&self, message: Message) -> Result<(), OwnedFd> {
+        self.0.post(self.emptiest(), message).map_err(|message| match message {
+            Message::Serve(socket, _) | Message::Import(socket) => socket,
             Message::Run(_)
             | Message::Linked(_)
             | Message::RelayOpened(..)
@@ -206,6 +232,11 @@ impl Lanes {
         usage.primary_keys + usage.replica_keys > 0
     }
 
+    /// Whether the next start will find this node's keys in its journal.
+    pub fn has_journal(&self) -> bool {
+        self.0.disk.status().has_journal
+    }
+
     /// The lane with the fewest main-port clients.
     fn emptiest(&self) -> LaneId {
         let clients = self.0.lines.iter().map(|line| line.main_connections.load(Ordering::Relaxed));
@@ -256,6 +287,10 @@ impl interface::Lanes for Lanes {
 
     fn reports(&self) -> Vec<Report> {
         self.0.cluster_state.as_ref().map_or_else(Vec::new, SharedClusterState::take_reports)
+    }
+
+    fn is_loading(&self) -> bool {
+        self.0.disk.is_loading()
     }
 
     fn resigns(&self) -> bool {

@@ -15,6 +15,7 @@
 //! | `metrics/` | the table of metrics, and the counters behind INFO, SLOWLOG and LATENCY |
 //! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
 //! | `caching/` | invalidation, classes, origins and hot copies |
+//! | `disk/` | loading, the journal and snapshots |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
 //! | `lanes.rs` | the interface to the lanes for other threads of the process |
@@ -24,6 +25,7 @@
 mod admin;
 mod caching;
 mod clients;
+mod disk;
 mod execute;
 mod io;
 mod lane;
@@ -49,6 +51,7 @@ pub use io::listeners::listen;
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};
 pub use message::alerts::{AlertState, Phase};
+pub use message::disk::{ImportLink, ImportStatus};
 pub use message::http_numbers::HttpNumbers;
 pub use message::inbox::Caller;
 pub use message::origins::{OriginAction, OriginAnswer, OriginJob};
@@ -56,4 +59,6 @@ pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
-pub use server::{LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_with_hash_seed};
+pub use server::{
+    LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_unloaded, start_with_hash_seed,
+};

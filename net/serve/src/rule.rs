@@ -1,5 +1,6 @@
-//! These rules keep a client's commands whole and in order. The code calls `holds` where it follows a rule, and in a
-//! server the answer is always yes. The lane simulator leaves out one rule at a time and must then find the fault.
+//! These rules keep a client's commands whole and in order, and make invalidations, locks and writes to origins survive a
+//! failover. The code calls `holds` where it follows a rule, and in a server the answer is always yes. The simulations in
+//! `lane/turn` leave out one rule at a time and must then find the fault.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
@@ -18,6 +19,19 @@ pub enum Rule {
     ReadBesideUnreadReplies,
     /// No hot copy answers a connection that has an unanswered command for the same slot.
     CopyKeepsOwnOrder,
+    /// An invalidation starts again if a lane's shards or their epochs change while it runs.
+    RestartInvalidation,
+    /// An invalidation is answered only when the replicas have it.
+    InvalidationAwaitsReplicas,
+    /// An invalidation also waits where it has found nothing, because a replica may still have a key there.
+    AwaitEveryShard,
+    /// The commands on locks have at least the level `quorum`.
+    LocksNeedMajority,
+    /// A write is delivered from its outbox, even if its key has left the cache.
+    ValueInOutbox,
+    /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
+    #[cfg(test)]
+    OriginComparesVersions,
 }
 
 #[cfg(not(test))]

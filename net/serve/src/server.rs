@@ -5,13 +5,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ringlane_base::{HashSeed, Owners};
-use ringlane_settings::{Io, Settings, StartSettings, UnixSocket};
+use ringlane_settings::{Io, LiveSettings, Settings, StartSettings, UnixSocket};
 use tracing::{debug, info, warn};
 
+use crate::disk::thread::start::{self, LogReplay, Start};
+use crate::disk::thread::{Persistence, host};
 use crate::io::clock;
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Depth, Way};
@@ -20,6 +23,7 @@ use crate::lane::thread::{self, Failure, LaneThread, Plan};
 use crate::lanes::Lanes;
 use crate::memory::controller;
 use crate::message::cluster_state::SharedClusterState;
+use crate::message::disk::Stage;
 use crate::message::lane_message::Envelope;
 use crate::message::mailbox;
 use crate::message::origins::OriginQueue;
@@ -63,6 +67,8 @@ pub enum StartError {
     Lane(io::Error),
     /// The system gave no further thread.
     Thread(io::Error),
+    /// The data could not be loaded.
+    Load(String),
 }
 
 impl fmt::Display for StartError {
@@ -128,6 +134,7 @@ impl fmt::Display for StartError {
                 ),
                 _ => write!(formatter, "io_uring could not be set up: {source}"),
             },
+            Self::Load(reason) => formatter.write_str(reason),
             Self::Lane(source) => write!(formatter, "a lane could not be started: {source}"),
             Self::Thread(source) if source.raw_os_error() == Some(libc::EAGAIN) => write!(
                 formatter,
@@ -147,6 +154,9 @@ pub struct Server {
     lanes: Vec<LaneThread>,
     addresses: Vec<SocketAddr>,
     unix_socket: Option<PathBuf>,
+    settings: Arc<Settings>,
+    paths: host::Paths,
+    disk_thread: Option<JoinHandle<Result<(), String>>>,
 }
 
 /// Stops a server from any thread.
@@ -161,6 +171,19 @@ impl Stopper {
         } else {
             Duration::ZERO
         }
+    }
+
+    /// Has a cluster node make its last save. Returns whether that is over, so that its shards may be handed over.
+    pub fn save_before_handover(&self) -> bool {
+        let disk = &self.0.disk;
+        disk.is_leaving.store(true, Ordering::SeqCst);
+        disk.wake_thread();
+        disk.is_loading() || disk.has_left.load(Ordering::SeqCst)
+    }
+
+    /// Whether stopping includes a save or a sync, which take as long as the disk needs.
+    pub fn waits_for_disk(&self, live: &LiveSettings) -> bool {
+        live.append_only || self.0.disk.saves_at_end(live)
     }
 
     /// Drains and stops the server.
@@ -187,11 +210,36 @@ pub fn start_with_hash_seed(
     settings: &Arc<Settings>,
     hash_seed: HashSeed,
 ) -> Result<Server, StartError> {
+    let mut server = start_unloaded(settings, Some(hash_seed), settings.start().directory)?;
+    let no_replay = |_: &Path| Err("only the program ringlane can replay it".to_owned());
+    if let Err(reason) = server.load(&no_replay) {
+        server.stopper().stop();
+        server.wait();
+        return Err(StartError::Load(reason));
+    }
+    Ok(server)
+}
+
+/// Starts a server on which `Server::load` has to be called. If the directory has anything to load, it answers LOADING
+/// until then.
+///
+/// # Errors
+/// As `start`.
+pub fn start_unloaded(
+    settings: &Arc<Settings>,
+    hash_seed: Option<HashSeed>,
+    directory: PathBuf,
+) -> Result<Server, StartError> {
+    let hash_seed = hash_seed.unwrap_or_else(|| HashSeed(fastrand::u64(..)));
     let start = settings.start();
     let (main_listeners, lane_ports) = open_ports(&start)?;
     let unix = open_unix_socket(&start)?;
     let (way, threads) = start_threads(&start)?;
     let shared = Arc::new(new_shared(&start, hash_seed, (&main_listeners, &lane_ports), way));
+    let paths = host::Paths::new(directory, &start);
+    if settings.live().append_only || paths.journal.exists() || paths.rdb.is_file() {
+        shared.disk.status().orders.stage = Stage::Loading;
+    }
     let mut boxes = mailboxes(start.lanes);
     let disk_thread =
         DiskThread::start(Arc::clone(&shared), Arc::clone(settings)).map_err(StartError::Thread)?;
@@ -227,11 +275,29 @@ pub fn start_with_hash_seed(
     }
     shared.set_startup_bytes(allocator().map_or(0, |allocator| (allocator.usage)().allocated));
     controller::measure_empty(&shared, settings.machine().memory_bytes);
+    follow_settings(&shared, settings);
+    let addresses = main_listeners
+        .iter()
+        .map(|listener| SocketAddr::new(listener.address.ip(), listener.address.port()));
+    let unix_socket = start.unix_socket.map(|socket| socket.path);
+    Ok(Server {
+        shared,
+        lanes: threads,
+        addresses: addresses.collect(),
+        unix_socket,
+        settings: Arc::clone(settings),
+        paths,
+        disk_thread: None,
+    })
+}
+
+/// Applies the memory limit, and passes later changes of the settings on to all threads.
+fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
     let limit = settings.live().maxmemory;
-    controller::share(&shared, limit);
-    controller::warn_if_too_small(&shared, limit);
+    controller::share(shared, limit);
+    controller::warn_if_too_small(shared, limit);
     settings.on_change({
-        let shared = Arc::clone(&shared);
+        let shared = Arc::clone(shared);
         let limit_before = Mutex::new(limit);
         move |live| {
             controller::share(&shared, live.maxmemory);
@@ -240,14 +306,10 @@ pub fn start_with_hash_seed(
                 controller::warn_if_too_small(&shared, live.maxmemory);
             }
             shared.wake_keeper();
+            shared.disk.wake_thread();
             shared.ring_doorbells();
         }
     });
-    let addresses = main_listeners
-        .iter()
-        .map(|listener| SocketAddr::new(listener.address.ip(), listener.address.port()));
-    let unix_socket = start.unix_socket.map(|socket| socket.path);
-    Ok(Server { shared, lanes: threads, addresses: addresses.collect(), unix_socket })
 }
 
 impl Server {
@@ -281,8 +343,37 @@ impl Server {
         Stopper(Arc::clone(&self.shared))
     }
 
-    /// Waits until the server has been told to stop, drains it, and ends the lanes.
-    pub fn wait(self) {
+    /// Loads the files, and begins to keep them. Returns false if the server was told to stop meanwhile.
+    ///
+    /// # Errors
+    /// The server must be stopped, for this reason.
+    pub fn load(&mut self, replay: LogReplay<'_>) -> Result<bool, String> {
+        let server = host::Server::new(
+            Arc::clone(&self.shared),
+            Arc::clone(&self.settings),
+            self.paths.clone(),
+        );
+        let start = if self.shared.disk.is_loading() {
+            start::load(&server, replay)?
+        } else {
+            Start::default()
+        };
+        // Keys that are loaded in part must never be saved.
+        if self.shared.running() == Running::Serving {
+            let (serving, is_serving) = flume::bounded(0);
+            let thread = std::thread::Builder::new()
+                .name("disk".to_owned())
+                .spawn(|| Persistence::run(server, start, serving));
+            self.disk_thread = Some(thread.map_err(|error| StartError::Thread(error).to_string())?);
+            // It fails when the sender has gone.
+            let _ = is_serving.recv();
+        }
+        Ok(self.shared.running() == Running::Serving)
+    }
+
+    /// Waits until the server has been told to stop, drains it, saves, and ends the lanes. Returns the reason if data could
+    /// not be written.
+    pub fn wait(self) -> Option<String> {
         self.shared.wait_for_end();
         info!("draining");
         let since = Instant::now();
@@ -293,8 +384,13 @@ impl Server {
             std::thread::sleep(Duration::from_millis(2));
         }
         if self.shared.cluster_state.is_none() {
-            wait_for_outboxes(&self.shared);
+            wait_for_outboxes(&self.shared, self.stopper().waits_for_disk(&self.settings.live()));
         }
+        self.shared.disk.is_drained.store(true, Ordering::SeqCst);
+        self.stopper().save_before_handover();
+        let failure = self
+            .disk_thread
+            .and_then(|thread| thread.join().expect("a thread that panics ends the process").err());
         self.shared.set_running(Running::Stopped);
         self.shared.ring_doorbells();
         for lane in self.lanes {
@@ -302,18 +398,21 @@ impl Server {
                 warn!(?failure, "a lane did not end cleanly");
             }
         }
+        self.shared.disk.status().last_client = None;
         info!("stopped");
+        failure
     }
 }
 
 /// Gives the origins time to take the writes that no replica would keep.
-fn wait_for_outboxes(shared: &Shared) {
+fn wait_for_outboxes(shared: &Shared, is_saved: bool) {
     let count =
         || shared.lines.iter().map(|line| line.undelivered.load(Ordering::Relaxed)).sum::<usize>();
     let since = Instant::now();
     while count() > 0 {
         if since.elapsed() >= OUTBOX_WAIT_MAX {
-            return warn!("{} writes have not reached their origins, and are lost.", count());
+            let fate = if is_saved { "are kept on disk" } else { "are lost" };
+            return warn!("{} writes have not reached their origins, and {fate}.", count());
         }
         std::thread::sleep(Duration::from_millis(2));
     }

@@ -34,40 +34,28 @@ use Kind::{Choice, Flag, Integer, Memory, Only, Text, Words};
 
 inert! {
     // Snapshots and the append-only file.
-    "dbfilename" Start Text, "dump.rdb", "Keys are never written to disk";
-    "rdbcompression" Live Flag, "yes", "Keys are never written to disk";
-    "rdbchecksum" Start Flag, "yes", "Keys are never written to disk";
-    "rdb-del-sync-files" Live Flag, "no", "Keys are never written to disk";
-    "rdb-save-incremental-fsync" Live Flag, "yes", "Keys are never written to disk";
-    "rdb-version-check" Live Choice(|| vec!["strict", "relaxed"]), "strict", "Keys are never loaded from disk";
+    "rdbchecksum" Start Flag, "yes", "A snapshot is always written with a checksum";
+    "rdb-del-sync-files" Live Flag, "no", "Replication uses only unnamed temporary files";
+    "rdb-save-incremental-fsync" Live Flag, "yes", "How a snapshot is synced is not configurable";
+    "rdb-version-check" Live Choice(|| vec!["strict", "relaxed"]), "strict", "`damaged-files` decides what happens with a file of an unknown version";
     "sanitize-dump-payload" Live Choice(|| vec!["no", "yes", "clients"]), "no", "RESTORE checks every payload in full";
-    "stop-writes-on-bgsave-error" Live Flag, "yes", "Keys are never written to disk";
-    "appendfilename" Start Text, "appendonly.aof", "Keys are never written to disk";
-    "appenddirname" Start Text, "appendonlydir", "Keys are never written to disk";
-    "appendfsync" Live Choice(|| vec!["everysec", "always", "no"]), "everysec", "Keys are never written to disk";
-    "no-appendfsync-on-rewrite" Live Flag, "no", "Keys are never written to disk";
-    "auto-aof-rewrite-percentage" Live Integer { min: 0, max: i64::MAX }, "100", "Keys are never written to disk";
-    "auto-aof-rewrite-min-size" Live Memory { min: 0, max: u64::MAX }, "64mb", "Keys are never written to disk";
-    "aof-load-truncated" Live Flag, "yes", "Keys are never loaded from disk";
-    "aof-load-corrupt-tail-max-size" Live Integer { min: 0, max: i64::MAX }, "0", "Keys are never loaded from disk";
-    "aof-use-rdb-preamble" Live Flag, "yes", "Keys are never written to disk";
-    "aof-timestamp-enabled" Live Flag, "no", "Keys are never written to disk";
-    "aof-rewrite-incremental-fsync" Live Flag, "yes", "Keys are never written to disk";
-    "aof-rewrite-cpulist" Start Text, "", "Keys are never written to disk";
-    "bgsave-cpulist" Start Text, "", "Keys are never written to disk";
+    "no-appendfsync-on-rewrite" Live Flag, "no", "`appendfsync` also applies during a rewrite";
+    "aof-load-truncated" Live Flag, "yes", "An incomplete end of the journal is always dropped";
+    "aof-load-corrupt-tail-max-size" Live Integer { min: 0, max: i64::MAX }, "0", "An incomplete end of the journal is always dropped";
+    "aof-use-rdb-preamble" Live Flag, "yes", "The journal has its own format";
+    "aof-timestamp-enabled" Live Flag, "no", "The journal has its own format";
+    "aof-rewrite-incremental-fsync" Live Flag, "yes", "`appendfsync` also applies during a rewrite";
+    "aof-rewrite-cpulist" Start Text, "", "A rewrite does not fork a process";
+    "bgsave-cpulist" Start Text, "", "A save does not fork a process";
 
     // Replicas.
-    "replicaof" Start Only { value: "", refusal: "Ringlane cannot be a replica of another server. Remove replicaof, and either form a replicated cluster with `--join HOST1,HOST2,HOST3`, or copy the other server's keys once with `ringlane import --from redis://HOST:PORT`" }, "",
-        "`join` forms a replicated cluster, and `ringlane import` copies the keys of another server";
     "min-replicas-to-write" Live Only { value: "0", refusal: "only 0 is supported; to make writes wait for replicas in a cluster, use CLIENT CONSISTENCY quorum" }, "0",
         "In a cluster, `CLIENT CONSISTENCY` and `WAIT` make writes wait for replicas";
     "min-replicas-max-lag" Live Integer { min: 0, max: i64::MAX }, "10", "In a cluster, `CLIENT CONSISTENCY` and `WAIT` make writes wait for replicas";
-    "primaryauth" Live Text, "", "Nodes authenticate each other with `cluster-password`";
-    "primaryuser" Live Text, "", "Nodes authenticate each other with `cluster-password`";
-    "replica-serve-stale-data" Live Flag, "yes", "Only the primary of a shard serves clients";
-    "replica-read-only" Live Flag, "yes", "Only the primary of a shard serves clients";
+    "replica-serve-stale-data" Live Flag, "yes", "A server with `replicaof` keeps serving reads when its link is down";
+    "replica-read-only" Live Flag, "yes", "A server with `replicaof` always refuses writes";
     "replica-ignore-maxmemory" Live Flag, "yes", "`maxmemory` covers all the replicas on a node, and only primaries evict";
-    "replica-ignore-disk-write-errors" Live Flag, "no", "Keys are never written to disk";
+    "replica-ignore-disk-write-errors" Live Flag, "no", "A cluster node whose disk fails keeps serving from memory";
     "replica-lazy-flush" Live Flag, "yes", "Memory is always freed incrementally";
     "replica-priority" Live Integer { min: 0, max: i64::MAX }, "100", "A failover always promotes the most up-to-date in-sync replica";
     "replica-announced" Live Flag, "yes", "Only the primary of a shard serves clients";
@@ -86,8 +74,6 @@ inert! {
     "repl-ping-replica-period" Live Integer { min: 1, max: i64::MAX }, "10", "A cluster uses its own replication protocol, not Redis's";
     "repl-timeout" Live Integer { min: 1, max: i64::MAX }, "60", "A cluster uses its own replication protocol, not Redis's";
     "dual-channel-replication-enabled" Live Flag, "no", "A cluster uses its own replication protocol, not Redis's";
-    "import-mode" Live Only { value: "no", refusal: "expiry cannot be suspended. Remove import-mode, and copy another server's keys with `ringlane import`" }, "no",
-        "`ringlane import` copies the keys of another server";
 
     // The cluster.
     "cluster-enabled" Start Only { value: "no", refusal: "Ringlane does not use this setting. Remove cluster-enabled, and start every node with `--join HOST1,HOST2,HOST3` to form a cluster. Cluster clients also work with a standalone server" }, "no",
@@ -236,8 +222,8 @@ inert! {
     "locale-collate" Live Text, "", "SORT compares bytes";
     "oom-score-adj" Live Choice(|| vec!["no", "yes", "relative", "absolute"]), "no", "The OOM score is never changed";
     "oom-score-adj-values" Live Words, "0 200 800", "The OOM score is never changed";
-    "shutdown-on-sigint" Live Words, "default", "The signal always starts a graceful shutdown";
-    "shutdown-on-sigterm" Live Words, "default", "The signal always starts a graceful shutdown";
+    "shutdown-on-sigint" Live Words, "default", "The signal always starts a graceful shutdown, which saves if `save` is set";
+    "shutdown-on-sigterm" Live Words, "default", "The signal always starts a graceful shutdown, which saves if `save` is set";
     "ignore-warnings" Live Words, "", "No warning keeps the server from starting";
     "extended-redis-compatibility" Live Flag, "no", "HELLO and INFO are always compatible with Redis clients";
     "availability-zone" Live Text, "", "Availability zones are not reported to clients";

@@ -50,6 +50,8 @@ pub enum Kind {
     Passwords,
     /// The name or address of a host, or nothing.
     Host,
+    /// A host and a port as two words, or nothing, which may be written `no one`.
+    Primary,
     /// The address of a page on another server, or nothing.
     WebPage,
     /// A port, 0 for none, or `auto`.
@@ -193,6 +195,7 @@ impl Kind {
             Self::Host => {
                 invalid("argument must be a host's name or address, without brackets and port")
             }
+            Self::Primary => crate::persistence::parse_primary(text),
             Self::WebPage => parse_web_page(text),
             Self::Port => parse_port(text),
             Self::Permissions => parse_permissions(text),
@@ -241,6 +244,7 @@ impl Kind {
             | Self::Words
             | Self::Passwords
             | Self::Host
+            | Self::Primary
             | Self::WebPage
             | Self::Port
             | Self::Permissions
@@ -273,6 +277,7 @@ impl Kind {
                 self,
                 Self::Words
                     | Self::Passwords
+                    | Self::Primary
                     | Self::Percentiles
                     | Self::Renames
                     | Self::User
@@ -307,6 +312,7 @@ impl Kind {
             Self::Words => "WORDS",
             Self::Passwords => "PASSWORDS",
             Self::Host => "HOST",
+            Self::Primary => "HOST PORT",
             Self::WebPage => "URL",
             Self::Port => "PORT|auto",
             Self::Permissions => "OCTAL",
@@ -337,6 +343,7 @@ impl Kind {
             | Self::Words
             | Self::Passwords
             | Self::Host
+            | Self::Primary
             | Self::WebPage
             | Self::Port
             | Self::Permissions
@@ -382,6 +389,7 @@ impl Kind {
             Self::WebPage => "URL such as http://host:port/path".to_owned(),
             Self::Port => "port, 0 to 65535, or auto".to_owned(),
             Self::Permissions => "permissions in octal, 0 to 777".to_owned(),
+            Self::Primary => "a host and a port".to_owned(),
             Self::SavePoints => "pairs of seconds and changes".to_owned(),
             Self::Percentiles => "numbers, 0 to 100".to_owned(),
             Self::Addresses => "addresses".to_owned(),

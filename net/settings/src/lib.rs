@@ -15,6 +15,7 @@ mod inert;
 mod kind;
 mod live;
 mod origin;
+mod persistence;
 mod reference;
 mod renames;
 mod settings;
@@ -34,6 +35,7 @@ pub use live::{
     LogLevel, Secret, SentinelSettings, StartSettings, UnixSocket,
 };
 pub use origin::{ORIGINS_MAX, OriginKind, OriginSettings};
+pub use persistence::{DamagedFiles, Fsync, RdbFlavour};
 pub use reference::reference;
 pub use renames::{Rename, RenameRules};
 pub use settings::{SetError, Settings};

@@ -8,6 +8,7 @@ use ringlane_store::{Classes, NoticeClasses, PackLimits, Policy};
 
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
 use crate::origin::OriginSettings;
+use crate::persistence::{self, DamagedFiles, Fsync, RdbFlavour};
 use crate::renames::RenameRules;
 use crate::settings::Values;
 use crate::table::{Id, Machine};
@@ -148,8 +149,24 @@ pub struct LiveSettings {
     pub log_level: LogLevel,
     /// How long a node that is told to stop may take to hand over its shards.
     pub shutdown_timeout_seconds: u32,
-    /// `save` or `appendonly` ask for what is never done.
-    pub expects_persistence: bool,
+    /// Pairs of seconds and changes, any of which starts a save.
+    pub save_points: Vec<(u64, u64)>,
+    /// Whether the journal is written.
+    pub append_only: bool,
+    pub append_fsync: Fsync,
+    /// The growth of the journal that starts a rewrite. 0 means never.
+    pub rewrite_percentage: u64,
+    pub rewrite_bytes_min: u64,
+    pub stops_writes_on_save_error: bool,
+    pub rdb_compression: bool,
+    pub rdb_flavour: RdbFlavour,
+    /// Whether expiry and eviction are suspended for an import.
+    pub import_mode: bool,
+    /// The host and port of the Redis or Valkey that this server replicates.
+    pub replica_of: Option<(String, u16)>,
+    pub primary_user: Option<String>,
+    /// This must not be logged.
+    pub primary_password: Option<String>,
     pub http: HttpSettings,
     pub alerts: AlertSettings,
 }
@@ -195,6 +212,13 @@ pub struct StartSettings {
     pub sentinel: Option<SentinelSettings>,
     /// Where relative paths begin.
     pub directory: PathBuf,
+    /// The name of the snapshot. Like the next two names, it is a single path component.
+    pub rdb_file_name: String,
+    /// The name of Redis's append-only file, which is only read.
+    pub append_file_name: String,
+    /// The name of Redis's directory of append-only files, which is only read.
+    pub append_directory_name: String,
+    pub damaged_files: DamagedFiles,
     /// None: standard error.
     pub logfile: Option<PathBuf>,
     pub daemonize: bool,
@@ -311,6 +335,7 @@ pub struct AlertSettings {
     pub shards: u64,
     pub copies: u64,
     pub nodes: u64,
+    pub persistence: u64,
     /// The webhook for alerts. Without one, alerts are only logged.
     pub webhook: Option<WebAddress>,
 }
@@ -330,6 +355,7 @@ impl AlertSettings {
             shards: number(Id::AlertShards),
             copies: number(Id::AlertCopies),
             nodes: number(Id::AlertNodes),
+            persistence: number(Id::AlertPersistence),
             webhook: WebAddress::parse(values.text(Id::AlertWebhook)),
         }
     }
@@ -389,6 +415,7 @@ impl LiveSettings {
 
     #[allow(clippy::too_many_lines, reason = "it has one entry for each setting")]
     pub(crate) fn of(values: &Values) -> Self {
+        let text = |id| Some(values.text(id).to_owned()).filter(|text| !text.is_empty());
         let seconds = |id| u32::try_from(values.integer(id)).ok().filter(|seconds| *seconds > 0);
         Self {
             maxmemory: Some(values.bytes(Id::Maxmemory)).filter(|bytes| *bytes > 0),
@@ -461,7 +488,18 @@ impl LiveSettings {
                 _ => LogLevel::Nothing,
             },
             shutdown_timeout_seconds: seconds(Id::ShutdownTimeout).unwrap_or(0),
-            expects_persistence: values.flag(Id::Appendonly) || !values.text(Id::Save).is_empty(),
+            save_points: persistence::save_points(values),
+            append_only: values.flag(Id::Appendonly),
+            append_fsync: Fsync::of(values),
+            rewrite_percentage: values.integer(Id::AutoAofRewritePercentage) as u64,
+            rewrite_bytes_min: values.bytes(Id::AutoAofRewriteMinSize),
+            stops_writes_on_save_error: values.flag(Id::StopWritesOnBgsaveError),
+            rdb_compression: values.flag(Id::Rdbcompression),
+            rdb_flavour: RdbFlavour::of(values),
+            import_mode: values.flag(Id::ImportMode),
+            replica_of: persistence::primary(values),
+            primary_user: text(Id::Primaryuser),
+            primary_password: text(Id::Primaryauth),
             http: HttpSettings::of(values),
             alerts: AlertSettings::of(values),
         }
@@ -517,6 +555,10 @@ impl StartSettings {
             lane_port_base,
             lane_ports_are_given: values.integer(Id::LanePortBase) != 0,
             databases: values.integer(Id::Databases) as u8,
+            rdb_file_name: persistence::file_name(values, Id::Dbfilename),
+            append_file_name: persistence::file_name(values, Id::Appendfilename),
+            append_directory_name: persistence::file_name(values, Id::Appenddirname),
+            damaged_files: DamagedFiles::of(values),
             cluster: ClusterSettings::of(values),
             sentinel: SentinelSettings::of(values),
             directory: directory.to_owned(),

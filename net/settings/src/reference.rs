@@ -28,7 +28,7 @@ and `g`.
 In Redis's format, `include` takes a path or a pattern (`include /etc/redis/conf.d/*.conf`). Such a file also brings
 two of Redis's defaults with it. Without `bind`, the server listens on every address, and protected mode refuses other
 hosts while no password is set; with `join`, the usual default of `bind` applies instead. Without `maxmemory-policy`,
-the server evicts nothing (`noeviction`).
+the server evicts nothing (`noeviction`). Redis's default save points do not apply.
 
 A setting that Redis also has keeps Redis's name. The remaining settings of Redis and Valkey are in the table at the end.
 
@@ -39,7 +39,7 @@ An alias works wherever the setting's own name does. `CONFIG REWRITE` writes an 
 const DEFINITIONS: &str = r#"
 ## Classes and origins
 
-A configuration file or standard input can define up to 64 classes and 64 origins. They have no variables or
+A configuration file or standard input can define classes and origins. They have no variables or
 command-line options, and `CONFIG GET` does not show them. [caching.md](caching.md) describes the options of a class.
 In TOML, the tables must come after all other settings:
 
@@ -61,15 +61,7 @@ class user user: ttl 10m origin api
 origin api url http://localhost:8080/users/{key} header "Authorization: Bearer TOKEN"
 ```
 
-| Origin option | Default | Meaning |
-|---|---|---|
-| `url` | required | An `http://`, `postgres://` or `postgresql://` URL of up to 8 KiB. An HTTP URL may have `{key}` and `{1}` to `{9}` in its path and query, and cannot contain a user or password. |
-| `timeout` | `2s` | The time limit of a call, up to `30s`. |
-| `connections` | `32` | The limit on connections from this node, up to 1024. |
-| `value-max` | `16mb` | The largest value to load, up to `512mb`. |
-| `headers` in TOML, or a repeated `header` | none | Up to 64 HTTP headers of 8 KiB each, in ASCII. `Connection`, `Content-Length`, `Ringlane-Version`, `Transfer-Encoding` and `Upgrade` are reserved. |
-| `load`, `store`, `delete` | none | PostgreSQL statements, in which `$1` is the key without the class's prefix, `$2` the value and `$3` the version. `load` is required, and a class with `write` needs `store`. |
-| `listen` | none | The PostgreSQL channel for invalidations, with a name of up to 63 bytes. |
+[origins.md](origins.md#settings) describes the options and limits of an origin.
 
 Changing an origin takes a restart. `CONFIG REWRITE` writes the current classes and leaves the origins as they are. It
 fails without changing the file if a class needs an origin or a `store` statement that this server lacks, or if an

@@ -13,8 +13,9 @@ use crate::definitions::Definitions;
 use crate::file::{self, RewriteError};
 use crate::kind::{BufferLimits, Invalid, Value};
 use crate::live::{Bound, LiveSettings, StartSettings};
+use crate::persistence::REPLICA_IN_CLUSTER;
 use crate::sources::{Differing, SourceError, Sources};
-use crate::table::{Id, Machine, Row, When, all_rows, is_unlisted, names_of, row_named};
+use crate::table::{Id, Machine, ROWS, Row, When, all_rows, is_unlisted, names_of, row_named};
 
 /// The whole configuration.
 #[derive(Clone)]
@@ -211,6 +212,19 @@ impl Settings {
         Ok(())
     }
 
+    /// `REPLICAOF`: changes `replicaof`, which `CONFIG SET` cannot do, as in Redis. It fails with the reason if the
+    /// host is malformed or this server is a cluster node.
+    pub fn set_replica_of(&self, primary: Option<(String, u16)>) -> Result<(), Invalid> {
+        let mut values = lock(&self.values);
+        if primary.is_some() && !values.text(Id::Join).is_empty() {
+            return Err(Invalid(REPLICA_IN_CLUSTER.to_owned()));
+        }
+        let text = primary.map(|(host, port)| format!("{host} {port}")).unwrap_or_default();
+        values.put(&ROWS[Id::Replicaof as usize], &text, &self.machine)?;
+        self.publish(values);
+        Ok(())
+    }
+
     /// Replaces the classes atomically, without checking that their origins exist. `change` runs under the lock of the
     /// settings, so it must not call any method here but `live` and `version`.
     pub fn update_classes(
@@ -301,7 +315,7 @@ impl Settings {
 
 impl fmt::Debug for Settings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Settings").field("live", &self.live()).finish_non_exhaustive()
+        formatter.debug_struct("Settings").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
@@ -460,9 +474,6 @@ mod tests {
         }
         let refused = settings.set(&[("hz", "often")]).expect_err("no number").to_string();
         assert!(refused.ends_with("argument couldn't be parsed into an integer"), "{refused}");
-        assert!(!settings.live().expects_persistence);
-        assert_eq!(settings.set(&[("save", "60 1")]), Ok(()));
-        assert!(settings.live().expects_persistence);
     }
 
     #[test]

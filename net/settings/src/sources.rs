@@ -8,6 +8,7 @@ use crate::conf::{self, INCLUDE};
 use crate::definitions::{Definitions, is_definition};
 use crate::file::{self, Entry};
 use crate::kind::Kind;
+use crate::persistence::REPLICA_IN_CLUSTER;
 use crate::settings::Values;
 use crate::table::{Group, Id, Machine, ROWS, Row, When, all_rows, names_of, row_named};
 use crate::user::{self, Password};
@@ -141,7 +142,21 @@ impl Sources {
         }
         // A misspelled keyword is reported first, because it also leaves an origin undefined.
         let definitions = Definitions::of(&entries);
+        let names_primary = |entry: &&Entry| {
+            row_named(&entry.name).is_some_and(|row| row.position == Id::Replicaof as usize)
+        };
+        let primary_origin = entries.iter().rfind(names_primary).map(|entry| entry.origin.clone());
         let differing = apply(entries, values, machine)?;
+        if let Some(origin) = primary_origin
+            && [Id::Replicaof, Id::Join].iter().all(|id| !values.text(*id).is_empty())
+        {
+            return Err(SourceError::Invalid {
+                name: ROWS[Id::Replicaof as usize].name,
+                value: values.text(Id::Replicaof).to_owned(),
+                origin,
+                reason: REPLICA_IN_CLUSTER.to_owned(),
+            });
+        }
         values.definitions = definitions?;
         Ok(differing)
     }

@@ -62,13 +62,14 @@ pub enum Group {
     Alerts,
     Process,
     Persistence,
+    Migration,
     /// What has no effect: the rows of `inert.rs`.
     Inert,
 }
 
 impl Group {
     /// Those of settings that have an effect.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Network,
         Self::Http,
         Self::Lanes,
@@ -82,6 +83,7 @@ impl Group {
         Self::Alerts,
         Self::Process,
         Self::Persistence,
+        Self::Migration,
     ];
 
     pub fn title(self) -> &'static str {
@@ -99,6 +101,7 @@ impl Group {
             Self::Alerts => "Alerts",
             Self::Process => "Process",
             Self::Persistence => "Persistence",
+            Self::Migration => "Migration from Redis or Valkey",
             Self::Inert => "Redis and Valkey settings that have no effect",
         }
     }
@@ -374,6 +377,8 @@ settings! {
         "Raises an alert when this many shards are under-replicated. 0 disables the alert";
     AlertNodes "alert-nodes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
+    AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when persistence has this many problems, such as a failed save, a journal that cannot be written or a damaged file. 0 disables the alert";
     AlertWebhook "alert-webhook" Alerts Live WebPage, Fixed(""),
         "Sets the URL, as http://host:port/path, that is notified in Alertmanager's format when an alert fires or resolves. If it is empty, no notification is sent";
 
@@ -382,14 +387,43 @@ settings! {
     Pidfile "pidfile" Process Start Text, Fixed(""),
         "Sets the file that holds the process id while the server runs. If it is empty, no file is written";
     Dir "dir" Process Start Text, Fixed("./"),
-        "Sets the directory against which relative paths in `logfile`, `pidfile` and `unixsocket` are resolved. With `join`, the node also stores its cluster state there";
+        "Sets the directory for snapshots and the journal, and for relative paths in `logfile`, `pidfile` and `unixsocket`. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
     ShutdownTimeout "shutdown-timeout" Process Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
         "Sets how many seconds a cluster node may take at shutdown to hand over its primaries and to make sure that other nodes have all its data. With 0 it stops at once";
 
     Save "save" Persistence Live SavePoints, Fixed(""),
-        "Has no effect, because snapshots are never written. In Redis it sets the save points. A value that is not empty causes a warning in the log";
+        "Lists save points as pairs of seconds and changes. A snapshot is written when, for any pair, that much time has passed and that many changes were made since the last one. With any save point, a shutdown and FLUSHALL also save. If it is empty, snapshots are written only on request";
+    Dbfilename "dbfilename" Persistence Start Text, Fixed("dump.rdb"),
+        "Sets the name of the snapshot in `dir`. A standalone server loads this file at startup, even without `save`. Only the last component of a path is used, and an empty name means the default";
+    Rdbcompression "rdbcompression" Persistence Live Flag, Fixed("yes"),
+        "Compresses the strings in a snapshot with LZF";
+    RdbFlavour "rdb-flavour" Persistence Live Choice(|| vec!["auto", "redis", "valkey"]), Fixed(AUTO),
+        "Selects whether Redis or Valkey can load a snapshot that has hashes with expiring fields. Both load any other snapshot. `auto` follows the file that was loaded at startup, and otherwise means `redis`";
+    StopWritesOnBgsaveError "stop-writes-on-bgsave-error" Persistence Live Flag, Fixed("no"),
+        "Refuses writes with MISCONF from a failed save until the next successful one. It applies only after one save has succeeded";
     Appendonly "appendonly" Persistence Live Flag, Fixed("no"),
-        "Has no effect, because an append-only file is never written. `yes` causes a warning in the log";
+        "Records every change in a journal under `dir`, and loads the journal at startup";
+    Appendfsync "appendfsync" Persistence Live Choice(|| vec!["everysec", "always", "no"]), Fixed("everysec"),
+        "Selects when the journal is synced to the disk: every second, before each reply, or every 30 seconds with `no`. This decides how many writes a power failure can undo";
+    AutoAofRewritePercentage "auto-aof-rewrite-percentage" Persistence Live Integer { min: 0, max: i64::MAX }, Fixed("100"),
+        "Rewrites the journal when it has grown by this percentage since the last rewrite. 0 disables this";
+    AutoAofRewriteMinSize "auto-aof-rewrite-min-size" Persistence Live Memory { min: 0, max: u64::MAX }, Fixed("64mb"),
+        "Sets the size below which growth does not cause a rewrite of the journal";
+    Appendfilename "appendfilename" Persistence Start Text, Fixed("appendonly.aof"),
+        "Names the append-only file of Redis or Valkey in `dir`. With `appendonly`, a standalone server that has no journal yet loads it. Ringlane never writes to it";
+    Appenddirname "appenddirname" Persistence Start Text, Fixed("appendonlydir"),
+        "Names the directory in `dir` that holds the append-only files of Redis 7 or later, or of Valkey. It is loaded like `appendfilename`";
+    DamagedFiles "damaged-files" Persistence Start Choice(|| vec!["auto", "set-aside", "stop"]), Fixed(AUTO),
+        "Selects what happens at startup if a file is damaged or too new. With `set-aside` the server renames it, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise";
+
+    Replicaof "replicaof" Migration Start Kind::Primary, Fixed(""),
+        "Makes a standalone server a read-only replica of the Redis or Valkey at this host and port, which replaces all its keys. The command REPLICAOF changes it while the server runs. It cannot be combined with `join`";
+    Primaryuser "primaryuser" Migration Live Text, Fixed(""),
+        "Sets the user with which `replicaof` authenticates. If it is empty, the default user is used";
+    Primaryauth "primaryauth" Migration Live Text, Fixed(""),
+        "Sets the password with which `replicaof` authenticates";
+    ImportMode "import-mode" Migration Live Flag, Fixed("no"),
+        "Suspends expiry and eviction while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed";
 }
 
 /// The aliases that Redis and Valkey have, each with the name in the table. Both names refer to one value.

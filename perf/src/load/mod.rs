@@ -228,6 +228,9 @@ pub struct Outcome {
     pub timeline: Vec<Second>,
     /// (percent, microseconds) of all operations.
     pub curve: Vec<(f64, f64)>,
+    /// The histogram behind `all`, for combining several runs.
+    #[serde(skip)]
+    pub latencies: Latencies,
 }
 
 impl Outcome {
@@ -520,6 +523,7 @@ impl<'a> Keeper<'a> {
                 })
                 .collect(),
             curve: all.curve(),
+            latencies: all,
         })
     }
 }

@@ -1,6 +1,8 @@
 import pytest
 import redis
 
+from faulty_disk import FaultyDisk, compile_library
+from persistence import Instance
 from replica import CLUSTERS, serve
 
 
@@ -19,6 +21,24 @@ def client(server, request):
     client.close()
 
 
+@pytest.fixture
+def instance(tmp_path):
+    """A standalone server with a directory of its own. The test starts it."""
+    with Instance(tmp_path / "data") as instance:
+        yield instance
+
+
+@pytest.fixture(scope="session")
+def faulty_disk_library(tmp_path_factory):
+    return compile_library(tmp_path_factory.mktemp("library"))
+
+
+@pytest.fixture
+def disk(faulty_disk_library, tmp_path):
+    return FaultyDisk(faulty_disk_library, tmp_path)
+
+
 def pytest_configure(config):
     config.addinivalue_line("markers", "standalone: is about the node itself, and does not run at a replica")
+    config.addinivalue_line("markers", "long: runs in the long stage `restarts`, not in the usual run")
     config.add_cleanup(CLUSTERS.close)

@@ -1,14 +1,14 @@
 """Sample values of every type, and a way to read them all back."""
 
 
-def fill(client):
+def fill(client, sizes=(3, 2000)):
     """Values of every type, small and large; how many."""
     pipe = client.pipeline(transaction=False)
     pipe.set("text", "hello")
     pipe.set("bytes", bytes(range(256)) * 40)
     pipe.set("integer", 12345)
     pipe.pfadd("registers", *range(1000))
-    for size in (3, 2000):
+    for size in sizes:
         pipe.rpush(f"list:{size}", *range(size))
         pipe.sadd(f"integers:{size}", *range(size))
         pipe.sadd(f"set:{size}", *(f"member{at}" for at in range(size)))

@@ -9,7 +9,7 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-BINARY = os.environ.get("RINGLANE_BINARY", str(TARGET / "test-server" / "ringlane"))
+BINARY = os.path.abspath(os.environ.get("RINGLANE_BINARY", TARGET / "test-server" / "ringlane"))
 # Only a server that hangs ever takes this long.
 PATIENCE_SECONDS = 60
 
@@ -31,9 +31,17 @@ class Server:
         self.prepare = None
 
     def __enter__(self):
+        self.launch()
+        return self.wait_until_ready()
+
+    def launch(self):
+        # A server saves to its working directory by default, and loads from it.
+        self.working_directory = tempfile.TemporaryDirectory()
+        os.chmod(self.working_directory.name, 0o755)
         self.log = tempfile.TemporaryFile("w+")
         self.process = subprocess.Popen(
             self.command,
+            cwd=self.working_directory.name,
             env=self.environment,
             preexec_fn=self.prepare,
             stdin=subprocess.DEVNULL,
@@ -41,6 +49,8 @@ class Server:
             stderr=self.log,
             text=True,
         )
+
+    def wait_until_ready(self):
         line = self.process.stdout.readline()
         match = re.fullmatch(
             r"ready port=(\d+) lane-ports=([\d,]*)(?: http-port=(\d+))?(?: unixsocket=.+)?\n", line
@@ -61,6 +71,7 @@ class Server:
         self.process.stdout.close()
         text = self.logged()
         self.log.close()
+        self.working_directory.cleanup()
         if kind is None:
             assert code == self.expected_code, f"the server ended with {code}: {text}"
 

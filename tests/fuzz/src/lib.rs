@@ -2,14 +2,21 @@
 //! workspace, so the usual test run lints them and replays their seeds without a nightly toolchain. `fuzz/` calls them
 //! under libFuzzer.
 
+pub mod journal;
 pub mod lanes;
 pub mod parser;
+pub mod rdb;
 pub mod reply;
 pub mod restore;
 
 #[cfg(test)]
 mod tests {
     use ringlane_testing::replay_fuzz_seeds;
+
+    #[test]
+    fn fuzz_seeds_of_journal_pass() {
+        replay_fuzz_seeds("journal", super::journal::check);
+    }
 
     #[test]
     fn fuzz_seeds_of_lanes_pass() {
@@ -19,6 +26,11 @@ mod tests {
     #[test]
     fn fuzz_seeds_of_parser_pass() {
         replay_fuzz_seeds("parser", super::parser::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_rdb_pass() {
+        replay_fuzz_seeds("rdb", super::rdb::check);
     }
 
     #[test]

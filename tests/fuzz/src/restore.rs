@@ -35,7 +35,7 @@ impl Reply for Last {
     fn verbatim_as(&mut self, _: [u8; 3], _: &[u8]) {}
 }
 
-fn run(
+pub(crate) fn run(
     store: &mut Store,
     handler: ringlane_command::Handler,
     args: &[&[u8]],
@@ -57,7 +57,7 @@ fn run(
 
 thread_local! {
     /// One for all inputs, empty before each: to make one takes longer than an input does.
-    static STORE: RefCell<Store> = RefCell::new(Store::new(Options {
+    pub(crate) static STORE: RefCell<Store> = RefCell::new(Store::new(Options {
         hash_seed: HashSeed(1),
         random_seed: 1,
         databases: 1,

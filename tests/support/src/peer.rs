@@ -78,17 +78,24 @@ impl Drop for Peer {
 impl Peer {
     /// One of each origin that is installed, one after the other.
     pub fn all() -> impl Iterator<Item = Self> {
-        Origin::ALL.into_iter().filter(|origin| origin.is_installed()).map(Self::start)
+        Self::all_with(&[])
+    }
+
+    /// The same with further arguments.
+    pub fn all_with(arguments: &[&str]) -> impl Iterator<Item = Self> {
+        let origins = Origin::ALL.into_iter().filter(|origin| origin.is_installed());
+        origins.map(|origin| Self::start(origin, arguments))
     }
 
     /// Starts one on a free port.
-    fn start(origin: Origin) -> Self {
+    fn start(origin: Origin, arguments: &[&str]) -> Self {
         for _ in 0..PORTS_TRIED_MAX {
             let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
             let address = listener.local_addr().expect("it is bound");
             drop(listener);
             let process = Command::new(origin.program())
                 .args(["--port", &address.port().to_string(), "--save", "", "--appendonly", "no"])
+                .args(arguments)
                 .stdout(Stdio::null())
                 .spawn()
                 .expect("a program that told its version starts");

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::identity::Identity;
-use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of};
+use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -58,6 +58,11 @@ impl NodeRecord {
     }
 }
 
+/// The directory of the node with this main port.
+pub fn directory(dir: &Path, port: u16) -> PathBuf {
+    dir.join(format!("cluster-{port}"))
+}
+
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -68,7 +73,7 @@ pub struct Directory {
 impl Directory {
     /// Locks the directory for this port, and creates it if necessary.
     pub fn open(dir: &Path, port: u16) -> Result<Self, DiskError> {
-        let path = dir.join(format!("cluster-{port}"));
+        let path = directory(dir, port);
         let failed = |error| DiskError::Io(path.clone(), error);
         fs::create_dir_all(&path).map_err(failed)?;
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
@@ -105,6 +110,16 @@ impl Directory {
         let kind = if record.hash_seed.is_some() { Kind::NodeWithSeed } else { Kind::Node };
         let written = self.replace(NODE, kind, &[record.to_bytes()]);
         written.map(drop).map_err(|error| DiskError::Io(self.file(NODE), error))
+    }
+
+    /// The generation that a takeover by this node has continued, if the file exists.
+    pub fn origin(&self, name: &str) -> Result<Option<ClusterId>, DiskError> {
+        let origin = self.read(name, Kind::Node)?.map(|body| read_whole(&body)).transpose();
+        origin.map_err(|_| DiskError::Damaged(self.file(name), HEAD_BYTES))
+    }
+
+    pub fn keep_origin(&self, name: &str, origin: ClusterId) -> io::Result<()> {
+        self.replace(name, Kind::Node, &[bytes_of(&origin)]).map(drop)
     }
 
     /// The content of a file with a single frame, or `None` if the file does not exist.
@@ -146,13 +161,16 @@ impl Directory {
         Ok(file)
     }
 
-    /// Removes the files of earlier generations of the cluster.
+    /// Removes the files of earlier generations of the cluster. Journals and snapshots of the data may have any other name.
     pub fn keep_only(&self, names: &[&str]) -> io::Result<()> {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let name = entry.file_name();
-            let wanted = [NODE, LOCK].iter().chain(names).any(|wanted| name == **wanted);
-            if !wanted && entry.file_type()?.is_file() {
+            let wanted = names.iter().any(|wanted| name == **wanted);
+            if !wanted
+                && name.to_str().is_some_and(is_of_generation)
+                && entry.file_type()?.is_file()
+            {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -160,11 +178,32 @@ impl Directory {
     }
 }
 
+/// Whether a file is named like `log-G-D`, finished or not.
+fn is_of_generation(name: &str) -> bool {
+    let parts: Vec<&str> = name.strip_suffix(UNFINISHED).unwrap_or(name).split('-').collect();
+    let ["log" | "table" | "origin", generation, drawn] = parts[..] else { return false };
+    generation.parse::<u32>().is_ok() && u64::from_str_radix(drawn, 16).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use ringlane_cluster_core::{NodeId, Start};
 
     use super::*;
+
+    #[test]
+    fn files_with_data_belong_to_no_generation() {
+        assert!(
+            ["log-0-b1def7f46d4818be", "table-12-00000000000000ff.new"]
+                .into_iter()
+                .all(is_of_generation)
+        );
+        assert!(
+            !["node", "journal", "backup", "log-1-2.rdb", "dump.rdb.damaged-17"]
+                .into_iter()
+                .any(is_of_generation)
+        );
+    }
 
     #[test]
     fn a_node_file_of_format_2_is_one_of_format_1_and_the_hash_seed() {

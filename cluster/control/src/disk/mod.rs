@@ -17,7 +17,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-pub use directory::{Directory, NodeRecord};
+pub use directory::{Directory, NodeRecord, directory};
 pub use frames::{HEAD_BYTES, Kind};
 pub use log_file::LogFile;
 pub use writer::Writer;

@@ -12,6 +12,7 @@ use ringlane_cluster_core::{
     Entry, Layout, Member, NodeFacts, NodeId, Row, RowChange, Standing, Step, Topology,
 };
 
+use super::recovery::{self, Cause};
 use super::settings::words;
 use super::status::{broken_link, main_port};
 use crate::transport::name;
@@ -25,6 +26,7 @@ pub struct EventLog {
     dead: BTreeSet<NodeId>,
     broken_links: BTreeSet<(NodeId, NodeId)>,
     unreached: Vec<NodeId>,
+    awaited: BTreeSet<(NodeId, Cause)>,
     /// The table at the last count, and how many replicas each shard had if it was fully replicated then.
     counted: LogIndex,
     replicas: Option<usize>,
@@ -34,7 +36,10 @@ pub struct EventLog {
 pub fn log_entry(entry: &Entry, table: &Topology) {
     match entry {
         Entry::Node { node, facts } => log_node(*node, facts, table.node(*node)),
-        Entry::Rows(changes) => log_lost_shards(changes, table),
+        Entry::Rows(changes) => {
+            log_lost_shards(changes, table);
+            log_revived_shards(changes, table);
+        }
         Entry::Settings(SettingsChange::Upgrade { protocol, .. }) if !table.is_upgraded() => {
             tracing::info!("the cluster now uses protocol {protocol}, and refuses older nodes");
         }
@@ -55,7 +60,9 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
 fn log_node(node: NodeId, facts: &NodeFacts, before: Option<&NodeFacts>) {
     let event = match (before, facts.standing) {
         (None, _) => "has joined the cluster",
-        (Some(before), _) if before.start < facts.start => "has rejoined the cluster without data",
+        (Some(before), _) if before.start < facts.start => {
+            "has rejoined the cluster after a restart"
+        }
         (Some(before), now) if before.start > facts.start || before.standing == now => return,
         (Some(_), Standing::Serves) => return,
         (Some(_), Standing::Drains) => "is being drained",
@@ -82,6 +89,17 @@ fn log_lost_shards(changes: &[RowChange], table: &Topology) {
             lost.len(),
             lost[..lost.len().min(SHARDS_NAMED_MAX)].join(", ")
         );
+    }
+}
+
+fn log_revived_shards(changes: &[RowChange], table: &Topology) {
+    let is_revived = |change: &&RowChange| {
+        matches!(change.step, Step::Revive(_))
+            && table.row(change.shard).is_some_and(|row| row.version == change.version)
+    };
+    let count = changes.iter().filter(is_revived).count() * table.shards_per_row();
+    if count > 0 {
+        tracing::info!("{count} shards were recovered from the journals of their nodes");
     }
 }
 
@@ -140,6 +158,20 @@ impl EventLog {
         {
             tracing::info!("the cluster is fully replicated: every shard is on {count} nodes");
         }
+    }
+
+    /// Logs when shards begin to wait for a node that loads its journal or is down.
+    pub fn look_at_recovery(&mut self, control: &Control) {
+        let waits = recovery::waits(control);
+        for ((_, cause), line) in waits.iter().filter(|(key, _)| !self.awaited.contains(key)) {
+            match cause {
+                Cause::Loading => tracing::info!("{line}"),
+                Cause::Down => tracing::warn!("{line}"),
+                // Every node passes through this state for a moment.
+                Cause::Silent => tracing::debug!("{line}"),
+            }
+        }
+        self.awaited = waits.into_keys().collect();
     }
 
     /// Logs the nodes that the lanes of this one have ceased to reach.

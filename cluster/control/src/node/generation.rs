@@ -92,12 +92,17 @@ pub async fn next_news(generation: &mut Option<Generation>) -> Vec<News> {
 struct Names {
     log: String,
     table: String,
+    origin: String,
 }
 
 impl Names {
     fn of(ClusterId { generation, drawn, .. }: ClusterId) -> Self {
         let generation = format!("{generation}-{drawn:016x}");
-        Self { log: format!("log-{generation}"), table: format!("table-{generation}") }
+        Self {
+            log: format!("log-{generation}"),
+            table: format!("table-{generation}"),
+            origin: format!("origin-{generation}"),
+        }
     }
 }
 
@@ -178,9 +183,10 @@ impl Node {
     /// Starts Raft for the cluster that this node is in.
     pub async fn begin_generation(&mut self) -> Result<(), GenerationError> {
         let Some(cluster) = self.record.cluster else { return Ok(()) };
-        let Names { log, table } = Names::of(cluster);
+        let Names { log, table, origin } = Names::of(cluster);
+        self.origin = self.directory.origin(&origin)?.or(Some(cluster));
         let failed = |error| DiskError::Io(self.directory.path().to_owned(), error);
-        self.directory.keep_only(&[&log, &table]).map_err(failed)?;
+        self.directory.keep_only(&[&log, &table, &origin]).map_err(failed)?;
         let writer = Writer::start(Arc::clone(&self.shared.warnings)).map_err(failed)?;
         let (tell, news) = mpsc::channel(NEWS_MAX);
         let machine = Machine::open(&self.directory, &table, writer.clone(), tell)?;
@@ -258,7 +264,9 @@ impl Node {
         let members = Membership::new(vec![BTreeSet::from([me])], readers([me]));
         let members = StoredMembership::new(Some(last), members);
         // The table may lack the last entries, but a node that has applied them discards its state when it returns.
-        let Names { log, table: name } = Names::of(cluster);
+        let Names { log, table: name, origin } = Names::of(cluster);
+        // This node keeps its data, so its journal stays valid.
+        self.directory.keep_origin(&origin, self.origin.unwrap_or(cluster)).map_err(failed)?;
         let saved = Saved { last, members, table: table.clone() };
         saved.keep(&self.directory, &name).map_err(failed)?;
         // Terms continue to count up, so that no entry has a later term than the vote.

@@ -9,6 +9,7 @@ use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
+use ringlane_cluster_core::wire::bytes_of;
 use ringlane_cluster_core::{Entry, Member};
 
 use super::Node;
@@ -28,11 +29,13 @@ impl Node {
             self.version = version;
             let (me, table) = (self.record.identity, self.control.table().clone());
             let old_nodes = self.old_nodes();
-            self.lanes.publish(Arc::new(Published { version, me, table, old_nodes }));
+            let cluster_id = self.origin.as_ref().map(bytes_of).unwrap_or_default();
+            self.lanes.publish(Arc::new(Published { version, me, table, old_nodes, cluster_id }));
         }
     }
 
     pub async fn hear_lanes(&mut self) {
+        self.control.set_loading(self.lanes.is_loading());
         if self.lanes.resigns() {
             self.step(ControlInput::Resign).await;
         }
@@ -48,6 +51,9 @@ impl Node {
                 Report::Told { shard, member, epoch, last } => {
                     let told = ControlMessage::Told { shard, member, epoch, last };
                     self.step(ControlInput::Lane(told)).await;
+                }
+                Report::Inventory { member, inventory } => {
+                    self.control.note_inventory(member, *inventory);
                 }
                 Report::SetClasses { based_on, classes } => {
                     self.set_classes(based_on, classes).await;
@@ -77,6 +83,7 @@ impl Node {
         let (usage, table) = (self.lanes.usage(), self.control.table());
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);
+        self.event_log.look_at_recovery(&self.control);
         if let Some(settings) = table.settings() {
             for setting in self.settings.step(&*self.options.live, settings) {
                 self.step(ControlInput::Lane(ControlMessage::Set(setting))).await;

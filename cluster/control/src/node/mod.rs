@@ -18,6 +18,7 @@
 //! | `answers.rs` | the requests of `ringlane cluster` |
 //! | `takeover.rs` | whether this node may take over the cluster |
 //! | `layout.rs` | requests to change the layout |
+//! | `recovery.rs` | the nodes that a recovery from journals waits for |
 //! | `status.rs` | the cluster's status |
 
 mod answers;
@@ -32,6 +33,7 @@ mod layout;
 mod leading;
 mod members;
 mod reading;
+mod recovery;
 mod settings;
 mod status;
 mod takeover;
@@ -43,6 +45,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringlane_base::Millis;
+use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::control::{Control, ControlInput, ControlOutput};
 use ringlane_cluster_core::election::{Election, TICK_MS};
 use ringlane_cluster_core::identity::Identity;
@@ -77,6 +80,8 @@ pub struct Node {
     options: Options,
     directory: Arc<Directory>,
     record: NodeRecord,
+    /// The generation in which this node's data originates. It is older than the current one after its own takeover.
+    origin: Option<ClusterId>,
     shared: Arc<Shared>,
     links: Links,
     lanes: Arc<dyn Lanes>,
@@ -152,6 +157,7 @@ impl Node {
         let node = Self {
             directory,
             record,
+            origin: None,
             dialer: Dialer::new(Arc::clone(&shared), links.clone()),
             links,
             shared,

@@ -76,6 +76,7 @@ impl Node {
             |node| census.nodes.get(&node).map_or(0, |it: &Holdings| it.replicas + it.takes);
         let capacity = usages.and_then(|usages| usages.capacity(total, replicas));
         let mut warnings = self.shared.warnings.recent();
+        warnings.extend(super::recovery::waits(&self.control).into_values());
         warnings.extend(obstacles.broken_links.iter().map(|link| broken_link(*link, table)));
         let full = obstacles.replicas_max.iter().filter(|(node, most)| {
             whole < total && (is_full(**node) || replicas(**node) >= **most)

@@ -50,4 +50,8 @@ fn configured_classes_count_once_and_changes_survive_a_takeover() {
     cluster.nodes[1..].iter_mut().for_each(|node| node.start().unwrap());
     cluster.wait_until_whole(3);
     wait("all nodes have the changed classes", || all_have(&cluster.nodes, (2, &largest)));
+
+    // Only the node that took over may keep its journal.
+    let keeps_id = |node: &Node| node.lanes.table().unwrap().cluster_id == first.cluster_id;
+    assert_eq!(cluster.nodes.iter().map(keeps_id).collect::<Vec<_>>(), [true, false, false]);
 }

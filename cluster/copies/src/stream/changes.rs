@@ -22,6 +22,10 @@ impl Changes {
         self.bytes.len()
     }
 
+    pub fn effects(&self) -> &[u8] {
+        self.bytes.get(GROUP_HEAD_BYTES..).unwrap_or_default()
+    }
+
     pub fn push(&mut self, effects: &[u8]) {
         if self.is_empty() && !effects.is_empty() {
             self.bytes.reserve(GROUP_HEAD_BYTES + effects.len());

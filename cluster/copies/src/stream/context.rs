@@ -45,6 +45,7 @@ impl Context<'_> {
         let made_at = self.store.now().steady;
         let mut bytes = changes.into_group(made_at);
         self.replicas.stats.written += 1;
+        self.replicas.records.group(None, &bytes, made_at);
         if self.replicas.append(STREAM_ROW, BorrowedGroup { bytes: &bytes, made_at }, self.now) {
             return;
         }

@@ -33,12 +33,27 @@ pub(super) struct Hub {
     /// Each with its deadline.
     confirmations: Vec<(Confirmation, Option<PendingAck>, Millis)>,
     ack_ms_max: u64,
+    /// No lane changes its keys, other than by the groups that it is dealt.
+    is_passive: bool,
 }
 
 impl Hub {
     pub fn new(owners: Owners) -> Self {
         let (roles, group, syncs, supplies, confirmations) = Default::default();
-        Self { owners, roles, group, syncs, supplies, confirmations, ack_ms_max: ACK_MS_MAX }
+        Self {
+            owners,
+            roles,
+            group,
+            syncs,
+            supplies,
+            confirmations,
+            ack_ms_max: ACK_MS_MAX,
+            is_passive: true,
+        }
+    }
+
+    pub fn is_passive(&self) -> bool {
+        self.is_passive
     }
 
     pub fn read_table(&mut self, table: &Topology) {
@@ -72,6 +87,7 @@ impl Hub {
                     self.supplies.note(holder, lane, supply);
                     context.replicas.note_eviction();
                 }
+                Piece::ForDisk(_) => unreachable!("the tap takes these"),
                 Piece::Question(question) => {
                     self.end_group(context);
                     context.replicas.answer(question, context.store, context.outputs);
@@ -101,7 +117,10 @@ impl Hub {
     pub fn act(&mut self, is_ordered: bool, context: &mut Context<'_>, outbox: &mut Outbox) {
         while let Some(output) = context.next_output() {
             match output {
-                Output::Serve => self.roles.promote(outbox),
+                Output::Serve => {
+                    self.is_passive = false;
+                    self.roles.promote(outbox);
+                }
                 Output::Rest => self.roles.demote(outbox),
                 Output::Apply { payload, may_lack, shadow: false } => {
                     self.deal(&payload, may_lack, outbox);
@@ -117,7 +136,7 @@ impl Hub {
                 Output::Apply { shadow: true, .. }
                 | Output::Empty { shadow: true }
                 | Output::Discard => {}
-                Output::Send { .. } | Output::Ask(_) | Output::Tell { .. } => {
+                Output::Send { .. } | Output::Ask(_) | Output::Tell { .. } | Output::Report(_) => {
                     unreachable!("these do not concern the store")
                 }
             }
@@ -126,6 +145,7 @@ impl Hub {
         let is_sealing = context.replica().is_some_and(|it| it.row().seal != Seal::Open);
         if is_ordered && self.roles.take_demoted(is_sealing) {
             self.end_group(context);
+            self.is_passive = true;
             context.step(LaneInput::Rests(STREAM_ROW));
         }
     }

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::layout::STREAM_LANE;
@@ -11,6 +12,7 @@ use ringlane_store::{Copied, Demand, HolderId, Supply};
 
 use super::changes::Changes;
 use super::order::Ticket;
+use crate::disk::{self, Feed};
 use crate::fresh::{Moment, Question};
 use crate::group::Group;
 use crate::outgoing::SyncJob;
@@ -29,6 +31,8 @@ pub(super) enum Body {
     Piece(Ticket, Piece),
     ToHub(ToHub),
     ToLane(ToLane),
+    /// A request for the next slice of a copy for the disk, with its number in the feed.
+    DiskSlice(Ticket),
 }
 
 /// Something that needs a place in the order of the stream.
@@ -52,6 +56,8 @@ pub(super) enum Piece {
     Confirm(Confirmation),
     /// A replica's question for the last group, whose answer has to cover everything before it.
     Question(Question),
+    /// The next part of a copy for the disk.
+    ForDisk(Box<disk::Slice>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,7 +124,7 @@ impl StreamMessage {
             Body::ToLane(ToLane::Apply { positions, .. }) => {
                 size_of::<Self>() + positions.iter().map(Range::len).sum::<usize>()
             }
-            Body::ToHub(_) | Body::ToLane(_) => size_of::<Self>(),
+            Body::ToHub(_) | Body::ToLane(_) | Body::DiskSlice(_) => size_of::<Self>(),
         }
     }
 }
@@ -128,6 +134,7 @@ impl Piece {
         size_of::<Self>()
             + match self {
                 Self::Changes(changes) | Self::Slice { changes, .. } => changes.len(),
+                Self::ForDisk(slice) => slice.changes.len(),
                 Self::Supply { .. } | Self::Confirm(_) | Self::Question(_) => 0,
             }
     }
@@ -140,11 +147,23 @@ pub(super) struct Outbox {
     pub term: Term,
     pub local: VecDeque<StreamMessage>,
     pub remote: Vec<(LaneId, StreamMessage)>,
+    /// On a standalone server, pieces go here instead of to the first lane.
+    pub feed: Option<Arc<Feed>>,
 }
 
 impl Outbox {
     pub fn send_piece(&mut self, ticket: Ticket, piece: Piece) {
-        self.send(STREAM_LANE, Body::Piece(ticket, piece));
+        match (&self.feed, piece) {
+            (Some(feed), Piece::Changes(changes)) => {
+                feed.push(ticket, disk::Piece::Changes { lane: self.lane, changes });
+            }
+            (Some(feed), Piece::ForDisk(slice)) => feed.push(ticket, disk::Piece::Slice(slice)),
+            (_, piece) => self.send(STREAM_LANE, Body::Piece(ticket, piece)),
+        }
+    }
+
+    pub fn ask_for_slice(&mut self, lane: LaneId, ticket: Ticket) {
+        self.send(lane, Body::DiskSlice(ticket));
     }
 
     pub fn send_to_hub(&mut self, message: ToHub) {

@@ -14,6 +14,7 @@
 //! | `message.rs` | the messages between that lane and all lanes |
 //! | `roles.rs` | promotion and demotion of all lanes together |
 //! | `slices.rs` | one lane's part of a full sync |
+//! | `tap.rs` | the changes and copies that go to the disk, in any layout and on a standalone server |
 //! | `eviction.rs` | eviction on behalf of a full replica |
 //!
 //! The reasons are in `docs/decisions/single-layout.md`.
@@ -27,10 +28,14 @@ mod order;
 mod recorder;
 mod roles;
 mod slices;
+mod tap;
 
+pub use changes::Changes;
 pub use context::Context;
 pub use message::StreamMessage;
+pub(crate) use order::Sequencer;
 pub use order::{Counter, Number, Ticket};
+pub use tap::{CopyOrder, TapOrders};
 
 use std::sync::Arc;
 
@@ -41,13 +46,12 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Listener, Store};
 
-use changes::Changes;
 use eviction::SupplyReports;
 use hub::Hub;
 use message::{Body, Confirmation, Outbox, Piece, RoleStep, Term, ToHub, ToLane};
-use order::Sequencer;
 use recorder::Recorder;
 use slices::SliceReader;
+use tap::Tap;
 
 /// One lane's part in the stream of its node.
 pub struct Stream {
@@ -56,7 +60,7 @@ pub struct Stream {
     /// Only the first lane's is used. It outlives a layout, because every number that was drawn has to pass it.
     sequencer: Sequencer<Piece>,
     sequencer_bytes: usize,
-    /// `None` unless the layout is `single`.
+    /// `None` unless the layout is `single`, or a standalone server records for its disk.
     recorder: Option<Box<Recorder>>,
     hub: Option<Box<Hub>>,
     is_open: bool,
@@ -67,9 +71,10 @@ pub struct Stream {
     slices: SliceReader,
     supply_reports: SupplyReports,
     confirmed: Vec<(u64, bool)>,
+    tap: Tap,
 }
 
-/// What commands tell the stream. All of it does nothing unless the layout is `single`.
+/// What commands tell the stream. All of it does nothing without a recorder.
 impl Stream {
     /// Notes that a command has locked these slots. `has_begun` means that it has made the changes since
     /// `Store::begin_command`.
@@ -84,7 +89,7 @@ impl Stream {
     /// must follow with it, on any lanes.
     #[inline]
     pub fn draw(&mut self, parts: usize, store: &mut Store) -> Option<Ticket> {
-        (self.is_on() && parts > 0 && holds(Rule::NumberUnderLocks)).then(|| {
+        (self.is_recording() && parts > 0 && holds(Rule::NumberUnderLocks)).then(|| {
             self.number_finished(store);
             self.counter.draw(parts)
         })
@@ -94,6 +99,7 @@ impl Stream {
     /// lane, and replies from it, needs no ticket.
     #[inline]
     pub fn release(&mut self, slots: &[Slot], ticket: Option<Ticket>, store: &mut Store) {
+        self.tap.note_released(slots);
         match (&mut self.recorder, ticket) {
             (None, None) => return,
             (Some(recorder), None) => recorder.finish(slots, store),
@@ -104,6 +110,9 @@ impl Stream {
         }
         // A contended slot is free only at this moment.
         self.read_slices(store);
+        if self.tap.is_blocked() {
+            self.copy_in_stream(store);
+        }
     }
 
     /// Asks whether the replicas have everything that this lane has replied or is about to reply. The answer comes from
@@ -136,7 +145,7 @@ impl Stream {
     /// Whether the layout is `single`.
     #[inline]
     pub fn is_on(&self) -> bool {
-        self.recorder.is_some()
+        self.recorder.is_some() && self.outbox.feed.is_none()
     }
 
     /// Whether this node is the primary and may begin commands. The lane checks the lease itself.
@@ -172,7 +181,7 @@ impl Stream {
         let (term, local, remote) = Default::default();
         Self {
             counter,
-            outbox: Outbox { lane, lanes, term, local, remote },
+            outbox: Outbox { lane, lanes, term, local, remote, feed: None },
             sequencer: Sequencer::default(),
             sequencer_bytes: 0,
             recorder: None,
@@ -183,6 +192,7 @@ impl Stream {
             slices: SliceReader::default(),
             supply_reports: SupplyReports::default(),
             confirmed: Vec::new(),
+            tap: Tap::default(),
         }
     }
 
@@ -213,8 +223,11 @@ impl Stream {
             self.outbox.term = term_of(table, me);
             context.replicas.begin_layout(table, self.outbox.lanes, (context.store, context.now));
             if table.is_single() {
-                self.start(table, me, context.store);
+                self.start(table, me, context);
             }
+            let mut found = std::mem::take(&mut context.replicas.found);
+            found.retain(|_| !table.is_single() || me.lane == STREAM_LANE);
+            context.replicas.lane.set_found(found);
         }
         if let Some(hub) = &mut self.hub {
             hub.end_group(context);
@@ -235,10 +248,17 @@ impl Stream {
         }
     }
 
-    fn start(&mut self, table: &Topology, me: Member, store: &mut Store) {
+    fn start(
+        &mut self,
+        table: &Topology,
+        me: Member,
+        Context { store, replicas, .. }: &mut Context<'_>,
+    ) {
         let owners = Owners::deal(|shard| table.layout().lane_of(me, self.outbox.lanes, shard));
         store.begin_whole(|shard| owners.lane_of_shard(shard) == me.lane);
-        if !table.inherits(STREAM_ROW, Member { lane: STREAM_LANE, ..me }) {
+        if replicas.found.is_empty()
+            && !table.inherits(STREAM_ROW, Member { lane: STREAM_LANE, ..me })
+        {
             store.empty_whole();
         }
         self.recorder = Some(Box::new(Recorder::new(owners.slots_of(me.lane).count())));
@@ -356,10 +376,21 @@ impl Stream {
     fn advance(&mut self, context: &mut Context<'_>) {
         loop {
             self.handle_local(context);
-            while let Some(pieces) = self.sequencer.pop() {
+            while let Some(mut pieces) = self.sequencer.pop() {
                 self.sequencer_bytes -= pieces.iter().map(Piece::bytes).sum::<usize>();
-                if let Some(hub) = &mut self.hub {
-                    hub.take_ordered(pieces, context, self.outbox.lanes);
+                match (pieces.pop_if(|it| matches!(it, Piece::ForDisk(_))), &mut self.hub) {
+                    (Some(Piece::ForDisk(slice)), Some(hub)) => {
+                        hub.end_group(context);
+                        self.tap.pass_slice(
+                            slice,
+                            self.outbox.term,
+                            context.replicas,
+                            context.store,
+                        );
+                    }
+                    (Some(Piece::ForDisk(slice)), None) => self.tap.lose_slice(slice),
+                    (_, Some(hub)) => hub.take_ordered(pieces, context, self.outbox.lanes),
+                    (_, None) => {}
                 }
             }
             let Some(hub) = &mut self.hub else { return };
@@ -374,6 +405,13 @@ impl Stream {
         while let Some(StreamMessage { term, body }) = self.outbox.local.pop_front() {
             let is_current = term == self.outbox.term;
             match (body, &mut self.hub) {
+                (Body::DiskSlice(ticket), _) => {
+                    self.answer_with_slice(ticket, is_current, context.store);
+                }
+                (Body::Piece(ticket, Piece::ForDisk(slice)), _) if !is_current => {
+                    self.tap.lose_slice(slice);
+                    self.outbox.send_piece(ticket, Piece::Changes(Changes::default()));
+                }
                 (Body::Piece(ticket, piece), _) => {
                     let piece = if is_current { piece } else { Piece::Changes(Changes::default()) };
                     self.sequencer_bytes += piece.bytes();

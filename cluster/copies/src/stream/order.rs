@@ -11,13 +11,19 @@ use ringlane_cluster_core::rules::{Rule, holds};
 
 /// A place in the order. The first piece has number 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Number(u64);
+pub struct Number(pub u64);
 
 /// A number, and how many parts will arrive with it. All of them must, even if they are empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     number: Number,
     parts: usize,
+}
+
+impl Ticket {
+    pub fn number(self) -> Number {
+        self.number
+    }
 }
 
 /// The counter that the lanes of a node share.

@@ -18,10 +18,15 @@ pub(super) struct SliceReader {
 
 struct Sync {
     job: SyncJob,
+    walk: ShardWalk,
+    is_wanted: bool,
+}
+
+/// A walk through the keys of some shards.
+pub(super) struct ShardWalk {
     /// The shards that remain. The last one is being read.
     shards: Vec<Shard>,
     begun: Option<SyncId>,
-    is_wanted: bool,
 }
 
 impl Default for SliceReader {
@@ -35,8 +40,8 @@ impl SliceReader {
         if let Some(sync) = self.syncs.iter_mut().find(|sync| sync.job == job) {
             sync.is_wanted = true;
         } else {
-            let shards = Shard::all().filter(|shard| store.role(*shard) != Role::Absent).collect();
-            self.syncs.push(Sync { job, shards, begun: None, is_wanted: true });
+            let walk = ShardWalk::new(|shard| store.role(shard) != Role::Absent);
+            self.syncs.push(Sync { job, walk, is_wanted: true });
         }
     }
 
@@ -46,25 +51,44 @@ impl SliceReader {
 
     pub fn end(&mut self, is_over: impl Fn(SyncJob) -> bool, store: &mut Store) {
         let over = self.syncs.extract_if(.., |sync| is_over(sync.job));
-        over.filter_map(|sync| sync.begun).for_each(|id| store.end_sync(id));
+        over.for_each(|sync| sync.walk.end(store));
     }
 
     /// Reads a slice that is wanted, unless its keys are locked. All finished changes must have been numbered.
     pub fn read(&mut self, lane: LaneId, recorder: &Recorder, store: &mut Store) -> Option<Piece> {
         self.syncs.iter_mut().filter(|sync| sync.is_wanted).find_map(|sync| {
-            let (changes, copied) = sync.read(self.slice_bytes, recorder, store);
+            let (changes, copied) = sync.walk.read(self.slice_bytes, Some(recorder), store);
             sync.is_wanted = copied == Copied::Waits && changes.is_empty();
             (!sync.is_wanted).then_some(Piece::Slice { job: sync.job, lane, changes, copied })
         })
     }
 }
 
-impl Sync {
-    fn read(&mut self, bytes: usize, recorder: &Recorder, store: &mut Store) -> (Changes, Copied) {
+impl ShardWalk {
+    pub fn new(is_copied: impl Fn(Shard) -> bool) -> Self {
+        Self { shards: Shard::all().filter(|shard| is_copied(*shard)).collect(), begun: None }
+    }
+
+    pub fn end(self, store: &mut Store) {
+        if let Some(id) = self.begun {
+            store.end_sync(id);
+        }
+    }
+
+    pub fn read(
+        &mut self,
+        bytes: usize,
+        recorder: Option<&Recorder>,
+        store: &mut Store,
+    ) -> (Changes, Copied) {
         let mut changes = Changes::default();
         for _ in 0..SHARDS_A_SLICE_MAX {
             let Some(&shard) = self.shards.last() else { return (changes, Copied::All) };
-            if recorder.holds_changes_of(shard) {
+            if self.begun.is_none() && store.role(shard) == Role::Absent {
+                self.shards.pop();
+                continue;
+            }
+            if recorder.is_some_and(|it| it.holds_changes_of(shard)) {
                 return (changes, Copied::Waits);
             }
             let id = *self.begun.get_or_insert_with(|| store.begin_sync(shard));

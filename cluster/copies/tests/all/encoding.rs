@@ -4,6 +4,7 @@
 use ringlane_base::{HashSeed, LaneId, Millis, SLOT_COUNT, Shard};
 use ringlane_cluster_copies::{Group, Outputs, Replicas};
 use ringlane_cluster_core::batch::{self, Batch, Part, ReplicationMessage, SteadyMessage};
+use ringlane_cluster_core::durable::Durability;
 use ringlane_cluster_core::replication::{
     Ack, Append, Beat, Body, BorrowedGroup, GroupId, Have, History, Message, Position, Slice,
     Stage, SyncNumber,
@@ -31,7 +32,7 @@ const FORMAT_1: &str = "\
     0105000000000000000c";
 
 /// An append, its acknowledgement and a request to hurry.
-const STEADY: &str = "0607000203ac0205000000000000000261620707000203ac020100000008";
+const STEADY: &str = "0607000203ac0205000000000000000261620707000203ac02010000000108";
 
 const SHARD: u16 = 7;
 
@@ -129,7 +130,7 @@ fn a_batch_keeps_the_bytes_of_format_version_1() {
 fn steady_messages_keep_their_bytes() {
     let position = Position { shard: shard(), assignment: Version(2), place: place(3, 300) };
     let append = Append { position, group: BorrowedGroup { bytes: b"ab", made_at: Millis(5) } };
-    let ack = Ack { position, sync: SyncNumber(1) };
+    let ack = Ack { position, sync: SyncNumber(1), durability: Durability::Eventual };
     let messages =
         [SteadyMessage::Append { append }, SteadyMessage::Ack { ack }, SteadyMessage::Hurry {}];
     let mut bytes = batch::begin(Millis(0));

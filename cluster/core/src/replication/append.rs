@@ -5,10 +5,11 @@
 use ringlane_base::Millis;
 use ringlane_base::wire::write_length;
 
-use super::Replica;
 use super::backlog::{Backlog, BorrowedGroup};
 use super::history::{Group, GroupId, NUMBER_MAX, Payload};
 use super::message::{Beat, Body, FRAME_BYTES, Have, Message, Stage, SyncNumber};
+use super::{Disk, Replica};
+use crate::durable::Durability;
 use crate::ids::{Epoch, Member, Shard, Version};
 use crate::rules::{Rule, holds};
 use crate::wire::{Malformed, Reader, Wire, fields};
@@ -36,6 +37,7 @@ pub struct Append<'a> {
 pub struct Ack {
     pub position: Position,
     pub sync: SyncNumber,
+    pub durability: Durability,
 }
 
 /// Which replicas were sent a group as an append.
@@ -111,6 +113,7 @@ impl<P: Payload> Replica<P> {
         Some(Ack {
             position: Position { shard: self.shard, assignment: self.assignment, place },
             sync,
+            durability: self.disk.state().durability,
         })
     }
 
@@ -123,7 +126,8 @@ impl<P: Payload> Replica<P> {
         {
             let have =
                 Have { beat: Beat::default(), sync: ack.sync, stage: Stage::Whole, last: place };
-            primary.have((from, assignment), have, log, now);
+            let disk = Disk { durability: ack.durability, synced: None };
+            primary.have((from, assignment), (have, disk), log, now);
         }
     }
 
@@ -187,4 +191,4 @@ impl<'a> Wire<'a> for Append<'a> {
     }
 }
 
-fields! { Ack { position, sync } }
+fields! { Ack { position, sync, durability } }

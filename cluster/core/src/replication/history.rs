@@ -92,6 +92,13 @@ impl History {
         }
     }
 
+    /// Takes the groups of the last epoch up to this number, if there can be such groups.
+    pub(crate) fn advance(&mut self, number: u64) {
+        if self.last.number > 0 && (self.last.number..=NUMBER_MAX).contains(&number) {
+            self.last.number = number;
+        }
+    }
+
     /// Marks this replica as diverged, by ending it with a group of this epoch that no other replica has.
     fn part(&mut self, epoch: Epoch) {
         let forgotten = self.last.number;

@@ -6,6 +6,7 @@ use ringlane_base::Millis;
 
 use super::message::{Beat, Body, Have, Message, Slice, Stage, SyncNumber};
 use super::{Output, Outputs, REST_MS_MAX, Replica};
+use crate::durable::Durability;
 use crate::ids::{Epoch, Member};
 use crate::rules::{Rule, holds};
 
@@ -82,6 +83,7 @@ impl<P: Payload> Replica<P> {
             self.stop_building(out);
             if !slice.shadow {
                 (self.held, self.has_diverged) = (None, false);
+                self.disk.note_replacement();
             }
             out.push((self.shard, Output::Empty { shadow: slice.shadow }));
             let log = Log::new(history);
@@ -102,6 +104,7 @@ impl<P: Payload> Replica<P> {
         {
             self.held_sync = building.id();
             (self.held, self.has_diverged) = (Some(building.log), false);
+            self.disk.note_replacement();
             if building.shadow {
                 out.push((self.shard, Output::Adopt));
             }
@@ -141,7 +144,12 @@ impl<P: Payload> Replica<P> {
         };
         let last = log.map(Log::last).unwrap_or_default();
         let have = Have { beat, sync, stage, last };
-        let message = Message { epoch, assignment: self.assignment, body: Body::Have(have) };
+        let disk = self.disk.state();
+        let body = match disk.durability {
+            Durability::Memory => Body::Have(have),
+            Durability::Eventual | Durability::Always => Body::HaveOnDisk(have, disk),
+        };
+        let message = Message { epoch, assignment: self.assignment, body };
         out.push((self.shard, Output::Send { to, message }));
     }
 }

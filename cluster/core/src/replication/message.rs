@@ -2,6 +2,7 @@
 //! and the replica's assignment, so that stale or misdirected messages are ignored. Messages may be lost, duplicated
 //! and reordered.
 
+use super::disk::Disk;
 use super::history::{Group, GroupId, History, Payload};
 use crate::ids::{Epoch, Version};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list};
@@ -37,6 +38,8 @@ pub enum Body<P> {
     Slice(Box<Slice<P>>),
     /// From a replica: its progress.
     Have(Have),
+    /// From a replica with a journal, instead of `Have`. Only under protocol 3.
+    HaveOnDisk(Have, Disk),
 }
 
 impl<P: Payload> Message<P> {
@@ -45,7 +48,7 @@ impl<P: Payload> Message<P> {
         match &self.body {
             Body::Frame { groups, .. } => groups.iter().map(|group| group.payload.bytes()).sum(),
             Body::Slice(slice) => slice.payload.bytes(),
-            Body::Have(_) => 0,
+            Body::Have(_) | Body::HaveOnDisk(..) => 0,
         }
     }
 
@@ -55,7 +58,7 @@ impl<P: Payload> Message<P> {
             // A long group is always the last of its frame.
             Body::Frame { groups, .. } => groups.last().map(|group| &group.payload),
             Body::Slice(slice) => Some(&slice.payload),
-            Body::Have(_) => None,
+            Body::Have(_) | Body::HaveOnDisk(..) => None,
         };
         last.filter(|payload| payload.is_long())
     }
@@ -126,6 +129,11 @@ impl<'a, P: Wire<'a>> Wire<'a> for Body<P> {
                 2u8.write(out);
                 have.write(out);
             }
+            Self::HaveOnDisk(have, disk) => {
+                3u8.write(out);
+                have.write(out);
+                disk.write(out);
+            }
         }
     }
 
@@ -138,7 +146,8 @@ impl<'a, P: Wire<'a>> Wire<'a> for Body<P> {
             },
             1 => Self::Slice(Wire::read(from)?),
             2 => Self::Have(Wire::read(from)?),
-            3.. => return Err(Malformed::Meaningless),
+            3 => Self::HaveOnDisk(Wire::read(from)?, Wire::read(from)?),
+            4.. => return Err(Malformed::Meaningless),
         })
     }
 }

@@ -15,6 +15,7 @@
 
 mod append;
 mod backlog;
+mod disk;
 mod history;
 mod member;
 mod message;
@@ -22,6 +23,7 @@ mod primary;
 
 pub use append::{APPEND_BYTES_MAX, Ack, Append, Position, Reach};
 pub use backlog::{Backlog, BorrowedGroup};
+pub use disk::Disk;
 pub use history::{Group, GroupId, History, Log, Payload};
 pub use message::{
     Beat, Body, FRAME_BYTES, FRAME_GROUPS_MAX, Have, Message, Slice, Stage, SyncNumber,
@@ -31,10 +33,12 @@ pub use primary::ReadMark;
 use ringlane_base::Millis;
 
 use crate::ids::{Epoch, Member, Shard, Version};
+use crate::interface::Report;
 use crate::layout::{Layout, LayoutState};
 use crate::row::{Row, Seal};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
+use disk::OwnDisk;
 use member::Building;
 use primary::Primary;
 
@@ -130,6 +134,8 @@ pub enum Output<P> {
         epoch: Epoch,
         last: GroupId,
     },
+    /// Pass this on to the control plane. It concerns the whole lane.
+    Report(Report),
     /// This member no longer holds the shard, so its data can be deleted.
     Forget,
 }
@@ -149,6 +155,9 @@ pub struct Replica<P> {
     gone: Vec<Member>,
     /// The `Assignment::since` of the assignment that this state belongs to.
     assignment: Version,
+    /// The `Row::born` that its data belongs to.
+    born: Version,
+    disk: OwnDisk,
     /// The newest epoch that it has seen.
     seen: Epoch,
     /// The log of the complete data, once there is any.
@@ -193,6 +202,8 @@ impl<P: Payload> Replica<P> {
             row: Row::default(),
             gone: Vec::new(),
             assignment: Version::default(),
+            born: Version::default(),
+            disk: OwnDisk::default(),
             seen: Epoch::default(),
             held: None,
             held_sync: Default::default(),
@@ -247,6 +258,7 @@ impl<P: Payload> Replica<P> {
                 Clear::Empty => Output::Empty { shadow: false },
                 Clear::Forget => Output::Forget,
             };
+            self.disk.note_replacement();
             out.push((self.shard, output));
             self.tell_part(now, out);
         }
@@ -414,12 +426,21 @@ impl<P: Payload> Replica<P> {
         };
         if assignment.since != self.assignment {
             let is_inherited = assignment.since == self.layout_since;
-            self.clears = (!is_inherited).then_some(Clear::Empty);
+            let is_first = self.assignment == Version::default();
+            let found = self.held.take().filter(|_| is_first && assignment.since != row.born);
+            self.clears = (!is_inherited && found.is_none()).then_some(Clear::Empty);
+            self.born = row.born;
+            self.disk.note_replacement();
             self.assignment = assignment.since;
             self.stop_building(out);
             (self.primary, self.held_sync, self.has_diverged) = (None, Default::default(), false);
             // The members with which a shard starts, empty or under a new layout, have all of its data.
-            self.held = (assignment.since == row.born).then(|| Log::new(History::default()));
+            self.held =
+                (assignment.since == row.born).then(|| Log::new(History::default())).or(found);
+        } else if assignment.in_sync && self.born != row.born {
+            // Under protocol 2, an assignment may be older than the shard's data.
+            self.born = row.born;
+            self.disk.note_replacement();
         }
         self.told_at = None;
         let may = row.epoch >= self.seen || !holds(Rule::PrimaryOfNewestEpoch);
@@ -436,6 +457,7 @@ impl<P: Payload> Replica<P> {
             primary => {
                 if std::mem::take(&mut self.has_diverged) {
                     log.part(row.epoch);
+                    self.disk.note_replacement();
                 }
                 *primary = Some(Primary::new(row, self.me, log.last().number));
                 self.stop_building(out);
@@ -458,17 +480,22 @@ impl<P: Payload> Replica<P> {
                 self.stop_building(out);
             }
             // The data is complete, possibly since just now.
-            Some(_) | None => self.has_diverged = self.held.is_some(),
+            Some(_) | None => {
+                self.has_diverged = self.held.is_some();
+                self.disk.note_replacement();
+            }
         }
     }
 
     fn hear(&mut self, from: Member, message: Message<P>, now: Millis, out: &mut Outputs<P>) {
+        let disk =
+            if let Body::HaveOnDisk(_, disk) = message.body { disk } else { Disk::default() };
         match message.body {
-            Body::Have(have) => {
+            Body::Have(have) | Body::HaveOnDisk(have, _) => {
                 let Some(primary) = &mut self.primary else { return };
                 let Some(log) = &self.held else { return };
                 if primary.epoch() == message.epoch {
-                    primary.have((from, message.assignment), have, log, now);
+                    primary.have((from, message.assignment), (have, disk), log, now);
                 }
             }
             // A message for another assignment of this member is about other data.
@@ -498,12 +525,14 @@ impl<P: Payload> Replica<P> {
                 gone: &self.gone,
                 resigns: self.resigns,
                 rests: self.rests,
+                disk: self.disk.state(),
                 full,
                 log,
                 backlog,
             };
             return primary.turn(&shard, now, out);
         }
+        self.report_sync(now, out);
         let waits =
             self.row.primary.is_none() && self.row.in_sync().any(|member| member == self.me);
         if let (true, Some(last)) = (waits, self.last())

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use ringlane_base::Millis;
 
+use super::disk::{Disk, RemoteDisk};
 use super::history::{Log, Payload};
 use super::message::{Beat, Body, Have, Message, Slice, Stage, SyncNumber};
 use super::{Backlog, Output, Outputs, RESEND_MS, Reach, Read};
@@ -18,11 +19,14 @@ use crate::topology::RowChange;
 /// How long commands are parked for a handover before it is put off.
 pub const PARK_MS_MAX: u64 = 20;
 
-/// The same in `single`, where all lanes have to finish their work first.
+/// The same in `single`, where all lanes have to finish their work first, and where replies wait for disks.
 const PARK_SINGLE_MS_MAX: u64 = 500;
 
 /// The unacknowledged slices of a full sync in `single`. In `spread` many shards sync at once, with one slice each.
 const SLICES_IN_FLIGHT_MAX: usize = 16;
+
+/// How long a request to mark a replica as in sync waits for its disk before other requests get a chance.
+const JOIN_MS_MAX: u64 = 5000;
 
 /// How long a handover that failed is put off.
 const PUT_OFF_MS: u64 = 1000;
@@ -48,6 +52,8 @@ pub(super) struct Primary<P> {
     others: Vec<Other<P>>,
     /// The open request to the Raft leader, and when it was last sent.
     request: Option<(RowChange, Option<Millis>)>,
+    /// Set while that request is held back.
+    join: Option<Join>,
     last_sync: SyncNumber,
     beat: Beat,
     strong: u64,
@@ -55,6 +61,15 @@ pub(super) struct Primary<P> {
     /// The greatest group number that may have been acknowledged to a client, also by an earlier primary.
     acknowledged: u64,
     handover: Handover,
+}
+
+/// A member that is to be marked as in sync once it has saved a group. Writes already wait for it, so that it does not
+/// chase a moving target.
+#[derive(Clone, Copy, Debug)]
+struct Join {
+    member: Member,
+    number: u64,
+    since: Millis,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +96,7 @@ struct Other<P> {
     sync: SyncNumber,
     /// It has everything up to here.
     got: u64,
+    disk: RemoteDisk,
     /// It was sent everything up to here.
     sent: u64,
     /// When it last reported progress, or was sent something while no reply was outstanding.
@@ -134,6 +150,7 @@ pub(super) struct Shared<'a, P> {
     pub gone: &'a [Member],
     pub resigns: bool,
     pub rests: bool,
+    pub disk: Disk,
     /// The members that flow control currently blocks.
     pub full: &'a [Member],
     pub log: &'a Log<P>,
@@ -145,10 +162,10 @@ impl<P> Shared<'_, P> {
         self.gone.contains(&member)
     }
 
-    fn park_ms_max(&self) -> u64 {
+    fn park_ms_max(&self, others: &[Other<P>]) -> u64 {
         match self.layout {
-            Layout::Spread => PARK_MS_MAX,
-            Layout::Single => PARK_SINGLE_MS_MAX,
+            Layout::Spread if !others.iter().any(|it| it.disk.delays_replies()) => PARK_MS_MAX,
+            Layout::Spread | Layout::Single => PARK_SINGLE_MS_MAX,
         }
     }
 
@@ -170,6 +187,7 @@ impl<P: Payload> Primary<P> {
             epoch: row.epoch,
             others: Vec::new(),
             request: None,
+            join: None,
             last_sync: SyncNumber::default(),
             beat: Beat::default(),
             strong: 0,
@@ -184,7 +202,7 @@ impl<P: Payload> Primary<P> {
     /// Adopts a newer row of the same epoch.
     pub fn read(&mut self, row: &Row, me: Member) {
         // A request for an older version has either been granted or never will be.
-        self.request = None;
+        (self.request, self.join) = (None, None);
         if matches!(self.handover, Handover::Parks { .. }) {
             self.handover = Handover::No;
         }
@@ -201,6 +219,7 @@ impl<P: Payload> Primary<P> {
                     progress: Progress::Unknown,
                     sync: SyncNumber::default(),
                     got: 0,
+                    disk: RemoteDisk::default(),
                     sent: 0,
                     since: None,
                     beat: Beat::default(),
@@ -239,13 +258,34 @@ impl<P: Payload> Primary<P> {
             if !other.works {
                 return row.in_sync().all(|member| member != other.member);
             }
-            matches!(other.progress, Progress::Streaming) && other.got == last && !other.owes()
+            let is_awaited = other.holds_up(row) && other.awaits_disk();
+            matches!(other.progress, Progress::Streaming)
+                && other.disk.counted() == last
+                && !other.owes()
+                && !is_awaited
         };
         self.request.is_none() && self.handover == Handover::No && self.others.iter().all(is_calm)
     }
 
     pub fn others_with(&self, number: u64) -> usize {
-        self.others.iter().filter(|other| other.has() >= number).count()
+        self.others.iter().filter(|other| other.disk.counted() >= number).count()
+    }
+
+    pub fn others_synced_with(&self, number: u64) -> usize {
+        self.others.iter().filter(|other| other.disk.has_synced(number)).count()
+    }
+
+    /// How far each replica that writes wait for has saved them.
+    pub fn saved_by_others<'a>(
+        &'a self,
+        row: &'a Row,
+        me: Member,
+    ) -> impl Iterator<Item = Option<u64>> + 'a {
+        self.waits(row, me).map(|member| self.other(member)?.disk.saved())
+    }
+
+    pub fn awaits_disks(&self) -> bool {
+        self.others.iter().any(Other::awaits_disk)
     }
 
     pub fn strong(&self) -> u64 {
@@ -269,7 +309,9 @@ impl<P: Payload> Primary<P> {
     pub fn is_confirmed(&self, mark: ReadMark, row: &Row, me: Member) -> bool {
         let confirms = |member| {
             self.others.iter().any(|other| {
-                other.member == member && other.has() >= mark.number && other.beat >= mark.beat
+                other.member == member
+                    && other.disk.counted() >= mark.number
+                    && other.beat >= mark.beat
             })
         };
         let mut waits = self.waits(row, me).peekable();
@@ -313,7 +355,7 @@ impl<P: Payload> Primary<P> {
     pub fn have(
         &mut self,
         (from, assignment): (Member, Version),
-        have: Have,
+        (have, disk): (Have, Disk),
         log: &Log<P>,
         now: Millis,
     ) {
@@ -355,6 +397,9 @@ impl<P: Payload> Primary<P> {
                     other.needs_sync();
                 }
             }
+        }
+        if matches!(other.progress, Progress::Streaming) {
+            other.disk.note(disk, have.last.number);
         }
         if before != (other.beat, other.got) {
             other.since = Some(now);
@@ -411,19 +456,31 @@ impl<P: Payload> Primary<P> {
 
     pub fn turn(&mut self, shard: &Shared<'_, P>, now: Millis, out: &mut Outputs<P>) {
         self.advance_safe_numbers(shard);
+        if self.join.is_some_and(|join| self.should_withdraw(join, shard, now)) {
+            (self.request, self.join) = (None, None);
+        }
         if shard.row.seal == Seal::Open {
             self.hand_over(shard, now);
         }
         if !holds(Rule::OneRequest) {
-            self.request = None;
+            (self.request, self.join) = (None, None);
         }
         if self.request.is_none()
             && let Some(step) = self.next_request(shard)
         {
+            if let Step::InSync(member) = step {
+                // Any group so far may be durable, and no later one becomes so without this member.
+                let number = shard.log.last().number;
+                self.join = Some(Join { member, number, since: now });
+            }
             let (shard, version) = (shard.shard, shard.row.version);
             self.request = Some((RowChange { shard, version, step }, None));
         }
+        self.join = self
+            .join
+            .filter(|join| !self.other(join.member).is_some_and(|it| it.may_join(join.number)));
         if let Some((change, asked_at)) = &mut self.request
+            && self.join.is_none()
             && asked_at.is_none_or(|at| now.since(at) >= RESEND_MS)
         {
             *asked_at = Some(now);
@@ -435,6 +492,14 @@ impl<P: Payload> Primary<P> {
             let is_full = shard.full.contains(&other.member);
             other.send(shard, (self.epoch, self.beat), is_full, now, out);
         }
+    }
+
+    /// Whether a request that has not been sent yet is futile, or in the way of a more urgent one.
+    fn should_withdraw(&self, join: Join, shard: &Shared<'_, P>, now: Millis) -> bool {
+        let streams = |it: &Other<P>| it.works && matches!(it.progress, Progress::Streaming);
+        !self.other(join.member).is_some_and(streams)
+            || now.since(join.since) >= JOIN_MS_MAX
+            || matches!(self.next_request(shard), Some(Step::Drop(_) | Step::DropAll))
     }
 
     /// The replicas that strong writes wait for: those in sync, and one that is about to be marked as in sync.
@@ -456,8 +521,13 @@ impl<P: Payload> Primary<P> {
         })
     }
 
+    fn other(&self, member: Member) -> Option<&Other<P>> {
+        self.others.iter().find(|other| other.member == member)
+    }
+
+    /// The number up to which a member counts for replies to clients.
     fn has(&self, member: Member) -> u64 {
-        self.others.iter().find(|other| other.member == member).map_or(0, Other::has)
+        self.other(member).map_or(0, |other| other.disk.counted())
     }
 
     /// Advances the numbers up to which writes are safe.
@@ -523,7 +593,11 @@ impl<P: Payload> Primary<P> {
                 && (!other.ends || are_few);
             let wanted =
                 assignment.is_some_and(|assignment| !assignment.in_sync && !assignment.leaves);
-            streams && wanted && !shard.is_gone(other.member) && other.got >= self.acknowledged
+            streams
+                && wanted
+                && !shard.is_gone(other.member)
+                && other.got >= self.acknowledged
+                && other.may_join(0)
         });
         joins.next().map(|other| Step::InSync(other.member))
     }
@@ -538,7 +612,10 @@ impl<P: Payload> Primary<P> {
     /// Whether a change of the layout waits for this row, and all in-sync replicas have its final data.
     fn may_seal(&self, shard: &Shared<'_, P>) -> bool {
         let is_equal = |member| self.equals(shard.log.last().number).any(|it| it == member);
+        let last = shard.log.last().number;
+        let mut saved = self.saved_by_others(shard.row, shard.me).chain([shard.disk.saved(last)]);
         shard.row.seal == Seal::Wanted
+            && (saved.all(|number| number == Some(last)) || !holds(Rule::SyncBeforeSeal))
             && shard.rests
             && self.waits(shard.row, shard.me).all(is_equal)
     }
@@ -591,7 +668,7 @@ impl<P: Payload> Primary<P> {
                     let step = Step::Promote(to);
                     let version = shard.row.version;
                     self.request = Some((RowChange { shard: shard.shard, version, step }, None));
-                } else if now.since(since) >= shard.park_ms_max() {
+                } else if now.since(since) >= shard.park_ms_max(&self.others) {
                     self.handover = Handover::PutOff { since: now };
                 }
             }
@@ -634,8 +711,25 @@ impl<P: Payload> Other<P> {
         }
     }
 
+    /// Whether it may be marked as in sync while the groups up to this number may be durable.
+    fn may_join(&self, number: u64) -> bool {
+        let rule =
+            if self.disk.has_journal() { Rule::JoinAfterDisk } else { Rule::JoinAfterMemory };
+        self.disk.saved() >= Some(number) || !holds(rule)
+    }
+
+    fn awaits_disk(&self) -> bool {
+        matches!(self.progress, Progress::Streaming) && self.disk.saved() < Some(self.got)
+    }
+
+    /// Whether a change of the row may wait for its disk.
+    fn holds_up(&self, row: &Row) -> bool {
+        !self.in_sync || row.seal == Seal::Wanted
+    }
+
     fn needs_sync(&mut self) {
         (self.progress, self.got) = (Progress::NeedsSync, 0);
+        self.disk = RemoteDisk::default();
     }
 
     fn sync_again(&mut self, sync: SyncNumber, shadow: bool) {
@@ -693,12 +787,15 @@ impl<P: Payload> Other<P> {
         let mut until = shard.log.last().number;
         let mut ask = beat > self.beat_sent || (late && beat > self.beat);
         let mut slices = None;
+        let is_urgent = self.holds_up(shard.row);
         match &mut self.progress {
             Progress::NeedsSync => return,
             Progress::Unknown => {
                 (self.sent, ask) = (until, ask || late);
             }
-            Progress::Streaming => {}
+            Progress::Streaming => {
+                ask |= self.disk.should_poll(self.got, is_urgent, now);
+            }
             Progress::Syncing(transfer) => {
                 if let Some(from) = transfer.wants(shard.slices_in_flight_max(), now) {
                     transfer.reads = Reads::Asked;

@@ -2,5 +2,6 @@
 
 mod bootstrap;
 mod classes;
+mod durable;
 mod layout;
 mod topology;

@@ -1,30 +1,31 @@
 //! Implements DUMP and RESTORE in the serialisation format of Redis and Valkey, so that keys can move between
-//! servers. `write` encodes values, and `read` decodes every encoding that Redis has written since version 2.8.
-//! Both work only on bytes.
+//! servers. `write` encodes values, and `read` decodes every encoding that Redis has written since version 2.0.
+//! Both work only on bytes. `file` reads and writes whole RDB files.
 //!
 //! payload: | type 1 | value … | format version 2 | CRC-64 8 |, little-endian.
 
+mod checksum;
+pub mod file;
+mod lzf;
 mod packed;
 mod rdb_type;
 mod read;
 mod stream;
 mod write;
 
-use crc::{CRC_64_REDIS, Crc};
 use ringlane_base::{Due, Millis, Now};
 use ringlane_store::types::{Hash, List, Set, SortedSet, Stream};
 use ringlane_store::{
-    Annotations, CollectionType, CollectionView, Expiry, Key, NewValue, NoticeClasses, Removal,
-    TypeName, Value,
+    Annotations, CollectionType, CollectionView, EditError, Expiry, Key, NewValue, NoticeClasses,
+    Removal, Store, TypeName, Value,
 };
 
+use self::checksum::CRC;
 use self::read::Restored;
 use crate::caching::arguments::{check_upgraded, milliseconds, take_tags};
 use crate::hash::growth;
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
-
-const CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
 /// The form of Redis 7.0, which every later server understands, and Valkey too.
 const VERSION: u16 = 10;
@@ -190,6 +191,7 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let (body, version) = checked(&context.args[3])?;
     let restored = read::value(body, version).ok_or(CommandError::Fixed("ERR Bad data format"))?;
+    let now = context.store.expiry_now();
     let restored = restored.without_due_fields(now);
     let replaced = options.replace && context.store.remove(&key, Removal::Deleted);
     let Some(restored) = restored.filter(|_| expiry.is_none_or(|at| !at.is_due(now))) else {
@@ -199,7 +201,7 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.simple("OK");
         return Ok(());
     };
-    put(context, &key, &restored, body.len())?;
+    put(context.store, &key, &restored, body.len())?;
     if expiry.is_some() {
         context.store.set_expiry(&key, expiry);
     }
@@ -213,13 +215,12 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// Makes the value at a key that is not there.
 fn put(
-    context: &mut Context<'_>,
+    store: &mut Store,
     key: &Key<'_>,
     restored: &Restored,
     bytes: usize,
-) -> Result<(), CommandError> {
+) -> Result<(), EditError> {
     let room = bytes + growth(&[b""]);
-    let store = &mut *context.store;
     match restored {
         Restored::Text(text) => store.set(key, NewValue::Text(text), Expiry::Never)?,
         Restored::List(elements) => store.edit::<List, _>(key, room, |list| {

@@ -3,6 +3,7 @@
 //!
 //! listpack: | bytes 4 | elements 2 | entry … | 0xFF |, an entry: | encoding | data | length back 1 to 5 |
 //! ziplist:  | bytes 4 | tail 4 | elements 2 | entry … | 0xFF |, an entry: | previous 1 or 5 | encoding | data |
+//! zipmap:   | pairs 1 | pair … | 0xFF |, a pair: | length 1 or 5 | field | length 1 or 5 | unused 1 | value | unused bytes |
 //! intset:   | width 4 | elements 4 | integers |
 
 use ringlane_store::types::Item;
@@ -15,22 +16,33 @@ const END: u8 = 0xFF;
 
 /// The elements of a listpack as text.
 pub fn listpack(block: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let mut elements = Vec::new();
+    visit_listpack(block, &mut |element| {
+        elements.push(element.to_vec());
+        Some(())
+    })?;
+    Some(elements)
+}
+
+/// Visits the elements of a listpack as text, until it turns out to be malformed or `visit` returns None.
+pub fn visit_listpack(block: &[u8], visit: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<()> {
     let mut bytes = Bytes(block);
     let said = u32::from_le_bytes(bytes.array()?);
     let count = u16::from_le_bytes(bytes.array()?);
     if usize::try_from(said).ok()? != block.len() {
         return None;
     }
-    let mut elements = Vec::new();
+    let mut found = 0;
     while bytes.0.first()? != &END {
         let before = bytes.0.len();
-        elements.push(listpack_entry(&mut bytes)?);
+        visit(listpack_entry(&mut bytes)?.bytes(&mut itoa::Buffer::new()))?;
+        found += 1;
         let length = before - bytes.0.len();
         // Of a length that just fits into fewer bytes Redis takes one more, and Valkey from 9.1 on does not.
         let shorter = back_bytes(length - 1) < back_bytes(length) && bytes.0.first() == Some(&0x7F);
         bytes.take(back_bytes(length) - usize::from(shorter))?;
     }
-    finished(&bytes, count, elements)
+    is_finished(&bytes, count, found).then_some(())
 }
 
 /// Bytes of the length that is written behind an entry of so many bytes.
@@ -119,24 +131,24 @@ impl Listpack {
     }
 }
 
-fn listpack_entry(bytes: &mut Bytes<'_>) -> Option<Vec<u8>> {
+fn listpack_entry<'a>(bytes: &mut Bytes<'a>) -> Option<Item<'a>> {
     let first = bytes.byte()?;
     let length = match first {
-        0x00..=0x7F => return Some(text(i64::from(first))),
+        0x00..=0x7F => return Some(Item::Integer(i64::from(first))),
         0x80..=0xBF => usize::from(first & 0x3F),
         0xC0..=0xDF => {
             let raw = i64::from(first & 0x1F) << 8 | i64::from(bytes.byte()?);
-            return Some(text(if raw >= 1 << 12 { raw - (1 << 13) } else { raw }));
+            return Some(Item::Integer(if raw >= 1 << 12 { raw - (1 << 13) } else { raw }));
         }
         0xE0..=0xEF => usize::from(first & 0x0F) << 8 | usize::from(bytes.byte()?),
         0xF0 => usize::try_from(u32::from_le_bytes(bytes.array()?)).ok()?,
-        0xF1 => return Some(text(i64::from(i16::from_le_bytes(bytes.array()?)))),
-        0xF2 => return Some(text(integer24(bytes)?)),
-        0xF3 => return Some(text(i64::from(i32::from_le_bytes(bytes.array()?)))),
-        0xF4 => return Some(text(i64::from_le_bytes(bytes.array()?))),
+        0xF1 => return Some(Item::Integer(i64::from(i16::from_le_bytes(bytes.array()?)))),
+        0xF2 => return Some(Item::Integer(integer24(bytes)?)),
+        0xF3 => return Some(Item::Integer(i64::from(i32::from_le_bytes(bytes.array()?)))),
+        0xF4 => return Some(Item::Integer(i64::from_le_bytes(bytes.array()?))),
         0xF5..=0xFF => return None,
     };
-    bytes.take(length).map(<[u8]>::to_vec)
+    bytes.take(length).map(Item::Text)
 }
 
 /// The elements of a ziplist as text.
@@ -177,8 +189,29 @@ fn ziplist_entry(bytes: &mut Bytes<'_>) -> Option<Vec<u8>> {
 
 /// The elements, if the block ends behind them and had said so many.
 fn finished(bytes: &Bytes<'_>, count: u16, elements: Vec<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
-    let fine = bytes.0 == [END] && (count == UNCOUNTED || usize::from(count) == elements.len());
-    fine.then_some(elements)
+    is_finished(bytes, count, elements.len()).then_some(elements)
+}
+
+fn is_finished(bytes: &Bytes<'_>, count: u16, found: usize) -> bool {
+    bytes.0 == [END] && (count == UNCOUNTED || usize::from(count) == found)
+}
+
+/// The fields and values of a zipmap in turn.
+pub fn zipmap(block: &[u8]) -> Option<Vec<Vec<u8>>> {
+    const LONG: u8 = 254;
+    let mut bytes = Bytes(block);
+    let pairs = bytes.byte()?;
+    let mut elements = Vec::new();
+    while bytes.0.first()? != &END {
+        let length = match bytes.byte()? {
+            LONG => usize::try_from(u32::from_le_bytes(bytes.array()?)).ok()?,
+            short => usize::from(short),
+        };
+        let unused = if elements.len() % 2 == 1 { bytes.byte()? } else { 0 };
+        elements.push(bytes.take(length)?.to_vec());
+        bytes.take(usize::from(unused))?;
+    }
+    finished(&bytes, if pairs < LONG { 2 * u16::from(pairs) } else { UNCOUNTED }, elements)
 }
 
 /// The members of an intset as text.

@@ -1,6 +1,16 @@
 //! Defines the type codes of Redis's serialisation format. The code precedes a value and gives its type and
 //! encoding. The source is the `RDB_TYPE_*` constants in <https://github.com/redis/redis/blob/unstable/src/rdb.h>.
 
+/// The server whose encoding of expiring hash fields a file has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Flavour {
+    #[default]
+    Redis,
+    Valkey,
+}
+
+use ringlane_store::TypeName;
+
 pub const TEXT: u8 = 0;
 pub const LIST: u8 = 1;
 pub const SET: u8 = 2;
@@ -8,7 +18,9 @@ pub const SET: u8 = 2;
 pub const SORTED_TEXT_SCORES: u8 = 3;
 pub const HASH: u8 = 4;
 pub const SORTED: u8 = 5;
+pub const MODULE: u8 = 7;
 
+pub const HASH_ZIPMAP: u8 = 9;
 pub const LIST_ZIPLIST: u8 = 10;
 pub const SET_INTSET: u8 = 11;
 pub const SORTED_ZIPLIST: u8 = 12;
@@ -34,3 +46,16 @@ pub const STREAM_8_8: u8 = 27;
 
 /// Every form of a stream.
 pub const STREAMS: [u8; 5] = [STREAM_5, STREAM_7_0, STREAM_7_2, STREAM_8_6, STREAM_8_8];
+
+/// The type of a value with a known code other than `MODULE`.
+#[inline]
+pub fn type_name(code: u8) -> TypeName {
+    match code {
+        TEXT => TypeName::String,
+        LIST | LIST_ZIPLIST | LIST_ZIPLISTS | LIST_LISTPACKS => TypeName::List,
+        SET | SET_INTSET | SET_LISTPACK => TypeName::Set,
+        SORTED_TEXT_SCORES | SORTED | SORTED_ZIPLIST | SORTED_LISTPACK => TypeName::SortedSet,
+        _ if STREAMS.contains(&code) => TypeName::Stream,
+        _ => TypeName::Hash,
+    }
+}

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use ringlane_base::{Due, Millis, Now};
 
 use super::stream::{self, RestoredStream};
-use super::{VERSION_VALKEY, packed, rdb_type};
+use super::{VERSION_VALKEY, lzf, packed, rdb_type};
 
 /// A value that was read.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,12 +42,14 @@ pub const TEXT_BYTES_MAX: usize = 512 << 20;
 pub struct Bytes<'a>(pub &'a [u8]);
 
 impl<'a> Bytes<'a> {
+    #[inline]
     pub fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
         Some(taken)
     }
 
+    #[inline]
     pub fn byte(&mut self) -> Option<u8> {
         self.take(1).map(|bytes| bytes[0])
     }
@@ -57,6 +59,7 @@ impl<'a> Bytes<'a> {
     }
 
     /// A length, or the number of a special encoding.
+    #[inline]
     fn length_or_encoding(&mut self) -> Option<Result<u64, u8>> {
         let first = self.byte()?;
         Some(match first >> 6 {
@@ -80,25 +83,46 @@ impl<'a> Bytes<'a> {
     }
 
     pub fn string(&mut self) -> Option<Cow<'a, [u8]>> {
-        let integer = |integer: i64| Cow::Owned(integer.to_string().into_bytes());
         match self.length_or_encoding()? {
             Ok(length) => self.take(usize::try_from(length).ok()?).map(Cow::Borrowed),
-            Err(0) => Some(integer(i64::from(i8::from_le_bytes(self.array()?)))),
-            Err(1) => Some(integer(i64::from(i16::from_le_bytes(self.array()?)))),
-            Err(2) => Some(integer(i64::from(i32::from_le_bytes(self.array()?)))),
-            Err(3) => {
+            Err(encoding) => {
+                let mut text = Vec::new();
+                self.decode(encoding, &mut text).map(|()| Cow::Owned(text))
+            }
+        }
+    }
+
+    /// Like `string`, but a string that has to be decoded goes into `buffer`.
+    #[inline]
+    pub fn string_in<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Option<&'b [u8]>
+    where
+        'a: 'b,
+    {
+        match self.length_or_encoding()? {
+            Ok(length) => self.take(usize::try_from(length).ok()?),
+            Err(encoding) => self.decode(encoding, buffer).map(|()| &buffer[..]),
+        }
+    }
+
+    fn decode(&mut self, encoding: u8, into: &mut Vec<u8>) -> Option<()> {
+        let integer = match encoding {
+            0 => i8::from_le_bytes(self.array()?).into(),
+            1 => i16::from_le_bytes(self.array()?).into(),
+            2 => i32::from_le_bytes(self.array()?),
+            3 => {
                 let packed = usize::try_from(self.length()?).ok()?;
                 let length = usize::try_from(self.length()?).ok()?;
-                let packed = self.take(packed)?;
+                let packed = self.take(packed).filter(|packed| !packed.is_empty())?;
                 // LZF unfolds a byte to less than 264.
                 if length > TEXT_BYTES_MAX || length > packed.len().saturating_mul(264) {
                     return None;
                 }
-                let text = lzf::decompress(packed, length).ok()?;
-                (text.len() == length).then_some(Cow::Owned(text))
+                return lzf::expand(packed, length, into);
             }
-            Err(_) => None,
-        }
+            _ => return None,
+        };
+        itoa::Buffer::new().format::<i32>(integer).as_bytes().clone_into(into);
+        Some(())
     }
 
     fn owned(&mut self) -> Option<Vec<u8>> {
@@ -107,18 +131,23 @@ impl<'a> Bytes<'a> {
 }
 
 /// The value of a payload's body; None: it is not well-formed, or of a type that is not known.
-pub fn value(body: &[u8], version: u16) -> Option<Restored> {
-    let mut bytes = Bytes(body);
-    let kind = bytes.byte()?;
-    let restored = typed(kind, version, &mut bytes)?;
-    // Redis knows no empty collections but streams, and nothing may follow.
+pub fn value(bytes: &[u8], version: u16) -> Option<Restored> {
+    let (kind, rest) = bytes.split_first()?;
+    let restored = body(*kind, rest, version)?;
+    // Redis knows no empty collections but streams.
     let empty = match &restored {
         Restored::Text(_) | Restored::Stream(_) => false,
         Restored::List(elements) | Restored::Set(elements) => elements.is_empty(),
         Restored::Sorted(members) => members.is_empty(),
         Restored::Hash(fields) => fields.is_empty(),
     };
-    (bytes.0.is_empty() && !empty).then_some(restored)
+    (!empty).then_some(restored)
+}
+
+/// The value that follows a type code. It may be an empty collection.
+pub fn body(kind: u8, body: &[u8], version: u16) -> Option<Restored> {
+    let mut bytes = Bytes(body);
+    typed(kind, version, &mut bytes).filter(|_| bytes.0.is_empty())
 }
 
 fn typed(kind: u8, version: u16, bytes: &mut Bytes<'_>) -> Option<Restored> {
@@ -129,6 +158,7 @@ fn typed(kind: u8, version: u16, bytes: &mut Bytes<'_>) -> Option<Restored> {
         rdb_type::SORTED_TEXT_SCORES => sorted(bytes, old_score)?,
         rdb_type::SORTED => sorted(bytes, |bytes| Some(f64::from_le_bytes(bytes.array()?)))?,
         rdb_type::HASH => hash(bytes, |_| Some(None))?,
+        rdb_type::HASH_ZIPMAP => hash_of(packed::zipmap(&bytes.string()?)?)?,
         rdb_type::LIST_ZIPLIST => Restored::List(packed::ziplist(&bytes.string()?)?),
         rdb_type::SET_INTSET => distinct_set(packed::intset(&bytes.string()?)?)?,
         rdb_type::SORTED_ZIPLIST => sorted_of(packed::ziplist(&bytes.string()?)?)?,

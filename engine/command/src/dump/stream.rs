@@ -30,7 +30,7 @@ use ringlane_store::types::{
 use super::packed::{self, Listpack};
 use super::rdb_type;
 use super::read::{Bytes, TEXT_BYTES_MAX};
-use super::write::{length, string};
+use super::write::{Encoding, length, string};
 use crate::CommandError;
 
 const DELETED: i64 = 1;
@@ -102,7 +102,11 @@ struct RestoredConsumer {
 ///
 /// # Errors
 /// An entry that is too long for a node.
-pub fn write(stream: StreamView<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
+pub fn write(
+    stream: StreamView<'_>,
+    encoding: &mut Encoding,
+    out: &mut Vec<u8>,
+) -> Result<(), CommandError> {
     let mut nodes = Vec::new();
     let mut count = 0;
     let mut entries = stream.range(StreamId::MIN, StreamId::MAX).peekable();
@@ -112,7 +116,7 @@ pub fn write(stream: StreamView<'_>, out: &mut Vec<u8>) -> Result<(), CommandErr
             node.add(entry);
         }
         raw_id(first.id, &mut nodes, true);
-        string(&node.finish()?, &mut nodes);
+        encoding.string(&node.finish()?, &mut nodes);
         count += 1;
     }
     length(count, out);

@@ -359,7 +359,7 @@ pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
         Wanted::Never => None,
         Wanted::At(at) => Some(at),
     };
-    let past = expiry.is_some_and(|at| at.is_due(now));
+    let past = expiry.is_some_and(|at| at.is_due(context.store.expiry_now()));
     claim_values(context.limits, context.store.glance::<Hash>(&key)?, fields)?;
     let reply = &mut *context.reply;
     // Nothing is answered before there is room, and one after another: a field that is named twice is
@@ -460,7 +460,7 @@ pub fn hsetex(context: &mut Context<'_>) -> Result<(), CommandError> {
         context.reply.integer(0);
         return Ok(());
     }
-    let past = matches!(wanted, Wanted::At(at) if at.is_due(now));
+    let past = matches!(wanted, Wanted::At(at) if at.is_due(context.store.expiry_now()));
     let set = context.store.edit::<Hash, _>(&key, growth(pairs), |hash| {
         let there = |pair: &[&[u8]]| hash.view().contains(pair[0]);
         let allowed = match presence {

@@ -104,7 +104,7 @@ fn expire_generic(
     let key = context.key(1);
     let changed = match context.store.expiry(&key) {
         Some(current) if flags.allow(current, wanted, now) => {
-            let past = wanted.is_due(now);
+            let past = wanted.is_due(context.store.expiry_now());
             let changed = context.store.set_expiry(&key, Some(wanted));
             context.notify(NoticeClasses::GENERIC, if past { "del" } else { "expire" }, &key);
             changed

@@ -57,6 +57,12 @@ commands! { SERVER;
     "command" AtLeast(1) Neither None Single => Store(introspect::command), "[subcommand [argument ...]]"
         [LOADING STALE] [CONNECTION] [] [UNORDERED]
         Server "2.8.13" "O(N) in the commands" "Returns information about all commands." of COMMAND;
+    "bgrewriteaof" Exactly(1) Neither None Single => Serve(On::BgRewriteAof), ""
+        [ADMIN NOSCRIPT NO_ASYNC_LOADING] [] [] []
+        Server "1.0.0" "O(1)" "Rewrites the journal in the background.";
+    "bgsave" AtLeast(1) Neither None Single => Serve(On::BgSave), "[SCHEDULE]"
+        [ADMIN NOSCRIPT NO_ASYNC_LOADING] [] [] []
+        Server "1.0.0" "O(1)" "Saves an RDB file in the background.";
     "config" AtLeast(2) Neither None Single => Serve(On::Config), "subcommand [argument ...]"
         [] [] [] []
         Server "2.0.0" "Depends on the subcommand" "Reads and changes settings." of CONFIG;
@@ -70,6 +76,9 @@ commands! { SERVER;
     "info" AtLeast(1) Neither None Single => Serve(On::Info), "[section ...]"
         [LOADING STALE] [DANGEROUS] [] [VARIES ALL_SHARDS SPECIAL]
         Server "1.0.0" "O(1)" "Returns information and statistics about the server.";
+    "lastsave" Exactly(1) Neither None Single => Serve(On::LastSave), ""
+        [LOADING STALE FAST] [ADMIN DANGEROUS] [] [VARIES]
+        Server "1.0.0" "O(1)" "Returns the Unix time of the last successful save.";
     "latency" AtLeast(2) Neither None Single => Serve(On::Latency), "subcommand [argument ...]"
         [] [] [] []
         Server "2.8.13" "Depends on the subcommand" "Inspects the latency of commands and events." of LATENCY;
@@ -88,16 +97,31 @@ commands! { SERVER;
     "mrc" Exactly(1) Neither None Single => Serve(On::Mrc), ""
         [LOADING STALE] [DANGEROUS] [] [VARIES ALL_SHARDS SPECIAL]
         Server "1.0.0" "O(1)" "Returns the estimated hit ratio at other memory sizes (the miss ratio curve).";
+    "replconf" AtLeast(1) Neither None Single => Serve(On::ReplConf), "[option value ...]"
+        [ADMIN NOSCRIPT LOADING STALE ALLOW_BUSY] [] [] []
+        Server "3.0.0" "O(1)" "Accepts the options that redis-cli sends before SYNC.";
+    "replicaof" Exactly(3) Neither None Single => Serve(On::ReplicaOf), "host port"
+        [ADMIN NOSCRIPT STALE NO_ASYNC_LOADING] [] [] []
+        Server "5.0.0" "O(1)" "Copies and follows a Redis or Valkey server, or stops doing so with NO ONE.";
     "role" Exactly(1) Neither None Single => Serve(On::Role), ""
         [NOSCRIPT LOADING STALE FAST] [ADMIN DANGEROUS] [] []
-        Server "2.8.12" "O(1)" "Returns the role, which is always primary, and the nodes that replicate from this one.";
+        Server "2.8.12" "O(1)" "Returns the role, with the nodes that replicate from this one or the server that it follows.";
+    "save" Exactly(1) Neither None Single => Serve(On::Save), ""
+        [ADMIN NOSCRIPT NO_MULTI NO_ASYNC_LOADING] [] [] []
+        Server "1.0.0" "O(N) in the keys" "Saves an RDB file, and answers when it is on disk.";
     "shutdown" AtLeast(1) Neither None Single => Serve(On::Shutdown),
         "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"
         [ADMIN NOSCRIPT LOADING STALE NO_MULTI ALLOW_BUSY PASSES_PAUSE] [] [] []
-        Server "1.0.0" "O(1)" "Stops the server.";
+        Server "1.0.0" "O(1)" "Saves if that is configured or asked for, and stops the server.";
+    "slaveof" Exactly(3) Neither None Single => Serve(On::ReplicaOf), "host port"
+        [ADMIN NOSCRIPT STALE NO_ASYNC_LOADING] [] [] []
+        Server "1.0.0" "O(1)" "Copies and follows a Redis or Valkey server.", instead "5.0.0" "`REPLICAOF`";
     "slowlog" AtLeast(2) Neither None Single => Serve(On::Slowlog), "subcommand [argument ...]"
         [] [] [] []
         Server "2.2.12" "Depends on the subcommand" "Inspects the slow log." of SLOWLOG;
+    "sync" Exactly(1) Neither None Single => Serve(On::Sync), ""
+        [ADMIN NOSCRIPT NO_MULTI NO_ASYNC_LOADING] [] [] []
+        Server "1.0.0" "O(N) in the keys" "Sends a new RDB file, and closes the connection.";
     "time" Exactly(1) Neither None Single => Serve(On::Time), ""
         [LOADING STALE FAST NO_BARRIER] [] [] [VARIES]
         Server "2.6.0" "O(1)" "Returns the server's time.";

@@ -22,6 +22,9 @@ commands! { CLIENT;
     "client|id" Exactly(2) Neither None Single => Serve(On::Client), ""
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
         Connection "5.0.0" "O(1)" "Returns the id of this connection.";
+    "client|import-source" Exactly(3) Neither None Single => Serve(On::Client), "ON | OFF"
+        [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] []
+        Connection "8.1.0" "O(1)" "Sets whether this connection sees expired keys under import-mode.";
     "client|info" Exactly(2) Neither None Single => Serve(On::Client), ""
         [NOSCRIPT LOADING STALE PASSES_PAUSE KEEPS_CACHING] [CONNECTION] [] [VARIES]
         Connection "6.2.0" "O(1)" "Returns information about this connection.";
@@ -165,7 +168,7 @@ commands! { CONFIG;
         Server "2.8.0" "O(1)" "Writes the settings to the configuration file.";
     "config|set" AtLeast(4) Neither None Single => Serve(On::Config), "name value [name value ...]"
         [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
-        Server "2.0.0" "O(N) in the settings" "Changes settings.", hides Behind("requirepass", 1);
+        Server "2.0.0" "O(N) in the settings" "Changes settings.", hides Behind("requirepass masterauth primaryauth", 1);
 }
 
 commands! { HOTKEYS;

@@ -268,7 +268,7 @@ fn put<N: Number>(
     let expiry_now = expiry.unwrap_or(Expiry::Keep);
     context.store.set(key, NewValue::Text(text.as_bytes()), expiry_now)?;
     let event = match expiry {
-        Some(Expiry::At(at)) if at.is_due(context.store.now()) => {
+        Some(Expiry::At(at)) if at.is_due(context.store.expiry_now()) => {
             if there {
                 context.notify(NoticeClasses::GENERIC, "del", key);
             }

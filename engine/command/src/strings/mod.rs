@@ -87,7 +87,7 @@ fn put_with(
     annotations: Option<Annotations<'_>>,
 ) -> Result<(), CommandError> {
     if let Expiry::At(at) = expiry
-        && at.is_due(context.store.now())
+        && at.is_due(context.store.expiry_now())
     {
         return put_past(context, key, value, expiry);
     }
@@ -165,7 +165,7 @@ pub fn getex(context: &mut Context<'_>) -> Result<(), CommandError> {
             context.store.set_expiry(&key, at);
             let event = match at {
                 None => "persist",
-                Some(at) if at.is_due(context.store.now()) => "del",
+                Some(at) if at.is_due(context.store.expiry_now()) => "del",
                 Some(_) => "expire",
             };
             context.notify(NoticeClasses::GENERIC, event, &key);

@@ -290,7 +290,6 @@ fn unknown_names_are_told_within_bounds() {
         "get\x00" k => -ERR unknown command 'get', with args beginning with: 'k'
         "a\x0d\x0ab" "c\x0ad" => -ERR unknown command 'a  b', with args beginning with: 'c d'
         "" => -ERR unknown command ''
-        bgsave => -ERR unknown command 'bgsave': keys are never saved to disk
         JSON.GET k => -ERR unknown command 'JSON.GET': modules are not supported
         "#,
     );

@@ -20,6 +20,8 @@ pub mod class;
 pub mod classes;
 pub mod copies;
 pub mod leases;
+#[cfg(test)]
+mod mutation_tests;
 pub mod outbox;
 pub mod rule;
 #[cfg(test)]

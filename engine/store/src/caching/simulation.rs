@@ -22,7 +22,7 @@ const COMPUTED: [&str; 2] = ["a{s}", "b{s}"];
 /// This key is written behind to the origin.
 const BEHIND: &str = "behind:{s}";
 const LOCK: &str = "lock{s}";
-const TERMS: LeaseTerms =
+pub(super) const TERMS: LeaseTerms =
     LeaseTerms { holder: Holder::Token, lease_ms: 60_000, stale_ms: 0, only_looks: false };
 
 type Checked = Result<(), &'static str>;
@@ -35,7 +35,7 @@ fn shard() -> Shard {
     Shard::of(Slot::of(b"s"))
 }
 
-fn node(role: Role, wall_ms: u64) -> Store {
+pub(super) fn node(role: Role, wall_ms: u64) -> Store {
     let first = (shard().index() * SLOTS_PER_SHARD) as u16;
     let mut store = Store::new(Options {
         hash_seed: HashSeed(1),

@@ -265,7 +265,7 @@ impl Store {
 
     /// Evicts the policy's next victim. Returns false if there is none.
     pub(crate) fn evict_one(&mut self) -> bool {
-        if self.is_passive() {
+        if self.is_passive() || self.holds_keys() {
             return false;
         }
         let mut tries = PINNED_TRIES_MAX;

@@ -3,9 +3,11 @@
 //!
 //! | File | Contents |
 //! |---|---|
+//! | `import_mode.rs` | suspends expiry and eviction while another server is imported |
 //! | `wheel.rs` | a hierarchical timer wheel for one clock |
 //! | `wheels.rs` | a lane's two wheels, for the wall clock and the monotonic clock |
 
+mod import_mode;
 pub mod wheel;
 pub mod wheels;
 

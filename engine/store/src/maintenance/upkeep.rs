@@ -156,14 +156,14 @@ impl Store {
         if self.has_backlog() {
             return Some(0);
         }
-        self.wheels.next_due_ms(self.now)
+        self.wheels.next_due_ms(self.now).filter(|_| !self.holds_keys())
     }
 
     /// Whether there is upkeep that does not wait for a time.
     fn has_backlog(&self) -> bool {
         self.upkeep.has_deferred_free()
             || !self.upkeep.large.is_empty()
-            || !self.upkeep.due_fields.is_empty()
+            || (!self.upkeep.due_fields.is_empty() && !self.holds_keys())
             || self.databases.dead() > 0
             || self.upkeep.rewheel.is_some()
             || !self.upkeep.unscheduled.is_empty()
@@ -171,7 +171,7 @@ impl Store {
             || (self.reserve_is_low() && !self.upkeep.stuck)
             || self.upkeep.leaving.is_some()
             || self.defrag_is_due()
-            || self.has_caching_work()
+            || (self.has_caching_work() && !self.loading.is_on())
             || self.slab.pool_pages() > self.pool_pages_max()
             || self.has_spare_ghosts()
             || self.lacks_spare_slots()
@@ -200,8 +200,8 @@ impl Store {
     /// giving back of memory. Stops when the budget is used.
     pub fn work(&mut self, budget: Budget) -> Work {
         let budget = budget.units as usize;
-        let mut used = self.expire_due(budget);
-        if used < budget {
+        let mut used = if self.holds_keys() { 0 } else { self.expire_due(budget) };
+        if used < budget && !self.loading.is_on() {
             used += self.work_on_caching(budget - used);
         }
         if used < budget {
@@ -230,7 +230,9 @@ impl Store {
         if used < budget && self.lacks_spare_slots() {
             used += self.spare_slots();
         }
-        let more = self.wheels.has_pending() || self.has_backlog() || used >= budget;
+        let more = (self.wheels.has_pending() && !self.holds_keys())
+            || self.has_backlog()
+            || used >= budget;
         Work { more, used: used as u32 }
     }
 

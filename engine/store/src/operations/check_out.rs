@@ -16,7 +16,7 @@ impl Store {
     /// Takes out the value and expiry until `give_back`. A small value is copied. A long string or large collection
     /// that is not shared then belongs to the caller alone, which may change it in place.
     pub fn check_out(&mut self, key: &Key<'_>) -> Option<Exported> {
-        let found = self.find_live(key)?;
+        let found = self.with_hidden_keys(|store| store.find_live(key))?;
         debug_assert!(
             self.is_pinned(found.slot()) || self.is_excerpt(),
             "a checked-out slot is pinned"

@@ -79,7 +79,7 @@ impl Store {
         &mut self,
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
-        let now = self.now();
+        let now = self.expiry_now();
         view_of::<T>(self.get(key), now)
     }
 
@@ -91,7 +91,7 @@ impl Store {
         &mut self,
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
-        let now = self.now();
+        let now = self.expiry_now();
         view_of::<T>(self.get_to_change(key), now)
     }
 
@@ -109,7 +109,7 @@ impl Store {
         match entry.value() {
             _ if self.is_gone(entry) => Ok(None),
             Value::Collection(view) if view.type_name == T::TYPE => {
-                Ok(Some(T::view(view.body, self.now)))
+                Ok(Some(T::view(view.body, self.expiry_now())))
             }
             Value::Text(_) | Value::Integer(_) | Value::Blob(_) | Value::Collection(_) => {
                 Err(WrongType)
@@ -146,14 +146,14 @@ impl Store {
         if growth > 0 && !self.has_room(0, growth, comes) {
             self.make_room(0, growth, comes)?;
             // Making room may have evicted this very key.
-            found = self.find(key);
+            found = found.and_then(|_| self.find(key));
         }
         let (mut value, before) = self.take_out::<T>(found);
         let mut changes = self.log.changes();
         let mut editing = Edit {
             value: &mut value,
             limits: &self.pack_limits,
-            now: self.now,
+            now: self.expiry_now(),
             changes: changes.as_mut(),
         };
         let result = edit(&mut editing);

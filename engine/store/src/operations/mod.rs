@@ -9,6 +9,7 @@
 //! | `keyspace.rs` | counting, flushing and swapping databases, random keys and OBJECT |
 //! | `scan.rs` | SCAN and its cursor |
 //! | `check_out.rs` | handing a value to another thread and taking it back |
+//! | `snapshot.rs` | visiting all keys for a snapshot, and restoring them |
 //! | `prefetch.rs` | loading memory for several commands before they run |
 
 mod check_out;
@@ -17,4 +18,5 @@ mod keyspace;
 pub mod prefetch;
 mod rename;
 pub mod scan;
+pub mod snapshot;
 pub mod strings;

@@ -36,7 +36,7 @@ enum Method {
 
 impl Store {
     fn method(&self) -> Option<Method> {
-        if self.is_passive() {
+        if self.is_passive() || self.holds_keys() {
             return None;
         }
         let counter = |mask, is_volatile| Method::Counter { mask, is_volatile };

@@ -12,9 +12,9 @@ use ringlane_base::{Database, Due, Millis, Shard};
 use crate::memory::ROOM_BYTES_MAX;
 use crate::metadata::{Attributes, Stamp};
 use crate::table::entry::Entry;
-use crate::types::Changes;
 use crate::types::rebuild::{self, Progress};
-use crate::{CollectionView, Key, Removal, TypeName, Value};
+use crate::types::{Changes, HashChange, ListChange, SetChange, SortedChange, StreamChange};
+use crate::{Key, Removal, TypeName, Value};
 
 /// A long value is encoded in parts of about this many bytes.
 pub(crate) const PART_BYTES: usize = 64 << 10;
@@ -68,6 +68,8 @@ choices! {
         19 Absent { key: Name<'a> }
         /// This encoded `Undelivered` belongs in the key's outbox.
         20 Queue { key: Name<'a>, write: &'a [u8] }
+        /// The key of the next effect has these four eviction bits. Only a full sync has this effect.
+        21 Usage { bits: u8 }
     }
 }
 
@@ -144,8 +146,29 @@ impl<'a> Effect<'a> {
             | Self::Invalidate { .. }
             | Self::Clock { .. }
             | Self::Absent { .. }
-            | Self::Queue { .. } => Changed::Nothing,
+            | Self::Queue { .. }
+            | Self::Usage { .. } => Changed::Nothing,
         }
+    }
+
+    /// Checks that the changes of a collection can be decoded, which reading the effect does not do.
+    pub fn check_changes(&self) -> Result<(), Malformed> {
+        let (Self::Collection { type_name, mut changes, .. }
+        | Self::Edit { type_name, mut changes, .. }) = *self
+        else {
+            return Ok(());
+        };
+        while !changes.is_empty() {
+            match type_name {
+                TypeName::String => Err(Malformed::Meaningless),
+                TypeName::List => ListChange::read(&mut changes).map(drop),
+                TypeName::Set => SetChange::read(&mut changes).map(drop),
+                TypeName::SortedSet => SortedChange::read(&mut changes).map(drop),
+                TypeName::Hash => HashChange::read(&mut changes).map(drop),
+                TypeName::Stream => StreamChange::read(&mut changes).map(drop),
+            }?;
+        }
+        Ok(())
     }
 
     /// The keys that have changed: none, if whole databases have.
@@ -174,23 +197,25 @@ pub(crate) fn write_entry(
         Value::Integer(integer) => Effect::Integer { key, integer, expiry }.write(out),
         Value::Collection(view) => {
             let mut progress = Progress::default();
-            while !write_part(key, view, expiry, &mut progress, PART_BYTES, changes, out) {}
+            let mut is_last = false;
+            while !is_last {
+                let is_first = progress.is_beginning();
+                is_last = rebuild::part(view, &mut progress, PART_BYTES, changes);
+                write_part(key, entry, is_first, changes, out);
+            }
         }
     }
 }
 
-/// Writes the effect for the next part of a collection, of about `bytes_max` bytes. Returns whether it was the last.
+/// Writes the effect for one part of an entry's collection, and clears its changes.
 pub(crate) fn write_part(
     key: Name<'_>,
-    view: CollectionView<'_>,
-    expiry: Option<Due>,
-    progress: &mut Progress,
-    bytes_max: usize,
+    entry: Entry<'_>,
+    is_first: bool,
     changes: &mut Changes,
     out: &mut Vec<u8>,
-) -> bool {
-    let (type_name, is_first) = (view.type_name, progress.is_beginning());
-    let is_last = rebuild::part(view, progress, bytes_max, changes);
+) {
+    let (type_name, expiry) = (entry.header().type_name(), entry.expiry());
     let made = changes.reader();
     if is_first {
         Effect::Collection { key, type_name, expiry, changes: made }.write(out);
@@ -198,7 +223,6 @@ pub(crate) fn write_part(
         Effect::Edit { key, type_name, changes: made }.write(out);
     }
     changes.clear();
-    is_last
 }
 
 /// A sequence of effects in their wire encoding.

@@ -3,25 +3,28 @@
 //! apply concerns a key that has not arrived yet, and will be included in that key's value. The sync holds no reference
 //! to a value between two parts, and it waits for pinned slots, whose values may be checked out.
 //!
-//! Short values are sent as their slots are scanned. A long value is sent separately, in parts. A list, stream or
-//! string that changes meanwhile is restarted with larger parts each time, so that the sync eventually ends.
+//! Short values are sent as their slots are scanned. Long values follow, each in parts (`LiveCopy`), and so do the
+//! targets of renames and copies whose sources the replica may have lacked.
 
 mod adapter;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_base::{Database, Shard, Slot};
 
+use crate::replication::effect::PART_BYTES;
 use crate::table::slot_table::Position;
-use crate::types::rebuild::Progress;
+use crate::types::rebuild::LiveCopy;
 use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
 
-/// The limit on the names of keys that wait to be sent separately, in bytes, including the set's overhead per name. The
-/// longest key fits.
-const NAMES_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
+/// The scan pauses while the names of the keys that wait to be sent separately take this many bytes.
+const NAMES_BYTES_CROWDED: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
+/// If renames bring the names beyond this limit, they are dropped and the scan starts over. The longest key fits.
+const NAMES_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 * KEY_BYTES_MAX };
+/// The overhead of the set for each name.
 const NAME_BYTES: usize = 64;
-/// How many times larger parts become when a value has changed between two of them.
-const PART_GROWTH: usize = 8;
 
 /// Identifies one full sync of one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +38,7 @@ pub enum Copied {
     /// This part is empty, because all remaining slots are pinned.
     Waits,
     All,
-    /// Too many keys were waiting to be sent, so the full sync must restart.
+    /// The store does not know the full sync, which must restart.
     Lost,
 }
 
@@ -44,35 +47,33 @@ struct FullSync {
     shard: Shard,
     /// The slots that remain to be scanned, each with its position.
     walks: VecDeque<Walk>,
-    /// Keys whose values are sent separately: long ones, and targets of a rename or copy, whose source may not have
-    /// reached the replica when it applied that effect.
+    /// The keys whose values wait to be sent separately.
     keys: BTreeSet<(Database, Box<[u8]>)>,
     names_bytes: usize,
     long: Option<Long>,
-    /// More keys were waiting than `NAMES_BYTES_MAX` allows.
-    lost: bool,
+    /// The bytes of all names with which renames and copies have held up the sync. Its parts grow with them, so that
+    /// it ends under any load.
+    delaying_bytes: usize,
     /// The first part, which carries the store's clock, has been sent.
     has_clock: bool,
 }
 
 struct Walk {
-    /// Index in `Store::slots`.
-    slot: usize,
+    slot: Slot,
     position: Position,
     /// The generation of the segment at `position` when it was last scanned.
     generation: u16,
 }
 
-/// A long value that is being sent in parts.
+/// A value that is being sent in parts.
 struct Long {
     database: Database,
     key: Box<[u8]>,
-    progress: Progress,
+    copy: LiveCopy,
     /// Its type, once the first part has been sent.
     begun: Option<TypeName>,
-    /// It has changed since the last part.
-    changed: bool,
-    part_bytes: usize,
+    /// An effect has replaced or removed it. That effect may be held back for as long as the slot is pinned.
+    is_replaced: bool,
 }
 
 /// All full syncs in progress.
@@ -89,26 +90,64 @@ impl Syncs {
     }
 
     /// Checks whether an effect changes a value that is being sent, or creates one from a key that the replica may
-    /// lack.
+    /// lack. It must see each effect exactly once.
     #[cold]
     pub fn observe(&mut self, effect: &Effect<'_>) {
         for sync in &mut self.syncs {
             if let Some(long) = &mut sync.long {
-                long.changed |= effect.keys().any(|key| *key.bytes == *long.key);
+                long.observe(effect);
             }
-            if let Effect::Rename { key, .. } | Effect::Copy { key, .. } = effect
-                && Shard::of(Slot::of(key.bytes)) == sync.shard
-            {
-                sync.add_key(*key);
-            }
-            if let Effect::Swap { a, b } = *effect {
+            if let Effect::Rename { from, key } | Effect::Copy { from, key } = *effect {
+                sync.observe_transfer(from, key, matches!(effect, Effect::Rename { .. }));
+            } else if let Effect::Swap { a, b } = *effect {
                 sync.swap(a, b);
             }
+        }
+    }
+
+    /// Notes that a shard, or every shard, has been emptied without an effect.
+    pub fn observe_emptied(&mut self, shard: Option<Shard>) {
+        for sync in self.syncs.iter_mut().filter(|it| shard.is_none_or(|shard| it.shard == shard)) {
+            sync.scan_anew();
         }
     }
 }
 
 impl FullSync {
+    fn scan_anew(&mut self) {
+        let walk = |slot| Walk { slot, position: Position::default(), generation: 0 };
+        self.walks = self.shard.slots().map(walk).collect();
+        (self.keys, self.names_bytes, self.long) = Default::default();
+    }
+
+    /// Makes sure that the target of a rename or copy is sent, unless the replica has all of its source.
+    fn observe_transfer(&mut self, from: Name<'_>, to: Name<'_>, is_rename: bool) {
+        let slot = Slot::of(to.bytes);
+        if Shard::of(slot) != self.shard {
+            return;
+        }
+        let source = (from.database, from.bytes.into());
+        let mut is_incomplete =
+            if is_rename { self.remove_key(&source) } else { self.keys.contains(&source) };
+        is_incomplete |=
+            self.walks.iter().any(|it| it.slot == slot && it.position != Position::default());
+        match self.long.as_mut().filter(|long| long.is(from)) {
+            Some(long) if is_rename => long.rename(to),
+            Some(_) => is_incomplete = true,
+            None => {}
+        }
+        if !is_incomplete {
+            return;
+        }
+        if self.is_crowded() || !is_rename {
+            self.delaying_bytes += to.bytes.len() + NAME_BYTES;
+        }
+        self.add_key(to);
+        if self.names_bytes > NAMES_BYTES_MAX {
+            self.scan_anew();
+        }
+    }
+
     /// Follows the keys that wait to be sent into their new databases.
     fn swap(&mut self, a: Database, b: Database) {
         let swapped = |database| {
@@ -127,13 +166,61 @@ impl FullSync {
         }
     }
 
+    fn is_crowded(&self) -> bool {
+        self.names_bytes >= NAMES_BYTES_CROWDED
+    }
+
+    /// The size of a part for which the caller has asked with `bytes`.
+    fn part_bytes(&self, bytes: usize) -> usize {
+        bytes.saturating_mul(1 + self.delaying_bytes / NAMES_BYTES_CROWDED)
+    }
+
     fn add_key(&mut self, key: Name<'_>) {
         if self.keys.insert((key.database, key.bytes.into())) {
             self.names_bytes += key.bytes.len() + NAME_BYTES;
         }
-        if self.names_bytes > NAMES_BYTES_MAX {
-            self.lost = true;
-            self.keys.clear();
+    }
+
+    fn remove_key(&mut self, key: &(Database, Box<[u8]>)) -> bool {
+        let was_waiting = self.keys.remove(key);
+        self.names_bytes -= usize::from(was_waiting) * (key.1.len() + NAME_BYTES);
+        was_waiting
+    }
+}
+
+impl Long {
+    fn new((database, key): (Database, Box<[u8]>)) -> Self {
+        Self { database, key, copy: LiveCopy::new(PART_BYTES), begun: None, is_replaced: false }
+    }
+
+    fn is(&self, name: Name<'_>) -> bool {
+        !self.is_replaced && name.database == self.database && *name.bytes == *self.key
+    }
+
+    fn observe(&mut self, effect: &Effect<'_>) {
+        if let Effect::Flush { database } = *effect {
+            self.is_replaced |= database.is_none_or(|it| it == self.database);
+        }
+        // The last key of a rename is its target.
+        if !effect.keys().last().is_some_and(|key| self.is(key)) {
+            return;
+        }
+        if let Effect::Edit { type_name, changes, .. } = *effect {
+            self.copy.observe_edit(type_name, changes);
+        } else if let Effect::Patch { bytes, .. } = *effect {
+            self.copy.observe_patch(bytes.len());
+        } else if let Effect::Touch { .. } = effect {
+            self.copy.restart();
+        } else {
+            self.is_replaced = !matches!(effect, Effect::Expire { .. });
+        }
+    }
+
+    /// The replica renames the portion that it has. If edits have left it nothing, it keeps the target's old value.
+    fn rename(&mut self, to: Name<'_>) {
+        (self.database, self.key) = (to.database, to.bytes.into());
+        if self.copy.is_edited() && !matches!(self.begun, Some(TypeName::List | TypeName::Stream)) {
+            self.copy.restart();
         }
     }
 }

@@ -173,7 +173,8 @@ impl Log {
             return self.record_touched(key);
         }
         if self.syncs.any() {
-            self.syncs.observe(&Effect::Touch { key });
+            // A full sync only needs to know that the old value is gone.
+            self.syncs.observe(&Effect::Remove { key, cause: Removal::Deleted });
         }
         self.effects.push_entry(key, entry, &mut self.spare);
     }

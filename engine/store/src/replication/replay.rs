@@ -6,6 +6,7 @@ use std::ops::Range;
 use ringlane_base::wire::Reader;
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 
+use crate::eviction::{LEVEL, MAIN};
 use crate::metadata::{Attributes, Stamp};
 use crate::operations::strings::Patch;
 use crate::replication::log::Detail;
@@ -41,9 +42,13 @@ impl Store {
     /// # Errors
     /// The effect does not match this store's data. Any part that does match has been applied.
     pub fn apply(&mut self, effect: &Effect<'_>) -> Result<(), Misfit> {
+        self.replaying(|store| store.replay(effect, None, store.slot_range()))
+    }
+
+    /// The slots for which the store has room.
+    pub(crate) fn slot_range(&self) -> Range<usize> {
         let first = usize::from(self.first_slot);
-        let slots = first..first + self.slots.len();
-        self.replaying(|store| store.replay(effect, None, slots))
+        first..first + self.slots.len()
     }
 
     /// Applies an effect to one shard. An effect on whole databases changes only the keys of that shard.
@@ -67,7 +72,41 @@ impl Store {
     }
 
     /// Applies an effect to the keys of these slots. `hashed` is its first key, if the caller has hashed that already.
+    #[inline]
     pub(crate) fn replay<'k>(
+        &mut self,
+        effect: &Effect<'k>,
+        hashed: Option<&Key<'k>>,
+        slots: Range<usize>,
+    ) -> Result<(), Misfit> {
+        if let Effect::Usage { bits } = *effect {
+            self.next_usage = Some(bits);
+            return Ok(());
+        }
+        let usage = self.next_usage.take();
+        if self.log.syncs().any() {
+            self.log.syncs().observe(effect);
+        }
+        self.replay_change(effect, hashed, slots.clone())?;
+        if let Some(bits) = usage
+            && let Some(name) = effect.first_key()
+        {
+            self.replay_usage(&self.checked(name, hashed, &slots)?, bits);
+        }
+        Ok(())
+    }
+
+    /// Gives a key the eviction bits that it had in another store.
+    pub(crate) fn replay_usage(&mut self, key: &Key<'_>, bits: u8) {
+        let Some(found) = self.find(key) else { return };
+        // A replica has all its keys in the main queue; see `Eviction::replica_bits`.
+        let queue = if self.shards.is_own(found.slot()) { 0 } else { MAIN };
+        if !self.entry(found).is_kept() {
+            self.set_clock(found, (bits & (MAIN | LEVEL)) | queue);
+        }
+    }
+
+    fn replay_change<'k>(
         &mut self,
         effect: &Effect<'k>,
         hashed: Option<&Key<'k>>,
@@ -142,7 +181,7 @@ impl Store {
                 self.check_database(a).and(self.check_database(b))?;
                 self.swap(a, b);
             }
-            Effect::End {} | Effect::EndOf { .. } => {}
+            Effect::End {} | Effect::EndOf { .. } | Effect::Usage { .. } => {}
         }
         Ok(())
     }

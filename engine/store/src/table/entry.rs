@@ -131,6 +131,10 @@ impl Header {
         Self(self.0 & !CLOCK_MASK | u64::from(clock) << CLOCK_SHIFT)
     }
 
+    pub fn with_physical(self, physical: u8) -> Self {
+        Self(self.0 & !(0xFF << DATABASE_SHIFT) | u64::from(physical) << DATABASE_SHIFT)
+    }
+
     #[inline]
     pub fn physical(self) -> u8 {
         (self.0 >> DATABASE_SHIFT) as u8
@@ -635,7 +639,8 @@ impl<'a> Entry<'a> {
 pub fn set_header(slab: &Slab, handle: &mut Handle, header: Header) {
     let start = slab.pointer(handle);
     debug_assert_eq!(
-        (header.0 ^ Entry::of(slab, handle).header().0) & !(CLOCK_MASK | IN_WHEEL),
+        (header.0 ^ Entry::of(slab, handle).header().0)
+            & !(CLOCK_MASK | IN_WHEEL | 0xFF << DATABASE_SHIFT),
         0,
         "the shape of an entry is changed by writing it anew"
     );

@@ -1,6 +1,10 @@
 //! This module produces the changes that rebuild a collection from nothing, so that replication does not depend on its
 //! memory layout. The changes come in parts, and the collection may be used between two parts.
 
+mod live;
+
+pub use live::LiveCopy;
+
 use std::borrow::Cow;
 
 use ringlane_base::{Millis, Now};
@@ -32,19 +36,11 @@ impl Progress {
     pub fn is_beginning(self) -> bool {
         self == Self::default()
     }
-
-    /// The next bytes of a text, as many at most, and where they begin.
-    pub fn next_bytes<'t>(&mut self, text: &'t [u8], bytes_max: usize) -> (&'t [u8], usize) {
-        let from = self.at as usize;
-        let end = text.len().min(from.saturating_add(bytes_max));
-        self.at = end as u64;
-        (&text[from..end], from)
-    }
 }
 
 /// Writes changes until `out` has at least `bytes_max` bytes, and returns whether those were the last. A hash, set or
 /// sorted set may change between two parts if the receiver also gets those changes; an element may then arrive twice. A
-/// list or stream that changes must be restarted.
+/// list or stream that changes needs a `LiveCopy`.
 pub fn part(
     view: CollectionView<'_>,
     from: &mut Progress,

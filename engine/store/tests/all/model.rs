@@ -78,7 +78,8 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
         | Effect::Invalidate { .. }
         | Effect::Clock { .. }
         | Effect::Absent { .. }
-        | Effect::Queue { .. } => {}
+        | Effect::Queue { .. }
+        | Effect::Usage { .. } => {}
         Effect::Expire { key, expiry } => {
             model.get_mut(&place(key)).expect("only what exists changes").expiry = expiry;
         }

@@ -99,6 +99,8 @@ pub const ALERTS: &[Alert] = &[
         "Some shards are under-replicated."),
     row("nodes", Now("cluster_nodes_missing"), AtLeast(|it| it.nodes as f64), 30,
         "Some nodes have no in-sync replica, and are probably down."),
+    row("persistence", Now("persistence_problems"), AtLeast(|it| it.persistence as f64), 0,
+        "Data could not be saved or loaded; INFO persistence gives the cause."),
 ];
 
 /// The name of an alert in Prometheus and Alertmanager, such as `RinglaneHitRatio`.
@@ -211,7 +213,7 @@ mod tests {
         for at in [100, 200] {
             assert!(alerts.step(None, &silent(at, 9.0), &off).is_empty());
         }
-        assert_eq!(alerts.states.last().unwrap().value, None);
+        assert_eq!(alerts.states.iter().find(|it| it.name == "nodes").unwrap().value, None);
     }
 
     #[test]

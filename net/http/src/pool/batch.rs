@@ -76,7 +76,7 @@ impl Batch {
         match spec.run {
             Run::Serve(ServeCommand::Multi) => self.in_transaction = true,
             Run::Serve(ServeCommand::Exec | ServeCommand::Discard) => self.in_transaction = false,
-            Run::Serve(ServeCommand::Wait) => self.looks_back = true,
+            Run::Serve(ServeCommand::Wait | ServeCommand::WaitAof) => self.looks_back = true,
             run => self.marks |= marks(run),
         }
     }
@@ -99,6 +99,10 @@ impl Batch {
             if listens || matches!(spec.run, Run::Serve(ServeCommand::Monitor)) {
                 let text = "ERR use an event stream to receive messages over HTTP: GET \
                      /subscribe/CHANNEL, /psubscribe/PATTERN, /ssubscribe/CHANNEL or /monitor";
+                return Err(Problem::bad(text));
+            }
+            if matches!(spec.name, "sync" | "replconf") {
+                let text = "ERR SYNC and REPLCONF are not supported over HTTP; use redis-cli --rdb";
                 return Err(Problem::bad(text));
             }
             if spec.name == "client|reply" {
@@ -154,6 +158,9 @@ fn marks(run: Run) -> bool {
     let Run::Serve(command) = run else { return false };
     match command {
         On::Acl
+        | On::BgRewriteAof
+        | On::BgSave
+        | On::LastSave
         | On::Class
         | On::Cluster
         | On::Config
@@ -190,6 +197,10 @@ fn marks(run: Run) -> bool {
         | On::Quit
         | On::ReadOnly
         | On::ReadWrite
+        | On::ReplConf
+        | On::ReplicaOf
+        | On::Save
+        | On::Sync
         | On::Reset
         | On::Select
         | On::Shutdown

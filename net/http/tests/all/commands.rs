@@ -70,6 +70,8 @@ fn refusals_have_a_status_and_say_why() {
         ("POST /", r#"["SUBSCRIBE","c"]"#, 400, "event stream"),
         ("POST /", r#"["MONITOR"]"#, 400, "event stream"),
         ("POST /", r#"["CLIENT","REPLY","OFF"]"#, 400, "REPLY is not supported"),
+        ("GET /sync", "", 400, "not supported over HTTP"),
+        ("POST /pipeline", r#"[["REPLCONF","ACK",0]]"#, 400, "not supported over HTTP"),
         ("POST /pipeline", "[]", 400, "no command"),
         ("POST /pipeline", r#"["GET","k"]"#, 400, "expected a command"),
         (

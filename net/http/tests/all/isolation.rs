@@ -39,8 +39,10 @@ fn no_command_changes_the_next_request() {
         .map(|spec| format!("[\"{}\"]", spec.name.replace('|', "\",\"")));
     let requests: Vec<String> =
         without_arguments.chain(with_arguments.map(str::to_owned)).collect();
+    // SAVE is among the commands, and must not write into the sources.
+    let settings = [("requirepass", "p"), ("dir", env!("CARGO_TARGET_TMPDIR"))];
     for lanes in LANES {
-        let server = Running::with_lanes(lanes, &[("requirepass", "p")]);
+        let server = Running::with_lanes(lanes, &settings);
         assert_eq!(server.ask("POST /set/k/v", PASSWORD, b"").status, 200);
         let before = connection_state(&server);
         assert!(before.contains(&"name=http".to_owned()), "{before:?}");

@@ -157,6 +157,7 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     session.version = Version::Resp2;
     session.reply_mode = ReplyMode::On;
     session.traces.used = true;
+    session.traces.imports = session.is_own_import;
     session.requested_level = Level::Async;
     session.level = Level::Async;
     session.no_evict = false;

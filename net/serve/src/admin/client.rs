@@ -32,6 +32,7 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
     ("getname", get_name),
     ("getredir", tracking::get_redirect),
     ("id", client_id),
+    ("import-source", super::replica::import_source),
     ("info", info),
     ("kill", kill),
     ("list", list),

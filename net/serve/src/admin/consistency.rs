@@ -1,10 +1,13 @@
 //! This module implements the commands that decide how many replicas must have a write: CLIENT CONSISTENCY, WITH, WAIT
 //! and WAITAOF. `crate::nodes` enforces the levels.
 
-use ringlane_base::number;
+use ringlane_base::{Millis, number};
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::disk::Piece;
 use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse, table};
 
+use crate::disk::adapter::position;
+use crate::disk::waits::{Awaited, WaitingCommand};
 use crate::execute::call::Call;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::ring::ConnectionId;
@@ -72,7 +75,12 @@ pub fn wait(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     if state.nodes.is_none() {
         return done(state, id, |reply| reply.integer(0));
     }
-    state.wait_for_replicas(id, u32::try_from(replicas.max(0)).unwrap_or(u32::MAX), timeout_ms);
+    state.wait_for_replicas(
+        id,
+        u32::try_from(replicas.max(0)).unwrap_or(u32::MAX),
+        None,
+        timeout_ms,
+    );
     Ok(Step::Done)
 }
 
@@ -84,7 +92,7 @@ fn timeout(text: &[u8]) -> Result<u64, CommandError> {
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`. It answers at once, because no node has an append-only file.
+/// `WAITAOF numlocal numreplicas timeout`. In a cluster, the local journal is that of each written key's primary.
 pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     const LOCAL: CommandError =
         CommandError::Fixed("ERR value is out of range, value must between 0 and 1");
@@ -94,16 +102,56 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
     if !(0..=1).contains(&local) {
         return Err(LOCAL);
     }
-    number::parse_integer(&args[2]).filter(|it| *it >= 0).ok_or(REPLICAS)?;
-    timeout(&args[3])?;
-    if local > 0 {
+    let replicas = number::parse_integer(&args[2]).filter(|it| *it >= 0).ok_or(REPLICAS)?;
+    let timeout_ms = timeout(&args[3])?;
+    if local > 0 && !state.live.append_only {
         return Err(CommandError::Fixed(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));
     }
-    done(state, id, |reply| {
-        reply.array(2);
-        reply.integer(0);
-        reply.integer(0);
-    })
+    if !state.live.append_only || state.nodes.as_ref().is_some_and(|nodes| !nodes.is_upgraded()) {
+        return done(state, id, |reply| {
+            reply.array(2);
+            reply.integer(0);
+            reply.integer(0);
+        });
+    }
+    // As in Redis, it does not block within a transaction.
+    let may_wait = state.connections.get(id).is_some_and(|it| !it.replies.is_in_group());
+    let (needs_local, replicas) = if may_wait {
+        (local > 0, u32::try_from(replicas).unwrap_or(u32::MAX))
+    } else {
+        (false, 0)
+    };
+    if state.nodes.is_some() {
+        state.wait_for_replicas(id, replicas, Some(needs_local), timeout_ms);
+    } else {
+        let now = state.store.now().steady;
+        wait_for_journal(
+            state,
+            id,
+            if needs_local { (timeout_ms > 0).then(|| now.plus(timeout_ms)) } else { Some(now) },
+        );
+    }
+    Ok(Step::Done)
+}
+
+fn wait_for_journal(state: &mut LaneState, id: ConnectionId, deadline: Option<Millis>) {
+    state.stream.feed_standalone(&mut state.store);
+    // Before the journal has begun, the writes are only in the copy that it begins with, which follows this piece.
+    if !state.shared.disk.status().has_journal {
+        state.shared.disk.feed.append(Piece::empty());
+    }
+    let position = position(state);
+    state.shared.disk.wanted.raise(position);
+    state.shared.disk.wake_thread();
+    state.expect_to_wait(id, state.lane);
+    let sequence =
+        state.connections.get(id).expect("its command is running").replies.reserve_place();
+    state.disk.waits().add_command(WaitingCommand {
+        connection: id,
+        sequence,
+        awaited: Awaited::Sync(position),
+        deadline,
+    });
 }

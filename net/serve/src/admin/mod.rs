@@ -15,8 +15,10 @@ pub mod info;
 pub mod latency;
 pub mod memory;
 pub mod mrc;
+pub mod persistence;
 pub mod reads;
 pub mod renames;
+pub mod replica;
 pub mod script;
 pub mod server;
 pub mod slowlog;
@@ -48,6 +50,8 @@ impl LaneState {
             ServeCommand::Acl => subcommand(self, id, spec, args, acl::SUBCOMMANDS),
             ServeCommand::Asking => cluster::asking(self, id),
             ServeCommand::Auth => auth::auth(self, id, args),
+            ServeCommand::BgRewriteAof => persistence::rewrite(self, id),
+            ServeCommand::BgSave => persistence::background_save(self, id, args),
             ServeCommand::Class => subcommand(self, id, spec, args, class::SUBCOMMANDS),
             ServeCommand::Client => subcommand(self, id, spec, args, client::SUBCOMMANDS),
             ServeCommand::Cluster => {
@@ -65,6 +69,7 @@ impl LaneState {
             ServeCommand::Hello => auth::hello(self, id, args),
             ServeCommand::HotKeys => subcommand(self, id, spec, args, hotkeys::SUBCOMMANDS),
             ServeCommand::Info => info::info(self, id, args),
+            ServeCommand::LastSave => persistence::last_save(self, id),
             ServeCommand::Latency => subcommand(self, id, spec, args, latency::SUBCOMMANDS),
             ServeCommand::Memory => subcommand(self, id, spec, args, memory::SUBCOMMANDS),
             ServeCommand::Module => subcommand(self, id, spec, args, server::MODULE_SUBCOMMANDS),
@@ -79,8 +84,11 @@ impl LaneState {
             ServeCommand::Quit => auth::quit(self, id),
             ServeCommand::ReadOnly => cluster::read_only(self, id),
             ServeCommand::ReadWrite => cluster::read_write(self, id),
+            ServeCommand::ReplConf => replica::replconf(self, id, args),
+            ServeCommand::ReplicaOf => replica::replica_of(self, id, spec, args),
             ServeCommand::Reset => auth::reset(self, id),
             ServeCommand::Role => server::role(self, id),
+            ServeCommand::Save => persistence::save(self, id, spec),
             ServeCommand::Script => subcommand(self, id, spec, args, script::SCRIPT_SUBCOMMANDS),
             ServeCommand::Select => auth::select(self, id, args),
             ServeCommand::Shutdown => server::shutdown(self, id, args),
@@ -89,6 +97,7 @@ impl LaneState {
             ServeCommand::Ssubscribe => pubsub::subscribe(self, id, Kind::Shard, args),
             ServeCommand::Subscribe => pubsub::subscribe(self, id, Kind::Channel, args),
             ServeCommand::Sunsubscribe => pubsub::unsubscribe(self, id, Kind::Shard, args),
+            ServeCommand::Sync => persistence::sync(self, id),
             ServeCommand::Time => server::time(self, id),
             ServeCommand::Unsubscribe => pubsub::unsubscribe(self, id, Kind::Channel, args),
             ServeCommand::Unwatch => transaction::unwatch(self, id),
@@ -106,6 +115,7 @@ impl LaneState {
                 Answer::Report(Box::new(report::LaneReport::of(self, *histograms)))
             }
             Question::ResetStats => {
+                self.disk.note_reset(self.stats.write_calls());
                 reset(self);
                 Answer::Done
             }

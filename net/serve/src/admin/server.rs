@@ -13,6 +13,7 @@ use crate::lane::state::LaneState;
 use crate::message::ask::{Answers, Question, reports};
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::directory::ReplicaNode;
+use crate::message::disk::Problem;
 use crate::message::shared::Running;
 use crate::metrics::report::Changes;
 
@@ -68,7 +69,7 @@ enum Ending {
     Abort,
 }
 
-/// Reads `SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]`. FORCE changes nothing: nothing can fail to be saved.
+/// Reads `SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]`.
 fn parse_shutdown(args: Args<'_>) -> Result<Ending, CommandError> {
     let has = |word| args.from(1).iter().any(|arg| parse::is(arg, word));
     let known = |arg: &&[u8]| {
@@ -78,11 +79,6 @@ fn parse_shutdown(args: Args<'_>) -> Result<Ending, CommandError> {
     if !args.from(1).iter().all(known) || (has("save") && has("nosave")) || (has("abort") && begins)
     {
         return Err(CommandError::Syntax);
-    }
-    if has("save") {
-        return Err(CommandError::Fixed(
-            "ERR SHUTDOWN SAVE is not supported: keys are never saved to disk. Use NOSAVE",
-        ));
     }
     Ok(match (has("abort"), has("now")) {
         (true, _) => Ending::Abort,
@@ -110,6 +106,11 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
             "ERR No shutdown in progress."
         }));
     }
+    choose_last_save(state, args)?;
+    if state.live.append_only || state.shared.disk.saves_at_end(&state.live) {
+        let socket = state.connections.get(id).and_then(|it| it.duplicate_socket());
+        state.shared.disk.status().last_client = socket;
+    }
     tracing::info!("A client requested a shutdown.");
     if ending == Ending::Begin && (hands_over || cluster_state.is_some_and(SharedClusterState::end))
     {
@@ -126,8 +127,26 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
     Ok(Step::Done)
 }
 
-/// `ROLE`: always a primary, with the nodes that hold its replicas, as in `INFO replication`.
+/// Notes whether to save. The save follows the last reply, so it can be refused only if an earlier one has failed.
+fn choose_last_save(state: &LaneState, args: Args<'_>) -> Result<(), CommandError> {
+    let has = |word| args.from(1).iter().any(|arg| parse::is(arg, word));
+    let mut status = state.shared.disk.status();
+    if let Some(reason) =
+        status.problems.get(&Problem::Save).filter(|_| has("save") && !has("force"))
+    {
+        return Err(CommandError::Text(format!(
+            "ERR Errors trying to SHUTDOWN. {reason} Repeat SAVE, or use NOSAVE or FORCE."
+        )));
+    }
+    status.saves_at_end = (has("save") || has("nosave")).then(|| has("save"));
+    Ok(())
+}
+
+/// `ROLE`: a primary with the nodes that hold its replicas, unless the server follows a Redis primary.
 pub fn role(state: &mut LaneState, id: ConnectionId) -> Served {
+    if let Some(import) = state.shared.disk.import(state.live.replica_of.as_ref()) {
+        return super::replica::role(state, id, &import);
+    }
     if state.shared.cluster_state.is_some() {
         return Ok(Step::Ask(Question::Report { histograms: false }, finish_role));
     }
@@ -186,6 +205,6 @@ mod tests {
         for words in [&["foo"][..], &["save", "nosave"], &["abort", "now"]] {
             assert_eq!(read(words), Err("ERR syntax error".to_owned()), "{words:?}");
         }
-        assert!(read(&["save"]).is_err_and(|error| error.contains("NOSAVE")));
+        assert_eq!(read(&["save"]), Ok(Ending::Begin));
     }
 }

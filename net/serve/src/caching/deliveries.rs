@@ -34,8 +34,15 @@ struct Delivery {
 #[derive(Default)]
 struct Queue {
     due: BTreeSet<(Millis, Arc<[u8]>)>,
-    calls: usize,
+    /// The keys that have a call in progress.
+    calls: BTreeSet<Arc<[u8]>>,
     bytes: usize,
+}
+
+/// The writes that a flush has dropped, and whose memory is still to be freed.
+struct Flushed {
+    by_key: BTreeMap<Arc<[u8]>, Delivery>,
+    by_origin: BTreeMap<usize, Queue>,
 }
 
 /// What follows a call.
@@ -51,6 +58,8 @@ pub struct Deliveries {
     by_key: BTreeMap<Arc<[u8]>, Delivery>,
     by_origin: BTreeMap<usize, Queue>,
     by_prefix: BTreeMap<Box<[u8]>, usize>,
+    /// Each new write frees one of these, so flushes do not add to the number of writes in memory.
+    flushed: Vec<Flushed>,
     is_hurried: bool,
 }
 
@@ -70,6 +79,7 @@ impl Deliveries {
 
     /// Notes a write, which replaces the key's previous one and is sent no later than that.
     pub fn add(&mut self, key: &[u8], write: Write, due: Millis) {
+        self.free_one();
         let delivery = match self.remove(key) {
             None => Delivery { write, due: Some(due), pause_ms: 0 },
             Some(old) => Delivery { write, due: old.due.map(|it| it.min(due)), ..old },
@@ -84,11 +94,11 @@ impl Deliveries {
         calls_max: usize,
         now: Millis,
     ) -> Option<Arc<[u8]>> {
-        let queue = self.by_origin.get_mut(&origin).filter(|it| it.calls < calls_max)?;
+        let queue = self.by_origin.get_mut(&origin).filter(|it| it.calls.len() < calls_max)?;
         queue.due.first().filter(|(due, _)| *due <= now)?;
         let (_, key) = queue.due.pop_first()?;
         self.by_key.get_mut(&key)?.due = None;
-        queue.calls += 1;
+        queue.calls.insert(Arc::clone(&key));
         Some(key)
     }
 
@@ -113,10 +123,32 @@ impl Deliveries {
         }
     }
 
-    /// Forgets the writes that have no call in progress.
+    /// Forgets the writes that have no call in progress. Their memory is left to `free_one`.
     pub fn clear(&mut self) {
-        let calls = std::mem::take(self).by_key.into_iter().filter(|(_, it)| it.due.is_none());
-        calls.for_each(|(key, delivery)| self.insert(&key, delivery));
+        let Self { mut by_key, by_origin, flushed, .. } = std::mem::take(self);
+        self.flushed = flushed;
+        for key in by_origin.values().flat_map(|queue| &queue.calls) {
+            if let Some(delivery) = by_key.remove(key) {
+                self.insert(key, delivery);
+            }
+        }
+        if !by_key.is_empty() {
+            self.flushed.push(Flushed { by_key, by_origin });
+        }
+    }
+
+    /// Frees one write that `clear` has forgotten. Returns false if there is none.
+    pub fn free_one(&mut self) -> bool {
+        let Some(Flushed { by_key, by_origin }) = self.flushed.last_mut() else { return false };
+        if let Some((_, delivery)) = by_key.pop_first()
+            && let Some(queue) = by_origin.get_mut(&delivery.write.origin)
+        {
+            queue.due.pop_first();
+        }
+        if by_key.is_empty() {
+            self.flushed.pop();
+        }
+        true
     }
 
     fn waiting(&self) -> Vec<Arc<[u8]>> {
@@ -131,7 +163,7 @@ impl Deliveries {
         let (key, write): (Arc<[u8]>, _) = (key.into(), delivery.write);
         let queue = self.by_origin.entry(write.origin).or_default();
         queue.bytes += bytes_of(&key, write);
-        queue.calls += usize::from(delivery.due.is_none());
+        queue.calls.extend(delivery.due.is_none().then(|| Arc::clone(&key)));
         queue.due.extend(delivery.due.map(|due| (due, Arc::clone(&key))));
         *self.by_prefix.entry(key[..write.prefix_bytes].into()).or_default() += 1;
         self.by_key.insert(key, delivery);
@@ -144,7 +176,7 @@ impl Deliveries {
         if let Some(due) = delivery.due {
             queue.due.remove(&(due, shared));
         } else {
-            queue.calls -= 1;
+            queue.calls.remove(key);
         }
         let prefix = &key[..delivery.write.prefix_bytes];
         let count = self.by_prefix.get_mut(prefix)?;
@@ -181,6 +213,22 @@ mod tests {
         assert_eq!(deliveries.count(), 1);
         deliveries.end_call(b"ka", Then::Forget);
         assert_eq!((deliveries.count_of("k"), deliveries.bytes_for(0)), (0, 0));
+    }
+
+    #[test]
+    fn flushed_writes_are_freed_one_at_a_time_and_do_not_pile_up() {
+        let mut deliveries = Deliveries::default();
+        for _ in 0..3 {
+            (0..100).for_each(|number| deliveries.add(&[b'k', number], WRITE, Millis(0)));
+            deliveries.clear();
+            assert_eq!((deliveries.count(), deliveries.bytes_for(0)), (0, 0));
+            assert!(deliveries.begin_call(0, 1, Millis(0)).is_none());
+        }
+        for left in (1..=100).rev() {
+            assert_eq!(deliveries.flushed[0].by_origin[&0].due.len(), left);
+            assert!(deliveries.free_one());
+        }
+        assert!(!deliveries.free_one());
     }
 
     #[test]

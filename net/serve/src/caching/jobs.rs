@@ -43,6 +43,7 @@ pub struct Running {
     /// The keys that matched the pattern while their slots were locked.
     deferred: BTreeMap<Slot, Vec<OwnedKey>>,
     met: Invalidated,
+    has_found_tag: bool,
 }
 
 impl Running {
@@ -59,6 +60,7 @@ impl Running {
             }
             Job::Tags(tags) if self.tags_done < tags.len() => {
                 add(&mut self.met, store.invalidate(&tags[self.tags_done]));
+                self.has_found_tag |= self.met.shards > 0;
                 self.locked.add_all(locked);
                 self.tags_done += 1;
             }
@@ -108,6 +110,10 @@ impl Running {
         }
     }
 
+    pub fn has_found_keys(&self) -> bool {
+        self.has_found_tag || self.walk.removed > 0
+    }
+
     /// What the invalidations since the last call have met.
     pub fn take_met(&mut self) -> Invalidated {
         std::mem::take(&mut self.met)
@@ -151,6 +157,7 @@ impl Jobs {
             locked: Box::default(),
             deferred: BTreeMap::new(),
             met: Invalidated::default(),
+            has_found_tag: false,
         });
     }
 

@@ -12,7 +12,7 @@ use crate::clients::upstream::Upstream;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::{ConnectionId, GENERATION_MASK};
-use crate::io::session::Session;
+use crate::io::session::{DataUse, Session};
 use crate::multi::queue::Transaction;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::rule::{self, Rule};
@@ -181,6 +181,15 @@ impl Connection {
         Some(writes && level == Level::Quorum)
     }
 
+    /// What a command of this connection does with the data. For EXEC that depends on the queued commands.
+    pub fn data_use(&self, spec: &CommandSpec) -> DataUse {
+        let queued = self.transaction.iter().filter(|_| spec.flags.contains(Flags::RUNS_QUEUED));
+        let writes = queued
+            .flat_map(|it| it.writing())
+            .any(|(spec, _)| DataUse::of(spec) == DataUse::Writes);
+        if writes { DataUse::Writes } else { DataUse::of(spec) }
+    }
+
     /// Whether the connection has state or unfinished commands that depend on the cluster's layout.
     pub fn depends_on_layout(&self) -> bool {
         self.replies.places_waiting() > 0
@@ -207,6 +216,11 @@ impl Connection {
 
     pub fn socket(&self) -> RawFd {
         self.socket.as_ref().map_or(-1, AsRawFd::as_raw_fd)
+    }
+
+    /// Another descriptor of the socket, which keeps it open.
+    pub fn duplicate_socket(&self) -> Option<OwnedFd> {
+        self.socket.as_ref()?.try_clone().ok()
     }
 
     /// The socket and the session, to be served by another lane. Not within a transaction.
@@ -358,7 +372,11 @@ impl Connection {
     pub fn may_execute(&self) -> bool {
         self.phase == Phase::Open
             && !self.waits_for.intersects(
-                WaitsFor::PRIMARY | WaitsFor::COMMAND | WaitsFor::ANSWERS | WaitsFor::REPLICA,
+                WaitsFor::PRIMARY
+                    | WaitsFor::COMMAND
+                    | WaitsFor::ANSWERS
+                    | WaitsFor::REPLICA
+                    | WaitsFor::DISK,
             )
             && self.leaving_for.is_none()
             && !self.is_owed_enough()

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use crate::io::session::DataUse;
 
 /// The place of a reply that could not be written at once.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +24,8 @@ enum LateReply {
 pub struct Replies {
     /// In the layout `single`, this is set while a reply has to wait for replicas. It says whether a majority is enough.
     required_acks: Option<bool>,
+    /// What the commands of the unsent replies have done, while there is a journal.
+    data_use: DataUse,
     /// Written replies, in order.
     pub output: ReplyBuffer,
     places: VecDeque<LateReply>,
@@ -46,6 +49,7 @@ impl Default for Replies {
     fn default() -> Self {
         Self {
             required_acks: None,
+            data_use: DataUse::None,
             output: ReplyBuffer::default(),
             places: VecDeque::new(),
             first_place: 0,
@@ -250,6 +254,17 @@ impl Replies {
         *self.required_acks.get_or_insert(true) &= by_majority;
     }
 
+    #[inline]
+    pub fn note_data_use(&mut self, data_use: DataUse) {
+        self.data_use = self.data_use.max(data_use);
+    }
+
+    /// What the commands of the output that has just been taken may have done.
+    #[inline]
+    pub fn take_data_use(&mut self) -> DataUse {
+        if self.places.is_empty() { std::mem::take(&mut self.data_use) } else { self.data_use }
+    }
+
     pub fn requires_acks(&self) -> bool {
         self.required_acks.is_some()
     }
@@ -308,7 +323,7 @@ pub enum SendState {
     Tried,
     /// The socket is full; a completion tells when the kernel has taken the bytes.
     Waiting,
-    /// The bytes wait until the replicas have what they report.
+    /// The bytes wait until the journal or the replicas have what they report.
     Unconfirmed,
     /// There is no socket: a thread gets the reply.
     Given,

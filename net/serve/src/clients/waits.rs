@@ -26,6 +26,8 @@ bitflags! {
         const ANSWERS = 1 << 6;
         /// Its next command is a read that waits for a replica to be fresh enough.
         const REPLICA = 1 << 7;
+        /// Its next command is a write that waits for the disk to catch up.
+        const DISK = 1 << 9;
     }
 }
 

@@ -61,6 +61,8 @@ pub(super) struct LaneChecks {
     pub has_monitors: bool,
     /// A replica is out of memory, so writes to its shards are refused.
     pub has_full_replica: bool,
+    /// The server is loading or read-only, or its disk has failed or fallen behind.
+    pub has_disk_restriction: bool,
 }
 
 impl LaneChecks {
@@ -70,6 +72,7 @@ impl LaneChecks {
             has_locks: lane.locks.any(),
             has_closed_gate: !lane.gate.is_open(),
             has_pause: lane.pause.is_some(),
+            has_disk_restriction: lane.disk.restricts(),
             has_monitors: lane.monitors.any(),
             has_full_replica: lane.nodes.is_some() && !lane.pacer.refused().is_empty(),
         }

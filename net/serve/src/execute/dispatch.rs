@@ -20,6 +20,7 @@ use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
+use crate::execute::disk_checks::{check_disk, waits_for_disk};
 use crate::execute::plain::Course;
 use crate::execute::policies::apply_policies;
 use crate::execute::refusals::{NOAUTH, forbidden};
@@ -112,7 +113,10 @@ impl LaneState {
     fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &course.batch.commands[index];
-        if self.gate.role() != Role::Unrestricted {
+        if self.disk.restricts() && waits_for_disk(self, call) {
+            return self.cut_before(command, course.batch, course.ring);
+        }
+        if self.gate.role() != Role::Unrestricted && !self.disk.is_loading() {
             match admit(self, call, false) {
                 Admission::Run => {}
                 Admission::Keep => return self.cut_before(command, course.batch, course.ring),
@@ -183,7 +187,17 @@ impl LaneState {
             Target::Slices => true,
             Target::Here | Target::Lane(_) => {
                 spec.flags.contains(Flags::RUNS_QUEUED)
-                    || matches!(spec.run, Run::Serve(ServeCommand::Quit | ServeCommand::Reset))
+                    || matches!(
+                        spec.run,
+                        Run::Serve(
+                            ServeCommand::Quit
+                                | ServeCommand::Reset
+                                | ServeCommand::Save
+                                | ServeCommand::BgSave
+                                | ServeCommand::Sync
+                                | ServeCommand::WaitAof
+                        )
+                    )
                     || self.allows_undeclared_keys(spec, args)
                     || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
             }
@@ -268,7 +282,14 @@ impl LaneState {
             return false;
         }
         let mut options = options_of(&connection.session, mark, self.handler_limits);
-        if (connection.session.port_kind == PortKind::Lane || self.is_spread)
+        let is_lane_port = connection.session.port_kind == PortKind::Lane;
+        if (self.disk.restricts() || self.disk.holds_replies())
+            && let Err(error) = check_disk(self, call)
+        {
+            self.turn_down(id, spec, error);
+            return false;
+        }
+        if (is_lane_port || self.is_spread)
             && (target != Target::Slices || in_transaction)
             && !self.is_at_right_port(call)
             && let Some(error) = self.wrong_port(id, spec, args)

@@ -107,6 +107,12 @@ impl LaneState {
                 }
                 RespReply::new(&mut out, gather.version).integer(i64::from(least));
             }
+            Kind::Journals(least) => {
+                let mut reply = RespReply::new(&mut out, gather.version);
+                reply.array(2);
+                reply.integer((least & 1).into());
+                reply.integer((least / 2).into());
+            }
             Kind::Told(mut reply) => out.append_all(&mut reply),
             Kind::Watched(watch) => {
                 RespReply::new(&mut out, gather.version).simple("OK");

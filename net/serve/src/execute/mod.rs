@@ -9,6 +9,7 @@ mod alone;
 pub mod batch;
 pub mod call;
 mod checks;
+mod disk_checks;
 pub mod dispatch;
 pub mod for_all_nodes;
 pub mod gather;

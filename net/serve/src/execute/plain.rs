@@ -21,7 +21,7 @@ use crate::execute::run::run_here;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
-use crate::io::session::PortKind;
+use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
 use crate::memory::accounts::ClientMemory;
 use crate::memory::accounts::SMALL_BYTES;
@@ -226,6 +226,9 @@ impl LaneState {
             next += done;
             let ticks = course.end_command();
             client.connection.session.last_command = Some(spec.id);
+            if self.disk.holds_replies() {
+                client.connection.replies.note_data_use(DataUse::of(spec));
+            }
             // A command that is forwarded is counted where it runs.
             if here > 0 {
                 client.stats.count(spec, here, ticks, keeps_latency);

@@ -10,6 +10,7 @@ use crate::execute::call::Call;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
 use crate::nodes::required_acks::NO_REPLICAS;
+use crate::rule::{Rule, holds};
 
 #[inline]
 pub(super) fn apply_policies(
@@ -40,7 +41,9 @@ pub(super) fn apply_policies(
     if let Some(transaction) = &mut connection.transaction {
         least = least.max(transaction.level);
         transaction.level = least;
-    } else if spec.flags.contains(Flags::QUORUM) {
+    } else if spec.flags.contains(Flags::QUORUM)
+        && (holds(Rule::LocksNeedMajority) || spec.flags.contains(Flags::INVALIDATES))
+    {
         least = least.max(Level::Quorum);
     }
     options.level = options.level.max(least);

@@ -203,7 +203,7 @@ pub const NOAUTH: &str = "NOAUTH Authentication required.";
 
 const SLOTS: &str =
     "slots are assigned automatically by node weight; see `ringlane cluster weights`";
-const REPLICAS: &str = "replicas are assigned automatically; see `ringlane cluster status`";
+pub const REPLICAS: &str = "replicas are assigned automatically; see `ringlane cluster status`";
 const EPOCHS: &str = "the Raft leader chooses the primaries; see `ringlane cluster status`";
 const TAKE_OVER: &str =
     "failover is automatic; use `ringlane cluster drain` to move primaries off a node";
@@ -235,10 +235,6 @@ const ARRANGED: &[(&str, &str)] = &[
     ("cluster|syncslots", SLOTS),
     ("failover", TAKE_OVER),
     ("psync", REPLICAS),
-    ("replconf", REPLICAS),
-    ("replicaof", REPLICAS),
-    ("slaveof", REPLICAS),
-    ("sync", REPLICAS),
 ];
 
 /// The error of a node in a cluster for such a command.

@@ -47,6 +47,13 @@ impl Scope {
             | On::Class
             | On::Asking
             | On::Auth
+            | On::BgRewriteAof
+            | On::BgSave
+            | On::LastSave
+            | On::ReplConf
+            | On::ReplicaOf
+            | On::Save
+            | On::Sync
             | On::Cluster
             | On::Config
             | On::Debug

@@ -9,6 +9,8 @@ use crate::io::address::Address;
 use crate::io::session::{ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
+/// Ends the frame of a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
+const IMPORTS: u8 = 1;
 const REPLY_MODES: [ReplyMode; 3] = [ReplyMode::On, ReplyMode::Off, ReplyMode::Skip];
 
 /// Returns the frame with everything that the client has declared about itself.
@@ -28,6 +30,9 @@ pub fn frame_of(session: &Session) -> Vec<u8> {
     }
     for text in [&session.name, &session.library_name, &session.library_version] {
         text.as_slice().write(out);
+    }
+    if traces.imports {
+        out.push(IMPORTS);
     }
     let mut frame = Vec::new();
     write_bytes(out, &mut frame);
@@ -63,6 +68,7 @@ pub fn restore(bytes: &[u8], session: &mut Session) -> Result<(), Malformed> {
     for text in [&mut session.name, &mut session.library_name, &mut session.library_version] {
         *text = <&[u8]>::read(from)?.to_vec();
     }
+    session.traces.imports = from.passes(IMPORTS);
     (session.authenticated, session.is_relayed) = (true, true);
     from.end()
 }

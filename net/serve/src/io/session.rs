@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use ringlane_base::{Database, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::Reader;
+use ringlane_command::{Access, CommandSpec, Flags, Run, ServeCommand};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 
@@ -18,6 +19,30 @@ pub enum PortKind {
     Main,
     /// A lane port accepts this lane's slots and answers MOVED for others.
     Lane,
+}
+
+/// What commands do with the data, which decides whether their replies wait for the journal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DataUse {
+    #[default]
+    None,
+    Reads,
+    Writes,
+}
+
+impl DataUse {
+    #[inline]
+    pub fn of(spec: &CommandSpec) -> Self {
+        let is_write = match spec.run {
+            Run::Store(_) => {
+                spec.access == Access::Write || (spec.may_replicate() && spec.runs_script())
+            }
+            Run::Serve(ServeCommand::Class) if spec.flags.contains(Flags::ADMIN) => true,
+            Run::Serve(_) if spec.flags.contains(Flags::RUNS_QUEUED) => false,
+            Run::Serve(_) => return Self::None,
+        };
+        if is_write { Self::Writes } else { Self::Reads }
+    }
 }
 
 /// `CLIENT REPLY`.
@@ -50,6 +75,8 @@ pub struct Session {
     /// Set if the connection is a proxy for other clients.
     pub speaks_for: Option<SpeaksFor>,
     pub authenticated: bool,
+    /// The client is this server's own import, which may write while others may not.
+    pub is_own_import: bool,
     /// Another node relays the client to this one. `relayed_session` lists the fields that came with it.
     pub is_relayed: bool,
     /// The client has used this node as the primary of the layout `single`.
@@ -105,6 +132,7 @@ impl Session {
             local,
             speaks_for: None,
             authenticated: false,
+            is_own_import: false,
             is_relayed: false,
             uses_primary: false,
             database: Database(0),

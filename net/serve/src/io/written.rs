@@ -6,6 +6,8 @@ use ringlane_base::{Shard, ShardSet};
 #[derive(Clone, Debug, Default)]
 pub struct Written {
     shards: Option<Box<ShardSet>>,
+    /// The shards whose writes are on all replicas, but perhaps not on their disks.
+    replicated: Option<Box<ShardSet>>,
     loss: Loss,
 }
 
@@ -32,6 +34,13 @@ impl Written {
         self.shards.iter().flat_map(|shards| shards.iter())
     }
 
+    /// Counts the replicated writes as pending again, for WAITAOF.
+    pub fn recall_replicated(&mut self) {
+        if let Some(mut replicated) = self.replicated.take() {
+            self.shards.get_or_insert_default().append(&mut replicated);
+        }
+    }
+
     /// Notes that these shards have new primaries, which cannot tell whether they have the earlier writes.
     pub fn note_new_primaries(&mut self, changed: &ShardSet) {
         let Some(shards) = &self.shards else { return };
@@ -45,7 +54,7 @@ impl Written {
     /// Whether WAIT has to answer 0 because writes may have been lost.
     pub fn report_loss(&mut self) -> bool {
         if self.loss != Loss::None {
-            *self = Self { shards: None, loss: Loss::Reported };
+            *self = Self { shards: None, replicated: None, loss: Loss::Reported };
         }
         self.loss == Loss::Reported
     }
@@ -54,7 +63,7 @@ impl Written {
     pub fn note_replicated(&mut self) {
         self.loss = Loss::None;
         if let Some(shards) = &mut self.shards {
-            **shards = ShardSet::default();
+            self.replicated.get_or_insert_default().append(shards);
         }
     }
 }

@@ -256,9 +256,12 @@ impl LaneState {
         let waits = |connection: &mut Connection| {
             connection.phase == Phase::Open
                 && !connection.waits_for.contains(WaitsFor::COMMAND)
-                && !connection.waits_for.intersects(WaitsFor::TURN | WaitsFor::PRIMARY)
+                && !connection
+                    .waits_for
+                    .intersects(WaitsFor::TURN | WaitsFor::PRIMARY | WaitsFor::DISK)
                 && connection.replies.places_waiting() == 0
                 && !connection.is_restricted()
+                && !connection.session.is_own_import
         };
         idle_ms > u64::from(seconds) * 1000 && self.connections.get(id).is_some_and(waits)
     }

@@ -18,6 +18,7 @@ use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::gate::Gate;
 use crate::clients::waits::{Lists, WaitsFor};
+use crate::disk::state::LaneDisk;
 use crate::execute::openings::Openings;
 use crate::io::clock;
 use crate::io::reply::RespReply;
@@ -92,6 +93,7 @@ pub(crate) struct LaneState {
     /// Whether other nodes are the primaries of some keys. A node counts as such until it knows its cluster's layout.
     pub is_spread: bool,
     pub stream: Stream,
+    pub disk: LaneDisk,
     pub replica_reads: ReplicaReads,
     pub gate: Gate,
     pub settings: Arc<Settings>,
@@ -187,15 +189,16 @@ pub(crate) struct LaneState {
     pub spare_reply: ReplyBuffer,
 }
 
+pub const SCRIPT_CLOCKS: Clocks = Clocks {
+    cpu_ns: clock::thread_cpu_ns,
+    wall_us: clock::wall_us,
+    ticks: clock::ticks,
+    log: log_of_script,
+};
+
 /// The lane's interpreter, which can count the listeners of channels.
 fn scripts_of(shared: &Shared, pubsub: &PubSub) -> LaneScripts {
-    let clocks = Clocks {
-        cpu_ns: clock::thread_cpu_ns,
-        wall_us: clock::wall_us,
-        ticks: clock::ticks,
-        log: log_of_script,
-    };
-    let mut scripts = LaneScripts::new(Arc::clone(&shared.scripts), clocks);
+    let mut scripts = LaneScripts::new(Arc::clone(&shared.scripts), SCRIPT_CLOCKS);
     scripts.set_listeners(pubsub.listeners());
     if shared.cluster_state.is_some() {
         scripts.set_tells();
@@ -237,13 +240,20 @@ impl LaneState {
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));
         scripts.set_slot_access(slot_access.clone());
-        let counter = shared.cluster_state.as_ref().map(|it| it.stream_queues().counter());
+        let feed = Arc::clone(&shared.disk.feed);
+        let stream = match &shared.cluster_state {
+            Some(it) => {
+                Stream::new(lane, lanes as u16, it.stream_queues().counter()).with_feed(feed)
+            }
+            None => Stream::standalone(lane, lanes as u16, feed),
+        };
         Self {
             lane,
             owners,
             is_spread: nodes.is_some(),
             gate: Gate::new(if nodes.is_some() { Role::Unknown } else { Role::Unrestricted }),
-            stream: Stream::new(lane, lanes as u16, counter.unwrap_or_default()),
+            stream,
+            disk: LaneDisk::default(),
             nodes,
             settings,
             replica_reads: ReplicaReads::new(lane, &shared),

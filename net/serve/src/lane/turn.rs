@@ -4,6 +4,7 @@
 mod activities;
 #[cfg(test)]
 mod cluster_tests;
+mod disk;
 mod gate;
 #[cfg(any(test, fuzzing))]
 mod harness;
@@ -281,7 +282,10 @@ impl Lane {
         }
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.doze.prepare_sleep();
-        if (self.has_messages() && !self.state.pacer.must_wait()) || self.has_stream_messages() {
+        if (self.has_messages() && !self.state.pacer.must_wait())
+            || self.has_stream_messages()
+            || crate::disk::adapter::has_news(&self.state)
+        {
             line.doze.awake();
             return false;
         }
@@ -686,7 +690,7 @@ impl Lane {
             return;
         }
         if connection.load_pending_send() {
-            self.launch_when_confirmed(id);
+            self.launch_when_safe(id);
         } else if connection.pending_send.send_state == SendState::Given {
             self.state.answer_caller(id);
         } else if connection.phase == Phase::Draining
@@ -704,7 +708,7 @@ impl Lane {
             let Some(connection) = self.state.connections.get(id) else { continue };
             connection.lists.remove(Lists::WITHHELD);
             if connection.phase != Phase::Closing && connection.load_pending_send() {
-                self.launch_when_confirmed(id);
+                self.launch_when_safe(id);
             }
         }
     }

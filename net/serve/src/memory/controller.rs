@@ -138,6 +138,9 @@ fn look(shared: &Shared, limit: Option<u64>, reading: &mut Option<Reading>) -> u
 /// Returns the resident bytes, and how many of them the allocator keeps unused. If too many are unused, they are purged
 /// first.
 fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (usize, usize) {
+    // A save may exceed the limit, as the child process of Redis does, instead of evicting keys.
+    let scratch = shared.disk.second_pass.scratch_bytes.load(Ordering::Relaxed);
+    let resident_bytes = || resident_bytes().map(|bytes| bytes.saturating_sub(scratch));
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
     let counted: usize = shared.lines.iter().map(LaneLine::used).sum();

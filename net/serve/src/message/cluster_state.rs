@@ -256,6 +256,7 @@ mod tests {
             version: 7,
             me,
             table: Topology::default(),
+            cluster_id: Vec::new(),
             old_nodes: Vec::new(),
         }));
         let now = Millis(10_000);

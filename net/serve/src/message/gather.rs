@@ -28,10 +28,17 @@ pub enum Kind<L> {
     Scan(Box<Scan>),
     /// The lowest number of replicas, over the shards that a client has written to, that have its writes.
     Replicas(u32),
+    /// The same for WAITAOF, in the form that `Await::journals` describes.
+    Journals(u32),
     /// Confirmations of other nodes that they know what the command with this answer has changed.
     Told(ReplyBuffer),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
+}
+
+/// Combines two answers to WAITAOF.
+pub fn least_journals(a: u32, b: u32) -> u32 {
+    (a.min(b) & !1) | (a & b & 1)
 }
 
 /// Where the whole answer goes.
@@ -80,7 +87,11 @@ impl<L> Gather<L> {
                     return;
                 }
             }
-            Kind::Answers { .. } | Kind::Replicas(_) | Kind::Told(_) | Kind::Watched(_) => {
+            Kind::Answers { .. }
+            | Kind::Replicas(_)
+            | Kind::Journals(_)
+            | Kind::Told(_)
+            | Kind::Watched(_) => {
                 unreachable!("a reply came for a question")
             }
         }
@@ -91,6 +102,8 @@ impl<L> Gather<L> {
     pub fn add_replicas(&mut self, replicas: u32) {
         if let Kind::Replicas(least) = &mut self.kind {
             *least = replicas.min(*least);
+        } else if let Kind::Journals(least) = &mut self.kind {
+            *least = least_journals(*least, replicas);
         }
         self.remaining -= 1;
     }

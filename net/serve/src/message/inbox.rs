@@ -57,6 +57,8 @@ pub enum Message {
     Run(Box<Call>),
     /// A socket to serve as a main-port client, and the client on whose behalf it acts.
     Serve(OwnedFd, Option<SpeaksFor>),
+    /// A socket of the server's own import.
+    Import(OwnedFd),
     /// A lane of another node asks for a connection.
     Invited(ringlane_cluster_core::Member),
     /// A connection to a lane of another node.

@@ -89,6 +89,9 @@ pub struct Await {
     pub replicas: u32,
     /// None: for as long as it takes.
     pub timeout_ms: Option<u64>,
+    /// Set for WAITAOF, to whether the primary's own journal is needed. The answer is then twice the number of replicas,
+    /// plus 1 if that journal is synced.
+    pub journals: Option<bool>,
 }
 
 /// One message between two lanes. Small: what is large is boxed.

@@ -8,6 +8,7 @@ pub mod backlog;
 pub mod client_filter;
 pub mod cluster_state;
 pub mod directory;
+pub mod disk;
 pub mod exec_options;
 pub mod gather;
 pub mod http_numbers;

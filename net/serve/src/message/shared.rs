@@ -11,6 +11,7 @@ use ringlane_store::{Classes, Ledger, MEMORY_FACTORS};
 use crate::io::ring::Waker;
 use crate::message::alerts::SharedAlerts;
 use crate::message::cluster_state::SharedClusterState;
+use crate::message::disk::SharedDisk;
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Inbox, Message};
 use crate::message::mailbox::Doze;
@@ -132,6 +133,7 @@ pub struct Shared {
     pub rejected_clients: AtomicU64,
     pub http: Arc<HttpNumbers>,
     pub alerts: SharedAlerts,
+    pub disk: SharedDisk,
     pub origins: Vec<OriginQueue>,
     /// The bytes of each class on each lane, as of its last tick. They are kept only while some class has a share.
     pub class_bytes: Mutex<Vec<(Classes, Vec<u64>)>>,
@@ -202,6 +204,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
+            disk: SharedDisk::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,
@@ -356,6 +359,15 @@ impl Shared {
     pub fn wake_if_asleep(&self, lane: LaneId) {
         if self.lines[lane.index()].doze.sender_should_wake() {
             self.wake(lane);
+        }
+    }
+
+    /// Wakes the lanes that wait for the disk thread.
+    pub fn wake_disk_waiters(&self) {
+        for (lane, line) in (0..).map(LaneId).zip(&self.disk.lines) {
+            if line.waits.swap(false, Ordering::SeqCst) {
+                self.wake_if_asleep(lane);
+            }
         }
     }
 

@@ -8,6 +8,9 @@ const READY: &str = "ready";
 
 /// The value of the field `readiness`: `ready`, or why not.
 pub fn of(facts: &Facts<'_>) -> &'static str {
+    if facts.shared.disk.is_loading() {
+        return "this server is loading its data";
+    }
     let Some(cluster_state) = &facts.shared.cluster_state else { return READY };
     if cluster_state.resigns() {
         return "this node is shutting down";

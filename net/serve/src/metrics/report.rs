@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::NodeId;
-use ringlane_command::{Access, CommandCounts, ErrorCodes};
+use ringlane_command::{CommandCounts, ErrorCodes};
 use ringlane_store::Memory;
 
 use crate::io::clock;
@@ -149,20 +149,6 @@ pub fn commands(reports: &[LaneReport]) -> Vec<(&'static str, CommandCounts)> {
             used.then(|| (command_name(id as u16), sum))
         })
         .collect()
-}
-
-/// Commands that write, have run and have not failed. A script counts by its calls.
-pub fn writes(reports: &[LaneReport]) -> u64 {
-    ringlane_command::table::all_with_subcommands()
-        .filter(|row| row.access == Access::Write && !row.runs_script())
-        .map(|row| -> u64 {
-            let calls = |report: &LaneReport| {
-                let counts = report.commands.get(usize::from(row.id));
-                counts.map_or(0, |command| command.calls.saturating_sub(command.failed))
-            };
-            reports.iter().map(calls).sum()
-        })
-        .sum()
 }
 
 /// The latencies of every command that has run, over several lanes.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_command::{CommandSpec, CommandStats, ErrorCodes, table};
+use ringlane_command::{Access, CommandSpec, CommandStats, ErrorCodes, table};
 
 use crate::metrics::latency_events::{Event, LatencyEvents};
 use crate::metrics::rates::Rates;
@@ -180,6 +180,19 @@ impl LaneStats {
             rates: Rates::default(),
             activities: BTreeMap::new(),
         }
+    }
+
+    /// The calls of a command that have not failed.
+    pub fn successes(&self, spec: &CommandSpec) -> u64 {
+        let counts = &self.commands[usize::from(spec.id)].counts;
+        counts.calls.saturating_sub(counts.failed)
+    }
+
+    /// The successful write commands, including those that scripts have called.
+    pub fn write_calls(&self) -> u64 {
+        let writes = ringlane_command::table::all_with_subcommands()
+            .filter(|row| row.access == Access::Write && !row.runs_script());
+        writes.map(|row| self.successes(row)).sum()
     }
 
     pub fn slowlog(&self) -> &SlowLog {

@@ -16,6 +16,7 @@ use crate::lane::state::LaneState;
 use crate::memory::account::Account;
 use crate::message::alerts::AlertState;
 use crate::message::directory::{Counts, ReplicaNode};
+use crate::message::disk::ImportStatus;
 use crate::message::origins::OriginQueue;
 use crate::message::shared::Shared;
 use crate::metrics::latency_events::{Event, LatencyEvents, Series};
@@ -69,6 +70,8 @@ pub(crate) enum Source {
     Process(fn(&Facts<'_>) -> Value),
     /// A number derived from the shard table. A standalone server does not show it.
     Cluster(fn(&Counts) -> usize),
+    /// A value that is shown only under `replicaof`.
+    Import(fn(&ImportStatus) -> Value),
     /// A field for each node that holds replicas of this node's primary shards.
     ReplicaNodes(fn(&Facts<'_>, &ReplicaNode) -> Value),
     /// A fixed value: this server has nothing of the kind, but readers look for the field.
@@ -103,6 +106,7 @@ impl Source {
             Self::Lane(of) => of(state),
             Self::Process(_)
             | Self::Cluster(_)
+            | Self::Import(_)
             | Self::ReplicaNodes(_)
             | Self::Always(_)
             | Self::Command(_)
@@ -142,9 +146,14 @@ pub struct Metric {
 }
 
 impl Metric {
-    /// Whether only a node of a cluster has it.
-    pub fn is_of_cluster(&self) -> bool {
-        matches!(self.source, Source::Cluster(_) | Source::ReplicaNodes(_))
+    /// Whether only a server under `replicaof` has it.
+    pub fn is_of_import(&self) -> bool {
+        matches!(self.source, Source::Import(_))
+    }
+
+    /// Whether only a node of a cluster, or a server under `replicaof`, has it.
+    pub fn is_conditional(&self) -> bool {
+        matches!(self.source, Source::Cluster(_) | Source::Import(_) | Source::ReplicaNodes(_))
     }
 }
 
@@ -471,8 +480,13 @@ impl<'a> Facts<'a> {
                     .collect()
             }
             (Source::Cluster(_), _) if self.shared.cluster_state.is_none() => Vec::new(),
+            (Source::Import(of), _) => self.import().iter().map(of).map(field).collect(),
             (source, _) => vec![field(self.value(at, source, item))],
         }
+    }
+
+    pub(crate) fn import(&self) -> Option<ImportStatus> {
+        self.shared.disk.import(self.live.replica_of.as_ref())
     }
 
     fn value(&self, at: usize, source: Source, item: &Item<'_>) -> Value {
@@ -499,6 +513,7 @@ impl<'a> Facts<'a> {
             (Source::ReplicaNode(of), Item::ReplicaNode(replica_node)) => of(self, replica_node),
             (
                 Source::Lane(_)
+                | Source::Import(_)
                 | Source::Command(_)
                 | Source::Error(_)
                 | Source::Percentiles
@@ -563,6 +578,7 @@ mod tests {
                 let fits = match metric.source {
                     Source::Process(_)
                     | Source::Cluster(_)
+                    | Source::Import(_)
                     | Source::ReplicaNodes(_)
                     | Source::Always(_)
                     | Source::Kibibytes(_) => section.each == Each::Server,

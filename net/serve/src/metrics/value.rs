@@ -19,13 +19,14 @@ impl Value {
         Self::Fraction(number, 2)
     }
 
-    /// The number that this is, or that its text spells; `ok` is 1.
+    /// The number that this is, or that its text spells; `ok` and `up` are 1, and their opposites 0.
     pub fn number(&self) -> Option<f64> {
         match self {
             Self::Whole(number) => Some(*number as f64),
             Self::Signed(number) => Some(*number as f64),
             Self::Fraction(number, _) => Some(*number),
-            Self::Text(text) if text == "ok" => Some(1.0),
+            Self::Text(text) if text == "ok" || text == "up" => Some(1.0),
+            Self::Text(text) if text == "err" || text == "down" => Some(0.0),
             Self::Text(text) => text.parse().ok(),
         }
     }

@@ -138,7 +138,7 @@ impl LaneState {
         };
         let of_one_lane = lane_alone || lanes != Lanes::Several;
         let in_place = if transaction.on_databases {
-            lane_alone && !transaction.goes_through_all
+            lane_alone && !transaction.goes_through_all && !self.stream.is_recording()
         } else {
             of_one_lane && lane == self.lane
         };

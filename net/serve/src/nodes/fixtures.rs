@@ -133,6 +133,7 @@ impl Cluster {
             version: self.table.version() + 1,
             me: Identity { node: member(0).node, start: member(0).start },
             table: self.topology.clone(),
+            cluster_id: Vec::new(),
             old_nodes: Vec::new(),
         };
         self.table.adopt(Arc::new(published), &mut self.peers, &mut self.outbox, Millis(0));

@@ -9,6 +9,8 @@ use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 
 use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
+use crate::message::disk::Position;
+use crate::nodes::held_replies::HeldReplies;
 
 /// The longest frame, which has room for a transaction with the longest value.
 const FRAME_BYTES_MAX: usize = 1 << 30;
@@ -73,6 +75,7 @@ pub struct Link {
     input: Vec<u8>,
     start: usize,
     output: Vec<u8>,
+    held: HeldReplies,
     /// Bytes that the kernel is sending. They stay untouched until the send completes.
     pending_send: Vec<u8>,
     sent_bytes: usize,
@@ -228,6 +231,16 @@ impl Link {
 
     /// Returns the buffer to which frames for the peer are appended.
     pub fn output(&mut self) -> &mut Vec<u8> {
+        if self.held.bytes() > 0 { self.held.buffer() } else { &mut self.output }
+    }
+
+    /// The same for a reply that has to wait for the journal.
+    pub fn held_output(&mut self) -> &mut Vec<u8> {
+        self.held.buffer()
+    }
+
+    /// The same for a probe or its response, which overtakes held replies.
+    pub fn urgent_output(&mut self) -> &mut Vec<u8> {
         &mut self.output
     }
 
@@ -249,7 +262,7 @@ impl Link {
 
     /// Whether the peer has fallen behind in reading.
     pub fn is_full(&self) -> bool {
-        self.waiting() > OUTPUT_BYTES_MAX
+        self.waiting() + self.held.bytes() > OUTPUT_BYTES_MAX
     }
 
     /// Bytes that the kernel has not taken yet.
@@ -359,6 +372,7 @@ impl Links {
             input: Vec::new(),
             start: 0,
             output: Vec::new(),
+            held: HeldReplies::default(),
             pending_send: Vec::new(),
             sent_bytes: 0,
             cork_turns: 0,
@@ -393,6 +407,18 @@ impl Links {
         self.places[place as usize].1.as_mut()
     }
 
+    /// See `HeldReplies::end_turn`. Returns whether any link still holds replies.
+    pub fn hold_replies(&mut self, position: Position, safe: Option<Position>) -> bool {
+        let mut holds = false;
+        for place in &self.busy {
+            if let Some(link) = &mut self.places[*place as usize].1 {
+                link.held.end_turn(position, safe, &mut link.output);
+                holds |= link.held.bytes() > 0;
+            }
+        }
+        holds
+    }
+
     /// Whether a link has a frame that can be read now.
     pub fn has_frames(&self, lacks_memory: bool) -> bool {
         self.busy().any(|link| link.is_readable(lacks_memory))
@@ -417,7 +443,7 @@ impl Links {
     pub fn forget_idle(&mut self) {
         self.busy.retain(|place| {
             self.places[*place as usize].1.as_mut().is_some_and(|link| {
-                link.is_busy = link.has_frame() || link.has_output();
+                link.is_busy = link.has_frame() || link.has_output() || link.held.bytes() > 0;
                 link.is_busy
             })
         });

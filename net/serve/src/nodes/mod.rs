@@ -46,6 +46,7 @@ mod everywhere;
 #[cfg(test)]
 mod fixtures;
 pub mod held;
+mod held_replies;
 mod in_flight;
 pub mod link;
 mod notes;

@@ -7,6 +7,7 @@ use ringlane_base::{LaneId, Millis, Owners, Shard};
 use ringlane_cluster_copies::PendingAck;
 use ringlane_cluster_copies::stream::Number;
 
+use crate::message::gather::least_journals;
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
 
@@ -30,6 +31,7 @@ struct Wait<Mark> {
     written: Vec<Mark>,
     replicas: u32,
     until: Option<Millis>,
+    journals: Option<bool>,
 }
 
 impl<Mark> ReplicaWaits<Mark> {
@@ -46,12 +48,12 @@ impl<Mark> ReplicaWaits<Mark> {
         mark: impl FnMut(Shard) -> Option<Mark>,
         now: Millis,
     ) -> Option<Output> {
-        let Await { gather, shards, replicas, timeout_ms } = wanted;
+        let Await { gather, shards, replicas, timeout_ms, journals } = wanted;
         let Some(written) = shards.into_iter().map(mark).collect() else {
             return Some(answer(self.lane, from, gather, 0));
         };
         let until = timeout_ms.map(|timeout| now.plus(timeout));
-        self.waits.push(Wait { from, gather, written, replicas, until });
+        self.waits.push(Wait { from, gather, written, replicas, until, journals });
         None
     }
 
@@ -82,10 +84,10 @@ impl<Mark> ReplicaWaits<Mark> {
     /// Has the next `release` answer a wait, however few replicas have caught up.
     pub fn cut_short(&mut self, from: LaneId, gather: u32) {
         let its = self.waits.iter_mut().filter(|wait| (wait.from, wait.gather) == (from, gather));
-        its.for_each(|wait| wait.replicas = 0);
+        its.for_each(|wait| wait.until = Some(Millis(0)));
         let its =
             self.deferred.iter_mut().filter(|(_, of, wait)| (*of, wait.gather) == (from, gather));
-        its.for_each(|(.., wait)| wait.replicas = 0);
+        its.for_each(|(.., wait)| wait.timeout_ms = Some(0));
     }
 
     /// Drops the waits of a peer that is unreachable.
@@ -93,11 +95,40 @@ impl<Mark> ReplicaWaits<Mark> {
         self.waits.retain(|wait| wait.from != from);
     }
 
+    /// The same as `release` for WAITAOF. `caught_up` says whether the primary has synced a mark, and how many replicas.
+    #[inline]
+    pub fn release_synced(
+        &mut self,
+        caught_up: impl Fn(&Mark) -> (bool, usize),
+        now: Millis,
+    ) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        self.waits.retain(|wait| {
+            let Some(needs_local) = wait.journals else { return true };
+            let counts = wait
+                .written
+                .iter()
+                .map(&caught_up)
+                .map(|(local, others)| 2 * others as u32 + u32::from(local));
+            let least = counts.reduce(least_journals).unwrap_or(0);
+            let lacks = least / 2 < wait.replicas || (needs_local && least & 1 == 0);
+            let goes_on = lacks && wait.until.is_none_or(|until| now < until);
+            if !goes_on {
+                outputs.push(answer(self.lane, wait.from, wait.gather, least));
+            }
+            goes_on
+        });
+        outputs
+    }
+
     /// Answers the waits that have enough replicas or have timed out. `caught_up` counts the replicas with a mark.
     #[inline]
     pub fn release(&mut self, caught_up: impl Fn(&Mark) -> usize, now: Millis) -> Vec<Output> {
         let mut outputs = Vec::new();
         self.waits.retain(|wait| {
+            if wait.journals.is_some() {
+                return true;
+            }
             let least = wait.written.iter().map(&caught_up).min().unwrap_or(0) as u32;
             let goes_on = least < wait.replicas && wait.until.is_none_or(|until| now < until);
             if !goes_on {
@@ -171,7 +202,13 @@ mod tests {
 
     /// Asks for two replicas of two shards.
     fn wanted(gather: u32, timeout_ms: Option<u64>) -> Await {
-        Await { gather, shards: Shard::all().take(2).collect(), replicas: 2, timeout_ms }
+        Await {
+            gather,
+            shards: Shard::all().take(2).collect(),
+            replicas: 2,
+            timeout_ms,
+            journals: None,
+        }
     }
 
     #[test]

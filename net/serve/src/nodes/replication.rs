@@ -2,8 +2,10 @@
 //! reports to the control plane. Each step has to be followed by `flush`.
 
 use ringlane_base::{LaneId, Millis, Shard};
-use ringlane_cluster_copies::stream::{Context, Stream};
+use ringlane_cluster_copies::disk::Found;
+use ringlane_cluster_copies::stream::{Context, Number, Stream};
 use ringlane_cluster_copies::{Outputs, PendingAck, Replicas};
+use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
@@ -43,11 +45,13 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Starts under a new identity. The data that the lane had under an earlier one is dropped.
+    /// Starts under a new identity. The data that the lane had under an earlier one is dropped. The first identity gets what
+    /// was found in the journal.
     pub fn start(
         &mut self,
         me: Member,
         log_bytes_max: usize,
+        found: Option<(&Found, &Published)>,
         Parts { stream, store, pacer }: Parts<'_>,
     ) {
         stream.stop(store);
@@ -56,7 +60,17 @@ impl Replication {
             Shard::all().for_each(|shard| store.set_role(shard, Role::Absent));
             pacer.stop(store);
         }
-        let mut replicas = Replicas::new(me, log_bytes_max, store);
+        let mut replicas = match found.filter(|_| stats.is_none()) {
+            Some((found, table)) => {
+                if me.lane.0 == 0 && found.is_foreign(table) {
+                    tracing::warn!(
+                        "The journal belongs to another cluster or an earlier generation, so its keys are dropped."
+                    );
+                }
+                found.begin(table, me, log_bytes_max, store)
+            }
+            None => Replicas::new(me, log_bytes_max, store),
+        };
         replicas.set_delay_ms(self.delay_ms);
         replicas.count_from(stats.unwrap_or_default());
         self.replicas = Some(replicas);
@@ -107,6 +121,12 @@ impl Replication {
     /// Ends a turn, whose changes go to the other replicas.
     pub fn turn(&mut self, parts: Parts<'_>, now: Millis) {
         self.step(parts, now, Stream::turn);
+    }
+
+    /// See `Stream::feed_replicas`.
+    pub fn feed_disk(&mut self, synced: Number, parts: Parts<'_>, now: Millis) {
+        self.step(parts, now, |stream, context| stream.feed_replicas(synced, context));
+        self.outputs.more |= self.is_due;
     }
 
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
@@ -237,7 +257,7 @@ mod tests {
         let stream = &mut Stream::new(HERE, 1, std::sync::Arc::default());
         let (mut transport, cluster_state) = (Transport::new(1), SharedClusterState::new(1));
         let mut replication = Replication::default();
-        replication.start(member(0), LOG_BYTES, Parts { stream, store, pacer });
+        replication.start(member(0), LOG_BYTES, None, Parts { stream, store, pacer });
         let topology = cluster.table.topology().expect("there is a table");
         replication.read_table(topology, Parts { stream, store, pacer }, Millis(0));
         replication.turn(Parts { stream, store, pacer }, Millis(0));
@@ -247,7 +267,7 @@ mod tests {
         );
         assert!(!replication.flush(stream, (&mut transport, &cluster.table), &cluster_state, drop));
         assert!(replication.takes_writes(near) && !replication.takes_writes(far));
-        replication.start(member(2), LOG_BYTES, Parts { stream, store, pacer });
+        replication.start(member(2), LOG_BYTES, None, Parts { stream, store, pacer });
         assert!(!replication.takes_writes(near) && store.role(near) == Role::Absent);
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
+use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_store::{Store, Supply};
@@ -151,6 +152,11 @@ impl Nodes {
         if let Some(replicas) = self.replicas_mut() {
             replicas.note(store);
         }
+    }
+
+    /// Passes the changes of the lane's replicas to the disk, which has synced its feed up to this number.
+    pub fn feed_disk(&mut self, synced: Number, parts: Parts<'_>) {
+        self.replication.feed_disk(synced, parts, self.now);
     }
 
     pub fn note_eviction(&mut self) {

@@ -27,6 +27,8 @@ pub struct Transport {
     peers: Peers,
     links: Links,
     traffic: Traffic,
+    /// Replies wait for the journal.
+    holds_replies: bool,
 }
 
 /// Counters since the start.
@@ -55,7 +57,16 @@ pub struct Tick {
 impl Transport {
     /// `lanes` is the number of lanes of this node.
     pub fn new(lanes: usize) -> Self {
-        Self { peers: Peers::new(lanes), links: Links::default(), traffic: Traffic::default() }
+        Self {
+            peers: Peers::new(lanes),
+            links: Links::default(),
+            traffic: Traffic::default(),
+            holds_replies: false,
+        }
+    }
+
+    pub fn set_holds_replies(&mut self, holds_replies: bool) {
+        self.holds_replies = holds_replies;
     }
 
     /// Takes a peer's messages from the outbox. They are written to its link, wait for the link to open, or come back
@@ -113,7 +124,13 @@ impl Transport {
             } else {
                 self.traffic.sent += forwarded(&message);
                 link.allow_corking(is_bulk(&message));
-                peer.in_flight.send(message, now, link.output(), outbox);
+                let is_held = self.holds_replies
+                    && matches!(
+                        message,
+                        LaneMessage::Answers(_) | LaneMessage::RemoteTransactionDone(_)
+                    );
+                let out = if is_held { link.held_output() } else { link.output() };
+                peer.in_flight.send(message, now, out, outbox);
             }
         }
         outputs
@@ -150,7 +167,11 @@ impl Transport {
     /// Writes a message to a peer's request link, ahead of what waits in the outbox.
     pub fn send_now(&mut self, to: LaneId, message: &PeerMessage) {
         if let Some(link) = self.link_to(to, Carries::Requests) {
-            in_flight::frame_message(message, link.output());
+            let is_probe = matches!(message, PeerMessage::Ping | PeerMessage::Pong);
+            in_flight::frame_message(
+                message,
+                if is_probe { link.urgent_output() } else { link.output() },
+            );
         }
     }
 

@@ -206,6 +206,10 @@ impl Wire<'_> for Await {
         write_list(&self.shards, out);
         self.replicas.write(out);
         self.timeout_ms.write(out);
+        // Protocol 2 ends here.
+        if let Some(needs_local) = self.journals {
+            needs_local.write(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -214,6 +218,7 @@ impl Wire<'_> for Await {
             shards: from.list(SHARD_COUNT)?,
             replicas: Wire::read(from)?,
             timeout_ms: Wire::read(from)?,
+            journals: if from.is_empty() { None } else { Some(Wire::read(from)?) },
         })
     }
 }
@@ -248,6 +253,9 @@ fn count(from: &mut Reader<'_>, max: usize) -> Result<usize, Malformed> {
     let count = u32::read(from)? as usize;
     if count > max { Err(Malformed::TooLong) } else { Ok(count) }
 }
+
+/// Set in the word count of a request whose client imports, because `RequestFlags` is full. Only under protocol 3.
+const IMPORTS: u32 = 1 << 31;
 
 /// The options that travel with a request.
 #[derive(Clone, Copy)]
@@ -303,7 +311,8 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
         mark.write(out);
     }
     request.epoch.write(out);
-    (request.arguments() as u32 + 1).write(out);
+    let imports = if request.traces.imports { IMPORTS } else { 0 };
+    ((request.arguments() as u32 + 1) | imports).write(out);
     // The other node may have other renames. Those of the client's node have been applied.
     let own_name = renames::are_installed().then(|| renames::own_name(request.spec).as_bytes());
     write_bytes(own_name.unwrap_or(request.name), out);
@@ -352,7 +361,8 @@ fn read_request(
     let mark = flags.has(RequestFlags::TRACKED).then(|| Mark::read(from)).transpose()?;
     let epoch = Wire::read(from)?;
     let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
-    for _ in 0..u32::read(from)? {
+    let word_count = u32::read(from)?;
+    for _ in 0..word_count & !IMPORTS {
         words.push(from.bytes(WORD_BYTES_MAX)?);
     }
     let return_to = return_to(id, flags);
@@ -377,6 +387,7 @@ fn read_request(
     let traces = Traces {
         used: !flags.has(RequestFlags::UNUSED),
         updated: flags.has(RequestFlags::UPDATED),
+        imports: word_count & IMPORTS != 0,
     };
     let options =
         ExecOptions { version, traces, level: flags.level()?, mark, ..ExecOptions::default() };
@@ -610,7 +621,8 @@ mod tests {
         for bits in 0..24u8 {
             let mut sent = parcel(&[&[b"GET", b"key"]]);
             let request = &mut sent.requests[0];
-            request.traces = Traces { used: bits & 1 == 0, updated: bits & 2 != 0 };
+            request.traces =
+                Traces { used: bits & 1 == 0, updated: bits & 2 != 0, imports: bits % 3 == 0 };
             request.version = if bits & 4 == 0 { Version::Resp2 } else { Version::Resp3 };
             request.level = Level::ALL[usize::from(bits / 8)];
             let expected = (request.traces, request.version, request.level);
@@ -672,7 +684,7 @@ mod tests {
         let watch = WatchId { client: 6, round: 7 };
         let word = |text: &str| Word(text.as_bytes().to_vec());
         let shards = [Shard::new(1), Shard::new(1023)].into_iter().flatten().collect();
-        let wanted = Await { gather: 8, shards, replicas: 2, timeout_ms: Some(9) };
+        let wanted = Await { gather: 8, shards, replicas: 2, timeout_ms: Some(9), journals: None };
         let returned = Returned { version: 4, is_late: true };
         let settle = Settle { version: 1, shards: Shard::new(2).into_iter().collect() };
         let keys = Words(vec![word("a")]);

@@ -324,6 +324,7 @@ impl LaneState {
             limits: self.handler_limits,
             pack_limits: *self.store.pack_limits(),
             policy: self.store.write_policy().clone(),
+            import_mode: self.store.import_mode(),
             notices: self.store.notice_mask(),
             listens: self.store.listening(),
         }

@@ -39,6 +39,7 @@ pub struct Surroundings {
     pub limits: HandlerLimits,
     pub pack_limits: PackLimits,
     pub policy: WritePolicy,
+    pub import_mode: bool,
     pub notices: NoticeClasses,
     /// The detail of changes that the listeners of the lane need.
     pub listens: Detail,
@@ -151,6 +152,7 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     let begun = clock::ticks();
     scratch.set_pack_limits(surroundings.pack_limits);
     scratch.set_write_policy(surroundings.policy);
+    scratch.set_import_mode(surroundings.import_mode);
     scratch.begin_turn(surroundings.now);
     let mut shared: Vec<Named> = Vec::new();
     for (named, entry) in entries {

@@ -209,7 +209,11 @@ impl Ordered {
         let mut entries = Vec::with_capacity(keys.len());
         for named in &keys {
             let key = store.key(named.0, &named.1);
-            let entry = if writes { store.check_out(&key) } else { store.export(&key) };
+            let entry = if writes {
+                store.check_out(&key)
+            } else {
+                store.with_hidden_keys(|store| store.export(&key))
+            };
             entries.extend(entry.map(|entry| (named.clone(), entry)));
         }
         let checked_out = if writes { keys } else { Vec::new() };

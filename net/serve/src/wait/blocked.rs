@@ -502,7 +502,8 @@ impl LaneState {
         let place = ReturnTo::Place { connection, sequence };
         match self.blocked.find(from, place) {
             Some(number) => self.unblock(number, how),
-            None if from == self.lane && self.end_wait(place) => {}
+            None if from == self.lane
+                && (self.end_wait(place) || self.disk.waits().cut_short(connection)) => {}
             // The command has been answered meanwhile, or is still parked behind a held slot.
             None if how == Unblock::Gone && self.locks.any() => {
                 if self.blocked.gone.len() < GONE_MAX {

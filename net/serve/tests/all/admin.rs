@@ -410,8 +410,8 @@ fn settings_change_on_every_lane_at_once() {
                     "*4|$2|hz|$2|20|$20|busy-reply-threshold|$1|9",
                 ),
                 (
-                    "CONFIG SET timeout 1 replicaof somebody",
-                    "-ERR CONFIG SET failed (possibly related to argument 'replicaof') - can't set immutable config",
+                    "CONFIG SET timeout 1 dbfilename other.rdb",
+                    "-ERR CONFIG SET failed (possibly related to argument 'dbfilename') - can't set immutable config",
                 ),
                 ("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 1000", "+OK"),
             ],

@@ -50,7 +50,7 @@ fn info_shows_every_row_in_its_place() {
             };
             fields.retain(|field| !field.is_empty() && !field.ends_with("_human"));
             // A standalone server has no cluster metrics; `nodes.rs` tests those.
-            let rows = section.metrics.iter().filter(|metric| !metric.is_of_cluster());
+            let rows = section.metrics.iter().filter(|metric| !metric.is_conditional());
             let rows: Vec<&str> = rows.map(|metric| metric.name).collect();
             if section.each == Each::Duration {
                 assert!(fields.iter().all(|field| field.starts_with(rows[0])), "{fields:?}");

@@ -80,6 +80,7 @@ impl Cluster {
             version,
             me,
             table,
+            cluster_id: Vec::new(),
             old_nodes: Vec::new(),
         }));
     }
@@ -294,7 +295,8 @@ fn info_shows_what_a_cluster_has() {
         let text = body(&client.say(&format!("INFO {name}")));
         let fields = text.lines().filter_map(|line| line.split(':').next()).skip(1);
         let fields: Vec<&str> = fields.map(|field| field.trim_end_matches('0')).collect();
-        let rows: Vec<&str> = section.metrics.iter().map(|metric| metric.name).collect();
+        let rows: Vec<&str> =
+            section.metrics.iter().filter(|it| !it.is_of_import()).map(|it| it.name).collect();
         assert_eq!(fields, rows);
     }
     assert!(client.say("INFO all").contains("\r\nlane1:table_version=1,"));
@@ -312,7 +314,7 @@ fn cluster_management_commands_point_to_the_command_line() {
         "CLUSTER MEET 127.0.0.1 7000",
         "CLUSTER REPLICATE a",
         "cluster setslot 1 node a",
-        "REPLICAOF cache2 6379",
+        "REPLICAOF NO ONE",
     ] {
         let reply = client.say(command);
         let name: Vec<&str> = command.split(' ').collect();

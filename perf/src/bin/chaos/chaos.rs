@@ -29,6 +29,9 @@ pub struct Options {
     /// Seed for the order, targets and duration of the faults [default: a new one each time]
     #[arg(long)]
     seed: Option<u64>,
+    /// Give each node a journal with appendfsync always, and also kill all nodes at once
+    #[arg(long)]
+    journal: bool,
 }
 
 const NODES_MAX: usize = 9;
@@ -63,13 +66,16 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
     });
     println!("seed {seed}, {} nodes", options.nodes);
     // Only the keys that fill the nodes expire, so no acknowledged write may be evicted or refused.
-    let settings =
+    let mut settings =
         vec![("maxmemory", MAXMEMORY.to_string()), ("maxmemory-policy", "volatile-lru".to_owned())];
+    if options.journal {
+        settings.extend([("appendonly", "yes".to_owned()), ("appendfsync", "always".to_owned())]);
+    }
     let setup = Setup { founders: options.nodes, guests: GUESTS, settings, ..setup };
     let mut random = Random::new(seed);
     let mut cluster = Cluster::new(setup, network.ok(), &mut random)?;
     let mut findings = Findings::default();
-    let result = rounds(&mut cluster, random, options.minutes.unwrap_or(0.0), &mut findings);
+    let result = rounds(&mut cluster, random, options, &mut findings);
     println!("\n{}", findings.describe());
     let Err(error) = result else { return Ok(()) };
     if signals::stopping() {
@@ -86,13 +92,14 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
 fn rounds(
     cluster: &mut Cluster,
     random: Random,
-    minutes: f64,
+    options: &Options,
     findings: &mut Findings,
 ) -> Result<()> {
-    let until = Instant::now() + Duration::from_secs_f64(minutes * 60.0);
+    let until = Instant::now() + Duration::from_secs_f64(options.minutes.unwrap_or(0.0) * 60.0);
     let mut injector = FaultInjector::begin(cluster, random, AWAY_MS)?;
     loop {
         let mut faults = Fault::all(injector.cluster.has_network());
+        faults.extend(options.journal.then_some(Fault::KillAll));
         shuffle(&mut faults, &mut injector.random);
         findings.round(&mut injector, CLIENTS, &faults)?;
         let peak = injector.cluster.resident_peak()?;

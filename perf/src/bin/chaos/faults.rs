@@ -23,6 +23,8 @@ const LOOK: Duration = Duration::from_millis(100);
 pub enum Fault {
     /// `kill -9`, then a restart with or without the node's cluster state.
     Kill { leader: bool, wiped: bool },
+    /// `kill -9` of all nodes at once, and a restart from their journals.
+    KillAll,
     /// SIGSTOP, SIGCONT.
     Pause,
     /// SIGTERM, and a new start.
@@ -40,7 +42,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// One of each kind. Each run goes through all of them.
+    /// One of each kind that needs no journal. Each run goes through all of them.
     pub fn all(with_cuts: bool) -> Vec<Self> {
         let mut all = vec![
             Self::Kill { leader: true, wiped: false },
@@ -64,7 +66,12 @@ impl Fault {
     /// A process loses its data when it exits, so all replicas must be back in sync before the next one may exit.
     fn takes_memory(self) -> bool {
         match self {
-            Self::Kill { .. } | Self::Restart | Self::Guest | Self::ScaleDown | Self::Fill => true,
+            Self::Kill { .. }
+            | Self::KillAll
+            | Self::Restart
+            | Self::Guest
+            | Self::ScaleDown
+            | Self::Fill => true,
             Self::Pause | Self::Throttle | Self::Cut { .. } => false,
         }
     }
@@ -74,6 +81,7 @@ impl Fault {
             Self::Kill { wiped: false, leader: false } => "kill -9",
             Self::Kill { wiped: false, leader: true } => "kill -9 of the Raft leader",
             Self::Kill { wiped: true, .. } => "kill -9, directory lost",
+            Self::KillAll => "kill -9 of all nodes",
             Self::Pause => "paused",
             Self::Restart => "SIGTERM and start",
             Self::Guest => "joins or leaves",
@@ -162,6 +170,7 @@ impl<'a> FaultInjector<'a> {
         let began_at = self.clock.now();
         let victims = match fault {
             Fault::Kill { leader, wiped } => self.kill(leader, wiped)?,
+            Fault::KillAll => self.kill_all()?,
             Fault::Pause => {
                 let node = self.any();
                 self.cluster.pause(node)?;
@@ -201,6 +210,18 @@ impl<'a> FaultInjector<'a> {
             self.remove(&status, node)?;
         }
         Ok(vec![node])
+    }
+
+    /// It names no victims, so that the reported wait is the whole outage.
+    fn kill_all(&mut self) -> Result<Vec<usize>> {
+        let running = self.cluster.running();
+        // Pausing them first keeps the last nodes from reacting to the end of the first.
+        running.iter().try_for_each(|node| self.cluster.pause(*node))?;
+        running.iter().try_for_each(|node| self.cluster.kill(*node))?;
+        self.stay_away("all nodes are killed")?;
+        running.iter().try_for_each(|node| self.cluster.start(*node))?;
+        self.wait_until_whole()?;
+        Ok(Vec::new())
     }
 
     /// Removes the member that had this node's address, because it will not return.

@@ -310,7 +310,7 @@ impl Worker {
 
 /// Whether a command that failed with this error code may still have taken effect.
 fn may_have_run(kind: &str) -> bool {
-    !["NOREPLICAS", "CLUSTERDOWN"].contains(&kind)
+    !["NOREPLICAS", "CLUSTERDOWN", "LOADING"].contains(&kind)
 }
 
 pub fn authenticated(address: SocketAddr) -> Result<Client> {

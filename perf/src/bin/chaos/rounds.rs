@@ -117,7 +117,7 @@ impl Findings {
         for level in Level::ALL {
             let lost = history.lost(level, &held);
             *self.lost.entry(level).or_default() += lost.len();
-            // No two nodes were gone at once.
+            // No two nodes have lost their data at once.
             if level != Level::Async && !lost.is_empty() {
                 let lines = lost.iter().map(|write| format!("{}\n{}", write.key, line(write)));
                 let shown: Vec<String> = lines.take(LOST_SHOWN).collect();

@@ -2,6 +2,7 @@
 
 mod caching;
 mod groups;
+mod persistence;
 mod ratios;
 mod replicated;
 mod rows;
@@ -62,8 +63,16 @@ struct Options {
         "scenario", "commands", "starts", "replicated", "before", "keys", "seconds", "reads", "distribution",
     ])]
     caching: bool,
+    /// Measure saving, loading, the journal and REPLICAOF, as perf/persistence does [default: 1 round, 10000000 keys]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "operations", "reads", "distribution",
+    ])]
+    persistence: bool,
+    /// Only these measurements of --persistence
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "persistence")]
+    measure: Vec<persistence::Measurement>,
     /// Rounds for each start of the servers
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, default_value_if("persistence", "true", "1"))]
     rounds: usize,
     /// Start the servers this many times, alternating their order, because results differ between starts of one program
     #[arg(long, default_value_t = 1)]
@@ -75,7 +84,7 @@ struct Options {
     #[arg(long)]
     operations: Option<u64>,
     /// Number of distinct keys
-    #[arg(long, default_value_t = 2_000_000)]
+    #[arg(long, default_value_t = 2_000_000, default_value_if("persistence", "true", "10000000"))]
     keys: u64,
     #[command(flatten)]
     traffic: Traffic,
@@ -211,6 +220,9 @@ fn run() -> Result<()> {
 
     if options.caching {
         return caching::run(&options, &server_cores, &load_cores);
+    }
+    if options.persistence {
+        return persistence::run(&options, &server_cores, &load_cores);
     }
     if options.replicated {
         return replicated::run(&options, &server_cores, &load_cores);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ringlane_base::Millis;
+use ringlane_cluster_core::durable::Inventory;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::{Lanes, Link, Published, Report};
 use ringlane_cluster_core::replication::GroupId;
@@ -97,6 +98,7 @@ impl Double {
             let step = report.and_then(|report| match report {
                 Report::Ask(change) => Some(change.step),
                 Report::Told { .. }
+                | Report::Inventory { .. }
                 | Report::Connect { .. }
                 | Report::Relay { .. }
                 | Report::SetClasses { .. } => None,
@@ -166,6 +168,17 @@ impl Double {
     }
 }
 
+/// The reports of lanes that have found nothing.
+fn inventories(Published { table, me, .. }: &Published) -> impl Iterator<Item = Report> {
+    let orphaned = table.rows().filter(|(_, row)| table.is_orphaned(row));
+    let answered = orphaned.map(|(shard, row)| (shard, row.version)).collect();
+    let inventory = Box::new(Inventory { answered, ..Inventory::default() });
+    (0..table.node(me.node).map_or(0, |facts| facts.lanes)).map(move |lane| {
+        let member = Member { node: me.node, start: me.start, lane: ringlane_base::LaneId(lane) };
+        Report::Inventory { member, inventory: inventory.clone() }
+    })
+}
+
 fn is_mine(me: Identity, member: Member) -> bool {
     (member.node, member.start) == (me.node, me.start)
 }
@@ -210,6 +223,7 @@ impl Lanes for Double {
             drop(state);
             let rows = published.table.rows();
             reports.extend(rows.filter_map(|(shard, row)| self.report(shard, row, &published)));
+            reports.extend(inventories(&published));
         }
         reports
     }

@@ -272,6 +272,7 @@ impl World {
                 Report::Told { shard, member, epoch, last } => {
                     self.told.entry(shard).or_default().insert((epoch, member), last);
                 }
+                Report::Inventory { .. } => {}
                 Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
                     panic!("links and classes are the lane's")
                 }

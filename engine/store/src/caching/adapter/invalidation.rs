@@ -148,7 +148,7 @@ impl Store {
 
     /// Has upkeep remove all invalidated entries, however few they are. Returns whether there may be any.
     pub fn begin_sweep(&mut self) -> bool {
-        if self.caching.tags.has_dead() && !self.caching.is_sweeping() {
+        if self.caching.tags.has_dead() && !self.caching.is_sweeping() && !self.loading.is_on() {
             let shards: Vec<Shard> = self
                 .caching
                 .tags

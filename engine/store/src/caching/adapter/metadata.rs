@@ -76,7 +76,7 @@ impl Store {
         self.find_live(key).map(|found| self.metadata_of(self.entry(found)))
     }
 
-    fn metadata_of(&self, entry: Entry<'_>) -> Metadata {
+    pub(crate) fn metadata_of(&self, entry: Entry<'_>) -> Metadata {
         let mut tags = Vec::new();
         for record in entry.extras().records() {
             tags.extend(self.caching.tags.name(record));

@@ -1,41 +1,39 @@
 //! This module holds the methods of `Store` that run a full sync, and the scan that writes its parts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_base::wire::Wire;
-use ringlane_base::{Database, SLOTS_PER_SHARD, Shard, Slot};
+use ringlane_base::{Shard, Slot};
 
-use super::{Copied, FullSync, Long, NAME_BYTES, PART_GROWTH, SyncId, Walk};
+use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
 use crate::caching::rule::{Rule, holds};
+use crate::eviction::FRESH;
 use crate::replication::effect::{PART_BYTES, write_entry, write_part};
 use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
 use crate::table::entry::Entry;
-use crate::table::slot_table::Position;
 use crate::types::Changes;
-use crate::types::rebuild::Progress;
-use crate::{Effect, Listener, Name, Removal, Role, Store, TypeName, Value};
+use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
 
 impl Store {
-    /// Starts a full sync of a shard to a replica that has none of its keys. Until the sync ends, the store must be the
-    /// shard's primary or the shard must not change. `Listener::Replicas` must be listening.
+    /// Starts a full sync of a shard, in any role, to a replica that has none of its keys. The replica must also get every
+    /// effect that the store records or replays, and must learn when the shard is emptied. If commands change the shard,
+    /// `Listener::Replicas` must be listening.
     pub fn begin_sync(&mut self, shard: Shard) -> SyncId {
-        debug_assert_ne!(self.role(shard), Role::Absent);
-        let first = shard.index() * SLOTS_PER_SHARD - usize::from(self.first_slot);
-        let walk = |slot| Walk { slot, position: Position::default(), generation: 0 };
         let syncs = self.log.syncs();
         syncs.last += 1;
         let id = SyncId(syncs.last);
-        let walks = (first..first + SLOTS_PER_SHARD).map(walk).collect();
-        syncs.syncs.push(FullSync {
+        let mut sync = FullSync {
             id,
             shard,
-            walks,
+            walks: VecDeque::new(),
             keys: BTreeSet::new(),
             names_bytes: 0,
             long: None,
-            lost: false,
+            delaying_bytes: 0,
             has_clock: false,
-        });
+        };
+        sync.scan_anew();
+        syncs.syncs.push(sync);
         id
     }
 
@@ -49,7 +47,7 @@ impl Store {
         let mut group = begin_group(self.now.steady);
         let syncs = &mut self.log.syncs().syncs;
         let Some(at) = syncs.iter().position(|sync| sync.id == id) else {
-            return (Copied::All, group);
+            return (Copied::Lost, group);
         };
         let mut sync = syncs.swap_remove(at);
         if !std::mem::replace(&mut sync.has_clock, true)
@@ -59,7 +57,8 @@ impl Store {
         {
             Effect::Clock { shard: sync.shard, stamp: self.clock() }.write(&mut group);
         }
-        let bytes_max = group.len() + bytes;
+        sync.walks.retain(|walk| self.slot_range().contains(&walk.slot.index()));
+        let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
         let how_far = match sync.go_on(self, bytes_max, &mut group) {
             Copied::Waits if group.len() > GROUP_HEAD_BYTES => Copied::Some,
             how_far => how_far,
@@ -76,29 +75,26 @@ impl Store {
 
 impl FullSync {
     fn go_on(&mut self, store: &Store, bytes_max: usize, group: &mut Vec<u8>) -> Copied {
-        let is_free = |key: &[u8]| !store.is_pinned(store.slot_index(Slot::of(key)));
+        let is_free = |slot| !store.is_pinned(store.slot_index(slot));
         let mut changes = Changes::default();
         while group.len() < bytes_max {
-            if self.lost {
-                return Copied::Lost;
-            }
-            if self.long.is_none()
-                && let Some(key) = self.keys.iter().find(|key| is_free(&key.1)).cloned()
-            {
-                self.keys.remove(&key);
-                self.names_bytes -= key.1.len() + NAME_BYTES;
-                self.long = Some(Long::new(key));
-            }
-            if let Some(long) = self.long.as_mut().filter(|long| is_free(&long.key)) {
-                if long.go_on(store, &mut changes, group) {
-                    self.long = None;
-                }
-            } else if let Some(at) = self.walks.iter().position(|walk| !store.is_pinned(walk.slot))
+            // The scan comes first, because renames add no keys once it has ended.
+            if !self.is_crowded()
+                && let Some(at) = self.walks.iter().position(|it| is_free(it.slot))
             {
                 self.walks.swap(0, at);
                 if !self.walk(store, bytes_max, &mut changes, group) {
                     self.walks.pop_front();
                 }
+            } else if let Some(long) = self.long.as_mut().filter(|it| is_free(Slot::of(&it.key))) {
+                if long.go_on(store, &mut changes, group) {
+                    self.long = None;
+                }
+            } else if self.long.is_none()
+                && let Some(key) = self.keys.iter().find(|it| is_free(Slot::of(&it.1))).cloned()
+            {
+                self.remove_key(&key);
+                self.long = Some(Long::new(key));
             } else if self.long.is_none() && self.keys.is_empty() && self.walks.is_empty() {
                 return Copied::All;
             } else {
@@ -118,7 +114,7 @@ impl FullSync {
         group: &mut Vec<u8>,
     ) -> bool {
         let walk = self.walks.front_mut().expect("the caller has chosen it");
-        let table = &store.slots[walk.slot];
+        let table = &store.slots[store.slot_index(walk.slot)];
         let Some(piece) = table.at(walk.position) else { return false };
         let segment = table.segment(piece);
         if walk.position.bucket == 0 || walk.generation != segment.generation {
@@ -127,15 +123,22 @@ impl FullSync {
             segment.prefetch_all(&store.slab);
         }
         let buckets = segment.table.num_buckets();
-        let mut long = Vec::new();
-        while (walk.position.bucket as usize) < buckets && group.len() < bytes_max {
+        let (mut long, mut names_bytes) = (Vec::new(), self.names_bytes);
+        while (walk.position.bucket as usize) < buckets
+            && group.len() < bytes_max
+            && names_bytes < NAMES_BYTES_CROWDED
+        {
             if let Some(handle) = segment.table.get_bucket(walk.position.bucket as usize) {
                 let entry = Entry::of(&store.slab, handle);
                 let database = store.databases.logical(entry.header().physical());
                 match database.map(|database| Name { database, bytes: entry.key() }) {
                     Some(key) if write_if_invalidated(store, key, entry, group) => {}
-                    Some(key) if entry.charged() > PART_BYTES => long.push(key),
+                    Some(key) if entry.charged() > PART_BYTES => {
+                        names_bytes += key.bytes.len() + NAME_BYTES;
+                        long.push(key);
+                    }
                     Some(key) => {
+                        write_usage(store, entry, group);
                         write_entry(key, entry, changes, group);
                         write_metadata(store, key, entry, group);
                     }
@@ -158,41 +161,28 @@ impl FullSync {
 }
 
 impl Long {
-    fn new((database, key): (Database, Box<[u8]>)) -> Self {
-        let progress = Progress::default();
-        Self { database, key, progress, begun: None, changed: false, part_bytes: PART_BYTES }
-    }
-
     /// Writes the next part; whether it was the last.
     fn go_on(&mut self, store: &Store, changes: &mut Changes, group: &mut Vec<u8>) -> bool {
         let Some(found) = store.find(&store.key(self.database, &self.key)) else { return true };
         let entry = store.entry(found);
         let type_name = entry.header().type_name();
-        if self.begun.is_some_and(|begun| begun != type_name) {
-            // The key was replaced by another type, and the replica has received that effect.
+        if self.is_replaced || *self.begun.get_or_insert(type_name) != type_name {
+            // The replica has received the new value in an effect.
             return true;
-        }
-        self.begun = Some(type_name);
-        let in_order = match type_name {
-            TypeName::String | TypeName::List | TypeName::Stream => true,
-            TypeName::Set | TypeName::SortedSet | TypeName::Hash => false,
-        };
-        if std::mem::take(&mut self.changed) && in_order && !self.progress.is_beginning() {
-            self.progress = Progress::default();
-            self.part_bytes = self.part_bytes.saturating_mul(PART_GROWTH);
         }
         let key = Name { database: self.database, bytes: &self.key };
         if write_if_invalidated(store, key, entry, group) {
             return true;
         }
-        let (is_first, expiry) = (self.progress.is_beginning(), entry.expiry());
+        write_usage(store, entry, group);
+        let (is_first, expiry) = (self.copy.is_beginning(), entry.expiry());
         let is_last = match entry.value() {
             Value::Text(_) | Value::Integer(_) => {
                 write_entry(key, entry, changes, group);
                 true
             }
             Value::Blob(blob) => {
-                let (bytes, offset) = self.progress.next_bytes(blob, self.part_bytes);
+                let (bytes, offset) = self.copy.next_bytes(blob);
                 if is_first {
                     Effect::Text { key, text: bytes, expiry }.write(group);
                 } else {
@@ -201,8 +191,8 @@ impl Long {
                 offset + bytes.len() == blob.len()
             }
             Value::Collection(view) => {
-                let (progress, bytes_max) = (&mut self.progress, self.part_bytes);
-                let is_last = write_part(key, view, expiry, progress, bytes_max, changes, group);
+                let is_last = self.copy.next_changes(view, changes);
+                write_part(key, entry, is_first, changes, group);
                 if is_last && !is_first && expiry.is_some() {
                     // If every element that the replica had was removed meanwhile, it lost the key and its expiry.
                     Effect::Expire { key, expiry }.write(group);
@@ -229,6 +219,17 @@ fn write_if_invalidated(
         Effect::Remove { key, cause: Removal::Invalidated }.write(group);
     }
     is_invalidated
+}
+
+/// Writes the entry's eviction bits, unless they are those of a new key under both this policy and the default one.
+fn write_usage(store: &Store, entry: Entry<'_>, group: &mut Vec<u8>) {
+    use Policy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
+    let bits = entry.header().clock();
+    let is_default = bits == FRESH
+        && !matches!(store.limits.policy, AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu);
+    if !is_default && !store.is_legacy() {
+        Effect::Usage { bits }.write(group);
+    }
 }
 
 fn write_metadata(store: &Store, key: Name<'_>, entry: Entry<'_>, group: &mut Vec<u8>) {

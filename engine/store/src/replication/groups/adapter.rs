@@ -76,8 +76,8 @@ impl Store {
                     }
                     groups.add(shard, written, now);
                 }
-                Effect::Absent { .. } | Effect::Queue { .. } => {
-                    unreachable!("only scratch stores record these")
+                Effect::Absent { .. } | Effect::Queue { .. } | Effect::Usage { .. } => {
+                    unreachable!("only scratch stores and full syncs produce these")
                 }
                 // There is one database, which can be exchanged with itself alone.
                 Effect::Swap { .. } => {}

@@ -155,6 +155,7 @@ impl Store {
 
     /// Removes all keys of a store that is replicated as a whole. No effect is recorded.
     pub fn empty_whole(&mut self) {
+        self.log.syncs().observe_emptied(None);
         self.replaying(|store| store.flush(None));
     }
 
@@ -243,6 +244,7 @@ impl Store {
         if taken.is_empty() {
             return;
         }
+        self.log.syncs().observe_emptied(Some(shard));
         self.leave_no_page();
         self.upkeep.bury(taken);
         let account = &mut self.shards.accounts[index];

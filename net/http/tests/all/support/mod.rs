@@ -19,7 +19,7 @@ pub struct Running {
     resp: SocketAddr,
     http: Option<Http>,
     stopper: Stopper,
-    thread: Option<std::thread::JoinHandle<()>>,
+    thread: Option<std::thread::JoinHandle<Option<String>>>,
 }
 
 impl Running {

@@ -12,6 +12,7 @@ use crate::io::reply::RespReply;
 use crate::lane::state::LaneState;
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
+use crate::rule::{Rule, holds};
 
 enum Status {
     More,
@@ -33,6 +34,7 @@ pub fn step(state: &mut LaneState) -> bool {
     let wait_ms_max = state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max());
     match status {
         Status::Done => answer(state, job, true),
+        Status::Moved if !holds(Rule::RestartInvalidation) => answer(state, job, true),
         Status::Moved if state.is_spread && job.parcel.requests[0].epoch != Epoch(0) => {
             state.turn_away(job.from, Work::Request(job.parcel));
         }
@@ -101,7 +103,8 @@ fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
     let Some(replicas) = state
         .nodes
         .as_mut()
-        .filter(|_| level != Level::Async)
+        .filter(|_| level != Level::Async && holds(Rule::InvalidationAwaitsReplicas))
+        .filter(|_| holds(Rule::AwaitEveryShard) || job.has_found_keys())
         .and_then(|nodes| nodes.replicas_mut())
     else {
         return Status::Done;

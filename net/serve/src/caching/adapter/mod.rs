@@ -44,7 +44,10 @@ fn work(state: &mut LaneState) {
             true
         })
     });
-    repeat(state, origins::send_writes);
+    repeat(state, |state| {
+        let has_freed = state.caching.deliveries.free_one();
+        origins::send_writes(state) || has_freed
+    });
     state.shared.lines[state.lane.index()]
         .undelivered
         .store(state.caching.deliveries.count(), Ordering::Relaxed);

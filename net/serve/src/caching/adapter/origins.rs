@@ -19,6 +19,7 @@ use crate::lane::state::LaneState;
 use crate::message::origins::{OriginAction, OriginAnswer, OriginJob};
 use crate::message::parcel::Parcel;
 use crate::message::shared::Running;
+use crate::rule::{Rule, holds};
 
 /// A write whose slot is locked or paused is looked at again after this time.
 const POSTPONED_MS: u64 = 20;
@@ -130,7 +131,9 @@ pub fn send_writes(state: &mut LaneState) -> bool {
         else {
             continue;
         };
-        if let Err(then) = send_write(state, &state.store.key(Database(0), &bytes)) {
+        let key = state.store.key(Database(0), &bytes);
+        let has_value = holds(Rule::ValueInOutbox) || state.store.exists(&key);
+        if let Err(then) = if has_value { send_write(state, &key) } else { Err(Then::Forget) } {
             state.caching.deliveries.end_call(&bytes, then);
         }
         has_sent = true;

@@ -9,7 +9,7 @@
 //! | `each tick` | with the next tick of the clock; with the next turn, if a slice leaves more to do |
 //! | `between turns` | when requests have had their turn, for as long as it is due |
 
-use ringlane_cluster_copies::TURN_MS_MAX;
+use ringlane_cluster_copies::{SLICE_BYTES, TURN_MS_MAX};
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
 use ringlane_store::NOTICES_MAX;
 
@@ -18,6 +18,7 @@ use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UN
 use crate::admin::client::CONNECTIONS_A_SLICE;
 use crate::admin::mrc::REFERENCES_A_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
+use crate::disk::adapter as disk;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::memory::budget::EVICTION_UNITS;
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
@@ -100,6 +101,7 @@ fn never(_: &Lane) -> bool {
 
 activities! {
     each turn {
+        "disk_orders" within 1 "check", due never, slice |lane| disk::begin_turn(&mut lane.state);
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
@@ -128,6 +130,9 @@ activities! {
         "copies" within TURN_MS_MAX "milliseconds",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.replication_is_due()),
             slice |lane| lane.state.flush_replication();
+        "disk" within 1 "task",
+            due |lane| disk::is_due(&lane.state),
+            slice |lane| if lane.state.disk.is_active() { disk::pass_changes(&mut lane.state) };
         // Before other lanes learn what this turn did: they look at whether this lane is full.
         "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::look_at_memory;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
@@ -137,6 +142,9 @@ activities! {
         "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays;
         "replies" within LISTENERS_A_TURN_MAX "subscribed connections",
             due Lane::has_replies, slice Lane::send_replies;
+        "disk_waits" within 1 "check per waiting connection",
+            due never,
+            slice |lane| if lane.state.disk.is_active() { lane.end_disk_turn() };
         "connections" within CLOSED_A_TURN "closing connections",
             due Lane::has_changing_connections, slice Lane::close_connections;
     }
@@ -149,6 +157,7 @@ activities! {
             caching::tick(&mut lane.state);
             false
         };
+        "disk" within 1 "check", slice |lane| { disk::tick(&mut lane.state); false };
         "pause" within 1 "check", slice |lane| { lane.state.refresh_pause(); false };
         // A command of another lane may have left a place in the helpers' queue.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };
@@ -165,6 +174,9 @@ activities! {
     between turns {
         // Expiry, eviction ahead of need, flushes.
         "store" within UPKEEP_UNITS "entries", due |lane| lane.store_is_due, slice Lane::work_on_store;
+        "disk_copy" within SLICE_BYTES "bytes",
+            due |lane| lane.state.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
+            slice |lane| disk::copy_slice(&mut lane.state);
         "unpaused" within SLICE_US "microseconds",
             due |lane| !lane.state.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
         "tracking" within KEYS_A_SLICE "keys",

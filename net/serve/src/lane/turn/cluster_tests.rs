@@ -1,6 +1,7 @@
 //! These tests run the lanes of several nodes on one thread. The test builds the shard table and can cut links. There
 //! is no control plane, and no port is open.
 
+mod caching;
 mod each_command;
 mod everywhere;
 mod links;

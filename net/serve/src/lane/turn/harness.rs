@@ -187,6 +187,7 @@ impl Nodes {
             version,
             me: identity(node),
             table,
+            cluster_id: Vec::new(),
             old_nodes: Vec::new(),
         }));
     }
@@ -212,6 +213,7 @@ impl Nodes {
         let asked = reports.filter_map(|report| match report {
             Report::Ask(change) => Some(change),
             Report::Told { .. }
+            | Report::Inventory { .. }
             | Report::Connect { .. }
             | Report::Relay { .. }
             | Report::SetClasses { .. } => None,

@@ -2,6 +2,7 @@
 //! socket, so it can be forwarded, blocked or offloaded like any other. Its reply goes to the thread, and the client is
 //! then closed.
 
+use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
 use ringlane_command::CommandError;
@@ -35,7 +36,11 @@ impl Lane {
                 Message::Outcome(done) => self.state.finish_order(*done),
                 Message::Written(written) => self.state.on_disk_job_done(*written),
                 // No new client is served any more.
-                Message::Run(_) | Message::Serve(..) | Message::Relayed(..) if self.draining => {}
+                Message::Run(_)
+                | Message::Serve(..)
+                | Message::Import(_)
+                | Message::Relayed(..)
+                    if self.draining => {}
                 Message::Relayed(socket, session) => self.adopt_relayed(socket, &session),
                 Message::RelayOpened(to, socket) => {
                     self.dials.on_answer(to, socket, clock::since_boot());
@@ -48,21 +53,31 @@ impl Lane {
                     let _ = asked.answer.try_send(LaneReport::of(&self.state, asked.histograms));
                 }
                 Message::Run(call) => self.state.begin_call(*call),
-                Message::Serve(socket, speaks_for) => {
-                    self.state.stats.connections_received += 1;
-                    // The peer may have gone again already.
-                    let Ok(ends) = listeners::take_over(&socket) else { continue };
-                    let session = self.state.open_session(PortKind::Main, ends, &socket);
-                    let Some(mut session) = session else { continue };
+                Message::Serve(socket, speaks_for) => self.serve_socket(socket, |session| {
                     session.traces.updated = speaks_for.is_some();
                     session.speaks_for = speaks_for;
-                    let line = &self.state.shared.lines[self.state.lane.index()];
-                    line.main_connections.fetch_add(1, Ordering::Relaxed);
-                    self.adopt(socket, session);
-                }
+                }),
+                Message::Import(socket) => self.serve_socket(socket, |session| {
+                    (session.authenticated, session.is_own_import) = (true, true);
+                    (session.traces.imports, session.no_evict) = (true, true);
+                }),
             }
         }
         true
+    }
+
+    /// Serves a thread's socket as a client of the main port.
+    fn serve_socket(&mut self, socket: OwnedFd, prepare: impl FnOnce(&mut Session)) {
+        self.state.stats.connections_received += 1;
+        // The peer may have gone again already.
+        let Ok(ends) = listeners::take_over(&socket) else { return };
+        let Some(mut session) = self.state.open_session(PortKind::Main, ends, &socket) else {
+            return;
+        };
+        prepare(&mut session);
+        let line = &self.state.shared.lines[self.state.lane.index()];
+        line.main_connections.fetch_add(1, Ordering::Relaxed);
+        self.adopt(socket, session);
     }
 }
 

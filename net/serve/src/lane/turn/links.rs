@@ -81,11 +81,14 @@ impl Lane {
     /// Whether a link has frames that can be read now.
     pub(super) fn has_frames(&self) -> bool {
         let Some(nodes) = &self.state.nodes else { return false };
-        nodes.all_links().has_frames(self.state.pacer.must_wait())
+        !self.state.disk.is_overfull() && nodes.all_links().has_frames(self.state.pacer.must_wait())
     }
 
     /// Reads the frames that have arrived completely.
     pub(super) fn read_links(&mut self) {
+        if self.state.disk.is_overfull() {
+            return;
+        }
         // A parcel that was cut is finished now, because the peer's next frame may be a long way off.
         let cut = self.state.cut_parcels.iter().map(|(from, ..)| *from);
         let cut: Vec<LaneId> = cut.filter(|from| from.index() >= self.peers.len()).collect();
@@ -156,6 +159,9 @@ impl Lane {
             return;
         }
         self.state.flush_to_peers();
+        if self.state.disk.is_active() {
+            self.hold_link_output();
+        }
         let has_requests = self.has_requests();
         let Some(nodes) = &mut self.state.nodes else { return };
         if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {

@@ -27,10 +27,10 @@ const SEEDS: u64 = 1000;
 const PARTS: u64 = 4;
 
 /// While it lives, the clocks, thresholds and random numbers of this thread follow a seed.
-struct Seeded;
+pub(super) struct Seeded;
 
 impl Seeded {
-    fn new(seed: u64, left_out: Option<Rule>) -> Self {
+    pub(super) fn new(seed: u64, left_out: Option<Rule>) -> Self {
         let mut random = fastrand::Rng::with_seed(!seed);
         fastrand::seed(random.u64(..));
         clock::simulated::from_seed(Some(random.u64(..)));

@@ -62,10 +62,10 @@ impl Lane {
 
     /// Sends the output that a connection has just loaded, unless the replicas have to confirm it first.
     #[inline]
-    pub(super) fn launch_when_confirmed(&mut self, id: ConnectionId) {
-        if let Some(nodes) = &mut self.state.nodes
+    pub(super) fn launch_when_confirmed(&mut self, id: ConnectionId, required_acks: Option<bool>) {
+        if let Some(by_majority) = required_acks
+            && let Some(nodes) = &mut self.state.nodes
             && let Some(connection) = self.state.connections.get(id)
-            && let Some(by_majority) = connection.replies.take_required_acks()
         {
             connection.pending_send.send_state = SendState::Unconfirmed;
             return nodes.unconfirmed_output().add(id, by_majority);

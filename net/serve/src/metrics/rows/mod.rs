@@ -5,6 +5,7 @@ mod caching;
 mod http;
 mod lanes;
 mod nodes;
+mod persistence;
 mod process;
 mod scraped;
 mod traffic;
@@ -16,7 +17,7 @@ pub static SECTIONS: &[Section] = &[
     section("server", "Server", Shown::Default, Each::Server, process::SERVER),
     section("clients", "Clients", Shown::Default, Each::Server, traffic::CLIENTS),
     section("memory", "Memory", Shown::Default, Each::Server, process::MEMORY),
-    section("persistence", "Persistence", Shown::Default, Each::Server, process::PERSISTENCE),
+    section("persistence", "Persistence", Shown::Default, Each::Server, persistence::PERSISTENCE),
     section("stats", "Stats", Shown::Default, Each::Server, traffic::STATS),
     section("replication", "Replication", Shown::Default, Each::Server, process::REPLICATION),
     section("http", "HTTP", Shown::All, Each::Server, http::HTTP),

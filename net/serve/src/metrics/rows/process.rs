@@ -1,4 +1,4 @@
-//! These rows describe the process: the INFO sections `server`, `memory`, `persistence`, `replication`, `cpu` and
+//! These rows describe the process: the INFO sections `server`, `memory`, `replication`, `cpu` and
 //! `cluster`.
 
 use ringlane_command::REDIS_VERSION;
@@ -6,10 +6,11 @@ use ringlane_command::REDIS_VERSION;
 use crate::io::clock;
 use crate::memory::account::ratio;
 use crate::message::directory::ReplicaNode;
+use crate::message::disk::ImportLink;
 use crate::metrics::process::{self, CpuTime};
 use crate::metrics::readiness;
-use crate::metrics::report::{self, Changes};
-use crate::metrics::table::Source::{Always, Cluster, Process, ReplicaNodes, Sum};
+use crate::metrics::report::Changes;
+use crate::metrics::table::Source::{Always, Cluster, Import, Process, ReplicaNodes, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
 use crate::metrics::value::Value;
 
@@ -196,7 +197,7 @@ pub const MEMORY: &[Metric] = metrics! {
         => "redis_mem_clients_normal";
     "mem_cluster_links" Gauge Bytes Always("0"), "Always 0: nodes do not use the cluster bus of Redis."
         => "redis_mem_cluster_links_bytes";
-    "mem_aof_buffer" Gauge Bytes Always("0"), "Always 0: nothing is persisted."
+    "mem_aof_buffer" Gauge Bytes Process(|it| it.shared.disk.feed.bytes().into()), "Changes that wait for the disk."
         => "redis_mem_aof_buffer_bytes";
     "mem_allocator" Text Count Process(|_| process::allocator().map_or("unknown", |it| it.name).into()),
         "The allocator and its version.";
@@ -222,67 +223,23 @@ fn library_bytes(facts: &Facts<'_>) -> usize {
     libraries.iter().map(|library| library.text.len()).sum()
 }
 
-/// The fields of Redis for a server that never saves: no snapshot was made, and none has failed.
-pub const PERSISTENCE: &[Metric] = metrics! {
-    "loading" Gauge Count Always("0"), "Always 0: no data is loaded at startup."
-        => "redis_loading_dump_file";
-    "async_loading" Gauge Count Always("0"), "Always 0: no snapshot is ever loaded."
-        => "redis_async_loading";
-    "current_cow_peak" Gauge Bytes Always("0"), "Always 0: the process never forks.";
-    "current_cow_size" Gauge Bytes Always("0"), "Always 0: the process never forks.";
-    "current_cow_size_age" Gauge Seconds Always("0"), "Always 0: the process never forks.";
-    "current_fork_perc" Gauge Percent Always("0"), "Always 0: the process never forks.";
-    "current_save_keys_processed" Gauge Count Always("0"), "Always 0: no snapshot is saved.";
-    "current_save_keys_total" Gauge Count Always("0"), "Always 0: no snapshot is saved.";
-    "rdb_changes_since_last_save" Counter Count Process(|it| report::writes(it.told).into()),
-        "Successful write commands since the server started."
-        => "redis_rdb_changes_since_last_save" Gauge;
-    "rdb_bgsave_in_progress" Gauge Count Always("0"), "Always 0: no snapshot is saved."
-        => "redis_rdb_bgsave_in_progress";
-    "rdb_last_save_time" Gauge Seconds Process(|it| it.shared.started.wall.seconds().into()),
-        "Unix time at which the server started."
-        => "redis_rdb_last_save_timestamp_seconds", "redis_start_time_seconds";
-    "rdb_last_bgsave_status" Text Count Always("ok"), "Always `ok`: no snapshot is saved."
-        => "redis_rdb_last_bgsave_status" Gauge;
-    "rdb_last_bgsave_time_sec" Gauge Seconds Always("-1"), "Always -1: no snapshot is saved."
-        => "redis_rdb_last_bgsave_duration_sec";
-    "rdb_current_bgsave_time_sec" Gauge Seconds Always("-1"), "Always -1: no snapshot is saved."
-        => "redis_rdb_current_bgsave_duration_sec";
-    "rdb_saves" Counter Count Always("0"), "Always 0: no snapshot is saved."
-        => "redis_rdb_saves_total" Gauge;
-    "rdb_last_cow_size" Gauge Bytes Always("0"), "Always 0: the process never forks."
-        => "redis_rdb_last_cow_size_bytes";
-    "rdb_last_load_keys_expired" Gauge Count Always("0"), "Always 0: no data is loaded at startup."
-        => "redis_rdb_last_load_expired_keys";
-    "rdb_last_load_keys_loaded" Gauge Count Always("0"), "Always 0: no data is loaded at startup."
-        => "redis_rdb_last_load_loaded_keys";
-    "aof_enabled" Gauge Count Always("0"), "Always 0: there is no append-only file."
-        => "redis_aof_enabled";
-    "aof_rewrite_in_progress" Gauge Count Always("0"), "Always 0: there is no append-only file."
-        => "redis_aof_rewrite_in_progress";
-    "aof_rewrite_scheduled" Gauge Count Always("0"), "Always 0: there is no append-only file."
-        => "redis_aof_rewrite_scheduled";
-    "aof_last_rewrite_time_sec" Gauge Seconds Always("-1"), "Always -1: there is no append-only file."
-        => "redis_aof_last_rewrite_duration_sec";
-    "aof_current_rewrite_time_sec" Gauge Seconds Always("-1"), "Always -1: there is no append-only file."
-        => "redis_aof_current_rewrite_duration_sec";
-    "aof_last_bgrewrite_status" Text Count Always("ok"), "Always `ok`: there is no append-only file."
-        => "redis_aof_last_bgrewrite_status" Gauge;
-    "aof_rewrites" Counter Count Always("0"), "Always 0: there is no append-only file.";
-    "aof_rewrites_consecutive_failures" Gauge Count Always("0"), "Always 0: there is no append-only file.";
-    "aof_last_write_status" Text Count Always("ok"), "Always `ok`: there is no append-only file."
-        => "redis_aof_last_write_status" Gauge;
-    "aof_last_cow_size" Gauge Bytes Always("0"), "Always 0: the process never forks."
-        => "redis_aof_last_cow_size_bytes";
-    "module_fork_in_progress" Gauge Count Always("0"), "Always 0: there are no modules."
-        => "redis_module_fork_in_progress";
-    "module_fork_last_cow_size" Gauge Bytes Always("0"), "Always 0: there are no modules."
-        => "redis_module_fork_last_cow_size";
-};
-
 pub const REPLICATION: &[Metric] = metrics! {
-    "role" Text Count Always("master"), "Always `master`: every node accepts writes for any key."
+    "role" Text Count Process(|it| if it.import().is_some() { "slave" } else { "master" }.into()),
+        "`slave` under `replicaof`, and otherwise `master`: every node accepts writes for any key."
         => "redis_instance_info" Info;
+    "master_host" Text Count Import(|it| it.host.clone().into()), "The host of the Redis or Valkey that is followed.";
+    "master_port" Gauge Count Import(|it| u64::from(it.port).into()), "Its port.";
+    "master_link_status" Text Count Import(|it| if it.link == ImportLink::Up { "up" } else { "down" }.into()),
+        "`up` once its keys are copied and its changes are followed, and otherwise `down`."
+        => "redis_master_link_up" Gauge;
+    "master_sync_in_progress" Gauge Count Import(|it| u64::from(it.link == ImportLink::Syncing).into()),
+        "1 while its keys are copied."
+        => "redis_master_sync_in_progress";
+    "slave_repl_offset" Gauge Count Import(|it| Value::Signed(it.offset)),
+        "The offset of its replication stream that has been applied."
+        => "redis_slave_repl_offset";
+    "import_error" Text Count Import(|it| it.error.as_deref().unwrap_or_default().replace(['\r', '\n'], " ").into()),
+        "Why the link is down or the import has stopped.";
     "connected_slaves" Gauge Count Process(|it| replica_nodes(it).into()),
         "Reachable nodes that hold replicas of shards whose primary is this node."
         => "redis_connected_slaves";
@@ -295,12 +252,12 @@ pub const REPLICATION: &[Metric] = metrics! {
     "master_replid" Text Count Process(|it| it.shared.run_id.clone().into()), "The same as `run_id`."
         => "redis_instance_info" Info;
     "master_replid2" Text Count Always("0000000000000000000000000000000000000000"),
-        "Always zeroes: no data survives a restart.";
+        "Always zeroes: no Redis replica can follow this server.";
     "master_repl_offset" Counter Count Process(|it| Changes::of(it.lanes).made.into()),
         "Changes that this cluster node has made as a primary since it started. Another node shows the same offset \
          once its replicas have all of these changes."
         => "redis_master_repl_offset" Gauge;
-    "second_repl_offset" Gauge Bytes Always("-1"), "Always -1: no data survives a restart."
+    "second_repl_offset" Gauge Bytes Always("-1"), "Always -1: no Redis replica can follow this server."
         => "redis_second_repl_offset";
     "repl_backlog_active" Gauge Count Always("0"),
         "Always 0: Ringlane replicates by its own protocol, not by that of Redis."

@@ -63,6 +63,7 @@ impl LaneState {
             }))
         });
         store.set_excerpt(true);
+        store.set_import_mode(self.store.import_mode());
         store.set_pack_limits(*self.store.pack_limits());
         store.set_write_policy(self.store.write_policy().clone());
         store.begin_turn(self.store.now());

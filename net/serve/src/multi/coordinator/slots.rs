@@ -78,8 +78,11 @@ impl LaneState {
     pub(super) fn export(&mut self, keys: Vec<Wanted>) -> Vec<(Named, Exported)> {
         let entries = keys.into_iter().filter_map(|Wanted { named, check_out }| {
             let key = self.store.key(named.0, &named.1);
-            let entry =
-                if check_out { self.store.check_out(&key) } else { self.store.export(&key) };
+            let entry = if check_out {
+                self.store.check_out(&key)
+            } else {
+                self.store.with_hidden_keys(|store| store.export(&key))
+            };
             Some((named, entry?))
         });
         let entries = entries.collect();

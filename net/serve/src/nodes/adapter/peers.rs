@@ -23,7 +23,8 @@ impl LaneState {
     /// Passes all messages for peers from the outbox to their links.
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
-        let Some(nodes) = &self.nodes else { return };
+        let Some(nodes) = &mut self.nodes else { return };
+        nodes.transport.set_holds_replies(self.disk.holds_replies());
         let numbers = nodes.transport.peers().numbers();
         let waiting: SmallVec<[LaneId; 16]> =
             numbers.filter(|it| self.outbox.has_messages(*it)).collect();

@@ -9,6 +9,7 @@ use ringlane_command::{Args, CommandError, Flags, Reply};
 use crate::caching::policy::writes_through;
 use crate::clients::waits::WaitsFor;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -54,7 +55,11 @@ impl LaneState {
 
         let Some(nodes) = &mut self.nodes else { return };
         let Some(replicas) = nodes.replication.replicas() else { return };
-        let outputs = nodes.replica_waits.release(|mark| replicas.replicas_caught_up(mark), now);
+        let mut outputs =
+            nodes.replica_waits.release(|mark| replicas.replicas_caught_up(mark), now);
+        outputs.extend(
+            nodes.replica_waits.release_synced(|mark| replicas.journals_caught_up(mark), now),
+        );
         self.apply_outputs(outputs);
 
         let Some(nodes) = &mut self.nodes else { return };
@@ -63,7 +68,12 @@ impl LaneState {
             // that a late answer cannot count for another command.
             let old = self.gathers.get(gather);
             let to = std::mem::replace(&mut old.to, Recipient::Nobody);
-            let new = Gather { to, version: old.version, remaining: 1, kind: Kind::Replicas(0) };
+            let kind = if matches!(old.kind, Kind::Journals(_)) {
+                Kind::Journals(0)
+            } else {
+                Kind::Replicas(0)
+            };
+            let new = Gather { to, version: old.version, remaining: 1, kind };
             let new = self.gathers.insert(new);
             self.on_awaited(new, 0);
         }
@@ -95,7 +105,7 @@ impl LaneState {
     }
 
     /// Applies the outputs of the last step of replication.
-    pub(super) fn apply_replication(&mut self) {
+    pub fn apply_replication(&mut self) {
         if let (Some(nodes), Some(cluster_state)) = (&mut self.nodes, &self.shared.cluster_state)
             && nodes.replication.flush(
                 &mut self.stream,
@@ -187,10 +197,29 @@ impl LaneState {
 /// WAIT.
 impl LaneState {
     /// Answers a client once this many replicas have all its writes, or after the timeout. A timeout of 0 never ends.
-    pub fn wait_for_replicas(&mut self, id: ConnectionId, replicas: u32, timeout_ms: u64) {
+    /// See `Await` for `journals`.
+    pub fn wait_for_replicas(
+        &mut self,
+        id: ConnectionId,
+        replicas: u32,
+        journals: Option<bool>,
+        timeout_ms: u64,
+    ) {
         let Some(session) = self.connections.get(id).map(|it| &mut it.session) else { return };
+        let answer = |local: i64, replicas: u32| {
+            move |reply: &mut RespReply<'_>| {
+                if journals.is_some() {
+                    reply.array(2);
+                    reply.integer(local);
+                }
+                reply.integer(replicas.into());
+            }
+        };
         if self.is_spread && session.written.report_loss() {
-            return self.reply(id, |reply| reply.integer(0));
+            return self.reply(id, answer(0, 0));
+        }
+        if journals.is_some() {
+            session.written.recall_replicated();
         }
         let version = session.version;
         let lanes = if self.is_spread {
@@ -200,17 +229,19 @@ impl LaneState {
         };
         if lanes.is_empty() {
             let least = self.nodes.as_ref().map_or(0, |nodes| nodes.table.in_sync_replicas_min());
-            return self.reply(id, |reply| reply.integer(i64::from(least)));
+            return self.reply(id, answer(1, least));
         }
         self.expect_to_wait(id, self.lane);
-        let (to, kind) = (self.reserve(id, true), Kind::Replicas(u32::MAX));
+        let to = self.reserve(id, true);
+        let kind =
+            if journals.is_some() { Kind::Journals(u32::MAX) } else { Kind::Replicas(u32::MAX) };
         let gather = self.gathers.insert(Gather { to, version, remaining: lanes.len(), kind });
         let timeout_ms = Some(timeout_ms).filter(|timeout| *timeout > 0);
         if let (Some(nodes), Some(timeout_ms)) = (&mut self.nodes, timeout_ms) {
             nodes.wait_deadlines.end_at(gather, nodes.now.plus(timeout_ms));
         }
         for (lane, shards) in lanes {
-            let wanted = Await { gather, shards, replicas, timeout_ms };
+            let wanted = Await { gather, shards, replicas, timeout_ms, journals };
             if lane == self.lane {
                 self.on_await(lane, wanted);
             } else if lane == LaneId::NOBODY {
@@ -244,7 +275,7 @@ impl LaneState {
     pub fn end_wait(&mut self, place: ReturnTo) -> bool {
         let is_its = |gather: &Gather<Self>| {
             let Recipient::Place { connection, sequence, .. } = gather.to else { return false };
-            let is_wait = matches!(gather.kind, Kind::Replicas(_));
+            let is_wait = matches!(gather.kind, Kind::Replicas(_) | Kind::Journals(_));
             is_wait && place == ReturnTo::Place { connection, sequence }
         };
         let Some(gather) = self.gathers.number_of(is_its) else { return false };

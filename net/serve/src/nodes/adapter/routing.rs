@@ -3,6 +3,7 @@
 use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
+use ringlane_cluster_copies::disk::Found;
 use ringlane_cluster_core::Epoch;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError};
@@ -51,6 +52,11 @@ impl LaneState {
         }
         let resigns = cluster_state.resigns() && !nodes.replication.has_resigned();
         if let Some(table) = cluster_state.newer_than(nodes.table.version()) {
+            let has_found = nodes.table.version() == 0 && self.shared.disk.found.get().is_some();
+            if self.disk.is_loading() || (has_found && !Found::can_begin(&table)) {
+                // A lane without a table serves nothing, so the node may have its lease.
+                return cluster_state.adopt(self.lane, table.version);
+            }
             self.adopt_table(table);
         }
         if resigns && let Some(nodes) = &mut self.nodes {
@@ -73,7 +79,8 @@ impl LaneState {
             }
         }
         let (version, peers) = (new.version, nodes.transport.peers_mut());
-        let is_new_identity = nodes.table.adopt(new, peers, &mut self.outbox, nodes.now);
+        let is_new_identity =
+            nodes.table.adopt(Arc::clone(&new), peers, &mut self.outbox, nodes.now);
         let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
         adopt_write_policy(&nodes.table, &mut self.store);
         if self.caching.class_changes().adopt(topology.classes(), &mut self.store)
@@ -96,23 +103,21 @@ impl LaneState {
         {}
         if is_new_identity {
             let log_bytes = replication::log_bytes_max(self.live.maxmemory, shared.lanes());
-            nodes.replication.start(me, log_bytes, Parts { stream, store, pacer });
+            let found = shared.disk.found.get().map(|found| (found, &*new));
+            nodes.replication.start(me, log_bytes, found, Parts { stream, store, pacer });
             if let Some(replicas) = nodes.replication.replicas_mut() {
                 replicas.use_board(Arc::clone(self.replica_reads.board()));
             }
+        }
+        if let Some(replicas) = nodes.replication.replicas_mut() {
+            stream.note_table(new, replicas, store);
         }
         self.replica_reads.read_table(topology, me, shared.lanes() as u16);
         nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
         if has_new_layout {
             nodes.unconfirmed.clear();
             self.refresh_settings();
-            let ending = self.connections.iter().filter(|it| {
-                it.depends_on_layout() || it.session.database.0 >= self.handler_limits.databases
-            });
-            let ending: Vec<ConnectionId> = ending.map(|connection| connection.id).collect();
-            for id in ending {
-                self.close(id);
-            }
+            close_for_layout(self);
         }
         self.apply_replication();
         if self.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
@@ -403,5 +408,16 @@ fn warn_of_inactive_classes(published: &Published, configured: &Classes) {
                 "Until all nodes are upgraded, classes do not apply and no write reaches an origin."
             );
         });
+    }
+}
+
+/// Closes the connections whose state does not fit a new layout.
+fn close_for_layout(state: &mut LaneState) {
+    let ending = state.connections.iter().filter(|it| {
+        it.depends_on_layout() || it.session.database.0 >= state.handler_limits.databases
+    });
+    let ending: Vec<ConnectionId> = ending.map(|connection| connection.id).collect();
+    for id in ending {
+        state.close(id);
     }
 }

@@ -15,7 +15,7 @@ pub struct Running {
     pub owners: Owners,
     pub lanes: Lanes,
     stopper: Stopper,
-    thread: Option<std::thread::JoinHandle<()>>,
+    thread: Option<std::thread::JoinHandle<Option<String>>>,
 }
 
 impl Running {

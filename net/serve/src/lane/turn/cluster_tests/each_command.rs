@@ -301,7 +301,8 @@ fn commands_of_very_many_keys_go_over_all_nodes() {
 }
 
 /// Commands about connections and the server that end or hold up more than their connection.
-const ENDS: [ServeCommand; 2] = [ServeCommand::Shutdown, ServeCommand::Monitor];
+const ENDS: [ServeCommand; 4] =
+    [ServeCommand::Shutdown, ServeCommand::Save, ServeCommand::Sync, ServeCommand::Monitor];
 
 #[test]
 fn commands_about_the_server_answer() {
@@ -310,9 +311,9 @@ fn commands_about_the_server_answer() {
     for _ in 0..3 {
         for spec in table::all_with_subcommands() {
             if !matches!(spec.run, Run::Serve(it) if !ENDS.contains(&it))
-                || matches!(spec.name, "client|pause" | "hotkeys|start")
-// These nodes have no Raft leader to change classes.
-|| spec.flags.contains(Flags::NEEDS_UPGRADE)
+                || matches!(spec.name, "client|pause" | "hotkeys|start" | "replicaof" | "slaveof")
+                // These nodes have no Raft leader to change classes.
+                || spec.flags.contains(Flags::NEEDS_UPGRADE)
             {
                 continue;
             }

@@ -63,7 +63,17 @@ const SCRIPTS: [&str; 5] = [
 fn rows() -> &'static [(&'static CommandSpec, Vec<Node>)] {
     static ROWS: OnceLock<Vec<(&CommandSpec, Vec<Node>)>> = OnceLock::new();
     ROWS.get_or_init(|| {
-        let ends = |spec: &&CommandSpec| matches!(spec.run, Run::Serve(ServeCommand::Shutdown));
+        let ends = |spec: &&CommandSpec| {
+            matches!(
+                spec.run,
+                Run::Serve(
+                    ServeCommand::Shutdown
+                        | ServeCommand::Save
+                        | ServeCommand::Sync
+                        | ServeCommand::ReplicaOf
+                )
+            )
+        };
         table::all_with_subcommands()
             .filter(|spec| !ends(spec) && spec.name != "client|pause")
             .map(|spec| (spec, grammar::parse(spec.arguments)))

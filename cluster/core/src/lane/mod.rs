@@ -1,10 +1,13 @@
 //! Manages all replicas of one lane and the links to the lanes that share their shards. It passes each replica its row
 //! of the shard table, applies flow control, and detects peers that have fallen silent.
 
+mod journal;
+
 use std::collections::BTreeMap;
 
 use ringlane_base::{Millis, SHARD_COUNT, ShardSet};
 
+use crate::durable::Checkpoint;
 use crate::ids::{Member, NodeId, Shard, Start, Version};
 use crate::replication::{
     Ack, Append, Backlog, BorrowedGroup, Input, Message, Output, Outputs, Payload, Reach, Read,
@@ -13,6 +16,7 @@ use crate::replication::{
 use crate::row::Row;
 use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
+use journal::Journaling;
 
 /// A link without a reply for this long counts as broken. A longer `failure-timeout` stretches this time.
 pub const SILENT_MS: u64 = 500;
@@ -93,6 +97,8 @@ pub enum LaneInput<'a, P> {
         to: Member,
         bytes: usize,
     },
+    /// The journal is synced up to this checkpoint.
+    Synced(Checkpoint),
     /// This node is shutting down.
     Resign,
     /// The lane has finished its work for this turn, so pending frames are sent.
@@ -134,6 +140,9 @@ pub struct Lane<P> {
     limits: LaneLimits,
     silent_ms_max: u64,
     resigns: bool,
+    journal: Journaling,
+    /// The primaries with a replica that has not reported all its groups as synced.
+    awaits_disks: ShardSet,
 }
 
 #[derive(Clone, Debug)]
@@ -187,12 +196,24 @@ impl<P: Payload> Lane<P> {
             limits,
             silent_ms_max: SILENT_MS,
             resigns: false,
+            journal: Journaling::new(),
+            awaits_disks: ShardSet::default(),
         }
     }
 
     /// Forgets all replicas, because the rows of another layout replace theirs.
     pub fn restart(&mut self, limits: LaneLimits) {
-        *self = Self { resigns: self.resigns, ..Self::new(self.me, limits) };
+        *self = Self {
+            resigns: self.resigns,
+            journal: self.journal.successor(),
+            ..Self::new(self.me, limits)
+        };
+    }
+
+    /// Whether primaries must log their changes even in a row without other members, because another node may return
+    /// with a replica from its journal and continue it.
+    pub fn must_log(&self) -> bool {
+        self.known.nodes.len() > 1
     }
 
     /// Whether the next turn is to come at once.
@@ -239,6 +260,7 @@ impl<P: Payload> Lane<P> {
     pub fn replica_mut(&mut self, shard: Shard) -> Option<&mut Replica<P>> {
         let replica = self.replicas.get_mut(shard)?;
         self.touched.insert(shard);
+        self.journal.note_change(shard);
         Some(replica)
     }
 
@@ -269,6 +291,7 @@ impl<P: Payload> Lane<P> {
             Some(Reach::NotAll) => self.touched.insert(shard),
             None => return false,
         }
+        self.journal.note_change(shard);
         self.has_news = true;
         true
     }
@@ -277,6 +300,7 @@ impl<P: Payload> Lane<P> {
     #[inline]
     pub fn take_append(&mut self, append: &Append<'_>) -> bool {
         self.has_news = true;
+        self.journal.note_change(append.position.shard);
         let replica = self.replicas.get_mut(append.position.shard).filter(|_| self.may_append);
         replica.is_some_and(|replica| replica.take_append(append, &mut self.backlog))
     }
@@ -336,6 +360,7 @@ impl<P: Payload> Lane<P> {
                     self.touched.append(&mut self.held_up);
                 }
             }
+            LaneInput::Synced(checkpoint) => self.take_synced(checkpoint),
             LaneInput::Resign => {
                 self.resigns = true;
                 self.tell_all(&Input::Resign, now, out);
@@ -359,7 +384,11 @@ impl<P: Payload> Lane<P> {
 
     fn read(&mut self, table: &Topology, now: Millis, out: &mut LaneOutputs<P>) {
         self.silent_ms_max = table.failure_timeout().stretch(SILENT_MS);
-        self.may_append = table.is_upgraded();
+        let upgrades =
+            std::mem::replace(&mut self.may_append, table.is_upgraded()) != self.may_append;
+        if upgrades {
+            self.pass_durability();
+        }
         let nodes = table
             .nodes()
             .map(|(node, facts)| (node, facts.start, facts.standing == Standing::Removed));
@@ -367,12 +396,19 @@ impl<P: Payload> Lane<P> {
         let nodes_changed = std::mem::replace(&mut self.known.nodes, nodes) != self.known.nodes;
         for (shard, row) in table.rows() {
             let known = &mut self.known.versions[shard.index()];
-            if row.version > *known || nodes_changed {
-                *known = row.version;
+            if row.version > *known || nodes_changed || upgrades {
+                let is_first = std::mem::replace(known, row.version) == Version::default();
+                self.read_for_recovery((shard, row), (table, is_first), now, out);
                 self.read_row(shard, row, table, now, out);
+                if let Some(replica) =
+                    self.replicas.get_mut(shard).filter(|_| table.is_orphaned(row))
+                {
+                    replica.freeze();
+                }
             }
         }
         self.links.retain(|member, _| self.peers.contains_key(member));
+        self.report_inventory(now, out);
     }
 
     fn read_row(
@@ -388,9 +424,15 @@ impl<P: Payload> Lane<P> {
         }
         let members = row.assignments.iter().map(|assignment| assignment.member);
         let gone: Vec<Member> = members.filter(|member| table.is_gone(*member)).collect();
-        let replica = self
-            .replicas
-            .get_or_insert_with(shard, || Replica::new(shard, self.me, table.layout()));
+        let durability = self.durability();
+        let replica = self.replicas.get_or_insert_with(shard, || {
+            let mut replica = Replica::new(shard, self.me, table.layout());
+            replica.set_durability(durability);
+            if let Some(found) = self.journal.take_found(shard) {
+                replica.adopt(found);
+            }
+            replica
+        });
         if replica.knows(row, &gone) {
             return;
         }
@@ -419,6 +461,7 @@ impl<P: Payload> Lane<P> {
         for to in broken {
             replica.step(Input::Link { to, works: false }, now, &mut out.shards);
         }
+        self.journal.note_change(shard);
         self.touched.insert(shard);
         self.forget_if_over(shard);
     }
@@ -427,6 +470,7 @@ impl<P: Payload> Lane<P> {
         let is_over = self.replicas.get(shard).is_some_and(Replica::is_over);
         let Some(replica) = is_over.then(|| self.replicas.remove(shard)).flatten() else { return };
         self.log_bytes[shard.index()] = 0;
+        self.journal.note_removal(shard);
         for assignment in &replica.row().assignments {
             leave(&mut self.peers, assignment.member);
         }
@@ -452,6 +496,7 @@ impl<P: Payload> Lane<P> {
             self.touched.append(&mut self.waits);
             self.touched.append(&mut self.appended);
             self.look_after_links(now, out);
+            self.report_inventory(now, out);
             let has_news = std::mem::take(&mut self.has_news);
             if has_news || !self.unpruned.is_empty() {
                 self.trim_backlog();
@@ -483,6 +528,9 @@ impl<P: Payload> Lane<P> {
             wait.extend(&full);
             replica.step(Input::Turn { full: &wait, backlog }, now, &mut out.shards);
             log_bytes[shard.index()] = replica.log_bytes();
+            if replica.awaits_disks() {
+                self.awaits_disks.insert(shard);
+            }
             if replica.is_calm() {
                 waits.remove(shard);
             } else {

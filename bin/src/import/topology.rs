@@ -1,0 +1,61 @@
+//! This module finds the nodes of a cluster with CLUSTER SLOTS.
+
+use ringlane_base::{SLOT_COUNT, Slot};
+use ringlane_client::{Connection, Endpoint, Error, bytes, elements, number};
+use ringlane_resp::Value;
+
+/// A primary with its slots.
+#[derive(Clone)]
+pub struct Partition {
+    pub primary: Endpoint,
+    pub replicas: Vec<Endpoint>,
+    slots: Vec<bool>,
+}
+
+impl Partition {
+    /// Lists the primaries of the cluster of a server, which was reached at `asked`.
+    pub fn all(server: &mut Connection, asked: &Endpoint) -> Result<Vec<Self>, Error> {
+        let mut all: Vec<Self> = Vec::new();
+        for range in elements(server.call(&[b"CLUSTER", b"SLOTS"])?)? {
+            let mut fields = elements(range)?.into_iter();
+            let mut next = || fields.next().ok_or(Error::Unexpected);
+            let (first, last): (usize, usize) = (number(next()?)?, number(next()?)?);
+            let primary = endpoint(next()?, asked)?;
+            let index = all.iter().position(|it| it.primary == primary).unwrap_or(all.len());
+            if index == all.len() {
+                all.push(Self { primary, replicas: Vec::new(), slots: vec![false; SLOT_COUNT] });
+            }
+            let partition = &mut all[index];
+            partition.slots.get_mut(first..=last).ok_or(Error::Unexpected)?.fill(true);
+            for replica in fields {
+                let replica = endpoint(replica, asked)?;
+                if !partition.replicas.contains(&replica) {
+                    partition.replicas.push(replica);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.slots[Slot::of(key).index()]
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &Endpoint> {
+        std::iter::once(&self.primary).chain(&self.replicas)
+    }
+}
+
+fn endpoint(node: Value, asked: &Endpoint) -> Result<Endpoint, Error> {
+    let mut fields = elements(node)?.into_iter();
+    let (Some(host), Some(port)) = (fields.next(), fields.next()) else {
+        return Err(Error::Unexpected);
+    };
+    // A node without a host is on the host that was asked.
+    let host = match (bytes(host).ok().filter(|host| !host.is_empty()), asked) {
+        (Some(host), _) => String::from_utf8_lossy(&host).into_owned(),
+        (None, Endpoint::Tcp(host, _)) => host.clone(),
+        (None, Endpoint::Unix(_)) => "localhost".to_owned(),
+    };
+    Ok(Endpoint::Tcp(host, number(port)?))
+}

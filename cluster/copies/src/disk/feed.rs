@@ -1,0 +1,217 @@
+//! Orders the pieces that the lanes of a node have for its disk.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlane_base::wire::{Reader, Wire, bytes_of};
+use ringlane_base::{LaneId, SHARD_COUNT, Shard, ShardSet};
+use ringlane_cluster_core::interface::Published;
+use ringlane_journal::Record;
+
+use crate::stream::{Changes, Counter, Number, Sequencer, Ticket};
+
+#[derive(Debug)]
+pub enum Piece {
+    /// The changes of one lane of a standalone server.
+    Changes {
+        lane: LaneId,
+        changes: Changes,
+    },
+    /// Encoded records. With them, the disk has the stream of the layout `single` up to this number.
+    Records {
+        bytes: Vec<u8>,
+        stream: Number,
+    },
+    Slice(Box<Slice>),
+}
+
+/// A part of a copy of all keys. It shows them as they are after the pieces before it.
+#[derive(Debug)]
+pub struct Slice {
+    pub copy: u64,
+    pub lane: LaneId,
+    pub changes: Changes,
+    pub end: Option<CopyEnd>,
+}
+
+/// How a lane's part of a copy has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyEnd {
+    /// The copy is complete once all lanes have ended.
+    Whole,
+    /// These shards are complete now, whatever other lanes do.
+    Shards(ShardSet),
+    /// The node has no complete data to save.
+    Nothing,
+    /// The copy has to begin again.
+    Lost,
+}
+
+impl Piece {
+    /// A piece that only takes up its number.
+    pub fn empty() -> Self {
+        Self::Records { bytes: Vec::new(), stream: Number::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Changes { changes, .. } => changes.len(),
+                Self::Records { bytes, .. } => bytes.len(),
+                Self::Slice(slice) => slice.changes.len(),
+            }
+    }
+}
+
+/// The lane of a cluster node that has made a piece, its table, and the shards that the piece concerns in `spread`.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub lane: LaneId,
+    pub table: &'a Arc<Published>,
+    pub shards: ShardSet,
+}
+
+#[derive(Default)]
+pub struct Feed {
+    counter: Arc<Counter>,
+    queue: Mutex<Queue>,
+    bytes: AtomicUsize,
+}
+
+#[derive(Default)]
+struct Queue {
+    sequencer: Sequencer<Piece>,
+    /// The newest table of any lane.
+    table: Option<Arc<Published>>,
+    /// The lane of this node to which each shard was last assigned.
+    holders: Vec<Option<LaneId>>,
+}
+
+impl Feed {
+    #[inline]
+    pub fn counter(&self) -> &Arc<Counter> {
+        &self.counter
+    }
+
+    /// The size of the pieces that have not been written. Lanes hold writes back while it is large.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Moves whole numbers into `pieces` until they have about this size, and returns the last number that has left.
+    pub fn take(&self, bytes_max: usize, pieces: &mut Vec<Piece>) -> Number {
+        let (mut queue, mut bytes) = (self.lock(), 0);
+        while bytes < bytes_max
+            && let Some(parts) = queue.sequencer.pop()
+        {
+            bytes += parts.iter().map(Piece::bytes).sum::<usize>();
+            pieces.extend(parts);
+        }
+        queue.sequencer.done()
+    }
+
+    /// Frees pieces that `take` has returned.
+    pub fn release(&self, pieces: &mut Vec<Piece>) {
+        self.bytes.fetch_sub(pieces.drain(..).map(|piece| piece.bytes()).sum(), Ordering::Relaxed);
+    }
+
+    /// Every number up to this one has been taken.
+    pub fn taken(&self) -> Number {
+        self.lock().sequencer.done()
+    }
+
+    /// Adds a piece behind all that have been numbered.
+    pub fn append(&self, piece: Piece) {
+        self.push(self.counter.draw(1), piece);
+    }
+
+    pub(crate) fn push(&self, ticket: Ticket, piece: Piece) {
+        self.bytes.fetch_add(piece.bytes(), Ordering::Relaxed);
+        self.lock().sequencer.push(ticket, piece);
+    }
+
+    /// Appends a piece of a cluster node. Lanes adopt a table at different times, so this leaves out whatever concerns
+    /// shards that another lane has taken over.
+    pub(crate) fn append_from(&self, source: &Source<'_>, mut piece: Piece) -> Number {
+        let mut queue = self.lock();
+        if queue
+            .table
+            .as_ref()
+            .is_some_and(|it| it.version < source.table.version && it.me != source.table.me)
+        {
+            // The node has dropped its keys for a new identity, so the replicas in its journal are void.
+            let void = Piece::Records {
+                bytes: bytes_of(&Record::Cluster { id: &[] }),
+                stream: Number::default(),
+            };
+            self.bytes.fetch_add(void.bytes(), Ordering::Relaxed);
+            queue.sequencer.push(self.counter.draw(1), void);
+        }
+        let is_outdated = !queue.adopt(source.table);
+        let is_foreign =
+            |shard: Shard| queue.holders[shard.index()].is_some_and(|it| it != source.lane);
+        if is_outdated || source.shards.iter().any(is_foreign) {
+            match &mut piece {
+                Piece::Records { bytes, .. } if is_outdated => bytes.clear(),
+                Piece::Records { bytes, .. } => *bytes = without_shards(bytes, is_foreign),
+                Piece::Slice(slice) => {
+                    (slice.changes, slice.end) = (Changes::default(), Some(CopyEnd::Lost));
+                }
+                Piece::Changes { .. } => unreachable!("only a standalone server makes these"),
+            }
+        }
+        let ticket = self.counter.draw(1);
+        self.bytes.fetch_add(piece.bytes(), Ordering::Relaxed);
+        queue.sequencer.push(ticket, piece);
+        ticket.number()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Queue {
+    /// Notes a lane's table. Returns false if another lane has a newer one with another identity, cluster or layout.
+    fn adopt(&mut self, new: &Arc<Published>) -> bool {
+        let term_of = |it: &Published| (it.me.node, it.me.start, it.table.layout().since());
+        let is_same_term = self.table.as_ref().is_some_and(|known| {
+            term_of(known) == term_of(new) && known.cluster_id == new.cluster_id
+        });
+        if self.table.as_ref().is_some_and(|known| known.version >= new.version) {
+            return is_same_term;
+        }
+        if !is_same_term {
+            self.holders = vec![None; SHARD_COUNT];
+        }
+        for (shard, row) in new.table.rows() {
+            let mut members = row.assignments.iter().map(|assignment| assignment.member);
+            if let Some(member) =
+                members.find(|it| (it.node, it.start) == (new.me.node, new.me.start))
+            {
+                self.holders[shard.index()] = Some(member.lane);
+            }
+        }
+        self.table = Some(Arc::clone(new));
+        true
+    }
+}
+
+#[cold]
+fn without_shards(records: &[u8], is_left_out: impl Fn(Shard) -> bool) -> Vec<u8> {
+    let (mut reader, mut kept) = (Reader::new(records), Vec::new());
+    while !reader.is_empty() {
+        let record = Record::read(&mut reader).expect("the lane has encoded them");
+        if let Record::Group { shard, .. }
+        | Record::Empty { shard: Some(shard) }
+        | Record::Replica { row: shard, .. }
+        | Record::Advance { row: shard, .. } = record
+            && is_left_out(shard)
+        {
+            continue;
+        }
+        record.write(&mut kept);
+    }
+    kept
+}

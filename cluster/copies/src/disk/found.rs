@@ -1,0 +1,72 @@
+//! Turns what a node has loaded from its journal into replicas of its cluster.
+
+use std::collections::BTreeMap;
+
+use ringlane_base::wire::read_whole;
+use ringlane_base::{LaneId, Owners, Shard, ShardSet};
+use ringlane_cluster_core::durable::{ReplicaState, found_for};
+use ringlane_cluster_core::interface::Published;
+use ringlane_cluster_core::{Member, Version};
+use ringlane_store::{Role, Store};
+
+use crate::Replicas;
+
+/// The replicas of a journal whose keys are in the stores.
+#[derive(Debug)]
+pub struct Found {
+    cluster: Vec<u8>,
+    states: BTreeMap<(Version, Shard), Option<ReplicaState>>,
+}
+
+impl Found {
+    /// Prepares an empty store for the keys of a journal, whatever its layout is.
+    pub fn prepare(store: &mut Store, lane: LaneId, owners: &Owners) {
+        store.keep_shards();
+        store.begin_whole(|shard| owners.lane_of_shard(shard) == lane);
+    }
+
+    /// Takes the last `Record::Cluster`, and for each layout and row the last `Record::Replica` and `Record::Advance`.
+    pub fn new(cluster: Vec<u8>, replicas: BTreeMap<(u64, Shard), (Vec<u8>, Option<u64>)>) -> Self {
+        let states = replicas.into_iter().map(|((layout, row), (bytes, number))| {
+            let mut state = read_whole::<ReplicaState>(&bytes).ok();
+            if let (Some(state), Some(number)) = (&mut state, number) {
+                state.advance(number);
+            }
+            ((Version(layout), row), state)
+        });
+        Self { cluster, states: states.collect() }
+    }
+
+    /// Whether replication can begin with this table. A node that restarts first replays tables that may be outdated.
+    pub fn can_begin(table: &Published) -> bool {
+        !table.cluster_id.is_empty()
+            && table.table.node(table.me.node).is_some_and(|facts| facts.start >= table.me.start)
+    }
+
+    /// Whether the journal has replicas of another cluster, or of an earlier generation of this one.
+    pub fn is_foreign(&self, table: &Published) -> bool {
+        self.cluster != table.cluster_id && self.states.values().any(Option::is_some)
+    }
+
+    /// Creates a lane's replicas, which have to read this table next. The store keeps only the keys that still count.
+    pub fn begin(
+        &self,
+        table: &Published,
+        me: Member,
+        log_bytes_max: usize,
+        store: &mut Store,
+    ) -> Replicas {
+        let counts = !self.is_foreign(table) && table.table.is_upgraded();
+        let mut found = if counts { found_for(&table.table, &self.states) } else { Vec::new() };
+        if !table.table.is_single() {
+            store.end_whole();
+            found.retain(|(shard, _)| store.role(*shard) != Role::Absent);
+            let mut kept = ShardSet::default();
+            kept.extend(found.iter().map(|(shard, _)| *shard));
+            Shard::all()
+                .filter(|it| !kept.has(*it))
+                .for_each(|it| store.set_role(it, Role::Absent));
+        }
+        Replicas::with_found(me, log_bytes_max, found)
+    }
+}

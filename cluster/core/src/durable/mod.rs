@@ -1,0 +1,102 @@
+//! Lets the data of a cluster outlive its processes. A node's journal holds each complete replica with its state, and
+//! what a start reads from it is a *found replica*. `docs/decisions/cluster-recovery.md` explains the rules.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `mod.rs` | what a journal records about a replica, and which records count after a start |
+//! | `changes.rs` | which states a lane has given to the journal |
+//! | `found.rs` | the found replicas that a lane holds without an assignment |
+//! | `inventory.rs` | what a node tells the Raft leader about them |
+//! | `recovery.rs` | the Raft leader's choice of the replica with which a shard continues |
+
+mod changes;
+mod found;
+mod inventory;
+mod recovery;
+
+pub(crate) use changes::Changes;
+pub use changes::{Checkpoint, StateChange};
+pub(crate) use found::FoundReplicas;
+pub use found::UNASSIGNED_MS_MAX;
+pub(crate) use inventory::LaneInventories;
+pub use inventory::{Holding, Inventory};
+pub(crate) use recovery::Verdict;
+pub use recovery::{LOADING_MS_MAX, Recovery};
+
+use std::collections::BTreeMap;
+
+use crate::identity::Identity;
+use crate::ids::{Shard, Version};
+use crate::layout::STREAM_ROW;
+use crate::replication::History;
+use crate::row::Row;
+use crate::rules::{Rule, holds};
+use crate::topology::Topology;
+use crate::wire::{choices, fields};
+
+/// What a node does with the writes that it acknowledges.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Durability {
+    /// It has no journal that a later start would load.
+    #[default]
+    Memory,
+    /// It syncs its journal from time to time.
+    Eventual,
+    /// Its acknowledgements count only as far as its journal is synced.
+    Always,
+}
+
+choices! { Durability { 0 Memory 1 Eventual 2 Always } }
+
+/// Identifies the data of a complete replica. Journals store its encoding, which must therefore stay readable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaState {
+    /// The start of the node that held the replica.
+    pub(crate) holder: Identity,
+    /// See `Row::born`.
+    pub(crate) born: Version,
+    pub(crate) history: History,
+}
+
+fields! { ReplicaState { holder, born, history } }
+
+impl ReplicaState {
+    /// Applies `StateChange::Advanced`. A number that cannot follow the last group is ignored.
+    pub fn advance(&mut self, number: u64) {
+        self.history.advance(number);
+    }
+
+    /// Whether the shard has not begun empty since this replica was made.
+    pub(crate) fn belongs_to(&self, row: &Row) -> bool {
+        self.born == row.born || !holds(Rule::FoundOfSameBirth)
+    }
+}
+
+/// Selects the journaled states that count for the rows of a table, which must have the current start of the node.
+/// `states` has the last record of each row under each `LayoutState::since`, with `None` for `StateChange::Gone`.
+pub fn found_for(
+    table: &Topology,
+    states: &BTreeMap<(Version, Shard), Option<ReplicaState>>,
+) -> Vec<(Shard, ReplicaState)> {
+    let (layout, since) = (table.layout(), table.layout().since());
+    // The members that a change of the layout kept had synced the final data of all old rows.
+    let heir = |shard| {
+        let holder = states.get(&(layout.previous_since(), shard))?.as_ref()?.holder;
+        (layout.is_heir(holder) || !holds(Rule::OnlyHeirsInherit)).then_some(holder)
+    };
+    let old_rows = if table.is_single() { layout.shards() } else { 1 };
+    let has_all = layout.previous_since() != since
+        && Shard::all().take(old_rows).all(|shard| heir(shard).is_some());
+    let inherited = heir(STREAM_ROW).filter(|_| has_all).map(|holder| ReplicaState {
+        holder,
+        born: since,
+        history: History::default(),
+    });
+    let found = |(shard, row): (Shard, &Row)| {
+        let state = states.get(&(since, shard)).unwrap_or(&inherited).as_ref()?;
+        // Only a takeover from an outdated table can leave a replica with a later epoch than its row.
+        let counts = state.belongs_to(row) && state.history.last().epoch <= row.epoch;
+        (counts && table.is_upgraded()).then(|| (shard, state.clone()))
+    };
+    table.rows().filter_map(found).collect()
+}

@@ -1,0 +1,311 @@
+//! Reads the items of an RDB file one after the other.
+
+use std::io::Read;
+use std::ops::Range;
+
+use ringlane_base::Millis;
+use ringlane_store::{Classes, Stamp};
+
+use super::entry::Entry;
+use super::error::{Cause, ReadError};
+use super::format::{self, FREQ_OFFSET, Flavour, HEAD_BYTES, aux, opcode};
+use super::skip;
+use super::window::Window;
+use crate::dump::read::Bytes;
+use crate::dump::{VERSION_MAX, VERSION_VALKEY, rdb_type};
+
+/// The first version that ends with a checksum.
+const VERSION_WITH_CHECKSUM: u16 = 5;
+
+pub enum Item<'a> {
+    Entry(Entry<'a>),
+    /// The source of a function library.
+    Library(&'a [u8]),
+    /// The classes of a standalone server. They precede all keys.
+    Classes(Classes),
+    /// The clock of every store must be raised to this stamp.
+    Clock(Stamp),
+    /// Any other AUX field, such as `ctime` (in seconds) or `repl-stream-db`.
+    Aux {
+        name: &'a [u8],
+        value: &'a [u8],
+    },
+    /// The data of a module has been skipped. It was the value of this key, if there is one.
+    Module {
+        name: String,
+        key: Option<&'a [u8]>,
+    },
+}
+
+/// An item whose bytes are in the reader.
+enum Located {
+    Entry { kind: u8, key: Range<usize> },
+    Library,
+    Classes(Box<Classes>),
+    Clock(Stamp),
+    Aux,
+    Module { name: String, has_key: bool },
+    End,
+}
+
+/// What the file has said about the next key.
+#[derive(Default)]
+struct Pending {
+    expiry: Option<Millis>,
+    eviction_bits: Option<u8>,
+    has_metadata: bool,
+}
+
+/// Reads a file of Redis 2.0 to 8.8, of Valkey up to 9.1, or of Ringlane. It buffers its source, and holds one encoded
+/// value at a time.
+pub struct Reader<R> {
+    window: Window<R>,
+    version: u16,
+    flavour: Flavour,
+    is_from_ringlane: bool,
+    has_ended: bool,
+    offset: u64,
+    database: u32,
+    pending: Pending,
+    /// These buffers hold decoded strings.
+    name: Vec<u8>,
+    value: Vec<u8>,
+    metadata: Vec<u8>,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads the signature and the version.
+    pub fn new(source: R) -> Result<Self, ReadError> {
+        let mut window = Window::new(source);
+        let head = window.array().and_then(parse_head);
+        let (flavour, version) = head.map_err(|cause| ReadError { offset: 0, cause })?;
+        Ok(Self {
+            window,
+            version,
+            flavour,
+            is_from_ringlane: false,
+            has_ended: false,
+            offset: 0,
+            database: 0,
+            pending: Pending::default(),
+            name: Vec::new(),
+            value: Vec::new(),
+            metadata: Vec::new(),
+        })
+    }
+
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// It is final from the first key on, because Valkey before 9 names itself only in an AUX field.
+    pub fn flavour(&self) -> Flavour {
+        self.flavour
+    }
+
+    /// The number of bytes up to the end of the last item, or of the checksum.
+    pub fn consumed(&self) -> u64 {
+        self.window.consumed()
+    }
+
+    /// Returns the bytes that were read beyond `consumed`, and the source that continues them.
+    pub fn into_rest(self) -> (Vec<u8>, R) {
+        self.window.into_rest()
+    }
+
+    /// Returns None at the end of the file, once the checksum has been verified. An error is final.
+    #[inline]
+    pub fn next_item(&mut self) -> Result<Option<Item<'_>>, ReadError> {
+        let located = self.locate().map_err(|cause| ReadError { offset: self.offset, cause })?;
+        Ok(Some(match located {
+            Located::Entry { kind, key } => {
+                let Pending { expiry, eviction_bits, has_metadata } =
+                    std::mem::take(&mut self.pending);
+                let item = self.window.item();
+                let body = &item[key.end..];
+                let Some(key) = Bytes(&item[key]).string_in(&mut self.name) else {
+                    return Err(ReadError { offset: self.offset, cause: Cause::Invalid("a key") });
+                };
+                Item::Entry(Entry {
+                    database: self.database,
+                    key,
+                    expiry,
+                    eviction_bits,
+                    metadata: if has_metadata { &self.metadata } else { &[] },
+                    version: self.version,
+                    kind,
+                    body,
+                })
+            }
+            Located::Library => Item::Library(&self.value),
+            Located::Classes(classes) => Item::Classes(*classes),
+            Located::Clock(stamp) => Item::Clock(stamp),
+            Located::Aux => Item::Aux { name: &self.name, value: &self.value },
+            Located::Module { name, has_key } => {
+                Item::Module { name, key: has_key.then_some(&self.name) }
+            }
+            Located::End => return Ok(None),
+        }))
+    }
+
+    #[inline]
+    fn locate(&mut self) -> Result<Located, Cause> {
+        while !self.has_ended {
+            self.window.begin_item();
+            self.offset = self.window.consumed();
+            match self.window.byte()? {
+                kind if skip::is_known(kind, self.version) => {
+                    let key = self.window.string()?;
+                    skip::value(&mut self.window, kind, self.version)?;
+                    return Ok(Located::Entry { kind, key });
+                }
+                opcode::EXPIRY_MS => {
+                    self.pending.expiry = expiry_of(i64::from_le_bytes(self.window.array()?));
+                }
+                opcode::FREQ => {
+                    let frequency = self.window.byte()?;
+                    self.pending.eviction_bits = Some(if self.is_from_ringlane {
+                        frequency.wrapping_sub(FREQ_OFFSET) & 15
+                    } else {
+                        format::bits_of_frequency(frequency)
+                    });
+                }
+                code => {
+                    if let Some(located) = self.read_other(code)? {
+                        return Ok(located);
+                    }
+                }
+            }
+        }
+        Ok(Located::End)
+    }
+
+    fn read_other(&mut self, code: u8) -> Result<Option<Located>, Cause> {
+        let window = &mut self.window;
+        match code {
+            opcode::AUX => return self.read_aux(),
+            opcode::IDLE => {
+                self.pending.eviction_bits = Some(format::bits_of_idle(window.length()?));
+            }
+            opcode::EXPIRY_SECONDS => {
+                self.pending.expiry =
+                    expiry_of(i64::from(i32::from_le_bytes(window.array()?)) * 1000);
+            }
+            opcode::SELECT_DATABASE => {
+                self.database = u32::try_from(window.length()?)
+                    .map_err(|_| Cause::Invalid("the number of a database"))?;
+            }
+            opcode::RESIZE_DATABASE => window.skip_lengths(2)?,
+            opcode::SLOT_INFO => window.skip_lengths(3)?,
+            opcode::KEY_META_OR_SLOT_IMPORT if self.version == VERSION_VALKEY => {
+                window.skip_string()?;
+                window.each(|window| window.skip_lengths(2))?;
+            }
+            opcode::KEY_META_OR_SLOT_IMPORT => {
+                window.each(|window| window.skip(4).and_then(|()| skip::module_fields(window)))?;
+                return Ok(Some(Located::Module { name: "key metadata".into(), has_key: false }));
+            }
+            opcode::FUNCTION => {
+                read_string(window, &mut self.value)?;
+                return Ok(Some(Located::Library));
+            }
+            opcode::FUNCTION_EARLY => return self.read_early_library().map(Some),
+            opcode::MODULE_AUX | rdb_type::MODULE => {
+                let has_key = code == rdb_type::MODULE;
+                if has_key {
+                    read_string(window, &mut self.name)?;
+                    self.pending = Pending::default();
+                }
+                let name = module_name(window.length()?);
+                skip::module_fields(window)?;
+                return Ok(Some(Located::Module { name, has_key }));
+            }
+            opcode::END => {
+                // Redis writes a zero if checksums are turned off.
+                if self.version >= VERSION_WITH_CHECKSUM
+                    && ![0, window.checksum()].contains(&u64::from_le_bytes(window.array()?))
+                {
+                    return Err(Cause::Checksum);
+                }
+                self.has_ended = true;
+            }
+            _ => return Err(Cause::UnknownType(code)),
+        }
+        Ok(None)
+    }
+
+    fn read_aux(&mut self) -> Result<Option<Located>, Cause> {
+        read_string(&mut self.window, &mut self.name)?;
+        read_string(&mut self.window, &mut self.value)?;
+        match &self.name[..] {
+            aux::METADATA => {
+                format::read_metadata(&self.value)
+                    .map_err(|_| Cause::Invalid("the metadata of a key"))?;
+                std::mem::swap(&mut self.metadata, &mut self.value);
+                self.pending.has_metadata = true;
+                return Ok(None);
+            }
+            aux::CLASSES => {
+                let classes = Classes::decode(&self.value)
+                    .map_err(|_| Cause::Invalid("the definition of the classes"))?;
+                return Ok(Some(Located::Classes(Box::new(classes))));
+            }
+            aux::CLOCK => {
+                let stamp = Stamp::parse(&self.value).ok_or(Cause::Invalid("the clock"))?;
+                return Ok(Some(Located::Clock(stamp)));
+            }
+            aux::RINGLANE_VERSION => self.is_from_ringlane = true,
+            aux::VALKEY_VERSION => self.flavour = Flavour::Valkey,
+            aux::FLAVOUR if self.value == b"valkey" => self.flavour = Flavour::Valkey,
+            _ => {}
+        }
+        Ok(Some(Located::Aux))
+    }
+
+    /// Reads a name, an engine, an optional description and code, and joins them to the source of a library.
+    fn read_early_library(&mut self) -> Result<Located, Cause> {
+        let mut engine = Vec::new();
+        read_string(&mut self.window, &mut self.name)?;
+        read_string(&mut self.window, &mut engine)?;
+        if self.window.length()? != 0 {
+            self.window.skip_string()?;
+        }
+        read_string(&mut self.window, &mut self.value)?;
+        self.value = [b"#!", &engine[..], b" name=", &self.name, b"\n", &self.value].concat();
+        Ok(Located::Library)
+    }
+}
+
+fn parse_head(head: [u8; HEAD_BYTES]) -> Result<(Flavour, u16), Cause> {
+    let (flavour, digits, known) = match head.strip_prefix(b"VALKEY") {
+        Some(digits) => (Flavour::Valkey, digits, VERSION_VALKEY..=VERSION_VALKEY),
+        None => {
+            (Flavour::Redis, head.strip_prefix(b"REDIS").ok_or(Cause::NotRdb)?, 1..=VERSION_MAX)
+        }
+    };
+    let version =
+        str::from_utf8(digits).ok().and_then(|it| it.parse().ok()).ok_or(Cause::NotRdb)?;
+    if known.contains(&version) {
+        Ok((flavour, version))
+    } else {
+        Err(Cause::UnknownVersion(version))
+    }
+}
+
+/// Redis takes -1 for no expiry. The result is never 0, which RESTORE would take for none.
+fn expiry_of(time: i64) -> Option<Millis> {
+    (time != -1).then_some(Millis(time.max(1) as u64))
+}
+
+fn read_string(window: &mut Window<impl Read>, into: &mut Vec<u8>) -> Result<(), Cause> {
+    let position = window.string()?;
+    let text = Bytes(&window.item()[position]).string();
+    text.ok_or(Cause::Invalid("a compressed string"))?[..].clone_into(into);
+    Ok(())
+}
+
+/// The id of a module's type has nine characters of six bits, and a version of ten bits.
+fn module_name(id: u64) -> String {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    (0..9).map(|place| char::from(ALPHABET[(id >> (58 - 6 * place)) as usize & 63])).collect()
+}

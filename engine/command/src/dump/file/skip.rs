@@ -1,0 +1,110 @@
+//! Finds the end of a value without decoding it.
+
+use std::io::Read;
+
+use super::error::Cause;
+use super::window::Window;
+use crate::dump::{VERSION_VALKEY, rdb_type};
+
+const TIME_BYTES: usize = 8;
+const STREAM_ID_BYTES: usize = 16;
+
+/// Whether `value` knows this type.
+#[inline]
+pub fn is_known(kind: u8, version: u16) -> bool {
+    let last =
+        if version == VERSION_VALKEY { rdb_type::HASH_EXPIRY_EARLY } else { rdb_type::STREAM_8_8 };
+    kind <= rdb_type::SORTED || (rdb_type::HASH_ZIPMAP..=last).contains(&kind)
+}
+
+pub fn value(from: &mut Window<impl Read>, kind: u8, version: u16) -> Result<(), Cause> {
+    if matches!(kind, rdb_type::HASH_EXPIRY | rdb_type::HASH_LISTPACK_EXPIRY) {
+        from.skip(TIME_BYTES)?;
+    }
+    match kind {
+        rdb_type::TEXT
+        | rdb_type::HASH_ZIPMAP
+        | rdb_type::LIST_ZIPLIST
+        | rdb_type::SET_INTSET
+        | rdb_type::SORTED_ZIPLIST
+        | rdb_type::HASH_ZIPLIST
+        | rdb_type::HASH_LISTPACK
+        | rdb_type::SORTED_LISTPACK
+        | rdb_type::SET_LISTPACK
+        | rdb_type::HASH_LISTPACK_EXPIRY_EARLY
+        | rdb_type::HASH_LISTPACK_EXPIRY => from.skip_string(),
+        rdb_type::LIST | rdb_type::SET | rdb_type::LIST_ZIPLISTS => elements(from, 0, 1, 0),
+        rdb_type::LIST_LISTPACKS => elements(from, 1, 1, 0),
+        rdb_type::SORTED => elements(from, 0, 1, size_of::<f64>()),
+        rdb_type::SORTED_TEXT_SCORES => from.each(|from| {
+            from.skip_string()?;
+            // The three highest lengths stand for NaN and the infinities.
+            let length = from.byte()?;
+            from.skip(if length < 253 { length.into() } else { 0 })
+        }),
+        rdb_type::HASH => elements(from, 0, 2, 0),
+        rdb_type::HASH_EXPIRY_EARLY if version == VERSION_VALKEY => {
+            elements(from, 0, 2, TIME_BYTES)
+        }
+        rdb_type::HASH_EXPIRY_EARLY | rdb_type::HASH_EXPIRY => elements(from, 1, 2, 0),
+        _ if rdb_type::STREAMS.contains(&kind) => stream(from, kind),
+        _ => Err(Cause::UnknownType(kind)),
+    }
+}
+
+/// Skips a count and as many elements, each of which consists of so many lengths, strings and bytes.
+fn elements(
+    from: &mut Window<impl Read>,
+    lengths: usize,
+    strings: usize,
+    bytes: usize,
+) -> Result<(), Cause> {
+    from.each(|from| {
+        from.skip_lengths(lengths)?;
+        (0..strings).try_for_each(|_| from.skip_string())?;
+        from.skip(bytes)
+    })
+}
+
+/// `dump::stream` describes the layout.
+fn stream(from: &mut Window<impl Read>, kind: u8) -> Result<(), Cause> {
+    elements(from, 0, 2, 0)?;
+    from.skip_lengths(if kind == rdb_type::STREAM_5 { 3 } else { 8 })?;
+    from.each(|from| consumer_group(from, kind))?;
+    if kind < rdb_type::STREAM_8_6 {
+        return Ok(());
+    }
+    from.skip_lengths(2)?;
+    from.each(|from| {
+        from.skip_string()?;
+        from.each(|from| from.skip_string().and_then(|()| from.skip_lengths(2)))
+    })?;
+    from.skip_lengths(2)
+}
+
+fn consumer_group(from: &mut Window<impl Read>, kind: u8) -> Result<(), Cause> {
+    from.skip_string()?;
+    from.skip_lengths(if kind == rdb_type::STREAM_5 { 2 } else { 3 })?;
+    from.each(|from| from.skip(STREAM_ID_BYTES + TIME_BYTES).and_then(|()| from.skip_lengths(1)))?;
+    from.each(|from| {
+        from.skip_string()?;
+        from.skip(if kind >= rdb_type::STREAM_7_2 { 2 * TIME_BYTES } else { TIME_BYTES })?;
+        elements(from, 0, 0, STREAM_ID_BYTES)
+    })?;
+    if kind >= rdb_type::STREAM_8_8 { elements(from, 0, 0, STREAM_ID_BYTES) } else { Ok(()) }
+}
+
+/// Skips the tagged fields that a module has saved. The window does not keep them, nor anything before them.
+pub fn module_fields(from: &mut Window<impl Read>) -> Result<(), Cause> {
+    loop {
+        from.begin_item();
+        match from.length()? {
+            0 => return Ok(()),
+            1 | 2 => from.skip_lengths(1)?,
+            3 => from.skip(size_of::<f32>())?,
+            4 => from.skip(size_of::<f64>())?,
+            5 => from.skip_string()?,
+            _ => return Err(Cause::Invalid("the data of a module")),
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! This module holds the methods of `Store` that begin and end loading, and that apply the effects of a journal.
+
+use arrayvec::ArrayVec;
+use ringlane_base::wire::{Reader, Wire};
+use ringlane_base::{Database, ShardSet};
+
+use super::Loading;
+use super::skipped::is_kept_by_name;
+use crate::metadata::Marks;
+use crate::replication::whole::{EFFECTS_TOGETHER, reader_ahead};
+use crate::{Effect, Key, Misfit, Removal, Store};
+
+/// The bytes of a string, and of the changes of a collection, that count as one unit of work.
+const TEXT_BYTES_UNIT: usize = 128;
+const CHANGES_BYTES_UNIT: usize = 16;
+
+/// Why a part of a file cannot be loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unloadable {
+    Malformed,
+    OutOfMemory,
+    /// The store has no database with this number.
+    Database(u32),
+}
+
+impl Store {
+    /// Stops expiry, eviction, the marking of classes and the delivery of outboxes until `end_loading`. `has_edits` means
+    /// that the file is a journal.
+    pub fn begin_loading(&mut self, has_edits: bool) {
+        self.loading = Loading { is_on: true, has_edits, ..Loading::default() };
+        self.next_usage = None;
+    }
+
+    /// Lets upkeep remove what is due, give the keys their present classes, and announce the writes in outboxes. These
+    /// changes have effects, so a journal that continues the loaded one must be listening. Does nothing unless the store is
+    /// loading.
+    pub fn end_loading(&mut self) {
+        if std::mem::take(&mut self.loading).is_on {
+            self.upkeep.stuck = false;
+            self.note_role(None, true);
+        }
+    }
+
+    /// Whether a key was left out that the journal has later protected from eviction.
+    pub fn lacks_protected_key(&self) -> bool {
+        self.loading.lacks_protected_key
+    }
+
+    /// Whether neither timers nor the eviction policy may remove keys.
+    #[inline]
+    pub(crate) fn holds_keys(&self) -> bool {
+        self.import_mode || self.loading.is_on
+    }
+
+    /// Applies the first of these encoded effects until `units` are used up, and returns their length in bytes. Adding
+    /// `ahead_ms` to their steady times gives times of this store. An effect that does not fit its key is no error, because
+    /// a later slice has that key.
+    pub fn load_effects(
+        &mut self,
+        encoded: &[u8],
+        ahead_ms: i64,
+        units: &mut usize,
+    ) -> Result<usize, Unloadable> {
+        let (mut reader, mut effects) = (reader_ahead(encoded, ahead_ms), ArrayVec::new());
+        while !reader.is_empty() && *units > 0 {
+            read_batch(&mut reader, units, &mut effects)?;
+            let keys = self.prefetch_effects(&effects);
+            self.replaying(|store| {
+                let mut keys = keys.iter();
+                effects.iter().try_for_each(|it| {
+                    store.load_effect(it, it.first_key().and_then(|_| keys.next()))
+                })
+            })?;
+            self.skip_cold(&keys);
+            effects.clear();
+        }
+        Ok(encoded.len() - reader.left())
+    }
+
+    #[inline]
+    fn load_effect<'k>(
+        &mut self,
+        effect: &Effect<'k>,
+        key: Option<&Key<'k>>,
+    ) -> Result<(), Unloadable> {
+        if self.loading.skipped.is_some() {
+            self.check_loadable(effect)?;
+            if self.concerns_skipped(effect, key) {
+                self.next_usage = None;
+                return Ok(());
+            }
+        }
+        match self.replay(effect, key, self.slot_range()) {
+            Ok(()) => Ok(()),
+            Err(Misfit::Differs) => {
+                // The key may have been left out, but clients have seen its version.
+                if let Effect::Metadata { stamp: Some(stamp), .. } = *effect {
+                    self.raise_clock(stamp);
+                }
+                self.check_loadable(effect)
+            }
+            Err(Misfit::Malformed) => Err(Unloadable::Malformed),
+            Err(Misfit::OutOfMemory) => Err(Unloadable::OutOfMemory),
+        }
+    }
+
+    /// Checks that the store has the databases and the slots that an effect names.
+    pub(super) fn check_loadable(&self, effect: &Effect<'_>) -> Result<(), Unloadable> {
+        let (mut names, mut greatest) = ([effect.first_key(), None], Database(0));
+        if let Effect::Rename { from, key } | Effect::Copy { from, key } = *effect {
+            names = [Some(from), Some(key)];
+        } else if let Effect::Flush { database: Some(database) } = *effect {
+            greatest = database;
+        } else if let Effect::Swap { a, b } = *effect {
+            greatest = a.max(b);
+        }
+        for name in names.into_iter().flatten() {
+            greatest = greatest.max(name.database);
+            if !self.slot_range().contains(&ringlane_base::Slot::of(name.bytes).index()) {
+                return Err(Unloadable::Malformed);
+            }
+        }
+        if greatest.0 < self.databases() {
+            Ok(())
+        } else {
+            Err(Unloadable::Database(greatest.0.into()))
+        }
+    }
+
+    /// Follows the keys that were left out, and returns whether the effect needs the value of one.
+    fn concerns_skipped(&mut self, effect: &Effect<'_>, key: Option<&Key<'_>>) -> bool {
+        let Some(key) = key else {
+            self.follow_databases(effect, &ShardSet::ALL);
+            return false;
+        };
+        if let Effect::Rename { from, key } | Effect::Copy { from, key } = *effect {
+            let [from, to] = [from, key].map(|it| self.key(it.database, it.bytes));
+            let lacks_source = self.is_skipped(&from);
+            self.forget_skipped(&to);
+            if matches!(effect, Effect::Rename { .. }) {
+                self.forget_skipped(&from);
+            }
+            if lacks_source {
+                self.loading.lacks_protected_key |= is_kept_by_name(self.classes(), to.bytes);
+                self.remove(&to, Removal::Evicted);
+                self.remember_skipped(&to);
+            }
+            return lacks_source;
+        }
+        if matches!(
+            effect,
+            Effect::Text { .. }
+                | Effect::Integer { .. }
+                | Effect::Collection { .. }
+                | Effect::Remove { .. }
+        ) {
+            self.forget_skipped(key);
+        }
+        let is_lasting = matches!(
+            effect,
+            Effect::Expire { expiry: None, .. } | Effect::Metadata { expiry: None, .. }
+        );
+        let is_kept = matches!(effect, Effect::Metadata { attributes, .. } if attributes.marks.contains(Marks::KEPT));
+        if (is_kept || (is_lasting && self.limits.policy.is_volatile())) && self.is_skipped(key) {
+            self.loading.lacks_protected_key = true;
+        }
+        matches!(effect, Effect::Edit { .. } | Effect::Patch { .. }) && self.is_skipped(key)
+    }
+
+    /// Applies a flush or a swap in these shards to the keys that were left out.
+    pub(super) fn follow_databases(&mut self, effect: &Effect<'_>, shards: &ShardSet) {
+        let Some(skipped) = &mut self.loading.skipped else { return };
+        if let Effect::Flush { database } = *effect {
+            skipped.flush(database, shards);
+        } else if let Effect::Swap { a, b } = *effect {
+            skipped.swap(a, b, shards);
+        }
+    }
+
+    fn is_skipped(&self, key: &Key<'_>) -> bool {
+        !self.exists(key) && self.loading.skipped.as_ref().is_some_and(|it| it.may_have(key))
+    }
+
+    fn forget_skipped(&mut self, key: &Key<'_>) {
+        if let Some(skipped) = &mut self.loading.skipped {
+            skipped.remove(key);
+        }
+    }
+}
+
+/// Reads the effects that are prefetched together. A value stays with its metadata, which may forbid its eviction.
+#[inline]
+fn read_batch<'a>(
+    reader: &mut Reader<'a>,
+    units: &mut usize,
+    effects: &mut ArrayVec<Effect<'a>, EFFECTS_TOGETHER>,
+) -> Result<(), Unloadable> {
+    while !reader.is_empty() && !effects.is_full() {
+        let before = *reader;
+        let effect = Effect::read(reader).map_err(|_| Unloadable::Malformed)?;
+        if (*units == 0 || effects.remaining_capacity() == 1)
+            && !matches!(effect, Effect::Metadata { .. })
+        {
+            *reader = before;
+            break;
+        }
+        let bytes = before.left() - reader.left();
+        let has_changes = matches!(effect, Effect::Collection { .. } | Effect::Edit { .. });
+        *units = units.saturating_sub(
+            1 + if has_changes { bytes / CHANGES_BYTES_UNIT } else { bytes / TEXT_BYTES_UNIT },
+        );
+        effects.push(effect);
+    }
+    Ok(())
+}

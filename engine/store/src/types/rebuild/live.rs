@@ -1,0 +1,182 @@
+//! This module copies a collection in parts while it changes. The receiver applies the same changes to the portion that
+//! it has, as far as they fit, and the next part corrects what they have done wrong there.
+//!
+//! - A hash, set or sorted set needs no correction.
+//! - A list keeps a correct prefix. The next part removes what is behind that prefix, and continues from there.
+//! - A stream gets the greatest possible last id between two parts, so that it refuses entries that come too early.
+//!
+//! A part is longer by what has been appended since the previous one, so the copy always gains on the writers.
+
+use ringlane_base::wire::{Reader, Wire};
+
+use super::{BEGINNING, Progress, part};
+use crate::types::{Changes, CollectionType, End, List, ListChange, StreamChange, StreamId};
+use crate::{CollectionView, TypeName};
+
+/// How many times larger the parts become when a change has undone progress, so that the copy eventually ends.
+const PART_GROWTH: usize = 2;
+
+pub struct LiveCopy {
+    progress: Progress,
+    part_bytes: usize,
+    /// The fields below describe the time since the last part.
+    appended_bytes: usize,
+    is_edited: bool,
+    is_set_back: bool,
+    /// The last id of a stream has been set, so the receiver accepts new entries.
+    accepts_entries: bool,
+    /// The length of a list here and at the receiver.
+    length: u64,
+    received: u64,
+}
+
+impl LiveCopy {
+    pub fn new(part_bytes: usize) -> Self {
+        Self {
+            progress: Progress::default(),
+            part_bytes,
+            appended_bytes: 0,
+            is_edited: false,
+            is_set_back: false,
+            accepts_entries: false,
+            length: 0,
+            received: 0,
+        }
+    }
+
+    /// Whether the next part replaces whatever the receiver has.
+    pub fn is_beginning(&self) -> bool {
+        self.progress.is_beginning()
+    }
+
+    /// Whether edits may have removed everything that the receiver had.
+    pub fn is_edited(&self) -> bool {
+        self.is_edited
+    }
+
+    pub fn restart(&mut self) {
+        (self.progress, self.is_set_back) = (Progress::default(), true);
+    }
+
+    /// Notes that a string has been patched with this many bytes. A patch needs no correction.
+    pub fn observe_patch(&mut self, bytes: usize) {
+        self.appended_bytes += bytes;
+    }
+
+    pub fn observe_edit(&mut self, type_name: TypeName, mut changes: Reader<'_>) {
+        self.is_edited = true;
+        while !changes.is_empty() && !self.is_beginning() {
+            let before = changes.left();
+            let appends = match type_name {
+                TypeName::List => Wire::read(&mut changes).map(|it| self.observe_list(&it)),
+                TypeName::Stream => Wire::read(&mut changes).map(|it| self.observe_stream(&it)),
+                TypeName::String | TypeName::Set | TypeName::SortedSet | TypeName::Hash => return,
+            };
+            match appends {
+                Ok(true) => self.appended_bytes += before - changes.left(),
+                Ok(false) => {}
+                Err(_) => self.restart(),
+            }
+        }
+    }
+
+    /// Follows what a change does at the receiver, and returns whether it has added to what remains to be sent.
+    fn observe_list(&mut self, change: &ListChange<'_>) -> bool {
+        match *change {
+            ListChange::Push { end: End::Front, .. } => return self.note_inserted(0),
+            ListChange::Insert { index, .. } => return self.note_inserted(index),
+            ListChange::Push { end: End::Back, .. } => {
+                self.length += 1;
+                self.received += 1;
+                return true;
+            }
+            ListChange::Pop { end: End::Front, count } => self.note_removed(0, count.into()),
+            ListChange::Remove { index, count } => self.note_removed(index, count),
+            ListChange::Pop { end: End::Back, count } => {
+                self.length = self.length.saturating_sub(count.into());
+                self.received = self.received.checked_sub(count.into()).unwrap_or(self.received);
+                self.progress.at = self.progress.at.min(self.received).min(self.length);
+            }
+            ListChange::Set { .. } => {}
+        }
+        false
+    }
+
+    fn note_inserted(&mut self, index: u64) -> bool {
+        let is_in_prefix = index <= self.progress.at;
+        self.length += 1;
+        self.received += u64::from(index <= self.received);
+        self.progress.at += u64::from(is_in_prefix);
+        !is_in_prefix
+    }
+
+    fn note_removed(&mut self, index: u64, count: u64) {
+        self.length = self.length.saturating_sub(count);
+        if index.saturating_add(count) <= self.received {
+            self.received -= count;
+        }
+        self.progress.at -= self.progress.at.saturating_sub(index).min(count);
+    }
+
+    /// Does the same for a stream.
+    fn observe_stream(&mut self, change: &StreamChange<'_>) -> bool {
+        let has_all_entries = self.progress.groups;
+        match change {
+            StreamChange::Add { .. } if has_all_entries => {}
+            StreamChange::Add { .. } if self.accepts_entries => self.restart(),
+            StreamChange::Add { .. } => return true,
+            StreamChange::Pending { .. } => return has_all_entries,
+            StreamChange::State { .. } => self.accepts_entries = true,
+            StreamChange::GroupRemove { .. } if has_all_entries => {
+                // The groups are counted, and the later ones have moved up.
+                self.progress.at = self.progress.at.saturating_sub(1);
+                (self.progress.id, self.is_set_back) = (StreamId::MIN, true);
+            }
+            StreamChange::GroupRemove { .. }
+            | StreamChange::Group { .. }
+            | StreamChange::Delete { .. }
+            | StreamChange::Trim { .. }
+            | StreamChange::Consumer { .. }
+            | StreamChange::ConsumerRemove { .. }
+            | StreamChange::Settled { .. } => {}
+        }
+        false
+    }
+
+    /// Returns the size of the part that begins.
+    fn begin_part(&mut self) -> usize {
+        if std::mem::take(&mut self.is_set_back) {
+            self.part_bytes = self.part_bytes.saturating_mul(PART_GROWTH);
+        }
+        (self.is_edited, self.accepts_entries) = (false, false);
+        self.part_bytes.saturating_add(std::mem::take(&mut self.appended_bytes))
+    }
+
+    /// Returns the next part of a string, and its offset.
+    pub fn next_bytes<'t>(&mut self, text: &'t [u8]) -> (&'t [u8], usize) {
+        let from = text.len().min(self.progress.at as usize);
+        let end = text.len().min(from.saturating_add(self.begin_part()));
+        self.progress.at = end as u64;
+        (&text[from..end], from)
+    }
+
+    /// Writes the changes of the next part of a collection, and returns whether it was the last.
+    pub fn next_changes(&mut self, view: CollectionView<'_>, out: &mut Changes) -> bool {
+        let bytes_max = self.begin_part();
+        let last_id = |last| StreamChange::State { last, added: 0, deleted: StreamId::MIN };
+        let Progress { at, id, groups } = self.progress;
+        if view.type_name == TypeName::List && (1..self.received).contains(&at) {
+            out.push(&ListChange::Remove { index: at, count: self.received - at });
+        } else if let Some(last) = id.previous().filter(|_| !groups) {
+            out.push(&last_id(last));
+        }
+        let is_last = part(view, &mut self.progress, bytes_max, out);
+        if view.type_name == TypeName::List {
+            self.length = List::view(view.body, BEGINNING).len() as u64;
+            self.received = self.progress.at;
+        } else if view.type_name == TypeName::Stream && !self.progress.groups {
+            out.push(&last_id(StreamId::MAX));
+        }
+        is_last
+    }
+}

@@ -1,0 +1,25 @@
+//! This module manages the files of the journal. `docs/disk-formats.md` has the rules.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `disk` | the file system, as a trait that tests simulate |
+//! | `directory` | the names of the files, and which of them count |
+//! | `writer` | beginning, abandoning and removing files |
+//! | `active` | appending to the current file, and syncing it |
+//! | `chain` | verifying and reading the files at a start |
+//! | `repair` | setting a journal aside, and truncating it |
+
+mod active;
+mod chain;
+mod directory;
+mod disk;
+mod repair;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use active::SyncJob;
+pub use chain::{Chain, Damage, Frame};
+pub use directory::exists;
+pub use repair::{set_aside, truncate};
+pub use writer::Journal;

@@ -1,0 +1,111 @@
+//! This module has the two ways past a journal that must not be loaded as it is: setting it aside, and truncating it.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use ringlane_journal::{Fault, FileReader, FrameHeader};
+
+use super::Damage;
+use super::chain::{is_named_complete, open};
+use super::directory::{Directory, Kind, Name};
+use super::disk::{Disk, Lock, RealDisk, create_directory, parent};
+
+/// How many names are tried for the directory to which a journal is moved.
+pub(super) const PLACES_MAX: u64 = 100;
+
+/// Durably moves the files to where no start reads them, and returns that place. A lock on the directory stays valid.
+pub fn set_aside(directory: &Path, reason: &str) -> io::Result<PathBuf> {
+    let place =
+        create_place(directory, reason, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
+    let directory = Directory::real(directory);
+    // If the files were renamed one by one, a crash could leave half of the journal in each place.
+    link_files(&directory, &place).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
+    directory.remove_all()?;
+    Ok(place)
+}
+
+pub(super) fn create_place(directory: &Path, reason: &str, unix_time: u64) -> io::Result<PathBuf> {
+    for time in unix_time..unix_time + PLACES_MAX {
+        let mut place = directory.components().as_path().as_os_str().to_owned();
+        place.push(format!(".{reason}-{time}"));
+        match create_directory(place.as_ref()) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            result => return result.map(|()| place.into()),
+        }
+    }
+    Err(io::Error::new(
+        ErrorKind::AlreadyExists,
+        "all names for setting the journal aside are taken",
+    ))
+}
+
+fn link_files(directory: &Directory, place: &Path) -> io::Result<()> {
+    for name in directory.names()? {
+        let (from, to) = (directory.path_of(name), place.join(name.text()));
+        // The journal may be on a volume of its own, or on a file system without hard links.
+        if fs::hard_link(&from, &to).is_err() {
+            fs::copy(&from, &to)?;
+            File::open(&to)?.sync_all()?;
+        }
+    }
+    RealDisk.sync_directory(place)
+}
+
+/// Ends a journal at its damage, for `ringlane check --truncate`. Returns the number of bytes that were cut off.
+///
+/// It refuses a journal that is in use, is unreadable or needs a newer release, and one of which nothing would be left.
+pub fn truncate(damage: &Damage) -> io::Result<u64> {
+    let _lock = Lock::take(parent(&damage.path))?;
+    truncate_in(&Directory::real(parent(&damage.path)), damage)
+}
+
+pub(super) fn truncate_in(directory: &Directory, damage: &Damage) -> io::Result<u64> {
+    let (disk, path) = (directory.disk(), &*damage.path);
+    let mut bytes = disposable_size(disk, path)?;
+    let live = directory.live_names()?;
+    let name = path.file_name().and_then(Name::parse);
+    let position = live.iter().position(|&it| Some(it) == name);
+    let later = position.map_or(&[][..], |at| &live[at + 1..]);
+    for &name in later {
+        bytes += disposable_size(disk, &directory.path_of(name))?;
+    }
+    // The newest file goes first, so that the same damage is found again after an interruption.
+    let remove = |names: &[Name]| names.iter().rev().try_for_each(|&name| directory.remove(name));
+
+    if damage.offset == 0 {
+        let at =
+            position.filter(|&at| at > 0 && live[0].kind == Kind::Complete).ok_or_else(|| {
+                io::Error::other(
+                    "the journal is damaged at its beginning, so nothing would be left of it",
+                )
+            })?;
+        return remove(&live[at..]).map(|()| bytes);
+    }
+    let kept = open(disk, path, Some(damage.offset)).and_then(FileReader::verify);
+    let kept = kept.map_err(|fault| refusal(path, &fault))?;
+    let output = disk.edit(path)?;
+    remove(later)?;
+    output.truncate(kept.end)?;
+    output.sync()?;
+    if kept.sealed_at.is_none() && is_named_complete(path) {
+        let seal = FrameHeader::seal(kept.end, kept.written_at).encode(kept.header.id, kept.end);
+        output.write_all(&mut [IoSlice::new(&seal)], kept.end)?;
+        output.sync()?;
+    }
+    Ok(bytes.saturating_sub(kept.end))
+}
+
+/// Returns the size of a file, unless this process is unable to judge its contents.
+fn disposable_size(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
+    let (input, size) = disk.read(path)?;
+    match FileReader::new(input, size).and_then(FileReader::verify) {
+        Err(fault) if !fault.cause.is_corruption() => Err(refusal(path, &fault)),
+        Ok(_) | Err(_) => Ok(size),
+    }
+}
+
+fn refusal(path: &Path, fault: &Fault) -> io::Error {
+    io::Error::other(format!("{} at offset {}: {}", path.display(), fault.offset, fault.cause))
+}

@@ -1,0 +1,179 @@
+//! This module reads the entries of an RDB file, sorts them by lane, and has the lanes restore them.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+use ringlane_base::wire::{self, Wire};
+use ringlane_base::{Database, Due, LaneId, Slot};
+use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restorer};
+use ringlane_store::{Asked, Misfit, Store, TypeName, Unloadable};
+
+use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
+use super::progress::Progress;
+use super::{LoadError, Loaded, Options};
+
+/// The number of entries whose memory is prefetched together.
+const ENTRIES_TOGETHER: usize = 32;
+/// The bytes of a string, and of a collection, that count as one unit of work.
+const TEXT_BYTES_UNIT: usize = 64;
+const COLLECTION_BYTES_UNIT: usize = 8;
+
+pub fn load(path: &Path, lanes: &Lanes<'_>, options: Options) -> Result<Loaded, LoadError> {
+    let (mut reader, bytes) = open(path)?;
+    let batches = lanes.all().map(|_| Vec::new()).collect();
+    let result = Loader { path: path.into(), lanes, batches }.read(&mut reader, bytes, options);
+    if let Err(Failure::Other(LoadError::Unusable(_))) = result {
+        // A wrong database number or library may be damage that only the checksum reveals.
+        while reader.next_item().map_err(|it| read_error(path, &it))?.is_some() {}
+    }
+    result.map_err(|failure| match failure {
+        Failure::Read(error) => read_error(path, &error),
+        Failure::Other(error) => error,
+    })
+}
+
+/// Returns a reader and the size of the file.
+pub fn open(path: &Path) -> Result<(Reader<File>, u64), LoadError> {
+    let unreadable =
+        |error| LoadError::Unusable(format!("cannot read {}: {error}", path.display()));
+    let file = File::open(path).map_err(unreadable)?;
+    let bytes = file.metadata().map_err(unreadable)?.len();
+    Ok((Reader::new(file).map_err(|it| read_error(path, &it))?, bytes))
+}
+
+pub fn read_error(path: &Path, error: &ReadError) -> LoadError {
+    let text = Place { path: path.into(), offset: error.offset }.describe(&error.cause);
+    if matches!(error.cause, Cause::Io(_)) {
+        LoadError::Unusable(text)
+    } else {
+        LoadError::Damaged(text)
+    }
+}
+
+enum Failure {
+    /// The reader cannot continue.
+    Read(ReadError),
+    Other(LoadError),
+}
+
+impl From<LoadError> for Failure {
+    fn from(error: LoadError) -> Self {
+        Self::Other(error)
+    }
+}
+
+struct Loader<'l> {
+    path: Arc<Path>,
+    lanes: &'l Lanes<'l>,
+    /// The next entries of each lane, each encoded with its offset in the file.
+    batches: Vec<Vec<u8>>,
+}
+
+impl Loader<'_> {
+    fn read(
+        &mut self,
+        reader: &mut Reader<File>,
+        bytes: u64,
+        options: Options,
+    ) -> Result<Loaded, Failure> {
+        let host = self.lanes.host();
+        let (now, owners) = (host.now(), Some(host.owners()).filter(|_| host.lanes() > 1));
+        let (mut loaded, mut progress) = (Loaded::default(), Progress::begin(host, bytes));
+        loop {
+            let offset = reader.consumed();
+            progress.note(offset);
+            let place = || Place { path: Arc::clone(&self.path), offset };
+            match reader.next_item().map_err(Failure::Read)? {
+                None => break,
+                Some(Item::Entry(entry))
+                    if entry.expiry.is_some_and(|at| Due::at(at).is_due(now)) =>
+                {
+                    loaded.expired_keys += 1;
+                }
+                Some(Item::Entry(entry)) if entry.database >= options.databases.into() => {
+                    return Err(place().error(Unloadable::Database(entry.database)).into());
+                }
+                Some(Item::Entry(entry)) => {
+                    let lane = owners.map_or(LaneId(0), |it| it.lane_of(Slot::of(entry.key)));
+                    (offset, entry).write(&mut self.batches[lane.index()]);
+                    if self.batches[lane.index()].len() >= BATCH_BYTES {
+                        self.send(lane)?;
+                    }
+                }
+                Some(Item::Library(source)) => {
+                    host.load_library(source).map_err(|it| place().library_error(&it))?;
+                }
+                Some(Item::Classes(classes)) => host.load_classes(&classes),
+                Some(Item::Clock(stamp)) => {
+                    drop(self.lanes.ask(move |store| store.raise_clock(stamp))?);
+                }
+                Some(Item::Module { .. }) => loaded.module_values += 1,
+                Some(Item::Aux { .. }) => {}
+            }
+        }
+        self.lanes.all().try_for_each(|lane| self.send(lane))?;
+        progress.end();
+        Ok(Loaded { flavour: Some(reader.flavour()), ..loaded })
+    }
+
+    fn send(&mut self, lane: LaneId) -> Result<(), LoadError> {
+        let next = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 4);
+        let encoded = std::mem::replace(&mut self.batches[lane.index()], next);
+        let mut batch = Batch {
+            path: Arc::clone(&self.path),
+            encoded,
+            restored: 0,
+            restorer: Restorer::default(),
+        };
+        self.lanes.run(lane, move |store| batch.restore_some(store))
+    }
+}
+
+struct Batch {
+    path: Arc<Path>,
+    encoded: Vec<u8>,
+    /// The number of bytes that are done.
+    restored: usize,
+    restorer: Restorer,
+}
+
+impl Batch {
+    /// Restores some entries, and returns whether there are more.
+    fn restore_some(&mut self, store: &mut Store) -> Result<bool, LoadError> {
+        let (mut from, mut units) = (wire::Reader::new(&self.encoded[self.restored..]), 0);
+        let (mut entries, mut keys) =
+            (Vec::with_capacity(ENTRIES_TOGETHER), Vec::with_capacity(ENTRIES_TOGETHER));
+        while !from.is_empty() && units < UNITS_A_CALL {
+            while !from.is_empty() && units < UNITS_A_CALL && keys.len() < ENTRIES_TOGETHER {
+                let (offset, entry): (u64, Entry<'_>) =
+                    Wire::read(&mut from).expect("the loader has encoded it");
+                units += units_of(&entry);
+                keys.push(store.key(Database(entry.database as u8), entry.key));
+                entries.push((offset, entry));
+            }
+            store.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
+            for ((offset, entry), key) in entries.drain(..).zip(&keys) {
+                self.restorer.restore(store, key, &entry).map_err(|misfit| {
+                    Place { path: Arc::clone(&self.path), offset }.error(match misfit {
+                        Misfit::Differs | Misfit::Malformed => Unloadable::Malformed,
+                        Misfit::OutOfMemory => Unloadable::OutOfMemory,
+                    })
+                })?;
+            }
+            store.skip_cold(&keys);
+            keys.clear();
+        }
+        self.restored = self.encoded.len() - from.left();
+        Ok(!from.is_empty())
+    }
+}
+
+fn units_of(entry: &Entry<'_>) -> usize {
+    let bytes = entry.body.len();
+    1 + if entry.type_name() == TypeName::String {
+        bytes / TEXT_BYTES_UNIT
+    } else {
+        bytes / COLLECTION_BYTES_UNIT
+    }
+}

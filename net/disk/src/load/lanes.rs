@@ -1,0 +1,222 @@
+//! This module hands the work of a load to the lanes, and keeps them within the memory limit.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ringlane_base::LaneId;
+use ringlane_store::{Shedding, Stamp, Store, Unloadable};
+
+use super::{LoadError, Loaded, Options};
+use crate::Host;
+
+/// The units of work in one call of a task. A unit takes about 100 ns.
+pub const UNITS_A_CALL: usize = 1500;
+/// A lane gets its keys in batches of about this size.
+pub const BATCH_BYTES: usize = 64 << 10;
+/// The most tasks that a lane has at a time. This also bounds by how much it exceeds the limit before keys are shed.
+pub const TASKS_MAX: usize = 8;
+
+/// A position in a file.
+#[derive(Clone)]
+pub struct Place {
+    pub path: Arc<Path>,
+    pub offset: u64,
+}
+
+impl Place {
+    #[inline]
+    pub fn is(&self, other: &Self) -> bool {
+        self.offset == other.offset && Arc::ptr_eq(&self.path, &other.path)
+    }
+
+    pub fn describe(&self, cause: impl std::fmt::Display) -> String {
+        format!("{} at offset {}: {cause}", self.path.display(), self.offset)
+    }
+
+    pub fn library_error(&self, reason: &str) -> LoadError {
+        LoadError::Unusable(
+            self.describe(format_args!("a function library cannot be loaded: {reason}")),
+        )
+    }
+
+    pub fn error(&self, cause: Unloadable) -> LoadError {
+        match cause {
+            Unloadable::Malformed => LoadError::Damaged(self.describe("a key or its value is invalid")),
+            Unloadable::OutOfMemory => {
+                LoadError::Unusable(self.describe("a key is too long, or the system has no memory for it"))
+            }
+            Unloadable::Database(number) => LoadError::Unusable(self.describe(format_args!(
+                "the file uses database {number}, so the setting `databases` must be greater than that"
+            ))),
+        }
+    }
+}
+
+/// What tasks report to the reading thread.
+#[derive(Default)]
+struct Signals {
+    failure: OnceLock<LoadError>,
+    lacks_memory: AtomicBool,
+}
+
+/// One of a lane's `TASKS_MAX` places, which becomes free when its task is dropped.
+struct Permit(flume::Receiver<()>);
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let _ = self.0.try_recv();
+    }
+}
+
+pub struct Lanes<'h> {
+    host: &'h dyn Host,
+    may_skip_keys: Cell<bool>,
+    signals: Arc<Signals>,
+    permits: Vec<(flume::Sender<()>, flume::Receiver<()>)>,
+}
+
+impl<'h> Lanes<'h> {
+    /// Puts the stores into their loading state, has `read` fill them, and empties them again if that fails.
+    pub fn load(
+        host: &'h dyn Host,
+        options: Options,
+        is_journal: bool,
+        read: impl FnOnce(&Self) -> Result<Loaded, LoadError>,
+    ) -> Result<Loaded, LoadError> {
+        let permits = (0..host.lanes()).map(|_| flume::bounded(TASKS_MAX)).collect();
+        let lanes = Self {
+            host,
+            may_skip_keys: Cell::new(!options.is_cluster),
+            signals: Arc::default(),
+            permits,
+        };
+        lanes.ask(move |store| store.begin_loading(is_journal))?;
+        let result = read(&lanes).and_then(|loaded| lanes.finish(loaded));
+        if let Err(LoadError::Damaged(_) | LoadError::Unusable(_)) = result {
+            lanes.ask(Store::empty_whole)?;
+            host.forget_definitions();
+        }
+        result
+    }
+
+    /// Empties the stores for another reading of a journal, which leaves no key out.
+    pub fn restart_without_limit(&self) -> Result<(), LoadError> {
+        self.may_skip_keys.set(false);
+        self.ask(|store| {
+            store.empty_whole();
+            store.begin_loading(true);
+        })
+        .map(drop)
+    }
+
+    fn finish(&self, mut loaded: Loaded) -> Result<Loaded, LoadError> {
+        self.wait()?;
+        self.make_room()?;
+        let mut greatest = Stamp::default();
+        for (keys, skipped, clock) in
+            self.ask(|it| (it.total_len(), it.skipped_keys(), it.clock()))?
+        {
+            loaded.keys += keys as u64;
+            loaded.skipped_keys += skipped;
+            greatest = greatest.max(clock);
+        }
+        self.ask(move |store| store.raise_clock(greatest))?;
+        Ok(loaded)
+    }
+
+    pub fn host(&self) -> &'h dyn Host {
+        self.host
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = LaneId> + use<> {
+        (0..self.host.lanes()).map(LaneId)
+    }
+
+    /// Has a lane call `step` until it returns false. The error may be that of any earlier task.
+    pub fn run(
+        &self,
+        lane: LaneId,
+        mut step: impl FnMut(&mut Store) -> Result<bool, LoadError> + Send + 'static,
+    ) -> Result<(), LoadError> {
+        let (taken, returned) = &self.permits[lane.index()];
+        taken.send(()).expect("the receiver is kept with the sender");
+        let (permit, signals) = (Permit(returned.clone()), Arc::clone(&self.signals));
+        self.check()?;
+        if self.signals.lacks_memory.load(Ordering::Relaxed) {
+            self.make_room()?;
+        }
+        let task = move |store: &mut Store| {
+            let _held = &permit;
+            let result = step(store).map_err(|error| signals.failure.set(error));
+            if store.load_pressure().is_some_and(|it| it.excess > 0 && it.coldest.is_some()) {
+                signals.lacks_memory.store(true, Ordering::Relaxed);
+            }
+            result.unwrap_or(false)
+        };
+        Ok(self.host.run(lane, Box::new(task))?)
+    }
+
+    /// Waits until all tasks have ended.
+    pub fn wait(&self) -> Result<(), LoadError> {
+        self.ask(|_| ())?;
+        self.check()
+    }
+
+    fn check(&self) -> Result<(), LoadError> {
+        self.signals.failure.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Runs `question` on every lane after its earlier tasks.
+    pub fn ask<T: Send + 'static>(
+        &self,
+        question: impl Fn(&mut Store) -> T + Copy + Send + 'static,
+    ) -> Result<Vec<T>, LoadError> {
+        self.poll(|| move |store: &mut Store| Some(question(store)))
+    }
+
+    /// Has every lane call a function once a turn until that has an answer.
+    fn poll<T: Send + 'static, F: FnMut(&mut Store) -> Option<T> + Send + 'static>(
+        &self,
+        create: impl Fn() -> F,
+    ) -> Result<Vec<T>, LoadError> {
+        let (sender, answers) = flume::bounded(self.permits.len());
+        for lane in self.all() {
+            let (mut step, sender) = (create(), sender.clone());
+            self.host.run(
+                lane,
+                Box::new(move |store| step(store).map(|it| sender.send(it)).is_none()),
+            )?;
+        }
+        drop(sender);
+        self.all().map(|_| answers.recv().map_err(|_| LoadError::Stopped)).collect()
+    }
+
+    /// Sheds the coldest keys of all lanes until they fit their limits together, or have nothing that may be evicted. The
+    /// lanes share their memory, so one that was loaded early must make room for the hotter keys of another.
+    fn make_room(&self) -> Result<(), LoadError> {
+        if !self.may_skip_keys.get() {
+            return Ok(());
+        }
+        self.wait()?;
+        loop {
+            // A lane updates its store's limit between two turns.
+            let pressures = self.poll(|| {
+                let mut has_waited = false;
+                move |store: &mut Store| {
+                    std::mem::replace(&mut has_waited, true).then(|| store.load_pressure())
+                }
+            })?;
+            let excess: i128 = pressures.iter().flatten().map(|it| i128::from(it.excess)).sum();
+            let coldest = pressures.iter().flatten().filter_map(|it| it.coldest).min();
+            let Some(heat) = coldest.filter(|_| excess > 0) else { break };
+            self.poll(|| {
+                let mut shedding = Shedding::new(heat);
+                move |store: &mut Store| (!store.shed(&mut shedding, UNITS_A_CALL)).then_some(())
+            })?;
+        }
+        self.signals.lacks_memory.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}

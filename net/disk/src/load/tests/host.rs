@@ -1,0 +1,187 @@
+//! This module provides a host whose lanes are threads with real stores. They share their memory, and do upkeep.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use ringlane_base::{Database, HashSeed, LaneId, Millis, Now, Owners};
+use ringlane_store::types::{Hash, List};
+use ringlane_store::{Budget, Classes, Limits, Metadata, Options, Policy, Store, TypeName, Value};
+
+use crate::{Host, Stopped, Task};
+
+pub const DATABASES: u8 = 3;
+pub const WRITTEN: Now = Now { wall: Millis(1_000_000), steady: Millis(500_000) };
+/// Ten seconds later, in another process.
+pub const LOADED: Now = Now { wall: Millis(1_010_000), steady: Millis(70_000) };
+
+pub fn stores(owners: &Owners, now: Now) -> Vec<Store> {
+    let store = |lane| {
+        let (hash_seed, slots) = (HashSeed(now.wall.0), owners.room_of(lane));
+        let mut store =
+            Store::new(Options { hash_seed, random_seed: 1, databases: DATABASES, slots });
+        store.begin_turn(now);
+        store
+    };
+    owners.lanes().into_iter().map(store).collect()
+}
+
+/// The value, the time to live and the metadata of each key.
+pub type Contents = BTreeMap<(Database, String), (Vec<Vec<u8>>, Option<u64>, Option<Metadata>)>;
+
+pub fn contents(store: &Store) -> Contents {
+    let mut all = Contents::new();
+    let visited = store.visit_live(store.now(), |database, name, value, state| {
+        let key = store.key(database, name);
+        let value = match value {
+            Value::Text(text) => vec![text.to_vec()],
+            Value::Blob(blob) => vec![blob.to_vec()],
+            Value::Integer(integer) => vec![integer.to_string().into()],
+            Value::Collection(view) if view.type_name == TypeName::List => store
+                .glance::<List>(&key)
+                .unwrap()
+                .unwrap()
+                .range(0, usize::MAX)
+                .map(|it| it.to_vec())
+                .collect(),
+            Value::Collection(_) => {
+                let mut fields: Vec<_> = store
+                    .glance::<Hash>(&key)
+                    .unwrap()
+                    .unwrap()
+                    .iter()
+                    .map(|it| it.0.to_vec())
+                    .collect();
+                fields.sort();
+                fields
+            }
+        };
+        if !value.is_empty() {
+            let left = state.expiry.map(|it| it.left_ms(store.now()));
+            all.insert(
+                (database, String::from_utf8_lossy(name).into()),
+                (value, left, state.metadata.clone()),
+            );
+        }
+        Ok::<(), ()>(())
+    });
+    visited.unwrap();
+    all
+}
+
+pub struct Threads {
+    owners: Owners,
+    stores: Vec<Arc<Mutex<Store>>>,
+    queues: Vec<flume::Sender<Task>>,
+    pub libraries: Mutex<Vec<Vec<u8>>>,
+    pub peak_bytes: Arc<AtomicUsize>,
+    pub longest_queue: AtomicUsize,
+    /// Further tasks are dropped, as by a lane that ends.
+    pub tasks_left: AtomicUsize,
+}
+
+impl Threads {
+    pub fn new(owners: Owners) -> Self {
+        Self::limited(owners, 1 << 40, Policy::Adaptive)
+    }
+
+    pub fn limited(owners: Owners, pool: usize, policy: Policy) -> Self {
+        let stores: Vec<_> =
+            stores(&owners, LOADED).into_iter().map(Mutex::new).map(Arc::new).collect();
+        let [total, peak_bytes] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+        let spawn = |store: &Arc<Mutex<Store>>| {
+            let (queue, tasks) = flume::unbounded::<Task>();
+            let (store, total, peak, mut own) =
+                (Arc::clone(store), Arc::clone(&total), Arc::clone(&peak_bytes), 0);
+            let mut turn = move |task: &mut Task| {
+                let mut store = store.lock().unwrap();
+                let bytes_max = Some((own + pool).saturating_sub(total.load(Relaxed)));
+                store.set_limits(Limits { bytes_max, entries_max: None, policy });
+                store.set_whole_limit(Some(pool));
+                let has_more = task(&mut store);
+                store.work(Budget { units: 100 });
+                let before = std::mem::replace(&mut own, store.memory().total());
+                total.fetch_add(own.wrapping_sub(before), Relaxed);
+                peak.fetch_max(total.load(Relaxed), Relaxed);
+                has_more
+            };
+            std::thread::spawn(move || tasks.iter().for_each(|mut task| while turn(&mut task) {}));
+            queue
+        };
+        let (queues, (libraries, longest_queue)) =
+            (stores.iter().map(spawn).collect(), Default::default());
+        Self {
+            owners,
+            stores,
+            queues,
+            libraries,
+            peak_bytes,
+            longest_queue,
+            tasks_left: usize::MAX.into(),
+        }
+    }
+
+    pub fn stores(&self) -> impl Iterator<Item = MutexGuard<'_, Store>> {
+        self.stores.iter().map(|store| store.lock().unwrap())
+    }
+
+    pub fn contents(&self) -> Contents {
+        self.stores().flat_map(|store| contents(&store)).collect()
+    }
+
+    pub fn keys(&self) -> usize {
+        self.stores().map(|store| store.total_len()).sum()
+    }
+
+    /// Does all upkeep that is due this long after the load.
+    pub fn work_after(&self, ms: u64) {
+        for mut store in self.stores() {
+            store.begin_turn(Now { wall: LOADED.wall.plus(ms), steady: LOADED.steady.plus(ms) });
+            store.begin_sweep();
+            while store.work(Budget { units: 10_000 }).more {}
+        }
+    }
+}
+
+impl Host for Threads {
+    fn lanes(&self) -> u16 {
+        self.stores.len() as u16
+    }
+
+    fn owners(&self) -> &Owners {
+        &self.owners
+    }
+
+    fn now(&self) -> Now {
+        LOADED
+    }
+
+    fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped> {
+        if self.tasks_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
+            self.longest_queue.fetch_max(self.queues[lane.index()].len(), Relaxed);
+            self.queues[lane.index()].send(task).map_err(|_| Stopped)?;
+        }
+        Ok(())
+    }
+
+    fn load_library_news(&self, news: &[u8]) -> Result<(), String> {
+        self.load_library(news)
+    }
+
+    fn load_library(&self, source: &[u8]) -> Result<(), String> {
+        self.libraries.lock().unwrap().push(source.to_vec());
+        Ok(())
+    }
+
+    fn load_classes(&self, classes: &Classes) {
+        self.stores().for_each(|mut store| store.set_classes(classes));
+    }
+
+    fn forget_definitions(&self) {
+        self.libraries.lock().unwrap().clear();
+    }
+
+    fn note_progress(&self, loaded: u64, total: u64) {
+        assert!(loaded <= total);
+    }
+}

@@ -1,0 +1,66 @@
+//! This module defines what a snapshot has besides keys, and puts its bytes into a file.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+use ringlane_base::Now;
+use ringlane_command::dump::file::{Encoder, Flavour, Preface, Target, Writer};
+use ringlane_store::Classes;
+
+/// The kernel is told to start writing after every so many bytes, so that the final sync has little left to do.
+const WRITEBACK_BYTES: u64 = 4 << 20;
+
+/// What a file has besides keys, and how it is encoded.
+#[derive(Clone)]
+pub struct Options {
+    pub flavour: Flavour,
+    pub compresses: bool,
+    /// The sources of the function libraries.
+    pub libraries: Vec<Vec<u8>>,
+    pub classes: Classes,
+    /// The snapshot's instant.
+    pub now: Now,
+}
+
+impl Options {
+    pub(super) fn encoder(&self) -> Encoder {
+        Encoder::new(self.flavour, self.compresses, self.now)
+    }
+
+    /// Begins to write an empty file, whose cursor stays at its start.
+    pub(super) fn begin<'a>(&self, file: &'a File) -> io::Result<Writer<Output<'a>>> {
+        let output = Output { file, has_name: file.metadata()?.nlink() > 0, written_back: 0 };
+        let Self { flavour, classes, libraries, now, .. } = self;
+        Writer::begin(output, &Preface { flavour: *flavour, created: now.wall, classes, libraries })
+    }
+}
+
+pub(super) struct Output<'a> {
+    file: &'a File,
+    /// A file without a name need never reach the disk.
+    has_name: bool,
+    written_back: u64,
+}
+
+impl Target for Output<'_> {
+    fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.file.write_all_at(bytes, offset)?;
+        let end = (offset + bytes.len() as u64) / WRITEBACK_BYTES * WRITEBACK_BYTES;
+        if self.has_name && end > self.written_back {
+            let start = std::mem::replace(&mut self.written_back, end);
+            let (start, length) = (start as i64, (end - start) as i64);
+            // SAFETY: the call takes no pointer. It is only a hint, and the final sync reports any error of the disk.
+            unsafe {
+                libc::sync_file_range(
+                    self.file.as_raw_fd(),
+                    start,
+                    length,
+                    libc::SYNC_FILE_RANGE_WRITE,
+                )
+            };
+        }
+        Ok(())
+    }
+}

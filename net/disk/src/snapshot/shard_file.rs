@@ -1,0 +1,140 @@
+//! This module keeps a growing sequence of bytes for each shard in one file. A shard takes the file's space in extents.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+
+use ringlane_base::Shard;
+
+/// A shard has less than this in memory, so all shards together have less than 8 MiB.
+const TAIL_BYTES_MAX: usize = 8 << 10;
+pub const EXTENT_BYTES: usize = 128 << 10;
+
+#[derive(Default)]
+struct Sequence {
+    /// The offsets of its extents, and the bytes that they hold.
+    extents: Vec<u64>,
+    written: usize,
+    /// The bytes that follow those.
+    tail: Vec<u8>,
+}
+
+pub struct ShardFile {
+    file: File,
+    /// The offset of the next extent.
+    end: u64,
+    sequences: Vec<Sequence>,
+}
+
+impl ShardFile {
+    pub fn new(file: File) -> Self {
+        Self { file, end: 0, sequences: Shard::all().map(|_| Sequence::default()).collect() }
+    }
+
+    pub fn is_empty(&self, shard: Shard) -> bool {
+        let sequence = &self.sequences[shard.index()];
+        sequence.written == 0 && sequence.tail.is_empty()
+    }
+
+    /// The memory that it uses.
+    pub fn bytes(&self) -> usize {
+        self.sequences.iter().map(|it| it.tail.capacity() + size_of_val(&it.extents[..])).sum()
+    }
+
+    #[inline]
+    pub fn append(&mut self, shard: Shard, mut bytes: &[u8]) -> io::Result<()> {
+        if self.sequences[shard.index()].tail.len() + bytes.len() >= TAIL_BYTES_MAX {
+            bytes = self.spill(shard, bytes)?;
+        }
+        let tail = &mut self.sequences[shard.index()].tail;
+        tail.reserve_exact((tail.len() + bytes.len()).next_power_of_two() - tail.len());
+        tail.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes the tail and these bytes as far as they fill whole pages, and returns the rest.
+    fn spill<'a>(&mut self, shard: Shard, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
+        let mut tail = std::mem::take(&mut self.sequences[shard.index()].tail);
+        let (first, rest) = bytes.split_at(TAIL_BYTES_MAX - tail.len());
+        let (whole, rest) = rest.split_at(rest.len() - rest.len() % TAIL_BYTES_MAX);
+        tail.reserve_exact(first.len());
+        tail.extend_from_slice(first);
+        self.write(shard, &tail)?;
+        self.write(shard, whole)?;
+        tail.clear();
+        self.sequences[shard.index()].tail = tail;
+        Ok(rest)
+    }
+
+    fn write(&mut self, shard: Shard, mut bytes: &[u8]) -> io::Result<()> {
+        let sequence = &mut self.sequences[shard.index()];
+        while !bytes.is_empty() {
+            if sequence.written.is_multiple_of(EXTENT_BYTES) {
+                sequence.extents.push(self.end);
+                self.end += EXTENT_BYTES as u64;
+            }
+            let (offset, room) = sequence.locate(sequence.written);
+            let (part, rest) = bytes.split_at(bytes.len().min(room));
+            self.file.write_all_at(part, offset)?;
+            (sequence.written, bytes) = (sequence.written + part.len(), rest);
+        }
+        Ok(())
+    }
+
+    pub fn reader(&self, shard: Shard) -> impl Read {
+        let sequence = &self.sequences[shard.index()];
+        Extents { file: &self.file, sequence, position: 0 }.chain(&sequence.tail[..])
+    }
+}
+
+impl Sequence {
+    /// The offset of a position in the file, and the bytes from there to the end of its extent.
+    fn locate(&self, position: usize) -> (u64, usize) {
+        let within = position % EXTENT_BYTES;
+        (self.extents[position / EXTENT_BYTES] + within as u64, EXTENT_BYTES - within)
+    }
+}
+
+struct Extents<'a> {
+    file: &'a File,
+    sequence: &'a Sequence,
+    position: usize,
+}
+
+impl Read for Extents<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let left = self.sequence.written - self.position;
+        if left == 0 {
+            return Ok(0);
+        }
+        let (offset, room) = self.sequence.locate(self.position);
+        let count = buffer.len().min(left).min(room);
+        self.file.read_exact_at(&mut buffer[..count], offset)?;
+        self.position += count;
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_get_their_bytes_back_and_memory_stays_bounded() {
+        let mut file = ShardFile::new(tempfile::tempfile().unwrap());
+        let (mut random, mut expected) = (fastrand::Rng::with_seed(1), vec![Vec::new(); 3]);
+        for _ in 0..400 {
+            let (shard, bits) = (Shard::new(random.u16(..3)).unwrap(), random.u32(..20));
+            let mut bytes = vec![0; random.usize(..1 << bits)];
+            random.fill(&mut bytes);
+            file.append(shard, &bytes).unwrap();
+            expected[shard.index()].extend(bytes);
+        }
+        assert!(file.bytes() < 4 * TAIL_BYTES_MAX);
+        for (shard, expected) in Shard::all().zip(expected) {
+            let mut bytes = Vec::new();
+            file.reader(shard).read_to_end(&mut bytes).unwrap();
+            assert!(bytes == expected);
+        }
+    }
+}

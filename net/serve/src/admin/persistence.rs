@@ -1,0 +1,93 @@
+//! This module implements SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SYNC, which the disk thread carries out.
+
+use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
+
+use crate::clients::waits::WaitsFor;
+use crate::execute::served::{Served, Step, done};
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::disk::Snapshot;
+use crate::message::returns::Ticket;
+
+/// The most clients that may wait for the reply to SYNC or receive it. Each takes a file of the size of the data.
+const DOWNLOADS_MAX: usize = 4;
+
+const SAVING: CommandError = CommandError::Fixed("ERR Background save already in progress");
+
+/// `SAVE`. Only its own client waits.
+pub fn save(state: &mut LaneState, id: ConnectionId, spec: &'static CommandSpec) -> Served {
+    let connection = state.connections.get(id).expect("its command is running");
+    let ticket = Ticket { connection: id, sequence: connection.replies.next_place(), spec };
+    if !state
+        .shared
+        .disk
+        .status()
+        .ask_for_save(Some((state.lane, ticket)), state.store.now().steady)
+    {
+        return Err(SAVING);
+    }
+    state.reserve(id, true);
+    state.shared.disk.wake_thread();
+    Ok(Step::Done)
+}
+
+/// `BGSAVE [SCHEDULE]`. With or without the option, the save waits for a rewrite in progress.
+pub fn background_save(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
+    if args.len() > 2 || args.get(1).is_some_and(|word| !parse::is(word, "schedule")) {
+        return Err(CommandError::Syntax);
+    }
+    if !state.shared.disk.status().ask_for_save(None, state.store.now().steady) {
+        return Err(SAVING);
+    }
+    state.shared.disk.wake_thread();
+    done(state, id, |reply| reply.simple("Background saving started"))
+}
+
+/// `LASTSAVE`. Before the first save it is the time of the start, as in Redis.
+pub fn last_save(state: &mut LaneState, id: ConnectionId) -> Served {
+    let at = state.shared.disk.status().saved_at.unwrap_or(state.shared.started.wall);
+    done(state, id, |reply| reply.integer(at.seconds() as i64))
+}
+
+/// `BGREWRITEAOF`.
+pub fn rewrite(state: &mut LaneState, id: ConnectionId) -> Served {
+    if !state.live.append_only {
+        return Err(CommandError::Fixed(
+            "ERR There is no journal to rewrite: set appendonly yes, or use BGSAVE",
+        ));
+    }
+    let mut status = state.shared.disk.status();
+    if status.rewrites.since.is_some() {
+        return Err(CommandError::Fixed(
+            "ERR Background append only file rewriting already in progress",
+        ));
+    }
+    status.rewrites.since = Some(state.store.now().steady);
+    drop(status);
+    state.shared.disk.wake_thread();
+    done(state, id, |reply| reply.simple("Background append only file rewriting started"))
+}
+
+/// `SYNC`, as `redis-cli --rdb` sends it. The reply is a new RDB file, after which the connection is closed.
+pub fn sync(state: &mut LaneState, id: ConnectionId) -> Served {
+    let connection = state.connections.get(id).expect("its command is running");
+    if connection.session.speaks_for.is_some()
+        || connection.caller.is_some()
+        || connection.is_bound()
+    {
+        return Err(CommandError::Fixed("ERR SYNC needs a RESP connection of its own"));
+    }
+    let (sender, parts) = flume::bounded(2);
+    let mut status = state.shared.disk.status();
+    if status.downloads == DOWNLOADS_MAX {
+        return Err(CommandError::Text(format!(
+            "ERR {DOWNLOADS_MAX} clients are receiving snapshots already"
+        )));
+    }
+    status.downloads += 1;
+    status.snapshots.push_back(Snapshot::Download(state.lane, sender));
+    connection.waits_for.insert(WaitsFor::COMMAND);
+    state.disk.waits().add_download(id, parts);
+    state.shared.disk.wake_thread();
+    Ok(Step::Done)
+}

@@ -1,0 +1,246 @@
+//! This file connects a lane to the disk thread: it takes orders, passes changes on, and ends the waits of commands.
+
+use std::sync::atomic::Ordering;
+
+use flume::TryRecvError;
+use ringlane_base::Shard;
+use ringlane_command::{Reply, table};
+use ringlane_resp::Version;
+
+use crate::clients::waits::WaitsFor;
+use crate::disk::waits::Awaited;
+use crate::io::reply::RespReply;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::lane::state::LaneState;
+use crate::message::disk::{DiskLine, Position, Stage};
+use crate::nodes::replication::Parts;
+
+fn line(state: &LaneState) -> &DiskLine {
+    &state.shared.disk.lines[state.lane.index()]
+}
+
+/// Runs first in each turn.
+#[inline]
+pub fn begin_turn(state: &mut LaneState) {
+    let versions = (state.shared.disk.version(), state.settings.version());
+    if state.disk.versions != Some(versions) {
+        state.disk.versions = Some(versions);
+        read_orders(state);
+    }
+    if state.disk.is_active {
+        state.disk.look(&state.shared.disk, state.store.now().steady);
+    }
+}
+
+#[cold]
+fn read_orders(state: &mut LaneState) {
+    state.refresh_settings();
+    let (orders, is_importing) = {
+        let status = state.shared.disk.status();
+        (status.orders, status.import.is_some())
+    };
+    let counted = state.disk.changes.reset + counted_changes(state);
+    let LaneState { disk, stream, store, nodes, locks, owners, live, .. } = state;
+    let before = std::mem::replace(&mut disk.orders, orders);
+    (disk.is_active, disk.is_replica) = (true, is_importing || live.replica_of.is_some());
+    if before.saved != orders.saved {
+        disk.changes.at_save = disk.changes.at_snapshot;
+    }
+    if before.tap.copy != orders.tap.copy && orders.tap.copy.is_some_and(|it| !it.is_for_journal) {
+        disk.changes.at_snapshot = counted;
+    }
+    let locked = Shard::all()
+        .flat_map(Shard::slots)
+        .take_while(|_| locks.any())
+        .filter(|slot| locks.holds(*slot));
+    stream.obey_disk(
+        orders.tap,
+        (owners, locked),
+        nodes.as_mut().and_then(|it| it.replicas_mut()),
+        store,
+    );
+    if before.stage == Stage::Loading && orders.stage != Stage::Loading {
+        store.end_loading();
+    }
+    store.set_import_mode(disk.is_replica || live.import_mode || orders.is_replaying_log);
+    tick(state);
+}
+
+/// The lane's write commands since CONFIG RESETSTAT and, on a replica in `single`, the groups that it has received.
+pub fn counted_changes(state: &LaneState) -> u64 {
+    let replicas =
+        state.nodes.as_ref().and_then(|nodes| nodes.replicas()).filter(|_| state.stream.is_on());
+    state.stats.write_calls() + replicas.map_or(0, |it| it.stats().appended)
+}
+
+/// Publishes what the setting `save` goes by.
+pub fn tick(state: &mut LaneState) {
+    state.disk.waits.retain(|id| state.connections.get(id).is_some());
+    let flushes = table::find(b"flushall").map_or(0, |spec| state.stats.successes(spec));
+    let was_flushed = std::mem::replace(&mut state.disk.changes.flushes, flushes) < flushes;
+    if state.disk.orders.counts_changes {
+        let counted = counted_changes(state);
+        line(state).changes.store(state.disk.changes.reset + counted, Ordering::Relaxed);
+        line(state).unsaved.store(state.disk.unsaved(counted), Ordering::Relaxed);
+        state.shared.disk.was_flushed.fetch_or(was_flushed, Ordering::Relaxed);
+    }
+}
+
+/// Whether the disk thread has made the progress that the lane has asked to be woken for.
+#[inline]
+pub fn has_news(state: &LaneState) -> bool {
+    state.disk.is_waiting && !line(state).waits.load(Ordering::SeqCst)
+}
+
+#[inline]
+pub fn is_due(state: &LaneState) -> bool {
+    state.disk.is_active
+        && (has_news(state)
+            || state.disk.task.is_some()
+            || state.stream.is_due(&state.store)
+            || (state.disk.orders.stage != Stage::Serving && !line(state).tasks.1.is_empty()))
+}
+
+/// Passes this turn's changes to the disk thread, before any of its replies or messages leaves.
+pub fn pass_changes(state: &mut LaneState) {
+    // From here on, no progress goes unnoticed.
+    line(state).waits.store(true, Ordering::SeqCst);
+    if state.disk.orders.stage != Stage::Serving {
+        run_task(state);
+    }
+    if state.disk.orders.tap.records {
+        feed(state);
+    }
+    let version = state.disk.versions.unwrap_or_default().0;
+    if line(state).obeyed.swap(version, Ordering::SeqCst) != version
+        || state.shared.disk.feed.bytes() > 0
+    {
+        state.shared.disk.wake_thread();
+    }
+}
+
+fn feed(state: &mut LaneState) {
+    let LaneState { disk, stream, store, pacer, nodes, locks, shared, settings, .. } = state;
+    stream.check_locks(|slot| locks.holds(slot));
+    if let Some(nodes) = nodes {
+        nodes.feed_disk(shared.disk.synced.get().feed, Parts { stream, store, pacer });
+        if nodes.replicas().is_some_and(|it| stream.has_checkpoints() && it.wants_sync()) {
+            shared
+                .disk
+                .wanted
+                .raise(Position { feed: stream.last_records(), ..Position::default() });
+            shared.disk.wake_thread();
+        }
+    } else {
+        stream.feed_standalone(store);
+    }
+    // The disk thread reads classes and libraries itself. This piece makes the reply wait for that.
+    let definitions = (settings.version(), shared.scripts.libraries_version());
+    if std::mem::replace(&mut disk.definitions, definitions) != definitions {
+        shared.disk.feed.append(ringlane_cluster_copies::disk::Piece::empty());
+    }
+    state.apply_replication();
+}
+
+fn run_task(state: &mut LaneState) {
+    let is_idle = !state.locks.any()
+        && state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0;
+    line(state).is_idle.store(is_idle, Ordering::SeqCst);
+    if is_idle
+        && let Some(mut task) =
+            state.disk.task.take().or_else(|| line(state).tasks.1.try_recv().ok())
+    {
+        state.disk.task = task(&mut state.store).then_some(task);
+    }
+}
+
+/// Copies some keys for a snapshot or a rewrite of the journal.
+pub fn copy_slice(state: &mut LaneState) {
+    state
+        .stream
+        .copy_slice(state.nodes.as_mut().and_then(|it| it.replicas_mut()), &mut state.store);
+    state.shared.disk.wake_thread();
+}
+
+/// A position that covers every change of which this lane knows, once `pass_changes` has run.
+#[inline]
+pub fn position(state: &LaneState) -> Position {
+    Position { feed: state.shared.disk.feed.counter().last(), stream: state.stream.last_drawn() }
+}
+
+/// Ends the waits of commands that can end, and decides whether the disk thread has to wake the lane.
+pub fn end_turn(state: &mut LaneState) {
+    state.disk.look(&state.shared.disk, state.store.now().steady);
+    if !state.disk.is_congested() {
+        for id in std::mem::take(&mut state.disk.waits.writers) {
+            if let Some(connection) = state.connections.get(id) {
+                connection.waits_for.remove(WaitsFor::DISK);
+            }
+            state.mark_ready(id);
+            state.resume.push(id);
+        }
+    }
+    answer_commands(state);
+    send_downloads(state);
+    let disk = &mut state.disk;
+    disk.is_waiting = !disk.waits.is_empty()
+        || disk.is_congested()
+        || disk.orders.stage != Stage::Serving
+        || disk.orders.tap.copy.is_some()
+        || (disk.orders.tap.records && state.stream.has_checkpoints());
+    disk.is_active = disk.is_waiting || disk.orders.tap.records;
+    if !disk.is_waiting {
+        line(state).waits.store(false, Ordering::Relaxed);
+    }
+}
+
+fn answer_commands(state: &mut LaneState) {
+    for command in std::mem::take(&mut state.disk.waits.commands) {
+        let is_over = command.deadline.is_some_and(|it| state.store.now().steady >= it);
+        let mut out = ReplyBuffer::default();
+        let mut reply = RespReply::new(&mut out, Version::Resp2);
+        match command.awaited {
+            Awaited::Sync(position) => {
+                let is_synced = state.shared.disk.synced.get().covers(position);
+                if is_synced || is_over || state.disk.is_broken() || !state.live.append_only {
+                    reply.array(2);
+                    reply.integer(is_synced.into());
+                    reply.integer(0);
+                }
+            }
+            Awaited::EndOfImport if !state.disk.is_replica || state.live.replica_of.is_some() => reply.simple("OK"),
+            Awaited::EndOfImport if is_over => reply.error_line(&ringlane_command::CommandError::Fixed(
+                "UNBLOCKED The commands that have arrived from the primary are still being applied",
+            )),
+            Awaited::EndOfImport => {}
+        }
+        if out.is_empty() {
+            state.disk.waits.commands.push(command);
+        } else {
+            state.fill_place(command.connection, command.sequence, &out, out.whole());
+            state.lift_barrier(command.connection);
+        }
+    }
+}
+
+/// Gives each client of SYNC the next part of its reply once the previous one has left, and closes it after the last.
+fn send_downloads(state: &mut LaneState) {
+    for (id, parts) in std::mem::take(&mut state.disk.waits.downloads) {
+        let Some(connection) = state.connections.get(id) else { continue };
+        match if connection.output_len() == 0 { parts.try_recv() } else { Err(TryRecvError::Empty) }
+        {
+            Ok(part) => {
+                let mut out = ReplyBuffer::default();
+                out.push_blob(part);
+                connection.push(&out);
+                LaneState::mark_dirty(&mut state.dirty, connection);
+            }
+            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Disconnected) => {
+                state.drain(id);
+                continue;
+            }
+        }
+        state.disk.waits.downloads.push((id, parts));
+    }
+}

@@ -1,0 +1,142 @@
+//! This file holds a lane's view of the disk, and decides which commands have to be refused or held back for it.
+
+use std::sync::atomic::Ordering;
+
+use ringlane_base::Millis;
+use ringlane_command::CommandError;
+use ringlane_disk::Task;
+
+use crate::disk::waits::DiskWaits;
+use crate::io::session::DataUse;
+use crate::message::disk::{Orders, Position, Promise, SharedDisk, Stage};
+
+/// New writes wait while this many bytes wait for the disk thread.
+pub const BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+const JOURNAL_FAILED: &str = "MISCONF Errors writing to the journal, so writes are refused. See persistence_error in \
+    INFO, or continue without a journal by CONFIG SET appendonly no.";
+const SAVE_FAILED: &str = "MISCONF The last save has failed, and stop-writes-on-bgsave-error refuses writes until one \
+    succeeds. See persistence_error in INFO.";
+
+#[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
+pub struct LaneDisk {
+    pub(super) orders: Orders,
+    /// The versions of the orders and of the settings that the lane has read.
+    pub(super) versions: Option<(u64, u64)>,
+    /// The versions of the settings and the libraries for which the journal has got a piece.
+    pub(super) definitions: (u64, u64),
+    /// The lane has work for the disk in each turn.
+    pub(super) is_active: bool,
+    /// The server follows a Redis primary.
+    pub(super) is_replica: bool,
+    /// The lane has set `DiskLine::waits`.
+    pub(super) is_waiting: bool,
+    pub(super) task: Option<Task>,
+    pub(super) changes: ChangeCounts,
+    pub(super) waits: DiskWaits,
+    is_overfull: bool,
+    is_congested: bool,
+    restricts: bool,
+}
+
+/// Counts of the lane's write commands.
+#[derive(Default)]
+pub(super) struct ChangeCounts {
+    /// Those that CONFIG RESETSTAT has removed from the statistics.
+    pub reset: u64,
+    pub at_snapshot: u64,
+    pub at_save: u64,
+    pub flushes: u64,
+}
+
+impl LaneDisk {
+    /// Reads how far the disk thread is behind.
+    pub(super) fn look(&mut self, disk: &SharedDisk, now: Millis) {
+        let is_late = (1..=now.0).contains(&disk.late_from_ms.load(Ordering::Relaxed));
+        self.is_overfull = self.orders.tap.records && disk.feed.bytes() > BACKLOG_BYTES_MAX;
+        self.is_congested = self.is_overfull || (self.orders.tap.records && is_late);
+        self.restricts =
+            self.is_congested || self.is_loading() || self.write_refusal(false).is_some();
+    }
+
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Whether some commands are refused or have to wait.
+    #[inline]
+    pub fn restricts(&self) -> bool {
+        self.restricts
+    }
+
+    pub fn is_loading(&self) -> bool {
+        self.orders.stage < Stage::Serving
+    }
+
+    pub fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
+    /// Whether new writes of clients have to wait.
+    pub fn is_congested(&self) -> bool {
+        self.is_congested
+    }
+
+    /// Whether the messages of other nodes have to wait too.
+    #[inline]
+    pub fn is_overfull(&self) -> bool {
+        self.is_overfull
+    }
+
+    pub fn write_refusal(&self, is_importer: bool) -> Option<CommandError> {
+        let text = if self.orders.promise == Promise::Broken {
+            JOURNAL_FAILED
+        } else if self.orders.refuses_writes {
+            SAVE_FAILED
+        } else if self.is_replica && !is_importer {
+            READ_ONLY
+        } else {
+            return None;
+        };
+        Some(CommandError::Fixed(text))
+    }
+
+    /// Whether replies may have to wait for the journal.
+    #[inline]
+    pub fn holds_replies(&self) -> bool {
+        matches!(self.orders.promise, Promise::Written | Promise::Synced)
+    }
+
+    /// How far the changes may be shown by replies of this kind. None if they do not wait.
+    pub fn safe_position(&self, data_use: DataUse, disk: &SharedDisk) -> Option<Position> {
+        match (self.orders.promise, data_use) {
+            (Promise::Written, DataUse::Writes) => Some(disk.written.get()),
+            (Promise::Synced, DataUse::Reads | DataUse::Writes)
+            | (Promise::Broken, DataUse::Writes) => Some(disk.synced.get()),
+            (Promise::Nothing, _) | (_, DataUse::None | DataUse::Reads) => None,
+        }
+    }
+
+    pub fn is_broken(&self) -> bool {
+        self.orders.promise == Promise::Broken
+    }
+
+    pub fn waits(&mut self) -> &mut DiskWaits {
+        self.is_active = true;
+        &mut self.waits
+    }
+
+    /// Converts the lane's count of write commands into those since the last save.
+    pub fn unsaved(&self, counted: u64) -> u64 {
+        (self.changes.reset + counted).saturating_sub(self.changes.at_save)
+    }
+
+    /// Keeps a count of write commands that the statistics are about to forget.
+    pub fn note_reset(&mut self, counted: u64) {
+        self.changes.reset += counted;
+        self.changes.flushes = 0;
+    }
+}

@@ -1,0 +1,67 @@
+//! This file turns pieces, classes and function libraries into records.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use ringlane_base::Shard;
+use ringlane_base::wire::Wire;
+use ringlane_cluster_copies::disk::Piece;
+use ringlane_disk::Host;
+use ringlane_journal::Record;
+use ringlane_store::Classes;
+
+use super::host::Server;
+
+/// The record of a piece that has one. A slice has one only if it belongs to this copy.
+pub fn record_of<'a>(piece: &'a Piece, copy: Option<u64>, server: &Server) -> Option<Record<'a>> {
+    match piece {
+        Piece::Changes { lane, changes } if !changes.is_empty() => {
+            Some(Record::Changes { lane: Some(*lane), ahead_ms: 0, effects: changes.effects() })
+        }
+        Piece::Slice(slice) if Some(slice.copy) == copy && !slice.changes.is_empty() => {
+            Some(Record::Slice {
+                lane: (!server.is_cluster()).then_some(slice.lane),
+                effects: slice.changes.effects(),
+            })
+        }
+        Piece::Changes { .. } | Piece::Slice(_) | Piece::Records { .. } => None,
+    }
+}
+
+/// The content of `Record::Owners`.
+pub fn owners_of(server: &Server) -> Vec<u8> {
+    Shard::all().flat_map(|shard| server.owners().lane_of_shard(shard).0.to_le_bytes()).collect()
+}
+
+/// What one file of the journal has besides keys.
+#[derive(Default)]
+pub struct Definitions {
+    versions: Option<(u64, u64)>,
+    classes: Option<Classes>,
+    libraries: HashSet<Bytes>,
+}
+
+impl Definitions {
+    /// Writes the records of what has changed.
+    pub fn write_changes(&mut self, server: &Server, out: &mut Vec<u8>) {
+        let versions = (server.settings.version(), server.shared.scripts.libraries_version());
+        let before = self.versions.replace(versions);
+        if before == Some(versions) {
+            return;
+        }
+        if !server.is_cluster() {
+            if before.is_none() {
+                Record::Owners { lanes: &owners_of(server) }.write(out);
+            }
+            let classes = &server.settings.live().classes;
+            if self.classes.replace(classes.clone()).as_ref() != Some(classes) {
+                Record::Classes { encoded: &classes.encode() }.write(out);
+            }
+        }
+        let all = server.shared.scripts.library_news();
+        all.iter()
+            .filter(|news| !self.libraries.contains(*news))
+            .for_each(|news| Record::Library { news }.write(out));
+        self.libraries = all.into_iter().collect();
+    }
+}

@@ -1,0 +1,260 @@
+//! The disk thread takes the lanes' pieces in their order, and passes them to the journal and to a snapshot. It has the
+//! lanes make one copy of all keys at a time, for either of the two.
+
+mod encoding;
+pub mod host;
+mod journaling;
+mod saving;
+pub mod start;
+mod writer;
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ringlane_base::ShardSet;
+use ringlane_cluster_copies::disk::{CopyEnd, Piece};
+use ringlane_cluster_copies::stream::{CopyOrder, TapOrders};
+use ringlane_disk::Host;
+use ringlane_settings::LiveSettings;
+
+use crate::message::disk::{Orders, Position, Problem, Promise, Stage};
+use crate::message::shared::Running;
+use host::Server;
+use journaling::Journaling;
+use saving::Saving;
+use start::Start;
+
+/// A frame of this size takes no further piece.
+const FRAME_BYTES: usize = 1 << 20;
+
+/// The longest sleep while the clock can make something due.
+const TICK: Duration = Duration::from_millis(50);
+
+/// How long the last save waits for the commands in progress.
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A copy that the lanes are making.
+struct Copy {
+    order: CopyOrder,
+    /// The lanes that have not ended.
+    missing: usize,
+}
+
+pub struct Persistence {
+    server: Server,
+    stage: Stage,
+    journaling: Journaling,
+    saving: Saving,
+    copy: Option<Copy>,
+    last_copy: u64,
+    /// How far the feed has been taken.
+    position: Position,
+    pieces: Vec<Piece>,
+    /// Once the server is leaving, whether it saves first.
+    saves_at_end: Option<bool>,
+}
+
+impl Persistence {
+    /// Runs until the server is drained. It drops `serving` once clients may use the keys.
+    ///
+    /// # Errors
+    /// Data that the settings promise to keep may be lost.
+    pub fn run(server: Server, start: Start, serving: flume::Sender<()>) -> Result<(), String> {
+        server.shared.disk.thread.get_or_init(std::thread::current);
+        let mut this = Self {
+            stage: if server.shared.disk.is_loading() { Stage::Preparing } else { Stage::Serving },
+            journaling: Journaling::new(start.journal, start.chain, &server),
+            saving: Saving::new(start.flavour.unwrap_or_default(), &server),
+            server,
+            copy: None,
+            last_copy: 0,
+            position: Position::default(),
+            pieces: Vec::new(),
+            saves_at_end: None,
+        };
+        this.work_until(|it| !it.journaling.is_beginning());
+        this.stage = Stage::Serving;
+        this.work_until(|it| it.server.shared.disk.is_obeyed());
+        drop(serving);
+        this.work_until(|it| it.server.shared.disk.is_leaving.load(Ordering::SeqCst));
+        this.end()
+    }
+
+    fn end(&mut self) -> Result<(), String> {
+        let shared = std::sync::Arc::clone(&self.server.shared);
+        let (disk, is_cluster) = (&shared.disk, self.server.is_cluster());
+        let saves = disk.saves_at_end(&self.server.settings.live());
+        self.saves_at_end = Some(saves);
+        self.saving.cancel(&self.server);
+        self.copy = None;
+        let mut outcome = Ok(());
+        if is_cluster && saves {
+            disk.status().ask_for_save(None, self.server.now().steady);
+            self.work_until(|_| disk.status().saves.since.is_none());
+            outcome = disk.status().problems.get(&Problem::Save).cloned().map_or(Ok(()), Err);
+        }
+        disk.has_left.store(true, Ordering::SeqCst);
+        self.work_until(|it| {
+            disk.is_drained.load(Ordering::SeqCst) && (is_cluster || !it.journaling.is_beginning())
+        });
+        self.saving.cancel(&self.server);
+        self.stage = Stage::Ending;
+        self.work_until(|_| disk.is_obeyed());
+        if !is_cluster && saves {
+            let (since, is_idle) =
+                (Instant::now(), || disk.lines.iter().all(|it| it.is_idle.load(Ordering::SeqCst)));
+            self.work_until(|_| is_idle() || since.elapsed() > IDLE_WAIT_MAX);
+            outcome = if is_idle() {
+                self.saving.save_stores(&self.server)
+            } else {
+                Err("the keys were not saved, because a script or command has not ended".to_owned())
+            };
+        }
+        if let Err(reason) = &outcome
+            && self.saving.lacks_disk()
+        {
+            // A server that has never had a disk stops as one without `save` does.
+            tracing::warn!("{reason}");
+            outcome = Ok(());
+        }
+        let (since, last) = (Instant::now(), disk.feed.counter().last());
+        self.work_until(|it| it.position.feed >= last || since.elapsed() > IDLE_WAIT_MAX);
+        let closed = self.journaling.close(&self.server);
+        self.journaling.failure().map_or(closed.and(outcome), |reason| Err(reason.to_owned()))
+    }
+
+    fn work_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        loop {
+            let (has_more, live) = (self.take_pieces(), self.server.settings.live());
+            self.tend(&live);
+            let orders = self.give_orders(&live);
+            if is_done(self) {
+                return;
+            }
+            if !has_more
+                && (live.append_only || orders.counts_changes || self.saves_at_end.is_some())
+            {
+                std::thread::park_timeout(TICK);
+            } else if !has_more {
+                std::thread::park();
+            }
+        }
+    }
+
+    /// Writes one frame. Returns false if there was nothing to take.
+    fn take_pieces(&mut self) -> bool {
+        let mut pieces = std::mem::take(&mut self.pieces);
+        self.position.feed = self.server.shared.disk.feed.take(FRAME_BYTES, &mut pieces);
+        let has_pieces = !pieces.is_empty();
+        let order = self.copy.as_ref().map(|copy| copy.order);
+        let copy_for = |journal| order.filter(|it| it.is_for_journal == journal).map(|it| it.id);
+        for piece in &pieces {
+            if !self.saving.push(piece, copy_for(false), &self.server) {
+                self.copy.take_if(|copy| !copy.order.is_for_journal);
+            }
+            match piece {
+                Piece::Records { stream, .. } => {
+                    self.position.stream = self.position.stream.max(*stream);
+                }
+                Piece::Slice(slice) => {
+                    slice.end.into_iter().for_each(|end| self.on_lane_copied(slice.copy, end));
+                }
+                Piece::Changes { .. } => {}
+            }
+        }
+        self.journaling.append(&pieces, copy_for(true), self.position, &self.server);
+        let shared = &self.server.shared;
+        shared.disk.feed.release(&mut pieces);
+        self.pieces = pieces;
+        // Under `always`, the sync that follows wakes them.
+        if has_pieces && (order.is_some() || shared.disk.status().orders.promise != Promise::Synced)
+        {
+            shared.wake_disk_waiters();
+        }
+        has_pieces
+    }
+
+    fn on_lane_copied(&mut self, id: u64, end: CopyEnd) {
+        let Some(copy) = self.copy.as_mut().filter(|copy| copy.order.id == id) else { return };
+        copy.missing -= 1;
+        let (is_last, is_for_journal) =
+            (copy.missing == 0 || end == CopyEnd::Nothing, copy.order.is_for_journal);
+        match end {
+            CopyEnd::Lost => return self.copy = None,
+            CopyEnd::Shards(shards) => self.saving.freeze(shards),
+            CopyEnd::Whole if is_last && !is_for_journal => self.saving.freeze(ShardSet::ALL),
+            CopyEnd::Whole | CopyEnd::Nothing => {}
+        }
+        if is_last {
+            self.copy = None;
+            if is_for_journal {
+                self.journaling.note_copied();
+            } else {
+                self.saving.note_copied(id, &self.server);
+            }
+        }
+    }
+
+    fn tend(&mut self, live: &LiveSettings) {
+        let Self { server, journaling, saving, .. } = self;
+        let (disk, is_leaving) = (&server.shared.disk, self.saves_at_end.is_some());
+        let (given, is_obeyed) = (disk.status().orders.tap, disk.is_obeyed());
+        // Pieces of an earlier recording must not reach a new file, which would lack the changes after them.
+        let is_settled =
+            is_obeyed && (given.records || self.position.feed == disk.feed.counter().last());
+        let may_begin = is_settled && self.copy.is_none() && self.stage == Stage::Serving;
+        if !is_leaving && self.stage == Stage::Serving {
+            saving.schedule(live, server);
+        }
+        saving.tend(may_begin, server);
+        journaling.tend(
+            self.position,
+            may_begin && !is_leaving && !saving.needs_copy(),
+            live,
+            server,
+        );
+        if journaling.failure().is_some() && server.shared.running() == Running::Serving {
+            server.shared.set_running(Running::Draining);
+            server.shared.ring_doorbells();
+        }
+        let rewrites = journaling.needs_copy() && (!is_leaving || journaling.is_beginning());
+        self.copy
+            .take_if(|it| !if it.order.is_for_journal { rewrites } else { saving.needs_copy() });
+        let is_recorded =
+            is_obeyed && given.records && given.durability == journaling.promise(live).1;
+        if self.copy.is_none() && is_recorded && (rewrites || saving.needs_copy()) {
+            self.last_copy += 1;
+            let order = CopyOrder { id: self.last_copy, is_for_journal: !saving.needs_copy() };
+            self.copy = Some(Copy { order, missing: server.shared.lanes() });
+        }
+    }
+
+    fn give_orders(&self, live: &LiveSettings) -> Orders {
+        let (shared, (promise, durability)) = (&self.server.shared, self.journaling.promise(live));
+        let (records, copy) = (
+            self.journaling.is_writing() || self.saving.needs_copy(),
+            self.copy.as_ref().map(|it| it.order),
+        );
+        let mut status = shared.disk.status();
+        status.has_journal = self.journaling.is_writing() && !self.journaling.is_beginning();
+        let saves = !live.save_points.is_empty();
+        let orders = Orders {
+            stage: self.stage,
+            is_replaying_log: false,
+            tap: TapOrders { records, durability, copy },
+            promise,
+            refuses_writes: saves
+                && live.stops_writes_on_save_error
+                && status.saves.count > 0
+                && status.saves.consecutive_failures > 0,
+            counts_changes: saves || self.journaling.is_stale(),
+            saved: self.saving.saved_copy(),
+        };
+        if std::mem::replace(&mut status.orders, orders) != orders {
+            shared.disk.raise_version();
+            drop(status);
+            shared.ring_doorbells();
+        }
+        orders
+    }
+}

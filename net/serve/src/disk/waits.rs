@@ -1,0 +1,90 @@
+//! This file lists what waits for the disk on one lane. Each connection is in each list at most once.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use ringlane_base::Millis;
+
+use crate::io::ring::ConnectionId;
+use crate::message::disk::Position;
+
+/// Output that is ready to be sent, once the journal has reached its position.
+#[derive(Clone, Copy)]
+pub struct HeldOutput {
+    pub connection: ConnectionId,
+    pub position: Position,
+    /// See `Replies::take_required_acks`.
+    pub required_acks: Option<bool>,
+}
+
+/// A blocked command, with the place of its reply.
+pub struct WaitingCommand {
+    pub connection: ConnectionId,
+    pub sequence: u32,
+    pub awaited: Awaited,
+    pub deadline: Option<Millis>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Awaited {
+    /// WAITAOF on a standalone server.
+    Sync(Position),
+    /// REPLICAOF NO ONE.
+    EndOfImport,
+}
+
+#[derive(Default)]
+pub struct DiskWaits {
+    /// In the order of their positions.
+    outputs: VecDeque<HeldOutput>,
+    /// The connections whose next command is a write.
+    pub(super) writers: Vec<ConnectionId>,
+    pub(super) commands: Vec<WaitingCommand>,
+    pub(super) downloads: Vec<(ConnectionId, flume::Receiver<Bytes>)>,
+    /// Some link holds replies for another node.
+    pub has_held_links: bool,
+}
+
+impl DiskWaits {
+    pub fn is_empty(&self) -> bool {
+        self.outputs.is_empty()
+            && self.writers.is_empty()
+            && self.commands.is_empty()
+            && self.downloads.is_empty()
+            && !self.has_held_links
+    }
+
+    pub fn hold_output(&mut self, output: HeldOutput) {
+        self.outputs.push_back(output);
+    }
+
+    /// Takes the oldest output if this position covers it, or if there is none.
+    pub fn next_output(&mut self, safe: Option<Position>) -> Option<HeldOutput> {
+        let position = self.outputs.front()?.position;
+        if safe.is_none_or(|safe| safe.covers(position)) { self.outputs.pop_front() } else { None }
+    }
+
+    pub fn hold_writer(&mut self, connection: ConnectionId) {
+        self.writers.push(connection);
+    }
+
+    pub fn add_command(&mut self, command: WaitingCommand) {
+        self.commands.push(command);
+    }
+
+    pub fn add_download(&mut self, connection: ConnectionId, parts: flume::Receiver<Bytes>) {
+        self.downloads.push((connection, parts));
+    }
+
+    /// Has the blocked command of a connection time out. Returns false if it has none here.
+    pub fn cut_short(&mut self, connection: ConnectionId) -> bool {
+        let command = self.commands.iter_mut().find(|it| it.connection == connection);
+        command.map(|it| it.deadline = Some(Millis(0))).is_some()
+    }
+
+    /// Forgets the connections that have closed.
+    pub fn retain(&mut self, mut exists: impl FnMut(ConnectionId) -> bool) {
+        self.outputs.retain(|output| exists(output.connection));
+        self.writers.retain(|connection| exists(*connection));
+    }
+}

@@ -1,0 +1,50 @@
+//! This module refuses or holds back commands while the server loads, follows a Redis primary, or cannot keep up its files.
+
+use ringlane_command::{CommandError, Flags, Run, ServeCommand};
+use ringlane_script::writes_nothing;
+
+use crate::clients::waits::WaitsFor;
+use crate::execute::call::Call;
+use crate::io::session::DataUse;
+use crate::lane::state::LaneState;
+
+/// Clients recognise this error by its whole text.
+const LOADING: CommandError = CommandError::Fixed("LOADING Redis is loading the dataset in memory");
+
+/// Returns true if the command is a write that has to stay in its connection's input until the disk has caught up.
+pub(super) fn waits_for_disk(state: &mut LaneState, call: &Call<'_>) -> bool {
+    let Some(connection) = state.connections.get(call.connection) else { return false };
+    let waits = state.disk.is_congested()
+        && connection.session.authenticated
+        && (connection.data_use(call.spec) == DataUse::Writes
+            || matches!(call.spec.run, Run::Serve(ServeCommand::With)));
+    if waits {
+        connection.waits_for.insert(WaitsFor::DISK);
+        state.disk.waits().hold_writer(call.connection);
+    }
+    waits
+}
+
+/// Refuses a command, or notes what its reply has to wait for.
+#[inline(never)]
+pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
+    let LaneState { connections, disk, shared, store, .. } = state;
+    let connection = connections.get(call.connection).expect("looked up by the caller");
+    let (data_use, is_import) = (connection.data_use(call.spec), connection.session.is_own_import);
+    if disk.is_loading()
+        && !is_import
+        && (!call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes)
+    {
+        return Err(LOADING);
+    }
+    if data_use == DataUse::Writes
+        && let Some(error) = disk.write_refusal(is_import)
+        && !writes_nothing(&shared.scripts, call.spec, call.args, store)
+    {
+        return Err(error);
+    }
+    if disk.holds_replies() && !(connection.transaction.is_some() && call.spec.is_queued()) {
+        connection.replies.note_data_use(data_use);
+    }
+    Ok(())
+}

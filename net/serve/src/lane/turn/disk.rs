@@ -1,0 +1,73 @@
+//! This file holds output back until the journal has the changes that it reports.
+
+use super::Lane;
+use crate::clients::connection::Phase;
+use crate::clients::replies::SendState;
+use crate::disk::adapter;
+use crate::disk::waits::HeldOutput;
+use crate::io::ring::ConnectionId;
+use crate::io::session::DataUse;
+use crate::message::disk::Position;
+
+impl Lane {
+    /// Sends the output that a connection has just loaded, unless the journal or the replicas have to confirm it first.
+    #[inline]
+    pub(super) fn launch_when_safe(&mut self, id: ConnectionId) {
+        let state = &mut self.state;
+        let Some(connection) = state.connections.get(id) else { return };
+        let required_acks = connection.replies.take_required_acks();
+        let mut data_use = connection.replies.take_data_use();
+        if state.disk.holds_replies() && connection.is_bound() {
+            // Notifications show changes too.
+            data_use = data_use.max(DataUse::Reads);
+        }
+        if data_use != DataUse::None
+            && let Some(safe) = state.disk.safe_position(data_use, &state.shared.disk)
+        {
+            connection.pending_send.send_state = SendState::Unconfirmed;
+            let position = adapter::position(state);
+            if state.disk.is_broken() {
+                return state.close(id);
+            } else if !safe.covers(position) {
+                return state.disk.waits().hold_output(HeldOutput {
+                    connection: id,
+                    position,
+                    required_acks,
+                });
+            }
+        }
+        self.launch_when_confirmed(id, required_acks);
+    }
+
+    /// Holds back this turn's replies to other nodes, and releases those of earlier turns.
+    pub(super) fn hold_link_output(&mut self) {
+        let state = &mut self.state;
+        let Some(nodes) = &mut state.nodes else { return };
+        let safe = state.disk.safe_position(DataUse::Writes, &state.shared.disk);
+        let position = Position { feed: state.stream.last_records(), ..Position::default() };
+        state.disk.waits().has_held_links = nodes.all_links_mut().hold_replies(position, safe);
+    }
+
+    /// Sends the output that has become safe. If the journal has failed, the remaining connections are closed, which
+    /// tells their clients that the outcome is unknown.
+    pub(super) fn end_disk_turn(&mut self) {
+        let safe = self.state.disk.safe_position(DataUse::Writes, &self.state.shared.disk);
+        while let Some(HeldOutput { connection: id, required_acks, .. }) =
+            self.state.disk.waits().next_output(safe)
+        {
+            if let Some(connection) =
+                self.state.connections.get(id).filter(|it| it.phase != Phase::Closing)
+            {
+                // A successful send wakes nobody, and later replies wait for it.
+                self.tried.is_awaited |= !connection.replies.output.is_empty();
+                self.launch_when_confirmed(id, required_acks);
+            }
+        }
+        while self.state.disk.is_broken()
+            && let Some(output) = self.state.disk.waits().next_output(None)
+        {
+            self.state.close(output.connection);
+        }
+        adapter::end_turn(&mut self.state);
+    }
+}

@@ -1,0 +1,298 @@
+//! This is the state that the lanes share with the disk thread: its orders, its progress, and what INFO shows of it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
+
+use bytes::Bytes;
+use ringlane_base::{LaneId, Millis};
+use ringlane_cluster_copies::disk::{Feed, Found};
+use ringlane_cluster_copies::stream::{Number, TapOrders};
+use ringlane_disk::Task;
+use ringlane_disk::snapshot::Control;
+use ringlane_settings::LiveSettings;
+
+use crate::message::returns::Ticket;
+
+/// The most tasks of loading that wait for one lane.
+const TASKS_MAX: usize = 16;
+
+/// A place in a node's changes: a number of the feed and, in the layout `single`, one of the stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    pub feed: Number,
+    pub stream: Number,
+}
+
+impl Position {
+    #[inline]
+    pub fn covers(self, other: Self) -> bool {
+        self.feed >= other.feed && self.stream >= other.stream
+    }
+}
+
+/// A position that only grows.
+#[derive(Default)]
+pub struct Progress([AtomicU64; 2]);
+
+impl Progress {
+    #[inline]
+    pub fn get(&self) -> Position {
+        let [feed, stream] = self.0.each_ref().map(|it| Number(it.load(Ordering::SeqCst)));
+        Position { feed, stream }
+    }
+
+    pub fn raise(&self, to: Position) {
+        self.0[0].fetch_max(to.feed.0, Ordering::SeqCst);
+        self.0[1].fetch_max(to.stream.0, Ordering::SeqCst);
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    Loading,
+    /// The keys are loaded, and clients wait until the journal has them.
+    Preparing,
+    #[default]
+    Serving,
+    /// The clients have gone, and the server is about to stop.
+    Ending,
+}
+
+/// What replies wait for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Promise {
+    #[default]
+    Nothing,
+    /// Replies to writes wait until the journal is written.
+    Written,
+    /// Replies to reads and writes wait until it is synced.
+    Synced,
+    /// The journal has failed, so writes are refused.
+    Broken,
+}
+
+/// What the disk thread asks of all lanes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Orders {
+    pub stage: Stage,
+    /// Redis's append-only file is being replayed, during which nothing may expire.
+    pub is_replaying_log: bool,
+    pub tap: TapOrders,
+    pub promise: Promise,
+    /// A save has failed under `stop-writes-on-bgsave-error`.
+    pub refuses_writes: bool,
+    /// The lanes publish `DiskLine::changes`.
+    pub counts_changes: bool,
+    /// The copy of the last successful save.
+    pub saved: u64,
+}
+
+#[repr(align(128))]
+pub struct DiskLine {
+    pub tasks: (flume::Sender<Task>, flume::Receiver<Task>),
+    /// The version of the orders with which the lane has ended a turn.
+    pub obeyed: AtomicU64,
+    /// The lane wants to be woken at the next progress, which clears this.
+    pub waits: AtomicBool,
+    /// In `Stage::Ending`, no command is in progress on the lane.
+    pub is_idle: AtomicBool,
+    /// The lane's changes since the start, and since the last save.
+    pub changes: AtomicU64,
+    pub unsaved: AtomicU64,
+}
+
+/// Who gets a snapshot.
+pub enum Snapshot {
+    /// The RDB file. A client may wait for it.
+    File(Option<(LaneId, Ticket)>),
+    /// A client that has sent SYNC. It gets its reply in parts.
+    Download(LaneId, flume::Sender<Bytes>),
+}
+
+/// The figures of saves or of rewrites. Times are on the steady clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Runs {
+    /// When the one in progress was asked for.
+    pub since: Option<Millis>,
+    pub count: u64,
+    pub consecutive_failures: u64,
+    pub last_ms: Option<u64>,
+}
+
+impl Runs {
+    pub fn end(&mut self, has_succeeded: bool, now: Millis) {
+        self.last_ms = self.since.take().map(|since| now.since(since)).or(self.last_ms);
+        self.count += u64::from(has_succeeded);
+        self.consecutive_failures = if has_succeeded { 0 } else { self.consecutive_failures + 1 };
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Problem {
+    Journal,
+    Save,
+    Load,
+}
+
+/// The state of `replicaof`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportStatus {
+    pub host: String,
+    pub port: u16,
+    pub link: ImportLink,
+    pub offset: i64,
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportLink {
+    Connecting,
+    Syncing,
+    Up,
+    Failed,
+}
+
+/// No thread does I/O while it has this locked.
+#[derive(Default)]
+pub struct Status {
+    pub orders: Orders,
+    /// The snapshots that have not begun.
+    pub snapshots: VecDeque<Snapshot>,
+    pub downloads: usize,
+    pub saves: Runs,
+    /// Setting `since` asks for a rewrite.
+    pub rewrites: Runs,
+    /// When the last save ended, by the wall clock.
+    pub saved_at: Option<Millis>,
+    /// Whether to save before stopping. None: as the setting `save` says.
+    pub saves_at_end: Option<bool>,
+    /// A start would load the journal.
+    pub has_journal: bool,
+    pub journal_bytes: u64,
+    pub base_bytes: u64,
+    pub late_syncs: u64,
+    pub loaded_bytes: u64,
+    pub total_bytes: u64,
+    pub loaded_keys: u64,
+    pub expired_keys: u64,
+    pub skipped_keys: u64,
+    pub problems: BTreeMap<Problem, String>,
+    pub import: Option<ImportStatus>,
+    /// The import has begun a full copy and not finished it, so the keys must not replace the last snapshot.
+    pub has_partial_copy: bool,
+    /// The socket of the client that has sent SHUTDOWN, which learns from its closing that the data is on disk.
+    pub last_client: Option<OwnedFd>,
+}
+
+impl Status {
+    /// Asks for a save. Returns false if one is in progress.
+    pub fn ask_for_save(&mut self, waiter: Option<(LaneId, Ticket)>, now: Millis) -> bool {
+        let is_free = self.saves.since.is_none();
+        if is_free {
+            self.saves.since = Some(now);
+            self.snapshots.push_back(Snapshot::File(waiter));
+        }
+        is_free
+    }
+}
+
+#[derive(Default)]
+pub struct SharedDisk {
+    pub feed: Arc<Feed>,
+    pub lines: Vec<DiskLine>,
+    pub written: Progress,
+    pub synced: Progress,
+    /// Something waits for this position to be synced, whatever `appendfsync` says.
+    pub wanted: Progress,
+    /// The steady time from which the sync in progress is late, or 0.
+    pub late_from_ms: AtomicU64,
+    /// FLUSHALL has run since the last save began.
+    pub was_flushed: AtomicBool,
+    /// The server will stop, so the last save is due.
+    pub is_leaving: AtomicBool,
+    /// The connections are drained.
+    pub is_drained: AtomicBool,
+    /// A cluster node has made its last save, and may hand its shards over.
+    pub has_left: AtomicBool,
+    pub second_pass: Control,
+    /// Set before `Stage::Loading` ends, if a cluster node has read a journal.
+    pub found: OnceLock<Found>,
+    pub thread: OnceLock<Thread>,
+    status: Mutex<Status>,
+    version: AtomicU64,
+}
+
+impl SharedDisk {
+    pub fn new(lanes: usize) -> Self {
+        let line = |_| {
+            let (obeyed, waits, is_idle, changes, unsaved) = Default::default();
+            DiskLine { tasks: flume::bounded(TASKS_MAX), obeyed, waits, is_idle, changes, unsaved }
+        };
+        Self { lines: (0..lanes).map(line).collect(), ..Self::default() }
+    }
+
+    pub fn status(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes with the orders, and when an import begins or ends.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
+    }
+
+    /// Has the lanes read the status in their next turn.
+    pub fn raise_version(&self) {
+        self.version.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether all lanes have ended a turn under the present orders.
+    pub fn is_obeyed(&self) -> bool {
+        let version = self.version();
+        self.lines.iter().all(|line| line.obeyed.load(Ordering::SeqCst) == version)
+    }
+
+    /// The state of the import, also if the setting `replicaof` has only just asked for it.
+    pub fn import(&self, wanted: Option<&(String, u16)>) -> Option<ImportStatus> {
+        let current =
+            self.status().import.clone().filter(|it| {
+                wanted.is_none_or(|(host, port)| (host, port) == (&it.host, &it.port))
+            });
+        current.or_else(|| {
+            wanted.cloned().map(|(host, port)| ImportStatus {
+                host,
+                port,
+                link: ImportLink::Connecting,
+                offset: -1,
+                error: None,
+            })
+        })
+    }
+
+    pub fn saves_at_end(&self, live: &LiveSettings) -> bool {
+        let status = self.status();
+        status.saves_at_end.unwrap_or(!live.save_points.is_empty() && !status.has_partial_copy)
+    }
+
+    pub fn is_loading(&self) -> bool {
+        self.status().orders.stage < Stage::Serving
+    }
+
+    #[inline]
+    pub fn wake_thread(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
+
+    /// Logs a problem unless it is known, and shows it in INFO.
+    pub fn report(&self, problem: Problem, text: &str) {
+        let known = self.status().problems.insert(problem, text.replace(['\r', '\n'], " "));
+        if known.as_deref() != Some(text) {
+            tracing::warn!("{text}");
+        }
+    }
+}

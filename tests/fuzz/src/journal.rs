@@ -1,0 +1,58 @@
+//! This check requires that verifying a file of the journal agrees with reading it, and that a changed byte is never
+//! read. The input is used both as a file and as the records of a frame, so that checksums do not mask other faults.
+
+use std::io::Cursor;
+
+use ringlane_base::Now;
+use ringlane_base::wire::{Reader, Wire, bytes_of, read_whole};
+use ringlane_journal::{Fault, FileHeader, FileId, FileReader, FrameHeader, Record};
+
+/// Panics if the reader contradicts itself or the writer.
+pub fn check(data: &[u8]) {
+    read(data);
+
+    let (id, now) = (FileId(1), Now::default());
+    let mut file = FileHeader { id, created_at: now, predecessor: None }.encode();
+    let start = file.len() as u64;
+    file.extend(FrameHeader::new(&[data], start, now).encode(id, start));
+    file.extend(data);
+    let end = file.len() as u64;
+    file.extend(FrameHeader::seal(end, now).encode(id, end));
+    assert_eq!(read(&file), Some(vec![data.to_vec(), Vec::new()]));
+
+    let at = data.iter().map(|&byte| usize::from(byte)).sum::<usize>() % end as usize;
+    assert_eq!(read(&file[..at]), (at as u64 >= start).then(Vec::new), "a cut is a torn tail");
+    file[at] ^= 1;
+    assert_eq!(read(&file), None, "a change of synced bytes is damage");
+}
+
+fn open(file: &[u8]) -> Result<FileReader<Cursor<&[u8]>>, Fault> {
+    FileReader::new(Cursor::new(file), file.len() as u64)
+}
+
+/// Returns the frames before any torn tail, or `None` if the file is damaged.
+fn read(file: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (mut reader, mut frames) = (open(file).ok()?, Vec::new());
+    while let Ok(Some(records)) = reader.next_frame() {
+        check_records(&records);
+        frames.push(records);
+    }
+    match open(file).and_then(FileReader::verify) {
+        Ok(summary) => {
+            assert_eq!(summary.end, reader.offset());
+            assert_eq!(summary.torn_tail.is_some(), summary.end < file.len() as u64);
+            Some(frames)
+        }
+        Err(fault) => {
+            assert_eq!(fault.offset, reader.offset());
+            None
+        }
+    }
+}
+
+fn check_records(records: &[u8]) {
+    let mut reader = Reader::new(records);
+    while let Ok(record) = Record::read(&mut reader) {
+        assert_eq!(read_whole::<Record<'_>>(&bytes_of(&record)).as_ref(), Ok(&record));
+    }
+}
