@@ -1,6 +1,7 @@
 //! This check requires that verifying a file of the journal agrees with reading it, and that a changed byte is never
 //! read. The input is used both as a file and as the records of a frame, so that checksums do not mask other faults.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::io::Cursor;
 
 use ringlane_base::Now;
@@ -11,7 +12,10 @@ use ringlane_journal::{Fault, FileHeader, FileId, FileReader, FrameHeader, Recor
 pub fn check(data: &[u8]) {
     read(data);
 
-    let (id, now) = (FileId(1), Now::default());
+    // A real file has a random ID that clients do not know. With a fixed ID, the input could forge a frame header.
+    let mut hasher = DefaultHasher::new();
+    hasher.write(data);
+    let (id, now) = (FileId(hasher.finish()), Now::default());
     let mut file = FileHeader { id, created_at: now, predecessor: None }.encode();
     let start = file.len() as u64;
     file.extend(FrameHeader::new(&[data], start, now).encode(id, start));
