@@ -113,12 +113,12 @@ impl Directory {
     }
 
     /// The generation that a takeover by this node has continued, if the file exists.
-    pub fn origin(&self, name: &str) -> Result<Option<ClusterId>, DiskError> {
+    pub fn data_generation(&self, name: &str) -> Result<Option<ClusterId>, DiskError> {
         let origin = self.read(name, Kind::Node)?.map(|body| read_whole(&body)).transpose();
         origin.map_err(|_| DiskError::Damaged(self.file(name), HEAD_BYTES))
     }
 
-    pub fn keep_origin(&self, name: &str, origin: ClusterId) -> io::Result<()> {
+    pub fn save_data_generation(&self, name: &str, origin: ClusterId) -> io::Result<()> {
         self.replace(name, Kind::Node, &[bytes_of(&origin)]).map(drop)
     }
 

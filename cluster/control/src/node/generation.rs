@@ -184,7 +184,7 @@ impl Node {
     pub async fn begin_generation(&mut self) -> Result<(), GenerationError> {
         let Some(cluster) = self.record.cluster else { return Ok(()) };
         let Names { log, table, origin } = Names::of(cluster);
-        self.origin = self.directory.origin(&origin)?.or(Some(cluster));
+        self.data_generation = self.directory.data_generation(&origin)?.or(Some(cluster));
         let failed = |error| DiskError::Io(self.directory.path().to_owned(), error);
         self.directory.keep_only(&[&log, &table, &origin]).map_err(failed)?;
         let writer = Writer::start(Arc::clone(&self.shared.warnings)).map_err(failed)?;
@@ -266,7 +266,9 @@ impl Node {
         // The table may lack the last entries, but a node that has applied them discards its state when it returns.
         let Names { log, table: name, origin } = Names::of(cluster);
         // This node keeps its data, so its journal stays valid.
-        self.directory.keep_origin(&origin, self.origin.unwrap_or(cluster)).map_err(failed)?;
+        self.directory
+            .save_data_generation(&origin, self.data_generation.unwrap_or(cluster))
+            .map_err(failed)?;
         let saved = Saved { last, members, table: table.clone() };
         saved.keep(&self.directory, &name).map_err(failed)?;
         // Terms continue to count up, so that no entry has a later term than the vote.

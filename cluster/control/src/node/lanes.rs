@@ -29,7 +29,7 @@ impl Node {
             self.version = version;
             let (me, table) = (self.record.identity, self.control.table().clone());
             let old_nodes = self.old_nodes();
-            let cluster_id = self.origin.as_ref().map(bytes_of).unwrap_or_default();
+            let cluster_id = self.data_generation.as_ref().map(bytes_of).unwrap_or_default();
             self.lanes.publish(Arc::new(Published { version, me, table, old_nodes, cluster_id }));
         }
     }

@@ -81,7 +81,7 @@ pub struct Node {
     directory: Arc<Directory>,
     record: NodeRecord,
     /// The generation in which this node's data originates. It is older than the current one after its own takeover.
-    origin: Option<ClusterId>,
+    data_generation: Option<ClusterId>,
     shared: Arc<Shared>,
     links: Links,
     lanes: Arc<dyn Lanes>,
@@ -157,7 +157,7 @@ impl Node {
         let node = Self {
             directory,
             record,
-            origin: None,
+            data_generation: None,
             dialer: Dialer::new(Arc::clone(&shared), links.clone()),
             links,
             shared,
