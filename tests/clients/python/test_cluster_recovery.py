@@ -84,7 +84,8 @@ def test_a_power_loss_under_load_loses_no_acknowledged_write(cluster):
         if cluster.layout == "single":
             ledgers = [Ledger(client)]
         else:
-            ledgers = [Ledger(client, f"{{{tag}}}", writers=1, width=300) for tag in "abc"]
+            # In this layout, an MSET of more than 256 keys is not atomic.
+            ledgers = [Ledger(client, f"{{{tag}}}", writers=1, width=256) for tag in "abc"]
         call("FUNCTION LOAD", "#!lua name=library\nredis.register_function('one', function() return 1 end)")
         call("CLASS SET pages page: consistency quorum")
         version, token = call.pipeline("SET page:1 v VERSIONED TAGS 1 t", f"LOCK lock {HOUR}")
