@@ -81,6 +81,7 @@ pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};
 pub use replication::full_sync::{Copied, SyncId};
 pub use replication::groups::{GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in};
 pub use replication::log::{Detail, Listener};
+pub use replication::plain_strings::PlainStrings;
 pub use replication::shards::{Role, ShardCounts};
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;

@@ -734,9 +734,13 @@ impl Store {
 
     #[cold]
     fn grow(&mut self, slot: usize, piece: Piece) {
+        let expected = self.expected_capacity(self.slots[slot].segment(piece).table.len());
         let table = &mut self.slots[slot];
         let before = table.wide_bytes();
         let rehash = Rehash { slab: &self.slab, hashing: &self.hashing };
+        if let (Piece::First, Some(capacity)) = (piece, expected) {
+            return table.grow_first(capacity, rehash);
+        }
         let number = Slot::new(slot as u16 + self.first_slot).expect("within this lane's range");
         let wheels = &mut self.wheels;
         table.grow(piece, rehash, &mut |handle, hash| {

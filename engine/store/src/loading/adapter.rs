@@ -2,17 +2,20 @@
 
 use arrayvec::ArrayVec;
 use ringlane_base::wire::{Reader, Wire};
-use ringlane_base::{Database, ShardSet};
+use ringlane_base::{Database, SLOT_COUNT, ShardSet};
 
 use super::Loading;
 use super::skipped::is_kept_by_name;
 use crate::metadata::Marks;
 use crate::replication::whole::{EFFECTS_TOGETHER, reader_ahead};
+use crate::table::segment::SEGMENT_ENTRIES_MAX;
 use crate::{Effect, Key, Misfit, Removal, Store};
 
 /// The bytes of a string, and of the changes of a collection, that count as one unit of work.
 const TEXT_BYTES_UNIT: usize = 128;
 const CHANGES_BYTES_UNIT: usize = 16;
+/// This bounds the waste if keys are spread unevenly, or if a file announces too many.
+const GROWTH_FACTOR_MAX: usize = 16;
 
 /// Why a part of a file cannot be loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +42,23 @@ impl Store {
             self.upkeep.stuck = false;
             self.note_role(None, true);
         }
+    }
+
+    /// Notes how many keys the file has announced for all lanes together.
+    pub fn expect_keys(&mut self, keys: u64) {
+        self.loading.slot_keys =
+            (keys / SLOT_COUNT as u64).min(SEGMENT_ENTRIES_MAX as u64) as usize;
+    }
+
+    /// The capacity to which the full table of a slot may grow at once, which saves hashing its keys again and again. The
+    /// slot must have a part of the expected keys already, and the others must be likely to fit in memory.
+    pub(crate) fn expected_capacity(&self, len: usize) -> Option<usize> {
+        let factor = self.loading.slot_keys.div_ceil(len.max(1));
+        let fits = |max| self.used_bytes().saturating_mul(factor) <= max;
+        ((3..=GROWTH_FACTOR_MAX).contains(&factor)
+            && len > 0
+            && self.limits.bytes_max.is_none_or(fits))
+        .then_some(self.loading.slot_keys)
     }
 
     /// Whether a key was left out that the journal has later protected from eviction.

@@ -22,6 +22,8 @@ pub(crate) struct Loading {
     /// The file may change a key after it has created it.
     has_edits: bool,
     skipped_keys: u64,
+    /// The average number of keys in a slot, if the file has announced it.
+    slot_keys: usize,
     /// A later effect has protected a skipped key from eviction.
     lacks_protected_key: bool,
     skipped: Option<Box<Skipped>>,

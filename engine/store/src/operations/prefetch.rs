@@ -5,12 +5,13 @@
 use arrayvec::ArrayVec;
 use ringlane_base::{Database, KeyHash, Slot};
 
-use crate::Store;
 use crate::memory::prefetch;
 use crate::table::entry::Entry;
 use crate::table::hashing::Hashing;
+use crate::table::segment::Segment;
 use crate::table::slot_table::{SlotTable, WayStep};
 use crate::types::{Collection, member_hash, sorted};
+use crate::{Key, Store};
 
 /// Where a command will look for a field or member of a large collection.
 #[derive(Clone, Copy)]
@@ -183,6 +184,30 @@ impl Store {
         ask_together(next(&mut asked.entries), |(table, hash)| {
             self.likely_entry(table, hash).map(Entry::lines)
         });
+    }
+
+    /// Prefetches the places in the tables for keys that are probably new, and so have no entries.
+    pub fn fetch_places(&self, keys: &[Key<'_>]) {
+        let table_of = |key: &Key<'_>| &self.slots[self.slot_index(key.slot)];
+        for key in keys {
+            prefetch(std::ptr::from_ref(table_of(key)).cast());
+        }
+        for some in keys.chunks(TRACES_TOGETHER) {
+            ask_together(some, |key| {
+                let hash = Hashing::placed(key.hash, self.databases.physical(key.database));
+                Some(table_of(key).plain(hash).1.lines_of(hash))
+            });
+        }
+    }
+
+    /// Prefetches the next few entries from this bucket on, and returns the bucket behind them.
+    pub(crate) fn fetch_buckets(&self, segment: &Segment, first: u32) -> u32 {
+        let mut buckets = first..first + 4 * TRACES_TOGETHER as u32;
+        let handles = buckets.by_ref().filter_map(|it| segment.table.get_bucket(it as usize));
+        ask_together(handles.take(TRACES_TOGETHER), |handle| {
+            Some(Entry::of(&self.slab, handle).lines())
+        });
+        buckets.start
     }
 
     /// The way to a field or member, if the key holds a large collection. Its entry has been asked for.

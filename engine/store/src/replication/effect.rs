@@ -172,6 +172,7 @@ impl<'a> Effect<'a> {
     }
 
     /// The keys that have changed: none, if whole databases have.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = Name<'a>> + use<'a> {
         let (key, from) = match self.changed() {
             Changed::Key { key, .. } => (Some(key), None),

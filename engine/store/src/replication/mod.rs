@@ -8,6 +8,7 @@
 //! | `groups.rs` | groups of effects, which a replica applies atomically |
 //! | `replay.rs` | how a replica applies one effect |
 //! | `full_sync.rs` | how a whole shard is sent to a replica while it is in use |
+//! | `plain_strings.rs` | which effects a snapshot need not replay |
 //! | `whole.rs` | how a replica of the whole store applies its part of a group |
 //! | `shards.rs` | the store's role for each shard, and the counts per shard |
 
@@ -15,6 +16,7 @@ pub mod effect;
 pub mod full_sync;
 pub mod groups;
 pub mod log;
+pub mod plain_strings;
 mod replay;
 pub mod shards;
 pub mod whole;

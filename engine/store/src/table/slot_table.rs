@@ -212,6 +212,11 @@ impl SlotTable {
         }
     }
 
+    /// Gives the only segment room for this many entries.
+    pub fn grow_first(&mut self, capacity: usize, rehash: Rehash<'_>) {
+        self.first.rebuild(capacity, |handle| rehash.plain(handle));
+    }
+
     fn grow_plain(&mut self, number: u32, rehash: Rehash<'_>, told: &mut dyn FnMut(&Handle, u64)) {
         let wide = self.wide.as_mut().expect("it is wide");
         let Some(skewed) = wide.plain.grow(number, |handle| rehash.plain(handle)) else { return };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringlane_base::wire::{self, Wire};
 use ringlane_base::{Database, Due, LaneId, Slot};
 use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restorer};
-use ringlane_store::{Asked, Misfit, Store, TypeName, Unloadable};
+use ringlane_store::{Misfit, Store, TypeName, Unloadable};
 
 use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
 use super::progress::Progress;
@@ -98,7 +98,7 @@ impl Loader<'_> {
                     let lane = owners.map_or(LaneId(0), |it| it.lane_of(Slot::of(entry.key)));
                     (offset, entry).write(&mut self.batches[lane.index()]);
                     if self.batches[lane.index()].len() >= BATCH_BYTES {
-                        self.send(lane)?;
+                        self.send(lane, reader.announced_keys())?;
                     }
                 }
                 Some(Item::Library(source)) => {
@@ -112,12 +112,12 @@ impl Loader<'_> {
                 Some(Item::Aux { .. }) => {}
             }
         }
-        self.lanes.all().try_for_each(|lane| self.send(lane))?;
+        self.lanes.all().try_for_each(|lane| self.send(lane, 0))?;
         progress.end();
         Ok(Loaded { flavour: Some(reader.flavour()), ..loaded })
     }
 
-    fn send(&mut self, lane: LaneId) -> Result<(), LoadError> {
+    fn send(&mut self, lane: LaneId, expected_keys: u64) -> Result<(), LoadError> {
         let next = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 4);
         let encoded = std::mem::replace(&mut self.batches[lane.index()], next);
         let mut batch = Batch {
@@ -126,7 +126,10 @@ impl Loader<'_> {
             restored: 0,
             restorer: Restorer::default(),
         };
-        self.lanes.run(lane, move |store| batch.restore_some(store))
+        self.lanes.run(lane, move |store| {
+            store.expect_keys(expected_keys);
+            batch.restore_some(store)
+        })
     }
 }
 
@@ -152,7 +155,7 @@ impl Batch {
                 keys.push(store.key(Database(entry.database as u8), entry.key));
                 entries.push((offset, entry));
             }
-            store.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
+            store.fetch_places(&keys);
             for ((offset, entry), key) in entries.drain(..).zip(&keys) {
                 self.restorer.restore(store, key, &entry).map_err(|misfit| {
                     Place { path: Arc::clone(&self.path), offset }.error(match misfit {

@@ -32,8 +32,12 @@ impl ShardFile {
     }
 
     pub fn is_empty(&self, shard: Shard) -> bool {
+        self.len(shard) == 0
+    }
+
+    pub fn len(&self, shard: Shard) -> usize {
         let sequence = &self.sequences[shard.index()];
-        sequence.written == 0 && sequence.tail.is_empty()
+        sequence.written + sequence.tail.len()
     }
 
     /// The memory that it uses.

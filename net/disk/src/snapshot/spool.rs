@@ -1,5 +1,6 @@
 //! This module saves a running server in two passes, because an RDB file must not have a key twice. The first sorts
-//! slices and changes by shard. The second replays one shard at a time on a scratch store, and encodes that.
+//! slices and changes by shard. The second replays one shard at a time on a scratch store, and encodes that. Plain
+//! strings bypass that store, unless their shard is large.
 //!
 //! ```text
 //! a piece of a shard: | length 4 | effects |, or | 0 in 4 bytes | `ahead_ms` of the following pieces 8 |
@@ -15,7 +16,9 @@ use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{HashSeed, LaneId, SHARD_COUNT, SLOTS_PER_SHARD, Shard, ShardSet};
 use ringlane_command::dump::file::BATCH_BYTES;
 use ringlane_journal::Record;
-use ringlane_store::{DATABASES_MAX, Effect, Misfit, Scope, Stamp, Store, visit_effects};
+use ringlane_store::{
+    DATABASES_MAX, Effect, Misfit, PlainStrings, Scope, Stamp, Store, visit_effects,
+};
 
 use super::files::nameless_file;
 use super::output::Options;
@@ -24,6 +27,8 @@ use super::shard_file::{EXTENT_BYTES, ShardFile};
 const NICENESS: i32 = 10;
 /// Pieces are replayed together once they have this many bytes.
 const REPLAY_BYTES: usize = 32 << 10;
+/// A shard of at most this size is read as a whole, to find its plain strings.
+const WHOLE_SHARD_BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 
 /// What other threads share with the second pass.
 #[derive(Debug, Default)]
@@ -196,44 +201,73 @@ impl Spool {
             control.scratch_bytes.store(buffers_bytes + bytes, Ordering::Relaxed);
             control.check()
         };
-        let mut clock = Stamp::default();
+        let (mut clock, mut last_keys) = (Stamp::default(), 0);
         for shard in self.frozen.iter().filter(|shard| !self.file.is_empty(*shard)) {
-            let store = self.replay(shard, report)?;
+            let (mut store, mut whole) = (scratch_store(shard), Vec::new());
+            self.read(shard, |effects, ahead_ms| {
+                if self.file.len(shard) <= WHOLE_SHARD_BYTES_MAX {
+                    whole.push((effects.to_vec(), ahead_ms));
+                    return Ok(());
+                }
+                replay(&mut store, effects, ahead_ms)?;
+                report(store.memory().total() + effects.len())
+            })?;
+            let mut strings = PlainStrings::with_capacity(last_keys + last_keys / 8);
+            for (effects, ahead_ms) in &whole {
+                strings.note(effects, *ahead_ms).map_err(|_| malformed())?;
+            }
+            for (effects, ahead_ms) in &whole {
+                replay(&mut store, &strings.others(effects).map_err(|_| malformed())?, *ahead_ms)?;
+            }
+            last_keys = strings.noted_keys();
             // A value is encoded as a whole, so a large one is in memory twice.
             let memory = store.memory();
-            report(memory.total() + memory.blobs)?;
-            encoder
-                .encode(&store, &mut |batch| control.check().and_then(|()| writer.add(&batch)))?;
+            let whole_bytes: usize = whole.iter().map(|(effects, _)| effects.len()).sum();
+            report(memory.total() + memory.blobs + whole_bytes + strings.bytes())?;
+            encoder.encode_with(&store, &strings, &mut |batch| {
+                control.check().and_then(|()| writer.add(&batch))
+            })?;
             clock = clock.max(store.clock());
         }
         control.check()?;
         writer.finish(clock)
     }
 
-    /// Builds a shard on a scratch store, and reports the memory that this takes as it goes.
-    fn replay(&self, shard: Shard, report: impl Fn(usize) -> io::Result<()>) -> io::Result<Store> {
-        let first = shard.number() * SLOTS_PER_SHARD as u16;
-        let mut store = Store::new(ringlane_store::Options {
-            hash_seed: HashSeed(fastrand::u64(..)),
-            random_seed: fastrand::u64(..),
-            databases: DATABASES_MAX,
-            slots: first..first + SLOTS_PER_SHARD as u16,
-        });
+    /// Passes on the effects of a shard a few at a time, with their `ahead_ms`.
+    fn read(
+        &self,
+        shard: Shard,
+        mut take: impl FnMut(&[u8], i64) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut pieces = BufReader::with_capacity(EXTENT_BYTES, self.file.reader(shard));
         let (mut effects, mut ahead_ms) = (Vec::new(), 0);
         while !pieces.fill_buf()?.is_empty() {
             let next_ahead_ms = read_pieces(&mut pieces, &mut effects)?;
-            match store.replay_encoded(&effects, ahead_ms) {
-                // A change may concern a key that only a later slice brings.
-                Ok(()) | Err(Misfit::Differs) => {}
-                Err(Misfit::Malformed) => return Err(malformed()),
-                Err(Misfit::OutOfMemory) => return Err(io::ErrorKind::OutOfMemory.into()),
-            }
+            take(&effects, ahead_ms)?;
             ahead_ms = next_ahead_ms.unwrap_or(ahead_ms);
-            store.free_removed();
-            report(store.memory().total() + effects.capacity())?;
         }
-        Ok(store)
+        Ok(())
+    }
+}
+
+fn scratch_store(shard: Shard) -> Store {
+    let first = shard.number() * SLOTS_PER_SHARD as u16;
+    Store::new(ringlane_store::Options {
+        hash_seed: HashSeed(fastrand::u64(..)),
+        random_seed: fastrand::u64(..),
+        databases: DATABASES_MAX,
+        slots: first..first + SLOTS_PER_SHARD as u16,
+    })
+}
+
+fn replay(store: &mut Store, effects: &[u8], ahead_ms: i64) -> io::Result<()> {
+    let result = store.replay_encoded(effects, ahead_ms);
+    store.free_removed();
+    match result {
+        // A change may concern a key that only a later slice brings.
+        Ok(()) | Err(Misfit::Differs) => Ok(()),
+        Err(Misfit::Malformed) => Err(malformed()),
+        Err(Misfit::OutOfMemory) => Err(io::ErrorKind::OutOfMemory.into()),
     }
 }
 

@@ -198,6 +198,16 @@ fn change(store: &mut Store, random: &mut fastrand::Rng) {
         100..200 if key != second => _ = store.rename(&key, &second),
         200..300 => _ = store.set_expiry(&key, Some(Due::after(random.u64(1..999), NOW))),
         300..400 => set(store, database.0, &name, Expiry::Never, tagged(&[b"t"])),
+        400..450 if key != second => _ = store.copy(&key, &second),
+        450..700 => {
+            let text = format!("{}{}", random.u16(..), ["", " text"][random.usize(..2)]);
+            let expiry = if random.bool() {
+                Expiry::Never
+            } else {
+                Expiry::At(Due::after(random.u64(1..999), NOW))
+            };
+            store.set(&key, NewValue::Text(text.as_bytes()), expiry).unwrap();
+        }
         _ => _ = store.edit::<List, _>(&key, 0, |list| list.push(End::Back, &[random.u8(..); 70])),
     }
 }
@@ -216,7 +226,7 @@ fn finish(spool: Spool) -> Store {
 
 #[test]
 fn a_spool_holds_the_state_at_its_end_whatever_changes_meanwhile() {
-    for seed in 0..30 {
+    for seed in 0..100 {
         let (mut store, mut spool, mut random) =
             (new_store(), new_spool(), fastrand::Rng::with_seed(seed));
         (0..1000).for_each(|_| change(&mut store, &mut random));

@@ -4,7 +4,7 @@ use std::io;
 
 use ringlane_base::wire::Wire;
 use ringlane_base::{Database, Now};
-use ringlane_store::{KeyState, Store, Value};
+use ringlane_store::{KeyState, PlainStrings, Store, Value};
 
 use super::format::{FREQ_OFFSET, Flavour, MetadataFields, aux, opcode, write_aux};
 use crate::dump::is_spent;
@@ -44,12 +44,22 @@ impl Encoder {
         store: &Store,
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
     ) -> io::Result<()> {
+        self.encode_with(store, &PlainStrings::default(), emit)
+    }
+
+    /// Does the same for a store and further strings, which are in its databases.
+    pub fn encode_with(
+        &mut self,
+        store: &Store,
+        strings: &PlainStrings<'_>,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut batches: Vec<Batch> = (0..store.databases()).map(|_| Batch::default()).collect();
         let mut emit_all = |batches: &mut [Batch]| {
             batches.iter_mut().filter(|it| it.keys > 0).try_for_each(|it| emit(std::mem::take(it)))
         };
-        let mut bytes = 0;
-        store.visit_live(self.now, |database, key, value, state| {
+        let (mut bytes, now) = (0, self.now);
+        let mut visit = |database: Database, key: &[u8], value: Value<'_>, state: &KeyState| {
             let batch = &mut batches[database.index()];
             if bytes == 0 {
                 // Nearly always one database has all keys.
@@ -64,7 +74,9 @@ impl Encoder {
             }
             bytes = 0;
             emit_all(&mut batches)
-        })?;
+        };
+        store.visit_live(now, &mut visit)?;
+        strings.visit_live(now, &mut visit)?;
         emit_all(&mut batches)
     }
 

@@ -94,7 +94,7 @@ pub struct Restorer {
 impl Restorer {
     /// Gives `key` exactly the entry's value, expiry, metadata and eviction bits, even if it is due. Nothing is evicted,
     /// no class applies, and there is no effect or notification. An empty collection is ignored, as in Redis. The caller
-    /// makes the key with `Store::key`, so that it can prefetch many with `Store::fetch_rest`.
+    /// makes the key with `Store::key`, so that it can prefetch many with `Store::fetch_places`.
     #[inline]
     pub fn restore(
         &mut self,

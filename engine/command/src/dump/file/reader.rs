@@ -67,6 +67,7 @@ pub struct Reader<R> {
     offset: u64,
     database: u32,
     pending: Pending,
+    announced_keys: u64,
     /// These buffers hold decoded strings.
     name: Vec<u8>,
     value: Vec<u8>,
@@ -87,6 +88,7 @@ impl<R: Read> Reader<R> {
             has_ended: false,
             offset: 0,
             database: 0,
+            announced_keys: 0,
             pending: Pending::default(),
             name: Vec::new(),
             value: Vec::new(),
@@ -101,6 +103,11 @@ impl<R: Read> Reader<R> {
     /// It is final from the first key on, because Valkey before 9 names itself only in an AUX field.
     pub fn flavour(&self) -> Flavour {
         self.flavour
+    }
+
+    /// The number of keys in the databases so far, according to the file. Nothing has checked it.
+    pub fn announced_keys(&self) -> u64 {
+        self.announced_keys
     }
 
     /// The number of bytes up to the end of the last item, or of the checksum.
@@ -195,7 +202,10 @@ impl<R: Read> Reader<R> {
                 self.database = u32::try_from(window.length()?)
                     .map_err(|_| Cause::Invalid("the number of a database"))?;
             }
-            opcode::RESIZE_DATABASE => window.skip_lengths(2)?,
+            opcode::RESIZE_DATABASE => {
+                self.announced_keys = self.announced_keys.saturating_add(window.length()?);
+                window.skip_lengths(1)?;
+            }
             opcode::SLOT_INFO => window.skip_lengths(3)?,
             opcode::KEY_META_OR_SLOT_IMPORT if self.version == VERSION_VALKEY => {
                 window.skip_string()?;

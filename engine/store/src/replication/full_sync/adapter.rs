@@ -14,6 +14,9 @@ use crate::table::entry::Entry;
 use crate::types::Changes;
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
 
+/// How far ahead of the scan the memory of entries is prefetched.
+const BUCKETS_AHEAD: u32 = 16;
+
 impl Store {
     /// Starts a full sync of a shard, in any role, to a replica that has none of its keys. The replica must also get every
     /// effect that the store records or replays, and must learn when the shard is emptied. If commands change the shard,
@@ -120,14 +123,17 @@ impl FullSync {
         if walk.position.bucket == 0 || walk.generation != segment.generation {
             // The entries may have changed buckets, so the whole segment is sent, perhaps for a second time.
             (walk.position.bucket, walk.generation) = (0, segment.generation);
-            segment.prefetch_all(&store.slab);
         }
         let buckets = segment.table.num_buckets();
+        let mut prefetched = walk.position.bucket;
         let (mut long, mut names_bytes) = (Vec::new(), self.names_bytes);
         while (walk.position.bucket as usize) < buckets
             && group.len() < bytes_max
             && names_bytes < NAMES_BYTES_CROWDED
         {
+            while prefetched <= walk.position.bucket + BUCKETS_AHEAD {
+                prefetched = store.fetch_buckets(segment, prefetched);
+            }
             if let Some(handle) = segment.table.get_bucket(walk.position.bucket as usize) {
                 let entry = Entry::of(&store.slab, handle);
                 let database = store.databases.logical(entry.header().physical());

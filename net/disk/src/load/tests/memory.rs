@@ -7,7 +7,7 @@ use ringlane_base::{Database, Due, Owners};
 use ringlane_store::types::List;
 use ringlane_store::{End, Expiry, NewValue, Policy, Removal};
 
-use super::host::{Threads, WRITTEN};
+use super::host::{Threads, WRITTEN, stores};
 use super::save;
 use super::writer::{STANDALONE, Writer};
 use crate::load::lanes::{BATCH_BYTES, TASKS_MAX};
@@ -140,4 +140,22 @@ fn a_key_that_loses_its_expiry_later_is_loaded_under_a_volatile_policy() {
     writer.commit();
     let host = Threads::limited(Owners::in_runs(2), POOL, Policy::VolatileLru);
     assert_eq!(writer.load(&host).unwrap().keys, KEYS as u64);
+}
+
+#[test]
+fn tables_grow_ahead_only_for_announced_keys_that_begin_to_arrive() {
+    let bytes_after = |announced, keys: usize| {
+        let mut store = stores(&Owners::in_runs(1), WRITTEN).remove(0);
+        store.begin_loading(false);
+        store.expect_keys(announced);
+        for number in 0..keys * 200 {
+            let name = format!("{{{}}}{number}", number % 200);
+            let key = store.key(Database(0), name.as_bytes());
+            store.set(&key, NewValue::Text(b"value"), Expiry::Never).unwrap();
+        }
+        assert_eq!(store.total_len(), keys * 200);
+        store.memory().total()
+    };
+    assert_eq!(bytes_after(u64::MAX, 50), bytes_after(0, 50));
+    assert!(bytes_after(u64::MAX, 150) > bytes_after(0, 150));
 }
