@@ -107,3 +107,11 @@ groups:
         annotations:
           summary: "Data could not be saved or loaded; INFO persistence gives the cause."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneCertificate
+        expr: ringlane_tls_certificate_expiry_seconds < 1209600
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A TLS certificate expires soon or has expired; the value is the seconds left."
+          description: "{{ $labels.instance }}: {{ $value }}"

@@ -1,7 +1,7 @@
 # docker build -f packaging/Dockerfile -t ringlane .
 FROM docker.io/library/rust:1-slim-bookworm AS build
-# Building liburing needs git and make.
-RUN apt-get update && apt-get install -y --no-install-recommends git make
+# Building liburing needs git and make. The image gets its root certificates from this stage.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
 WORKDIR /source
 COPY . .
 ENV CARGO_PROFILE_RELEASE_LTO=fat

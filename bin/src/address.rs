@@ -1,6 +1,7 @@
 //! This module parses server addresses in the URL format of Redis clients:
-//! `redis://[user:password@]host[:port][/database]` or `unix:///path`. Either may give the database, the user and the
-//! password in its query: `?db=3&user=…&pass=…`. Other parameters are options of client libraries and are ignored.
+//! `redis://[user:password@]host[:port][/database]`, the same with `rediss://` for TLS, or `unix:///path`. Each may
+//! give the database, the user and the password in its query: `?db=3&user=…&pass=…`. Other parameters are options of
+//! client libraries and are ignored.
 
 use std::borrow::Cow;
 
@@ -8,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use ringlane_client::{Endpoint, Login};
 use url::Url;
 
-const DEFAULT_PORT: u16 = 6379;
+pub const DEFAULT_PORT: u16 = 6379;
 
 /// The names that client libraries give to the parameters of the query.
 const DATABASE_PARAMETERS: [&str; 3] = ["db", "database", "dbindex"];
@@ -21,17 +22,38 @@ const MALFORMED: &str = "is not a valid address: use redis://[user:password@]hos
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub endpoint: Endpoint,
+    /// Whether the scheme asks for TLS. The caller then applies `TlsArguments::secure` to the endpoint.
+    pub is_tls: bool,
+    /// This is None without a password.
     pub login: Option<Login>,
+    /// The user that the URL names, even without a password.
+    user: Option<Vec<u8>>,
     pub database: Option<i64>,
 }
 
 impl Address {
+    pub fn of(endpoint: Endpoint) -> Self {
+        Self { endpoint, is_tls: false, login: None, user: None, database: None }
+    }
+
+    /// Works like `parse`, but its error is a whole line.
+    pub fn read(url: &str) -> Result<Self, String> {
+        Self::parse(url).map_err(|fault| format!("'{}' {fault}", without_password(url)))
+    }
+
+    /// Adds the parts of the login that the URL has left out. A user with `nopass` accepts the empty password.
+    pub fn complete_login(&mut self, user: Option<&str>, password: &str) {
+        let user = self.user.clone().or(user.map(Vec::from));
+        let password = self.login.take().map_or_else(|| password.into(), |login| login.password);
+        self.login = (user.is_some() || !password.is_empty()).then_some(Login { user, password });
+    }
+
     /// # Errors
     /// Returns the rest of a sentence that begins with the address. The text never contains the password.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let url = Url::parse(text).map_err(|_| MALFORMED)?;
         let (endpoint, database_of_path) = match url.scheme() {
-            "redis" | "valkey" => {
+            "redis" | "valkey" | "rediss" | "valkeys" => {
                 let host = url.host_str().ok_or(MALFORMED)?.to_owned();
                 (
                     Endpoint::Tcp(host, url.port().unwrap_or(DEFAULT_PORT)),
@@ -43,10 +65,18 @@ impl Address {
                     url.to_file_path().map_err(|()| "must give the absolute path of the socket")?;
                 (Endpoint::Unix(path), "")
             }
-            "rediss" | "valkeys" => return Err("needs TLS, which Ringlane does not support yet"),
             _ => return Err(MALFORMED),
         };
-        Ok(Self { endpoint, login: login(&url), database: database(&url, database_of_path)? })
+        let user =
+            credential(&url, Some(url.username()).filter(|it| !it.is_empty()), &USER_PARAMETERS);
+        let password = credential(&url, url.password(), &PASSWORD_PARAMETERS);
+        Ok(Self {
+            endpoint,
+            is_tls: matches!(url.scheme(), "rediss" | "valkeys"),
+            login: password.map(|password| Login { user: user.clone(), password }),
+            user,
+            database: database(&url, database_of_path)?,
+        })
     }
 }
 
@@ -60,13 +90,9 @@ fn is_one_of(name: &str, names: &[&str]) -> bool {
 }
 
 /// Credentials before the host take precedence over the query, as in redis-py.
-fn login(url: &Url) -> Option<Login> {
-    let part = |before_host: Option<&str>, names: &[&str]| -> Option<Vec<u8>> {
-        let decoded = before_host.map(|text| percent_decode_str(text).collect());
-        decoded.or_else(|| Some(parameters(url, names).last()?.as_bytes().to_vec()))
-    };
-    let user = part(Some(url.username()).filter(|user| !user.is_empty()), &USER_PARAMETERS);
-    part(url.password(), &PASSWORD_PARAMETERS).map(|password| Login { user, password })
+fn credential(url: &Url, before_host: Option<&str>, names: &[&str]) -> Option<Vec<u8>> {
+    let decoded = before_host.map(|text| percent_decode_str(text).collect());
+    decoded.or_else(|| Some(parameters(url, names).last()?.as_bytes().to_vec()))
 }
 
 /// Clients disagree on whether the path or the query takes precedence, so the two must not differ.
@@ -125,16 +151,21 @@ mod tests {
             ("redis://host:70000", "! is not a valid address"),
             ("redis:///3", "! is not a valid address"),
             ("redis://host/x", "! names a database that is not a number"),
-            ("rediss://host", "! needs TLS, which Ringlane does not support yet"),
+            ("rediss://host", "TLS host:6379"),
             ("unix://r.sock", "! must give the absolute path of the socket"),
         ] {
-            let describe = |Address { endpoint, login, database }| {
+            let describe = |Address { endpoint, is_tls, login, database, .. }| {
+                let tls = if is_tls { "TLS " } else { "" };
                 let login = login.map(|Login { user, password }| {
                     let user = user.unwrap_or_default();
                     format!(" as {} by {}", user.escape_ascii(), password.escape_ascii())
                 });
                 let database = database.map(|number| format!(" database {number}"));
-                format!("{endpoint}{}{}", login.unwrap_or_default(), database.unwrap_or_default())
+                format!(
+                    "{tls}{endpoint}{}{}",
+                    login.unwrap_or_default(),
+                    database.unwrap_or_default()
+                )
             };
             let found = Address::parse(text).map_or_else(|error| format!("! {error}"), describe);
             assert_eq!(found.split(": use").next(), Some(expected), "{text}");

@@ -5,13 +5,13 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, Command};
 use ringlane_settings::{Group, INCLUDE, Kind, ROWS, Row, nearest, row_named};
 
 use crate::check::Check;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
-use crate::import::Import;
+use crate::import::{Import, arguments as import};
 use crate::manual::Manual;
 use crate::ping::Ping;
 use crate::top::arguments as top;
@@ -25,8 +25,6 @@ const FILE: &str = "file";
 const IMPORT: &str = "import";
 const CLUSTER: &str = "cluster";
 const PING: &str = "ping";
-const READY: &str = "ready";
-const HOST: &str = "host";
 const TOP: &str = "top";
 const WARM: &str = "warm";
 const CHECK: &str = "check";
@@ -62,7 +60,7 @@ pub enum Request {
     /// Print this text and exit successfully.
     Print(String),
     /// Copy another server's keys.
-    Import(Import),
+    Import(Box<Import>),
     /// Ask a node about its cluster.
     Ask(Asking),
     /// Show what a server is doing.
@@ -74,7 +72,7 @@ pub enum Request {
     /// Write the pages of the manual.
     Write(Box<Manual>),
     /// Check the health of the server that has these settings.
-    Ping(Ping, Given),
+    Ping(Box<Ping>, Given),
     Serve(Given),
 }
 
@@ -91,9 +89,6 @@ pub struct Given {
 
 /// Options that take no value and are not settings.
 const OTHERS: [&str; 6] = ["--help", "-h", "--version", "-V", "-v", "--print-settings-reference"];
-/// The redis-cli options that `ping` accepts, each with the setting that it stands for. The host has none.
-const SHORT: [(&str, Option<&str>); 3] =
-    [("-h", None), ("-p", Some("port")), ("-a", Some("requirepass"))];
 /// Dockerfiles and Compose files put one of these program names before the arguments.
 const PROGRAMS: [&str; 2] = ["redis-server", "valkey-server"];
 
@@ -113,7 +108,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         rest = after;
         let text = word.to_str().unwrap_or_default();
         if let Some(ping) = &mut ping
-            && let Some(after) = option_of_ping((ping, &mut given), text, rest)?
+            && let Some(after) = ping.option(text, rest, &mut given.settings)?
         {
             rest = after;
         } else if OTHERS.contains(&text) {
@@ -131,45 +126,12 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Request, S
         }
     }
     Ok(match ping {
-        Some(ping) => Request::Ping(ping, given),
+        Some(ping) => {
+            ping.adjust(&mut given.settings);
+            Request::Ping(Box::new(ping), given)
+        }
         None => Request::Serve(given),
     })
-}
-
-/// Parses an option that only `ping` has. Returns the remaining words, or None if `text` is not such an option.
-fn option_of_ping<'a>(
-    (ping, given): (&mut Ping, &mut Given),
-    text: &str,
-    rest: &'a [OsString],
-) -> Result<Option<&'a [OsString]>, String> {
-    // As redis-cli has them. `-h` alone asks for help.
-    if let (Some((_, setting)), [value, rest @ ..]) =
-        (SHORT.iter().find(|(short, _)| *short == text), rest)
-    {
-        let value = value.to_str().unwrap_or_default().to_owned();
-        match setting {
-            Some(setting) => given.settings.push(((*setting).to_owned(), value)),
-            None => ping.host = Some(value),
-        }
-        return Ok(Some(rest));
-    }
-    let (name, value) = split_option(text.strip_prefix("--").unwrap_or_default());
-    if name == READY && value.is_empty() {
-        ping.ready = true;
-        return Ok(Some(rest));
-    } else if name != HOST {
-        return Ok(None);
-    }
-    let (host, rest) = match (value.strip_prefix('='), rest) {
-        (Some(host), _) => (host, rest),
-        (None, [host, rest @ ..]) => (host.to_str().unwrap_or_default(), rest),
-        (None, []) => ("", rest),
-    };
-    if host.is_empty() {
-        return Err(format!("option '--{HOST}' needs a value"));
-    }
-    ping.host = Some(host.to_owned());
-    Ok(Some(rest))
 }
 
 impl Given {
@@ -289,14 +251,14 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
         };
     Ok(match matches.subcommand() {
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
-        Some((TOP, matches)) => Request::Top(top::read(matches)),
-        Some((WARM, matches)) => Request::Warm(warm::read(matches)),
+        Some((TOP, matches)) => Request::Top(top::read(matches)?),
+        Some((WARM, matches)) => Request::Warm(warm::read(matches)?),
         Some((CHECK, matches)) => Request::Check(Check::read(matches)),
         Some((MANUAL, matches)) => {
             let directory = matches.get_one::<PathBuf>(DIRECTORY).expect("it is required").clone();
             Request::Write(Box::new(Manual { command: command(), directory }))
         }
-        Some((_, matches)) => Request::Import(import_of(matches)),
+        Some((_, matches)) => Request::Import(Box::new(import::read(matches)?)),
         None => Request::Print(ringlane_settings::reference()),
     })
 }
@@ -327,12 +289,12 @@ fn command() -> Command {
                 .help("Print docs/settings.md and exit"),
         );
     command = command
-        .subcommand(import_command())
+        .subcommand(import::command(IMPORT))
         .subcommand(cluster::command(CLUSTER))
         .subcommand(top::command(TOP))
         .subcommand(warm::command(WARM))
         .subcommand(Check::command(CHECK))
-        .subcommand(ping_command())
+        .subcommand(Ping::command(PING))
         .subcommand(manual_command());
     for group in Group::ALL {
         for row in ROWS.iter().filter(|row| row.group == group) {
@@ -340,27 +302,6 @@ fn command() -> Command {
         }
     }
     command
-}
-
-/// Defines `ping` only for its help. `parse` reads its arguments, because they include all of the server's.
-fn ping_command() -> Command {
-    Command::new(PING)
-        .about("Check whether a server responds, for use in health checks")
-        .after_help(
-            "The port and password are read as the server reads them: from RINGLANE_* variables and from the file \
-             that RINGLANE_CONFIG names. All server arguments are accepted, as are -h, -p and -a of \
-             redis-cli:\n  \
-             ringlane ping --ready /etc/ringlane/ringlane.toml --port 7000",
-        )
-        .arg(Arg::new(READY).long(READY).action(ArgAction::SetTrue).help(
-            "Also check that the server is ready for clients, like /ready over HTTP. In a cluster, all shards must be served",
-        ))
-        .arg(
-            Arg::new(HOST)
-                .long(HOST)
-                .value_name("HOST")
-                .help("The server's host [default: this machine]"),
-        )
 }
 
 fn manual_command() -> Command {
@@ -376,82 +317,6 @@ fn manual_command() -> Command {
                 .value_parser(clap::value_parser!(PathBuf))
                 .help("Where to create man/man1, bash-completion/completions, fish/vendor_completions.d and zsh/site-functions"),
         )
-}
-
-fn import_command() -> Command {
-    let number = |name, value, text| Arg::new(name).long(name).value_name(value).help(text);
-    Command::new(IMPORT)
-        .about("Copy every key of a running Redis, Valkey or Ringlane, or of a file, into a server")
-        .after_help(
-            "Keys keep their expiry. Between Ringlane servers they also keep their tags and sliding expiry, and \
-             versioned keys get a new version. Writes to the source during the import may be missed. To avoid \
-             that, use --follow, or point the application at the new server first, and import with --keep-existing so \
-             that its new writes are kept.\n\nFunctions are copied only with --follow or from a file. Otherwise, use \
-             FUNCTION DUMP on the source and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
-             an interrupted import. Without it, the import starts over.",
-        )
-        .arg(
-            number("from", "URL", "The source server, as redis://[user:password@]host:port[/database]; ?db=N also selects the database. \
-                It may also be the path of an RDB file, an append-only file or an appendonlydir")
-                .required(true),
-        )
-        .arg(
-            number("to", "URL", "The target server [default: redis://127.0.0.1:6379]")
-                .default_value("redis://127.0.0.1:6379")
-                .hide_default_value(true),
-        )
-        .arg(
-            Arg::new("follow")
-                .long("follow")
-                .action(ArgAction::SetTrue)
-                .conflicts_with_all(["match", "database", "keep-existing", "state"])
-                .help("Replicate from a Redis or Valkey server or cluster until interrupted"),
-        )
-        .arg(
-            Arg::new("flush")
-                .long("flush")
-                .action(ArgAction::SetTrue)
-                .conflicts_with("keep-existing")
-                .help("Remove the target's keys and functions first; only with --follow or a file"),
-        )
-        .arg(number("match", "PATTERN", "Copy only the keys that match this glob pattern"))
-        .arg(
-            number("database", "N", "Copy only this database; may be repeated [default: all]")
-                .action(ArgAction::Append)
-                .value_parser(clap::value_parser!(i64).range(0..)),
-        )
-        .arg(
-            Arg::new("keep-existing")
-                .long("keep-existing")
-                .action(ArgAction::SetTrue)
-                .help("Keep keys that already exist on the target instead of replacing them"),
-        )
-        .arg(
-            number("batch", "N", "The number of keys to request at a time [default: 500]")
-                .default_value("500")
-                .hide_default_value(true)
-                .value_parser(clap::value_parser!(u64).range(1..=100_000)),
-        )
-        .arg(
-            number("state", "FILE", "Record progress in this file, and resume from it")
-                .value_parser(clap::value_parser!(PathBuf)),
-        )
-}
-
-fn import_of(matches: &ArgMatches) -> Import {
-    let text = |name| matches.get_one::<String>(name).cloned();
-    Import {
-        from: text("from").expect("it is required"),
-        to: text("to").expect("it has a default"),
-        pattern: text("match"),
-        databases: matches.get_many("database").unwrap_or_default().copied().collect(),
-        keep_existing: matches.get_flag("keep-existing"),
-        batch: usize::try_from(*matches.get_one::<u64>("batch").expect("it has a default"))
-            .expect("bounded by its range"),
-        state: matches.get_one::<PathBuf>("state").cloned(),
-        follow: matches.get_flag("follow"),
-        flush: matches.get_flag("flush"),
-    }
 }
 
 fn option(row: &'static Row) -> Arg {
@@ -533,11 +398,11 @@ mod tests {
                 format!("{ready}{}{}", ping.host.unwrap_or_default(), written(&given))
             }
             Ok(Request::Write(manual)) => manual.directory.display().to_string(),
-            Ok(Request::Import(import)) => format!("{import:?}"),
+            Ok(Request::Import(import)) => import.from,
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
             Ok(Request::Top(top)) => format!("{top:?}"),
             Ok(Request::Check(check)) => format!("{check:?}"),
-            Ok(Request::Warm(warm)) => format!("{} {:?}", warm.endpoint, warm.file),
+            Ok(Request::Warm(warm)) => format!("{} {:?}", warm.server.endpoint, warm.file),
             Err(line) => format!("! {line}"),
         }
     }
@@ -557,6 +422,10 @@ mod tests {
             ("ping --host=::1", "::1:"),
             ("ping --host", "! option '--host' needs a value"),
             ("ping -h cache2 -p 7000 -a x", "cache2:port=7000,requirepass=x"),
+            ("ping --tls -p 6380 --cacert ca.crt --cert=a.crt r.toml", "r.toml:"),
+            ("ping --user ada -a x", ":requirepass=x"),
+            ("ping --user default on nopass", ":user=default on nopass"),
+            ("ping rediss://:secret@cache2", ":"),
             ("ping --redy", "! unknown option '--redy'; `ringlane --help` lists the options"),
             ("--ready", "! unknown option '--ready'; `ringlane --help` lists the options"),
             ("manual /usr/share", "/usr/share"),

@@ -16,6 +16,7 @@ use crate::ending::{PidFile, SignalHandler};
 use crate::limits;
 use crate::logs::Destination;
 use crate::mapped;
+use crate::reload::Reloader;
 use crate::sentinel;
 use crate::signals::Signals;
 use crate::systemd;
@@ -40,6 +41,8 @@ pub fn serve(
     let signals = Signals::block();
     mapped::start_giving_back()
         .map_err(|error| format!("cannot start the thread that unmaps freed memory: {error}"))?;
+    let reloader = Reloader::start(settings)
+        .map_err(|error| format!("cannot start the thread that reloads certificates: {error}"))?;
     let http = match &start.http {
         Some(http) => {
             HttpListeners::open(http, start.tcp_backlog).map_err(|error| error.to_string())?
@@ -65,6 +68,7 @@ pub fn serve(
     let signal_handler = SignalHandler {
         signals,
         logs,
+        reloader,
         pidfile: pidfile.clone(),
         stopper: server.stopper(),
         node: node.clone(),
@@ -164,11 +168,13 @@ fn panics_end_the_process() {
 /// Reports that all ports are open: in the log, on standard output, and to systemd.
 fn announce(server: &Server, http: &Http, settings: &Settings) {
     let socket = server.unix_socket().map(|path| path.display().to_string());
-    let addresses: Vec<String> =
-        server.addresses().iter().map(ToString::to_string).chain(socket.clone()).collect();
-    let lane_ports: Vec<String> =
-        server.lane_ports().iter().filter(|port| **port > 0).map(u16::to_string).collect();
-    let (addresses, lane_ports) = (addresses.join(" "), lane_ports.join(","));
+    let tls_addresses = server.tls_addresses().iter().map(|address| format!("{address} (TLS)"));
+    let addresses = server.addresses().iter().map(ToString::to_string).chain(tls_addresses);
+    let addresses = addresses.chain(socket.clone()).collect::<Vec<_>>().join(" ");
+    let list = |ports: &[u16]| {
+        ports.iter().filter(|port| **port > 0).map(u16::to_string).collect::<Vec<_>>().join(",")
+    };
+    let lane_ports = list(server.lane_ports());
     let start = settings.start();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -178,20 +184,24 @@ fn announce(server: &Server, http: &Http, settings: &Settings) {
         policy = settings.live().policy.name(),
         "Ready to accept connections on {addresses}"
     );
-    if server.addresses().iter().all(|address| address.ip().is_loopback()) {
+    if server.client_addresses().iter().all(|address| address.ip().is_loopback()) {
         let opens = if start.cluster.is_some() { "requirepass" } else { "--bind '*'" };
         tracing::info!("only this machine can connect; set {opens} to accept other hosts");
     }
     let http = http.addresses().first();
     if let Some(address) = http {
-        tracing::info!("serving HTTP on http://{address}");
+        let scheme = if start.http_tls { "https" } else { "http" };
+        tracing::info!("serving HTTP on {scheme}://{address}");
     }
     let port = server.addresses().first().map_or(0, std::net::SocketAddr::port);
     let mut output = std::io::stdout().lock();
     // A closed standard output must not stop the server.
     let http = http.map_or(String::new(), |address| format!(" http-port={}", address.port()));
+    let tls = server.tls_addresses().first().map_or(String::new(), |address| {
+        format!(" tls-port={} tls-lane-ports={}", address.port(), list(server.tls_lane_ports()))
+    });
     let socket = socket.map_or(String::new(), |path| format!(" unixsocket={path}"));
-    let _ = writeln!(output, "ready port={port} lane-ports={lane_ports}{http}{socket}")
+    let _ = writeln!(output, "ready port={port} lane-ports={lane_ports}{http}{tls}{socket}")
         .and_then(|()| output.flush());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {addresses}"));
 }

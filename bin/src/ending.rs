@@ -12,6 +12,7 @@ use ringlane_settings::Settings;
 
 use crate::cluster::node::Node;
 use crate::logs::Destination;
+use crate::reload::Reloader;
 use crate::signals::{Signal, Signals};
 use crate::systemd;
 
@@ -29,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct SignalHandler {
     pub signals: Signals,
     pub logs: Destination,
+    pub reloader: Reloader,
     pub pidfile: PidFile,
     pub stopper: Stopper,
     /// None for a standalone server.
@@ -44,11 +46,11 @@ impl SignalHandler {
         thread::Builder::new().name("signals".to_owned()).spawn(move || self.run()).map(drop)
     }
 
-    /// The first SIGTERM or SIGINT drains, the second ends at once; SIGHUP opens the log file again.
+    /// The first SIGTERM or SIGINT drains, the second ends at once; SIGHUP reopens the log and the TLS files.
     fn run(&self) {
         while let Some(signal) = self.signals.wait(None) {
             match signal {
-                Signal::Reopen => reopen(&self.logs),
+                Signal::Reopen => self.reopen(),
                 Signal::Stop => break,
             }
         }
@@ -107,7 +109,7 @@ impl SignalHandler {
         while !is_done() && Instant::now() < deadline {
             match self.signals.wait(Some(deadline.min(Instant::now() + POLL_INTERVAL))) {
                 None => {}
-                Some(Signal::Reopen) => reopen(&self.logs),
+                Some(Signal::Reopen) => self.reopen(),
                 Some(Signal::Stop) => {
                     tracing::warn!("stopped at once by a second signal");
                     self.pidfile.remove();
@@ -116,13 +118,14 @@ impl SignalHandler {
             }
         }
     }
-}
 
-fn reopen(logs: &Destination) {
-    match logs.reopen() {
-        Ok(()) => tracing::info!("reopened the log file"),
-        Err(error) => {
-            tracing::warn!(%error, "could not reopen the log file; still writing to the old one");
+    fn reopen(&self) {
+        self.reloader.request();
+        match self.logs.reopen() {
+            Ok(()) => tracing::info!("reopened the log file"),
+            Err(error) => {
+                tracing::warn!(%error, "could not reopen the log file; still writing to the old one");
+            }
         }
     }
 }

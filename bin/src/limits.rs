@@ -30,7 +30,8 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     let links = settings.start().cluster.map_or(0, |it| files_for_links(it.join.len(), lanes));
     let sentinel = settings.start().sentinel.map_or(0, |_| crate::sentinel::connections_max());
     let origins: u64 = settings.start().origins.iter().map(|it| it.connections as u64 + 1).sum();
-    let own = FILES_RESERVED + FILES_PER_LANE * lanes as u64 + links + sentinel + origins;
+    let tls = settings.tls().map_or(0, |_| files_for_tls(settings.start().bind.len(), lanes));
+    let own = FILES_RESERVED + FILES_PER_LANE * lanes as u64 + links + sentinel + origins + tls;
     let wanted = settings.live().maxclients as u64 + own;
     let has_http = settings.start().http.is_some();
     let http = if has_http { settings.live().http.connections_max as u64 } else { 0 };
@@ -77,6 +78,13 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
 fn files_for_links(names: usize, lanes: usize) -> u64 {
     let others = names.max(3) as u64 - 1;
     others * (2 * (lanes * lanes) as u64 + FILES_PER_NODE)
+}
+
+/// The TLS listeners, and the handshakes in progress, which do not count as clients yet. Under a low limit these
+/// get at most a quarter of it, and further ones wait in the listen queue when descriptors run out.
+fn files_for_tls(addresses: usize, lanes: usize) -> u64 {
+    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    (addresses * (lanes + 1)) as u64 + (ringlane_tls::HANDSHAKES_MAX as u64).min(limit / 4)
 }
 
 /// Lowers `http-connections-max` to what the limit of open files has room for.

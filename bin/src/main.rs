@@ -19,6 +19,8 @@ mod machine;
 mod manual;
 mod mapped;
 mod ping;
+mod reload;
+mod remote;
 mod sentinel;
 mod signals;
 mod systemd;
@@ -66,7 +68,9 @@ fn run() -> Result<(), String> {
         Request::Check(check) => return check.run(),
         Request::Write(manual) => return manual.write(),
         Request::Ping(ping, given) => {
-            print!("{}", ping.run(&load(&sources(given)?)?)?);
+            let settings =
+                Settings::load_for_client(machine::probe(Path::new("/")), &sources(given)?);
+            print!("{}", ping.run(&settings.map_err(|error| error.to_string())?)?);
             return Ok(());
         }
         Request::Serve(given) => given,

@@ -1,7 +1,8 @@
 # This file runs a three-node cluster with three replicas of each shard. Set `image` to the name that the image of
-# docs/install.md has in your registry.
-#   kubectl create secret generic ringlane --from-literal=password="$PASSWORD" \
-#     --from-literal=cluster-password="$(openssl rand -hex 24)"
+# docs/install.md has in your registry. That page also says how to make the files for these secrets.
+#   kubectl create secret tls ringlane-tls --cert=tls.crt --key=tls.key
+#   kubectl create secret generic ringlane-users --from-file=users.acl
+#   kubectl create secret generic ringlane --from-literal=cluster-password="$(openssl rand -hex 24)"
 #   kubectl apply -f packaging/kubernetes/cluster.yaml
 apiVersion: v1
 kind: Service
@@ -11,7 +12,7 @@ spec:
   selector: {app: ringlane}
   ports:
     - {name: redis, port: 6379}
-    - {name: http, port: 8379}
+    - {name: https, port: 8379}
 ---
 # This headless service gives each node a stable DNS name.
 apiVersion: v1
@@ -65,6 +66,11 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: ringlane}
+      volumes:
+        - name: tls
+          secret: {secretName: ringlane-tls}
+        - name: users
+          secret: {secretName: ringlane-users}
       containers:
         - name: ringlane
           image: ringlane
@@ -93,16 +99,24 @@ spec:
             # The journal keeps the data when all nodes stop.
             - name: RINGLANE_APPENDONLY
               value: "yes"
-            - name: RINGLANE_REQUIREPASS
-              valueFrom:
-                secretKeyRef: {name: ringlane, key: password}
-            # The nodes authenticate each other with this password. Without it they use the clients' password.
+            # Clients connect only by TLS and HTTPS, and log in with a password instead of a certificate.
+            - {name: RINGLANE_PORT, value: "0"}
+            - {name: RINGLANE_TLS_PORT, value: "6379"}
+            - {name: RINGLANE_HTTP_TLS, value: "yes"}
+            - {name: RINGLANE_TLS_AUTH_CLIENTS, value: "no"}
+            - {name: RINGLANE_TLS_CERT_FILE, value: /etc/ringlane/tls/tls.crt}
+            - {name: RINGLANE_TLS_KEY_FILE, value: /etc/ringlane/tls/tls.key}
+            # A renewed certificate in the secret takes effect without a restart.
+            - {name: RINGLANE_TLS_AUTO_RELOAD_INTERVAL, value: "60"}
+            # After you change this secret, wait until the pod has the new file, and run ACL LOAD.
+            - {name: RINGLANE_ACLFILE, value: /etc/ringlane/users/users.acl}
+            # The nodes authenticate each other with this password. It allows everything, so give it to no client.
             - name: RINGLANE_CLUSTER_PASSWORD
               valueFrom:
-                secretKeyRef: {name: ringlane, key: cluster-password, optional: true}
+                secretKeyRef: {name: ringlane, key: cluster-password}
           ports:
             - {name: redis, containerPort: 6379}
-            - {name: http, containerPort: 8379}
+            - {name: https, containerPort: 8379}
             - {name: node, containerPort: 16379}
           # This probe passes while the data is loading, so a long start needs no startup probe.
           livenessProbe:
@@ -122,6 +136,8 @@ spec:
             limits: {memory: 1Gi}
           volumeMounts:
             - {name: node, mountPath: /data}
+            - {name: tls, mountPath: /etc/ringlane/tls, readOnly: true}
+            - {name: users, mountPath: /etc/ringlane/users, readOnly: true}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

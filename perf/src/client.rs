@@ -3,12 +3,13 @@
 
 use std::{
     fmt,
+    io::{Read, Write},
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
 
 use anyhow::{Context, Result};
-use ringlane_client::{Connection, Error, connect_tcp};
+use ringlane_client::{Connection, Error, Login, connect_tcp};
 use ringlane_resp::Value;
 
 /// A reply, reduced to the types of RESP2.
@@ -76,18 +77,30 @@ impl std::error::Error for ErrorReply {}
 const QUOTED_BYTES_MAX: usize = 80;
 
 /// One connection.
-pub struct Client(Connection<TcpStream>);
+pub struct Client<S = TcpStream>(Connection<S>);
 
 impl Client {
     /// Connects; every later read or write fails after `timeout` without progress.
     pub fn connect(address: SocketAddr, timeout: Duration) -> Result<Self> {
         let stream =
             connect_tcp(address, timeout).with_context(|| format!("connecting to {address}"))?;
-        Ok(Self(Connection::new(stream)))
+        Ok(Self::new(stream))
+    }
+}
+
+impl<S: Read + Write> Client<S> {
+    pub fn new(stream: S) -> Self {
+        Self(Connection::new(stream))
+    }
+
+    /// Sends AUTH. Unlike `call`, it does not quote the password in an error.
+    pub fn log_in(&mut self, user: Option<&str>, password: &str) -> Result<()> {
+        let login = Login { user: user.map(Vec::from), password: password.into() };
+        self.0.log_in(&login).map_err(into_cause).context("AUTH")
     }
 
     /// Returns the socket. No reply may be outstanding.
-    pub fn into_stream(self) -> TcpStream {
+    pub fn into_stream(self) -> S {
         self.0.into_stream()
     }
 
@@ -171,7 +184,6 @@ pub fn info_numbers(info: &str, part: &str) -> Vec<(String, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     /// A client whose PING is answered so.

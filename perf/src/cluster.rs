@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use ringlane_base::{SLOT_COUNT, Slot};
 
-use crate::client::{Client, Reply};
+use crate::{client::Reply, target::Target};
 
 /// More endpoints than any machine that this generator loads has cores.
 const ENDPOINTS_MAX: usize = u8::MAX as usize;
@@ -27,13 +27,9 @@ impl Owners {
     }
 
     /// Asks a node for the owners of all slots. Fails unless every slot has one.
-    pub fn fetch(seed: SocketAddr, password: Option<&str>, timeout: Duration) -> Result<Self> {
-        let mut client = Client::connect(seed, timeout)?;
-        if let Some(password) = password {
-            client.call(&[b"AUTH", password.as_bytes()])?;
-        }
-        let reply = client.command("CLUSTER SLOTS")?;
-        Self::parse(&reply, seed.ip())
+    pub fn fetch(seed: &Target, timeout: Duration) -> Result<Self> {
+        let reply = seed.connect(seed.address, timeout)?.command("CLUSTER SLOTS")?;
+        Self::parse(&reply, seed.address.ip())
     }
 
     fn parse(reply: &Reply, seed: IpAddr) -> Result<Self> {

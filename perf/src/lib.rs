@@ -8,6 +8,8 @@ pub mod client;
 pub mod cluster;
 pub mod protocol;
 pub mod sockets;
+mod target;
+pub mod tls;
 
 pub mod collections;
 pub mod commands;

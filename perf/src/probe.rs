@@ -2,6 +2,7 @@
 //! scheduling delays of client and server, so the probe runs at real-time priority if permitted.
 
 use std::{
+    io::{Read, Write},
     sync::{
         Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -32,13 +33,23 @@ pub struct Probe {
 
 impl Probe {
     /// Sends the command until it is told to stop. Returns whether it had real-time priority.
-    pub fn run(&self, client: Result<Client>, command: &str, core: usize) -> Result<bool> {
+    pub fn run(
+        &self,
+        client: Result<Client<impl Read + Write>>,
+        command: &str,
+        core: usize,
+    ) -> Result<bool> {
         let result = self.ask(client, command, core);
         self.stop();
         result
     }
 
-    fn ask(&self, client: Result<Client>, command: &str, core: usize) -> Result<bool> {
+    fn ask(
+        &self,
+        client: Result<Client<impl Read + Write>>,
+        command: &str,
+        core: usize,
+    ) -> Result<bool> {
         pin(&[core])?;
         let realtime = try_realtime();
         let mut client = client?;

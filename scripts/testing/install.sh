@@ -47,6 +47,19 @@ from_pypi() {
         echo "$*" >"$environment/installed"
 }
 
+# Unpacks the source of the redis-py that the client tests use, and installs what its own tests import.
+# Sets REDIS_PY_SUITE for test_redis_py_suite.py.
+install_redis_py_suite() {
+    local version
+    version=$(sed -n 's/^redis\[hiredis\]==//p' tests/clients/python/requirements.txt)
+    export REDIS_PY_SUITE=$tools/redis-py-$version
+    from_pypi "redis-py-$version" "redis==$version" pytest==8.3.5 pytest-asyncio==1.1.0 redis-entraid==1.2.1 || return 1
+    [ -d "$REDIS_PY_SUITE/source" ] || (
+        cd "$REDIS_PY_SUITE" && bin/pip download --quiet --no-deps --no-binary redis "redis==$version" &&
+            tar -xf "redis-$version.tar.gz" && mv "redis-$version" source
+    )
+}
+
 # from_npm DIRECTORY: installs the packages that its package-lock.json names.
 from_npm() {
     cmp -s "$1/package-lock.json" "$1/node_modules/installed" && return
@@ -80,7 +93,7 @@ prepare_rust() {
 
 prepare() {
     prepare_rust
-    need redis-cli:redis-tools redis-benchmark:redis-tools node:nodejs npm:npm curl:curl
+    need redis-cli:redis-tools redis-benchmark:redis-tools node:nodejs npm:npm curl:curl openssl:openssl
     python3 -c 'import ensurepip, venv' 2>/dev/null || need no-such-command:python3-venv
     # It is installed here because the stage runs in the background, where it would compete for apt's lock.
     ! is_among asan "${selected[@]}" || has_nightly || need valgrind:valgrind

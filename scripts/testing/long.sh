@@ -59,11 +59,13 @@ stage_failovers() {
 }
 
 # Kills a standalone server with a journal again and again, under load and during rewrites.
-# It also runs the recoveries of clusters that take too long for the usual run.
+# It also runs the recoveries of clusters, and the other client tests that take too long for the usual run.
 stage_restarts() {
     need ss:iproute2
+    install_redis_py_suite && from_npm tests/clients/node || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
-        test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in'
+        test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
+        with_python_clients tests/clients/python -m long --ignore=test_{cluster_recovery,moving_in}.py
 }
 
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.

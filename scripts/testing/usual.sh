@@ -71,8 +71,8 @@ stage_epoll() {
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
     stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
-        --ignore=test_{cluster_recovery,disk_faults,journal,snapshots,warm_starts}.py \
-        --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' \
+        --ignore=test_{cluster_recovery,disk_faults,journal,secured_clients,snapshots,warm_starts}.py \
+        --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' --ignore-glob='test_acl*' \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code
@@ -87,8 +87,10 @@ stage_python() {
     need sidekiq:ruby-sidekiq ss:iproute2
     # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
-    # One example in docs/clients.md is for Node.
-    from_npm tests/clients/node && with_python_clients tests/clients/python -m 'not long' "$@"
+    # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
+    from_npm tests/clients/node || return 1
+    # Most of these tests wait for timers, so two files run at a time.
+    with_python_clients tests/clients/python --numprocesses 2 --dist loadfile -m 'not long' "$@"
 }
 
 stage_node() { with_node tests/clients/node; }

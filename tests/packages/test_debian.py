@@ -15,9 +15,9 @@ SETTINGS = "etc/ringlane/ringlane.toml"
 
 @pytest.fixture(scope="module")
 def debian(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
-    """The root of a system with no more than what every Debian has."""
+    """The root of a system with no more than systemd and the package's dependencies."""
     root = tmp_path_factory.mktemp("debian") / "root"
-    run("mmdebstrap", "--quiet", "--variant=required", "--include=systemd", "stable", root)
+    run("mmdebstrap", "--quiet", "--variant=required", "--include=systemd,ca-certificates", "stable", root)
     return root
 
 

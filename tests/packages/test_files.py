@@ -6,6 +6,7 @@ import json
 import pathlib
 import re
 import shutil
+import ssl
 import subprocess
 import tarfile
 
@@ -89,6 +90,9 @@ def test_the_image_is_small_and_runs_as_containers_do(image: str, podman: Podman
             "2",
             0,
         )
+        roots = pathlib.Path(f"/proc/{process}/root/etc/ssl/certs/ca-certificates.crt")
+        assert len(ssl.create_default_context(cafile=roots).get_ca_certs()) > 50
+        assert roots.stat().st_mode & 0o777 == 0o644
         assert "NOAUTH" in network.redis("cache", "get", "k")
         assert network.redis("cache", "set", "k", "v", password="secret") == "OK"
         assert "multiplexing_api:epoll" in network.redis("cache", "info", "server", password="secret")

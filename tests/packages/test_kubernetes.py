@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import pathlib
+import re
+import shutil
 from typing import Any
 
 import kubernetes_validate
 import pytest
 import yaml
 
-from machines import ROOT, Network, Podman, until
+from machines import ROOT, Network, Podman, run, until
 
 DIRECTORY = ROOT / "packaging/kubernetes"
 FILES = sorted(DIRECTORY.glob("*.yaml"))
@@ -43,21 +45,54 @@ def environment(container: dict[str, Any], pod: str) -> dict[str, str]:
     return found
 
 
+class Files:
+    """The secrets, made as the manual says, and the volumes of the pods."""
+
+    def __init__(self, directory: pathlib.Path) -> None:
+        self.directory = directory
+        steps = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/security.md").read_text(), re.M | re.S)
+        (names,) = re.findall(r'NAMES=".*"', (ROOT / "docs/install.md").read_text())
+        run("env", "-C", directory, "bash", "-ec", re.sub("NAMES=.*", names, steps[0]) + steps[1])
+        self.passwords = dict(re.findall(r"user (\w+) on >(\w+)", (directory / "users.acl").read_text()))
+        for secret, files in {
+            "ringlane-tls": ["tls.crt", "tls.key"],
+            "ringlane-users": ["users.acl"],
+        }.items():
+            (directory / secret).mkdir()
+            for file in files:
+                shutil.copyfile(directory / file, directory / secret / file).chmod(0o644)
+
+    def options(self, template: dict[str, Any], pod: str) -> list[str]:
+        """The options with which podman runs a pod's container."""
+        (container,) = template["containers"]
+        secrets = {it["name"]: it["secret"]["secretName"] for it in template["volumes"] if "secret" in it}
+        options = [f"--env={name}={value}" for name, value in environment(container, pod).items()]
+        for mount in container["volumeMounts"]:
+            source = self.directory / secrets.get(mount["name"], pod)
+            source.mkdir(exist_ok=True)
+            source.chmod(0o777)
+            options.append(
+                f"--volume={source}:{mount['mountPath']}:{'ro' if mount.get('readOnly') else 'rw'}"
+            )
+        return ["--cap-drop=ALL", *options]
+
+    def redis(self, network: Network, pod: str, *words: str, user: str = "app") -> str:
+        options = ["--tls", "--cacert", str(self.directory / "ca.crt"), "--user", user]
+        return network.redis(pod, *options, *words, password=self.passwords.get(user, ""))
+
+
 def test_the_single_server_keeps_its_keys_in_its_volume(
     image: str, podman: Podman, network: Network, tmp_path: pathlib.Path
 ) -> None:
     of_kind = {document["kind"]: document["spec"] for document in documents(DIRECTORY / "single.yaml")}
-    (container,) = of_kind["Deployment"]["template"]["spec"]["containers"]
-    (mount,) = container["volumeMounts"]
-    directory = tmp_path / "volume"
-    directory.mkdir()
-    directory.chmod(0o777)
-    volume = f"--volume={directory}:{mount['mountPath']}"
-    variables = [f"--env={name}={value}" for name, value in environment(container, "cache").items()]
+    template = of_kind["Deployment"]["template"]["spec"]
+    (container,) = template["containers"]
+    files = Files(tmp_path)
     for starts in ("1", "2"):
-        with podman.start(network, "cache", "--cap-drop=ALL", volume, *variables, image) as pod:
+        with podman.start(network, "cache", *files.options(template, "cache"), image) as pod:
             until(lambda pod=pod: podman.succeeds(pod, *container["readinessProbe"]["exec"]["command"]))
-            assert network.redis("cache", "incr", "starts", password="secret") == starts
+            assert files.redis(network, "cache", "incr", "app:starts") == starts
+            assert "NOAUTH" in files.redis(network, "cache", "get", "app:starts", user="default")
             podman.stop(pod)
 
 
@@ -68,6 +103,7 @@ def test_the_pods_of_the_cluster_find_each_other(
     of_kind = {document["kind"]: document["spec"] for document in documents(DIRECTORY / "cluster.yaml")}
     pods = of_kind["StatefulSet"]["template"]["spec"]
     (container,) = pods["containers"]
+    files = Files(tmp_path)
     ready, alive = (container[f"{name}Probe"]["exec"]["command"] for name in ("readiness", "liveness"))
     # As the headless service names them.
     for pod, address in list(network.hosts.items()):
@@ -75,16 +111,10 @@ def test_the_pods_of_the_cluster_find_each_other(
         network.hosts |= {name: address, f"{name}.default.svc": address}
 
     def start(pod: str) -> contextlib.AbstractContextManager[str]:
-        directory = tmp_path / pod
-        directory.mkdir(exist_ok=True)
-        directory.chmod(0o777)
-        (mount,) = container["volumeMounts"]
-        variables = [f"--env={name}={value}" for name, value in environment(container, pod).items()]
-        volume = f"--volume={directory}:{mount['mountPath']}"
-        return podman.start(network, pod, "--cap-drop=ALL", volume, *variables, image)
+        return podman.start(network, pod, *files.options(pods, pod), image)
 
     def redis(pod: str, *words: str) -> str:
-        return network.redis(pod, *words, password="secret")
+        return files.redis(network, pod, *words)
 
     with contextlib.ExitStack() as stack:
         running = {pod: stack.enter_context(start(pod)) for pod in PODS}
@@ -92,12 +122,17 @@ def test_the_pods_of_the_cluster_find_each_other(
             until(lambda one=one: podman.succeeds(one, *ready))
             assert podman.succeeds(one, *alive)
         for number in range(20):
-            assert redis(PODS[number % 3], "set", f"key:{number}", str(number)) == "OK"
+            assert redis(PODS[number % 3], "set", f"app:{number}", str(number)) == "OK"
+        assert "not encrypted" not in podman(
+            "exec", running[PODS[0]], "ringlane", "cluster", "status", "--wait"
+        )
         # As a rolling update does, the last pod first.
         for pod in reversed(PODS):
             podman.stop(running[pod])
             running[pod] = stack.enter_context(start(pod))
             until(lambda pod=pod: podman.succeeds(running[pod], *ready))
-        assert [redis(PODS[0], "get", f"key:{number}") for number in range(20)] == [
+            assert "NOPERM" in redis(pod, "get", "other")
+            assert "NOAUTH" in files.redis(network, pod, "get", "app:0", user="default")
+        assert [redis(PODS[0], "get", f"app:{number}") for number in range(20)] == [
             str(it) for it in range(20)
         ]

@@ -11,6 +11,7 @@ from urllib.request import Request, urlopen
 import pytest
 import redis
 
+from certificates import Authority
 from cluster import until
 from nodes import PASSWORD, Cluster, cluster_command, connect
 from persistence import rewrite
@@ -126,6 +127,33 @@ def test_a_rolling_upgrade_under_load_loses_no_key(released, cluster):
             found = content(client)
             assert [key for key, value in expected.items() if found.get(key) != value] == []
             assert 0 < client.ttl("text") <= 5000
+
+
+def test_tls_and_users_reach_the_cluster_with_the_last_upgraded_node(released, cluster, tmp_path):
+    if cluster.start_all(released).get("protocol", 2) > 2:
+        pytest.skip("this release speaks the newest protocol")
+    identity, aclfile = Authority(tmp_path).issue(), tmp_path / "users.acl"
+    aclfile.write_text(f"user default on >{PASSWORD} ~* &* +@all\nuser app on >word ~* +@all\n")
+    first, *_, last = cluster.ports
+    for port in cluster.ports:
+        cluster.stop(port)
+        users = {"aclfile": aclfile} if port == first else {}
+        cluster.start(port, tls=identity, cluster_password=PASSWORD, **users)
+        status = cluster.wait_until_replicated(port)
+        old = {f"127.0.0.1:{it}" for it in cluster.ports[cluster.ports.index(port) + 1 :]}
+        assert (status["requires-tls"], set(status["plain-nodes"])) == (not old, old)
+        if old:
+            with connect(port) as client, pytest.raises(redis.ResponseError, match=f"older version.*:{last}"):
+                client.execute_command("ACL", "SETUSER", "early")
+    with connect(
+        cluster.servers[last].tls_port, "word", username="app", **identity.redis_options()
+    ) as client:
+        named = {primary[1] for _, _, primary, *_ in client.execute_command("CLUSTER", "SLOTS")}
+    assert named == {port for server in cluster.servers.values() for port in server.tls_lane_ports}
+    assert cluster_command(first, "status", binary=released).returncode != 0
+    with connect(first) as client:
+        client.config_set("node-tls", "no")
+    until(lambda: cluster_command(first, "status", binary=released).returncode == 0)
 
 
 def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):

@@ -4,10 +4,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use ringlane_client::Endpoint;
 use ringlane_cluster_control::{Layout, NODE_PORT_OFFSET};
 use ringlane_settings::{parse_bytes, variable};
 
 use super::command::{Action, Asking};
+use super::target::{NodePort, Target};
+use crate::address::{Address, DEFAULT_PORT};
+use crate::remote::{self, TlsArguments};
 
 /// The environment variables that may hold the password: first that of redis-cli, then that of the server.
 const PASSWORD_VARIABLES: [&str; 2] = ["REDISCLI_AUTH", "RINGLANE_REQUIREPASS"];
@@ -15,7 +19,9 @@ const PASSWORD_VARIABLES: [&str; 2] = ["REDISCLI_AUTH", "RINGLANE_REQUIREPASS"];
 const AFTER_HELP: &str = "\
 You can ask any node; it forwards the request to the Raft leader when necessary. NODE is an address as the status \
 shows it, a host name, or the beginning of a node id. The server's environment variables RINGLANE_PORT, \
-RINGLANE_NODE_PORT, RINGLANE_CLUSTER_PASSWORD and RINGLANE_REQUIREPASS also apply here. docs/cluster.md explains \
+RINGLANE_TLS_PORT, RINGLANE_NODE_PORT, RINGLANE_CLUSTER_PASSWORD and RINGLANE_REQUIREPASS also apply here. The \
+connection is encrypted unless the node has node-tls no. With rediss:// or a TLS option, the node must also show its \
+certificate, and a node with tls-cluster yes needs --cert. docs/cluster.md explains \
 the status, and docs/operations.md has the procedures.
 
 Examples:
@@ -79,7 +85,7 @@ pub fn command(name: &'static str) -> Command {
         .disable_help_subcommand(true)
         // As in redis-cli, -h is the host.
         .disable_help_flag(true)
-        .args(endpoint().into_iter().chain(options()).map(|option| option.global(true)))
+        .args(remote::options().chain(options()).map(|option| option.global(true)))
         .subcommands(SUBCOMMANDS.map(subcommand))
 }
 
@@ -163,21 +169,13 @@ fn weight(text: &str) -> Result<(String, u64), String> {
 /// Returns the command that the arguments describe.
 ///
 /// # Errors
-/// The default node port would be above 65535.
+/// The URL is invalid, or the default node port would be above 65535.
 pub fn read(matches: &ArgMatches) -> Result<Asking, String> {
     let (name, options) = matches.subcommand().expect("clap requires a subcommand");
     let node = || options.get_one::<String>("node").expect("it is required").clone();
-    let port = said(options, "port").unwrap_or(6379);
-    let node_port = said(options, "node-port").or_else(|| port.checked_add(NODE_PORT_OFFSET));
     let text = |name: &str| options.get_one::<String>(name).cloned();
     Ok(Asking {
-        host: text("host").expect("it has a default"),
-        node_port: node_port.ok_or_else(|| {
-            format!(
-                "the default node port, {port} + {NODE_PORT_OFFSET}, is above 65535: pass the server's --node-port"
-            )
-        })?,
-        password: cluster_password(options),
+        target: Box::new(target(options)?),
         json: options.get_flag("json"),
         action: match name {
             "status" => {
@@ -197,13 +195,42 @@ pub fn read(matches: &ArgMatches) -> Result<Asking, String> {
     })
 }
 
-/// Returns the password for the node port: `--pass`, or else the first password in `RINGLANE_CLUSTER_PASSWORD`, or else
-/// the clients' password.
-fn cluster_password(matches: &ArgMatches) -> String {
-    let own = std::env::var(variable("cluster-password")).ok();
-    let own =
-        own.and_then(|text| ringlane_settings::words(text.as_bytes()).ok()?.into_iter().next());
-    own.filter(|_| !matches.contains_id("pass")).unwrap_or_else(|| password(matches))
+fn target(options: &ArgMatches) -> Result<Target, String> {
+    let text = |name: &str| options.get_one::<String>(name).cloned();
+    let mut address = if let Some(url) = text("uri") {
+        Address::read(&url)?
+    } else {
+        let tls_port = port_variable("tls-port").filter(|_| port_variable("port") == Some(0));
+        let port =
+            said(options, "port").or(tls_port.filter(|port| *port > 0)).unwrap_or(DEFAULT_PORT);
+        Address::of(Endpoint::Tcp(text("host").expect("it has a default"), port))
+    };
+    let of_url =
+        address.login.as_ref().map(|it| String::from_utf8_lossy(&it.password).into_owned());
+    address.complete_login(text("user").as_deref(), &password(options));
+    let tls = Some(TlsArguments::read(options)).filter(|tls| address.is_tls || tls.is_given());
+    let Endpoint::Tcp(host, port) = address.endpoint else {
+        return Err("a node port is reached only by TCP: give a host and a port".to_owned());
+    };
+    let node_port = match said(options, "node-port") {
+        Some(port) => NodePort::Known(port),
+        None if tls.is_some() => NodePort::OfTlsPort(port),
+        None => NodePort::Known(port.checked_add(NODE_PORT_OFFSET).ok_or_else(|| {
+            format!(
+                "the default node port, {port} + {NODE_PORT_OFFSET}, is above 65535: pass the server's --node-port"
+            )
+        })?),
+    };
+    let password =
+        text("pass").or_else(cluster_password).or(of_url).unwrap_or_else(|| password(options));
+    let host = host.trim_matches(['[', ']']).to_owned();
+    Ok(Target { host, node_port: node_port.into(), password, tls, login: address.login })
+}
+
+/// Returns the first password in `RINGLANE_CLUSTER_PASSWORD`.
+fn cluster_password() -> Option<String> {
+    let text = std::env::var(variable("cluster-password")).ok()?;
+    ringlane_settings::words(text.as_bytes()).ok()?.into_iter().next()
 }
 
 /// Returns the password from the command line or the environment, or an empty string if there is none.
@@ -216,6 +243,9 @@ pub fn password(matches: &ArgMatches) -> String {
 /// Returns a port from the command line or from the server's environment variable. A variable that is not a port
 /// number is ignored, because Kubernetes sets `RINGLANE_PORT` to a URL.
 pub fn said(matches: &ArgMatches, name: &str) -> Option<u16> {
-    let from_variable = || u16::from_str(&std::env::var(variable(name)).ok()?).ok();
-    matches.get_one(name).copied().or_else(from_variable).filter(|port| *port > 0)
+    matches.get_one(name).copied().or_else(|| port_variable(name)).filter(|port| *port > 0)
+}
+
+fn port_variable(name: &str) -> Option<u16> {
+    u16::from_str(&std::env::var(variable(name)).ok()?).ok()
 }

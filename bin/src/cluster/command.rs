@@ -7,9 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ringlane_cluster_control::{NodeStatus, Question, StandingStatus, Status, ask};
+use ringlane_cluster_control::{NodeStatus, Question, StandingStatus, Status};
 
 use super::report;
+use super::target::Target;
 
 /// The pause between two requests to a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,9 +33,7 @@ const TAKEN_OVER: &str = "The takeover succeeded. The status is DOWN for a few s
 /// A subcommand and the node to which it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asking {
-    pub host: String,
-    pub node_port: u16,
-    pub password: String,
+    pub target: Box<Target>,
     /// Print the status as a line of JSON.
     pub json: bool,
     pub action: Action,
@@ -70,6 +69,8 @@ impl Asking {
     /// # Errors
     /// The node cannot be reached, refuses the request, or does not get to the wanted state in time.
     pub fn run(&self) -> Result<String, String> {
+        // A bad certificate file is reported at once, although `--wait` retries other errors.
+        self.target.policy()?;
         let status = match &self.action {
             Action::Status { wait: None } => self.ask(Question::Status)?,
             Action::Status { wait: Some(timeout) } => {
@@ -122,9 +123,7 @@ impl Asking {
     }
 
     fn ask(&self, question: Question) -> Result<Status, String> {
-        let host =
-            if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
-        ask(&format!("{host}:{}", self.node_port), &self.password, question)
+        self.target.ask(question)
     }
 
     /// Returns the status as the Raft leader sees it, waiting for an election if necessary. Only the leader knows

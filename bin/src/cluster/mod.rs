@@ -6,6 +6,7 @@
 //! | `settings.rs` | the settings that the control plane reads |
 //! | `arguments.rs` | the command line of `ringlane cluster` |
 //! | `command.rs` | its subcommands, which query a node and wait for changes |
+//! | `target.rs` | the node that they ask |
 //! | `report.rs` | the status as text |
 
 pub mod arguments;
@@ -13,3 +14,4 @@ pub mod command;
 pub mod node;
 mod report;
 mod settings;
+mod target;

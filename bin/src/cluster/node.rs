@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringlane_cluster_control::{
-    Address, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options, find_hash_seed,
+    Address, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options, find_start_facts,
 };
 use ringlane_http::ClusterStatus;
 use ringlane_serve::{Lanes, Server, Stopper};
@@ -33,7 +33,7 @@ pub struct Node {
 /// Returns the options of the control plane, as far as they are known before the server listens.
 ///
 /// # Errors
-/// Other nodes could not reach this one. The message says what to change.
+/// The node cannot start with these settings or this directory. The message says what to change.
 pub fn options(settings: &Arc<Settings>, cluster: &ClusterSettings) -> Result<Options, String> {
     let start = settings.start();
     let mut options = Options {
@@ -41,19 +41,24 @@ pub fn options(settings: &Arc<Settings>, cluster: &ClusterSettings) -> Result<Op
         listen: Vec::new(),
         source: None,
         join: cluster.join.clone(),
-        live: Arc::new(NodeSettings::new(Arc::clone(settings))),
+        live: Arc::new(NodeSettings::new(Arc::clone(settings))?),
         hash_seed: derived_hash_seed(&settings.live()),
         address: Address {
             host: cluster.announce_host.clone().unwrap_or_default(),
-            port: start.port,
+            port: if start.has_plain_ports { start.port } else { 0 },
             node_port: node_port(&start, cluster)?,
-            lane_port: 0,
+            tls_port: start.tls_port.unwrap_or(0),
+            ..Address::default()
         },
         lanes: start.lanes as u16,
         weight: cluster.weight,
         layout: Layout::named(cluster.layout).filter(|_| settings.was_layout_given()),
     };
-    options.hash_seed = find_hash_seed(&options).unwrap_or(options.hash_seed);
+    let facts = find_start_facts(&options).map_err(|error| error.to_string())?;
+    options.hash_seed = facts.hash_seed.unwrap_or(options.hash_seed);
+    if facts.has_users {
+        settings.expect_cluster_users();
+    }
     Ok(options)
 }
 
@@ -90,10 +95,11 @@ impl Node {
     /// # Errors
     /// The control plane could not start. The message says what to change, and the server keeps running.
     pub fn start(server: &Server, mut options: Options) -> Result<Self, String> {
-        let (addresses, node_port) = (server.addresses().iter(), options.address.node_port);
+        let (addresses, node_port) = (server.client_addresses().iter(), options.address.node_port);
         options.listen =
             addresses.map(|address| SocketAddr::new(address.ip(), node_port)).collect();
         options.address.lane_port = first_of_run(server.lane_ports());
+        options.address.tls_lane_port = first_of_run(server.tls_lane_ports());
         let lanes = server.lanes();
         let handle = ringlane_cluster_control::start(options, Arc::new(lanes.clone()))
             .map_err(|error| error.to_string())?;

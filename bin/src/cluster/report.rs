@@ -53,7 +53,7 @@ fn warnings(status: &Status) -> Vec<String> {
     all.map(|warning| format!("! {warning}")).collect()
 }
 
-/// Returns the cluster's id, its layout, its capacity, and the nodes that its upgrade waits for.
+/// Returns the cluster's id, its layout, its capacity, its plain links, and the nodes that its upgrade waits for.
 fn notes(status: &Status) -> Vec<String> {
     let id = status.cluster.iter().map(|id| format!("The cluster's id is {id}."));
     let capacity = status.capacity.iter().map(|capacity| {
@@ -64,7 +64,11 @@ fn notes(status: &Status) -> Vec<String> {
         let (protocol, nodes) = (status.protocol, status.old_nodes.join(", "));
         format!("The cluster stays at protocol {protocol} until these nodes are upgraded or removed: {nodes}.")
     });
-    id.chain(layout_note(status)).chain(capacity).chain(upgrade).collect()
+    let plain = (!status.plain_nodes.is_empty()).then(|| {
+        let nodes = status.plain_nodes.join(", ");
+        format!("The links of these nodes are not encrypted, because of node-tls no or an older version: {nodes}.")
+    });
+    id.chain(layout_note(status)).chain(capacity).chain(plain).chain(upgrade).collect()
 }
 
 /// Returns the name of the layout, once the cluster has one. Nodes of protocol 2 have only `spread` and do not name it.

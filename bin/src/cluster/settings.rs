@@ -1,12 +1,16 @@
-//! This module presents the server's settings as the control plane sees them: passwords, timeouts, classes, and the
-//! hash seed of a new cluster.
+//! This module presents the server's settings as the control plane sees them: passwords, TLS, timeouts, classes,
+//! users, and the hash seed of a new cluster.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ringlane_cluster_control::{FailureTimeout, Layout, LiveOptions, Setting, Timeouts};
+use ringlane_cluster_control::{
+    ClusterUsers, FailureTimeout, Layout, LiveOptions, Setting, Timeouts, TlsPolicy,
+    USERS_BYTES_MAX, UsersChange,
+};
 use ringlane_settings::{Id, LiveSettings, ROWS, Secret, Settings};
 use ringlane_store::Classes;
+use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
 
 #[derive(Debug)]
@@ -17,15 +21,26 @@ pub struct NodeSettings {
     /// The classes that the node was started with. The cluster's replace them in `settings`.
     classes: Classes,
     encoded_classes: Option<Arc<[u8]>>,
+    users: Option<UsersChange>,
 }
 
 impl NodeSettings {
-    pub fn new(settings: Arc<Settings>) -> Self {
+    /// # Errors
+    /// The configured users do not fit into the Raft log.
+    pub fn new(settings: Arc<Settings>) -> Result<Self, String> {
         let is_open = settings.start().bind.iter().any(|it| !it.address.is_loopback());
         let last = is_open.then(|| Mutex::new(passwords(&settings.live())));
         let classes = settings.live().classes.clone();
         let encoded_classes = (!classes.all().is_empty()).then(|| classes.encode().into());
-        Self { settings, last, classes, encoded_classes }
+        let too_large = || {
+            format!(
+                "the users of a cluster may take at most {USERS_BYTES_MAX} bytes: remove some users or rules"
+            )
+        };
+        let users = settings
+            .configured_users()
+            .map(|users| UsersChange::of_all(0, users).ok_or_else(too_large));
+        Ok(Self { settings, last, classes, encoded_classes, users: users.transpose()? })
     }
 }
 
@@ -43,6 +58,12 @@ impl LiveOptions for NodeSettings {
             return vec![String::new()];
         }
         passwords.iter().map(|password| password.reveal().to_owned()).collect()
+    }
+
+    fn tls(&self) -> TlsPolicy {
+        let (live, credentials) =
+            (self.settings.live(), self.settings.tls().map(Credentials::Node));
+        TlsPolicy { declines: !live.node_tls, checks_certificates: live.tls_cluster, credentials }
     }
 
     fn timeouts(&self) -> Timeouts {
@@ -69,6 +90,22 @@ impl LiveOptions for NodeSettings {
             .into_iter()
             .filter(|name| own.named(name.as_bytes()) != cluster.named(name.as_bytes()))
             .collect()
+    }
+
+    fn configured_users(&self) -> Option<UsersChange> {
+        self.users.clone()
+    }
+
+    fn differing_users(&self, cluster: &ClusterUsers) -> Vec<String> {
+        self.settings.differing_users(cluster.iter())
+    }
+
+    fn user_with_node_password(&self) -> Option<String> {
+        let (live, passwords) = (self.settings.live(), self.passwords());
+        let mut restricted = live.users.iter().filter(|user| !user.is_unrestricted());
+        let user =
+            restricted.find(|user| passwords.iter().any(|it| user.has_password(it.as_bytes())))?;
+        Some(user.name().escape_ascii().to_string())
     }
 
     fn adopt_layout(&self, layout: Layout) {
@@ -127,12 +164,12 @@ mod tests {
         let own = classes(["a a:", "b b: ttl 1s", "c c:"]);
         let cluster = classes(["a a:", "b b: ttl 2s", "d d:"]);
         let settings = settings(&[]);
-        let without = NodeSettings::new(Arc::clone(&settings));
+        let without = NodeSettings::new(Arc::clone(&settings)).unwrap();
         assert_eq!(without.configured_classes(), None);
         assert!(without.differing_classes(&cluster.encode()).is_empty());
 
         settings.update_classes(|_| Ok(own.clone())).unwrap();
-        let node = NodeSettings::new(Arc::clone(&settings));
+        let node = NodeSettings::new(Arc::clone(&settings)).unwrap();
         settings.update_classes(|_| Ok(cluster.clone())).unwrap();
         assert_eq!(node.configured_classes(), Some(own.encode().into()));
         assert!(node.differing_classes(&own.encode()).is_empty());
@@ -152,7 +189,7 @@ mod tests {
     fn a_node_port_that_other_machines_reach_keeps_its_last_password() {
         for (bind, expected) in [("*", "second"), ("127.0.0.1", "")] {
             let settings = settings(&[("bind", bind), ("requirepass", "first")]);
-            let node = NodeSettings::new(Arc::clone(&settings));
+            let node = NodeSettings::new(Arc::clone(&settings)).unwrap();
             settings.set(&[("cluster-password", "'a b' c")]).unwrap();
             assert_eq!(node.passwords(), ["a b", "c"]);
             settings.set(&[("cluster-password", ""), ("requirepass", "second")]).unwrap();
@@ -164,10 +201,10 @@ mod tests {
 
     #[test]
     fn the_table_of_settings_agrees_with_the_cluster() {
-        assert_eq!(NodeSettings::new(settings(&[])).timeouts(), Timeouts::default());
+        assert_eq!(NodeSettings::new(settings(&[])).unwrap().timeouts(), Timeouts::default());
         for limit in [FailureTimeout::MIN, FailureTimeout::MAX] {
             let settings = settings(&[("failure-timeout", &limit.lease_ms().to_string())]);
-            assert_eq!(NodeSettings::new(settings).timeouts().failure, limit);
+            assert_eq!(NodeSettings::new(settings).unwrap().timeouts().failure, limit);
         }
     }
 }

@@ -14,7 +14,7 @@ use super::mode::ImportMode;
 use super::scan::Tally;
 use super::snapshot::{Selection, Snapshot};
 use super::target::Target;
-use super::{Import, connect, describe};
+use super::{Import, describe};
 use crate::signals::Signals;
 
 /// The AUX fields at the start of an RDB file fit into this many bytes.
@@ -84,7 +84,7 @@ fn copy_snapshot(
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
     bar.set_length(file.metadata().map_or(0, |it| it.len()));
     let snapshot = Snapshot::open(Watched::buffered(&file, on_read)).map_err(in_file)?;
-    let mut connection = connect(&import.to)?;
+    let mut connection = import.connect_target()?;
     // This reports a missing password as such, and not as a refused key.
     if let Err(error) = connection.select(0)
         && error.code() != Some("ERR")
@@ -123,9 +123,9 @@ fn replay_log(
     }
     let log = Log::open(path)?;
     bar.set_length(log.bytes());
-    import.check_empty(&mut connect(&import.to)?)?;
-    let _mode = ImportMode::begin(&import.to)?;
-    let mut target = Target::importing(&import.to)?;
+    import.check_empty(&mut import.connect_target()?)?;
+    let _mode = ImportMode::begin(import.target()?)?;
+    let mut target = Target::importing(import.connect_target()?)?;
     flush_if_asked(import, &mut target)?;
     let replayed = log.replay(&mut target, on_read)?;
     let mut summary =

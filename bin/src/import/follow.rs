@@ -15,7 +15,7 @@ use super::link::check_source;
 use super::mode::ImportMode;
 use super::target::Target;
 use super::topology::Partition;
-use super::{Import, POLL_INTERVAL, QUESTION_MAX, address, describe, info_number, lock, spawn};
+use super::{Import, POLL_INTERVAL, QUESTION_MAX, describe, info_number, lock, spawn};
 use crate::address::Address;
 use crate::signals::Signals;
 
@@ -41,13 +41,13 @@ pub fn run(import: &Import) -> Result<String, String> {
             "--follow copies all databases; remove the database from the address".to_owned()
         );
     }
-    let source = address(&import.from)?;
+    let source = import.source()?;
     let (mut from, mut to) = import.connect_both()?;
     let partitions = partitions(&mut from, &source, &import.from)?;
     import.check_empty(&mut to)?;
     drop((from, to));
     let signals = Signals::block();
-    let mut mode = ImportMode::begin(&import.to)?;
+    let mut mode = ImportMode::begin(import.target()?)?;
     let (stop, mut all) = (Arc::new(AtomicBool::new(false)), Vec::new());
     let started = partitions.into_iter().try_for_each(|partition| {
         let nodes = partition
@@ -55,7 +55,7 @@ pub fn run(import: &Import) -> Result<String, String> {
             .map_or(vec![source.endpoint.clone()], |it| it.nodes().cloned().collect());
         let scope = Scope { partition, has_functions: all.is_empty(), is_empty: !import.flush };
         let follower = Follower::new(
-            Target::importing(&import.to)?,
+            Target::importing(import.connect_target()?)?,
             scope,
             std::env::temp_dir(),
             Arc::clone(&stop),

@@ -3,6 +3,7 @@
 //!
 //! | file | contents |
 //! |---|---|
+//! | `arguments` | the command line |
 //! | `scan`, `file`, `follow` | the three forms of `ringlane import` |
 //! | `replica` | the thread behind REPLICAOF |
 //! | `follower` | applying a full copy and a replication stream |
@@ -12,6 +13,7 @@
 //! | `topology` | the nodes of a cluster |
 //! | `failure` | the kinds of failure |
 
+pub mod arguments;
 mod commands;
 mod failure;
 mod file;
@@ -29,6 +31,7 @@ mod target;
 mod topology;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -38,6 +41,7 @@ use ringlane_client::{Connection, Error, number};
 
 pub use self::log::load_log;
 use crate::address::{Address, without_password};
+use crate::remote::{TlsArguments, tls_hint};
 
 /// How long a server may take to reply. It may be serializing a very large value for DUMP.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -47,11 +51,15 @@ const QUESTION_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What to copy, from where to where.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct Import {
     /// `redis://[user:password@]host:port[/database]`, or the path of a file.
     pub from: String,
     pub to: String,
+    pub source_tls: TlsArguments,
+    pub target_tls: TlsArguments,
+    /// The user for each address that has a password but no user.
+    pub user: Option<String>,
     /// Glob of the keys that are wanted.
     pub pattern: Option<String>,
     /// Databases; empty: all that have keys.
@@ -71,8 +79,7 @@ pub struct Import {
 impl Import {
     /// Copies the keys and returns a summary, or one line about what has failed.
     pub fn run(&self) -> Result<String, String> {
-        // A mistyped address must not be shown as a missing file, because it may hold a password.
-        if !self.from.contains([':', '@']) || Path::new(&self.from).exists() {
+        if self.is_from_file() {
             file::run(self)
         } else if self.follow {
             follow::run(self)
@@ -83,10 +90,39 @@ impl Import {
         }
     }
 
+    fn is_from_file(&self) -> bool {
+        // A mistyped address must not be shown as a missing file, because it may hold a password.
+        !self.from.contains([':', '@']) || Path::new(&self.from).exists()
+    }
+
+    fn source(&self) -> Result<Address, String> {
+        self.resolve(&self.from, &self.source_tls)
+    }
+
+    fn target(&self) -> Result<Address, String> {
+        self.resolve(&self.to, &self.target_tls)
+    }
+
+    /// Applies the options to an address. This reads the certificate files.
+    fn resolve(&self, url: &str, tls: &TlsArguments) -> Result<Address, String> {
+        let mut address = Address::read(url)?;
+        if address.login.is_some() {
+            address.complete_login(self.user.as_deref(), "");
+        }
+        if address.is_tls || tls.tls {
+            address.endpoint = tls.secure(&address.endpoint)?;
+        }
+        Ok(address)
+    }
+
+    fn connect_target(&self) -> Result<Connection, String> {
+        connect(&self.to, &self.target()?)
+    }
+
     /// Connects to the source and the target.
     fn connect_both(&self) -> Result<(Connection, Connection), String> {
-        let mut source = connect(&self.from)?;
-        let mut target = connect(&self.to)?;
+        let mut source = connect(&self.from, &self.source()?)?;
+        let mut target = self.connect_target()?;
         if is_same(&mut source, &mut target) {
             return Err(format!(
                 "--from {} and --to {} are the same server: there is nothing to copy",
@@ -115,7 +151,7 @@ impl Import {
 
     /// The databases that the arguments and the addresses name; none: all.
     fn chosen_databases(&self) -> Result<Vec<i64>, String> {
-        let chosen = match address(&self.from)?.database {
+        let chosen = match Address::read(&self.from)?.database {
             None => self.databases.clone(),
             Some(named) if self.databases.iter().all(|database| *database == named) => vec![named],
             Some(named) => {
@@ -130,7 +166,7 @@ impl Import {
     }
 
     fn check_target_database(&self, chosen: &[i64]) -> Result<(), String> {
-        match address(&self.to)?.database {
+        match Address::read(&self.to)?.database {
             Some(named) if chosen != [named] => Err(format!(
                 "--to {} names a database, but keys always keep their database number; \
                  remove it from the address",
@@ -141,13 +177,9 @@ impl Import {
     }
 }
 
-fn address(url: &str) -> Result<Address, String> {
-    Address::parse(url).map_err(|fault| format!("'{}' {fault}", without_password(url)))
-}
-
-fn connect(url: &str) -> Result<Connection, String> {
-    let Address { endpoint, login, .. } = address(url)?;
-    Connection::open(&endpoint, login.as_ref(), SILENCE_MAX).map_err(|error| describe(url, &error))
+fn connect(url: &str, address: &Address) -> Result<Connection, String> {
+    Connection::open(&address.endpoint, address.login.as_ref(), SILENCE_MAX)
+        .map_err(|error| describe(url, &error))
 }
 
 /// Whether both connections lead to the same server process, judging by its `run_id`.
@@ -163,6 +195,15 @@ fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
 /// Formats an error with the address of its server and a hint.
 fn describe(url: &str, error: &Error) -> String {
     let hint = match error {
+        Error::Io(_) if error.tls_cause().is_some() => {
+            &tls_hint(error).map(|hint| format!(" ({hint})")).unwrap_or_default()
+        }
+        Error::Io(cause)
+            if url.starts_with("redis:")
+                && matches!(cause.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) =>
+        {
+            " (if this is a TLS port, use rediss://)"
+        }
         Error::Io(_) => " (is it running, and is the address right?)",
         Error::Refused(_) if error.code() == Some("NOAUTH") => {
             " (give the password as redis://:password@host)"
@@ -214,13 +255,8 @@ mod tests {
             let import = Import {
                 from: from.to_owned(),
                 to: to.to_owned(),
-                pattern: None,
                 databases: databases.to_vec(),
-                keep_existing: false,
-                batch: 1,
-                state: None,
-                follow: false,
-                flush: false,
+                ..Import::default()
             };
             import.chosen_databases().ok()
         };

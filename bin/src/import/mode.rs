@@ -3,7 +3,7 @@
 use ringlane_client::{Connection, Endpoint, Error};
 
 use super::topology::Partition;
-use super::{QUESTION_MAX, address, describe, info_number};
+use super::{QUESTION_MAX, describe, info_number};
 use crate::address::Address;
 
 /// The target is in import mode until this is dropped.
@@ -14,8 +14,8 @@ pub struct ImportMode {
 }
 
 impl ImportMode {
-    pub fn begin(url: &str) -> Result<Self, String> {
-        let mut mode = Self { address: address(url)?, nodes: Vec::new() };
+    pub fn begin(address: Address) -> Result<Self, String> {
+        let mut mode = Self { address, nodes: Vec::new() };
         mode.renew()?;
         Ok(mode)
     }

@@ -72,8 +72,8 @@ impl Replica {
     }
 
     /// Follows until the setting changes or a failure is permanent. The last status stays, and with it import mode.
-    fn follow(&self, (host, port): &Primary, stop: &Arc<AtomicBool>) {
-        let source = Endpoint::Tcp(host.clone(), *port);
+    fn follow(&self, primary @ (host, port): &Primary, stop: &Arc<AtomicBool>) {
+        let source = format!("{host}:{port}");
         let show = |link, offset, error| {
             self.lanes.set_import(Some(ImportStatus {
                 host: host.clone(),
@@ -89,20 +89,25 @@ impl Replica {
         loop {
             let (attempted_at, mut is_up) = (Instant::now(), false);
             let result =
-                self.attempt(&mut follower, &source, stop, &mut |progress| match progress {
-                    Progress::Copying => {
-                        is_copying = true;
-                        info!("receiving a full copy from {source}, which replaces all keys");
-                        show(ImportLink::Syncing, 0, None);
-                    }
-                    Progress::Applied(applied) => {
-                        if !std::mem::replace(&mut is_up, true) {
-                            info!("following {source} from offset {applied}");
+                self.attempt(
+                    &mut follower,
+                    primary.clone(),
+                    stop,
+                    &mut |progress| match progress {
+                        Progress::Copying => {
+                            is_copying = true;
+                            info!("receiving a full copy from {source}, which replaces all keys");
+                            show(ImportLink::Syncing, 0, None);
                         }
-                        (offset, last_failure, is_copying) = (applied, None, false);
-                        show(ImportLink::Up, offset, None);
-                    }
-                });
+                        Progress::Applied(applied) => {
+                            if !std::mem::replace(&mut is_up, true) {
+                                info!("following {source} from offset {applied}");
+                            }
+                            (offset, last_failure, is_copying) = (applied, None, false);
+                            show(ImportLink::Up, offset, None);
+                        }
+                    },
+                );
             match result {
                 Ok(()) => {}
                 Err(Failure::Permanent(reason)) => {
@@ -134,7 +139,7 @@ impl Replica {
     fn attempt(
         &self,
         follower: &mut Option<Follower>,
-        source: &Endpoint,
+        (host, port): Primary,
         stop: &Arc<AtomicBool>,
         report: &mut dyn FnMut(Progress),
     ) -> Result<(), Failure> {
@@ -150,6 +155,17 @@ impl Replica {
         let user = live.primary_user.clone().map(String::into_bytes);
         let login =
             live.primary_password.clone().map(|password| Login { user, password: password.into() });
-        follower.follow(source.clone(), login, report)
+        let source = match self.settings.tls().filter(|_| live.tls_replication) {
+            Some(certificates) => {
+                let connector = certificates.replication_connector();
+                Endpoint::Tls(
+                    host,
+                    port,
+                    connector.map_err(|error| Failure::Source(error.to_string()))?,
+                )
+            }
+            None => Endpoint::Tcp(host, port),
+        };
+        follower.follow(source, login, report)
     }
 }

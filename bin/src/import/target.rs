@@ -58,9 +58,9 @@ impl Target {
         }
     }
 
-    /// Connects as an importer to a server that is in import mode.
-    pub fn importing(url: &str) -> Result<Self, String> {
-        let mut target = Self::new(super::connect(url)?);
+    /// Becomes an importer at a server that is in import mode.
+    pub fn importing(connection: Connection) -> Result<Self, String> {
+        let mut target = Self::new(connection);
         target.call(&[b"CLIENT", b"IMPORT-SOURCE", b"ON"])?;
         // These keys are in different slots, and do not have to exist.
         target.takes_transactions =

@@ -51,11 +51,6 @@ fn endpoint(node: Value, asked: &Endpoint) -> Result<Endpoint, Error> {
     let (Some(host), Some(port)) = (fields.next(), fields.next()) else {
         return Err(Error::Unexpected);
     };
-    // A node without a host is on the host that was asked.
-    let host = match (bytes(host).ok().filter(|host| !host.is_empty()), asked) {
-        (Some(host), _) => String::from_utf8_lossy(&host).into_owned(),
-        (None, Endpoint::Tcp(host, _)) => host.clone(),
-        (None, Endpoint::Unix(_)) => "localhost".to_owned(),
-    };
-    Ok(Endpoint::Tcp(host, number(port)?))
+    let host = bytes(host).ok().filter(|host| !host.is_empty());
+    Ok(asked.sibling(host.map(|host| String::from_utf8_lossy(&host).into_owned()), number(port)?))
 }

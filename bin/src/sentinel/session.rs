@@ -247,7 +247,7 @@ impl View<'_> {
             (b"masters", 0, ..) | (b"replicas" | b"slaves", 1, Some(_), _) => out.array(0),
             (b"sentinels", 1, Some(_), _) => {
                 out.array(self.referral.others.len());
-                for Endpoint { id, host, port } in &self.referral.others {
+                for Endpoint { id, host, port, .. } in &self.referral.others {
                     let port = port.wrapping_add(self.port_offset).to_string();
                     map(
                         &[

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::command::Top;
-use crate::cluster::arguments::{endpoint, password, said};
+use crate::remote;
 
 /// Defines `ringlane top` and its options.
 pub fn command(name: &'static str) -> Command {
@@ -13,7 +13,7 @@ pub fn command(name: &'static str) -> Command {
         .about("Show live statistics of a running server")
         // As in redis-cli, -h is the host.
         .disable_help_flag(true)
-        .args(endpoint())
+        .args(remote::options())
         .arg(
             Arg::new("interval")
                 .short('i')
@@ -30,12 +30,10 @@ pub fn command(name: &'static str) -> Command {
         )
 }
 
-pub fn read(matches: &ArgMatches) -> Top {
-    Top {
-        host: matches.get_one::<String>("host").expect("it has a default").clone(),
-        port: said(matches, "port").unwrap_or(6379),
-        password: password(matches),
+pub fn read(matches: &ArgMatches) -> Result<Top, String> {
+    Ok(Top {
+        server: remote::read(matches)?,
         interval: Duration::from_secs(*matches.get_one("interval").expect("it has a default")),
         once: matches.get_flag("once"),
-    }
+    })
 }

@@ -5,11 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use console::Term;
-use ringlane_client::{Connection, Endpoint, Error, Login, bytes, elements, number};
+use ringlane_client::{Connection, Error, bytes, elements, number};
 use ringlane_resp::Value;
 
 use super::info::Info;
 use super::screen::{Page, Slow, Step};
+use crate::address::Address;
+use crate::remote;
 
 /// How long the server may take to accept and to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -27,9 +29,7 @@ const END: &str = "\x1b[J";
 /// The options of `ringlane top`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Top {
-    pub host: String,
-    pub port: u16,
-    pub password: String,
+    pub server: Address,
     pub interval: Duration,
     pub once: bool,
 }
@@ -41,7 +41,7 @@ impl Top {
     /// One line: the server cannot be reached, or wants another password.
     pub fn run(&self) -> Result<String, String> {
         let mut connection = self.connect()?;
-        let mut page = Page::new(format!("{}:{}", self.host, self.port));
+        let mut page = Page::new(self.server.endpoint.to_string());
         self.sample(&mut connection, &mut page)?;
         let terminal = Term::stdout();
         if self.once || !io::stdout().is_terminal() {
@@ -70,19 +70,12 @@ impl Top {
     }
 
     fn connect(&self) -> Result<Connection, String> {
-        let login =
-            (!self.password.is_empty()).then(|| Login::with_password(self.password.as_bytes()));
-        let endpoint = Endpoint::Tcp(self.host.clone(), self.port);
-        Connection::open(&endpoint, login.as_ref(), ANSWER_MAX)
+        Connection::open(&self.server.endpoint, self.server.login.as_ref(), ANSWER_MAX)
             .map_err(|error| self.describe(&error))
     }
 
     fn describe(&self, error: &Error) -> String {
-        let Self { host, port, .. } = self;
-        let wants_password = matches!(error.code(), Some("NOAUTH" | "WRONGPASS"));
-        let hint =
-            if wants_password { "; give the password with --pass or REDISCLI_AUTH" } else { "" };
-        format!("{host}:{port}: {error}{hint}")
+        remote::describe(&self.server.endpoint, error)
     }
 
     /// Adds a sample of the server's current state to the page.

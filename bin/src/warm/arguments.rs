@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
-use ringlane_client::Endpoint;
 
 use super::command::Warm;
-use crate::cluster::arguments::{endpoint, password, said};
+use crate::remote;
 
 const BATCH_KEYS_MAX: i64 = 1024;
 
@@ -25,7 +24,7 @@ pub fn command(name: &'static str) -> Command {
         .after_help(AFTER_HELP)
         // As in redis-cli, -h is the host.
         .disable_help_flag(true)
-        .args(endpoint())
+        .args(remote::options())
         .arg(
             Arg::new("file")
                 .value_name("FILE")
@@ -43,12 +42,10 @@ pub fn command(name: &'static str) -> Command {
         )
 }
 
-pub fn read(matches: &ArgMatches) -> Warm {
-    let host = matches.get_one::<String>("host").expect("it has a default").clone();
-    Warm {
-        endpoint: Endpoint::Tcp(host, said(matches, "port").unwrap_or(6379)),
-        password: password(matches),
+pub fn read(matches: &ArgMatches) -> Result<Warm, String> {
+    Ok(Warm {
+        server: remote::read(matches)?,
         file: matches.get_one::<PathBuf>("file").filter(|path| path.as_os_str() != "-").cloned(),
         batch: usize::from(*matches.get_one::<u16>("batch").expect("it has a default")),
-    }
+    })
 }

@@ -5,10 +5,12 @@ use std::io::{self, BufReader, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringlane_client::{Connection, Endpoint, Error, Login, accepted};
+use ringlane_client::{Connection, Error, accepted};
 use ringlane_resp::{Value, write_command};
 
 use super::keys::Keys;
+use crate::address::Address;
+use crate::remote;
 
 /// How long the server may take to reply. This is twice the longest timeout of an origin.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -17,8 +19,7 @@ const FAILURES_REPORTED_MAX: usize = 10;
 
 /// The options of `ringlane warm`.
 pub struct Warm {
-    pub endpoint: Endpoint,
-    pub password: String,
+    pub server: Address,
     /// The list of keys, or None for standard input.
     pub file: Option<PathBuf>,
     pub batch: usize,
@@ -40,10 +41,7 @@ impl Warm {
     /// Returns one line if a key failed, the list is unreadable, or the server cannot be used.
     pub fn run(&self) -> Result<(), String> {
         let keys = self.open().map_err(|error| self.unreadable(&error))?;
-        let login =
-            (!self.password.is_empty()).then(|| Login::with_password(self.password.as_bytes()));
-        let mut connection = Connection::open(&self.endpoint, login.as_ref(), SILENCE_MAX)
-            .map_err(|error| self.describe(&error))?;
+        let mut connection = self.connect().map_err(|error| self.describe(&error))?;
         let mut tally = Tally::default();
         let outcome = self.request_all(keys, &mut connection, &mut tally);
         let Tally { requested, loaded, absent, failures } = tally;
@@ -55,6 +53,15 @@ impl Warm {
             return Err(format!("some keys failed, including {}", failures.join("; ")));
         }
         Ok(())
+    }
+
+    fn connect(&self) -> Result<Connection, Error> {
+        let Address { endpoint, login, database, .. } = &self.server;
+        let mut connection = Connection::open(endpoint, login.as_ref(), SILENCE_MAX)?;
+        if let Some(database) = database.filter(|database| *database != 0) {
+            connection.select(database)?;
+        }
+        Ok(connection)
     }
 
     fn open(&self) -> io::Result<Keys<BufReader<Box<dyn Read>>>> {
@@ -91,10 +98,7 @@ impl Warm {
     }
 
     fn describe(&self, error: &Error) -> String {
-        let wants_password = matches!(error.code(), Some("NOAUTH" | "WRONGPASS"));
-        let hint =
-            if wants_password { "; give the password with --pass or REDISCLI_AUTH" } else { "" };
-        format!("{}: {error}{hint}", self.endpoint)
+        remote::describe(&self.server.endpoint, error)
     }
 }
 

@@ -192,9 +192,7 @@ fn redis_and_valkey_arguments_work_unchanged() {
 fn settings_that_cannot_be_ignored_are_refused_with_advice() {
     let directory = Directory::new("refused");
     for (line, expected) in [
-        ("tls-port 6380", "terminate TLS in a proxy"),
-        ("user ada on >secret ~* +@all", "set the password with requirepass"),
-        ("aclfile /etc/redis/users.acl", "set the password with requirepass"),
+        ("user ada on >secret ~* +@nothing", "+@nothing"),
         ("cluster-enabled yes", "start every node with `--join"),
         ("loadmodule /usr/lib/redis/rejson.so", "Remove loadmodule"),
         ("rename-command CONFIG", "a command and its new name"),

@@ -6,16 +6,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 21] = [
+const ALLOWED: [(&str, &[&str]); 23] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
-    ("engine/script", &["base", "store", "command", "resp"]),
+    ("engine/script", &["base", "store", "command", "resp", "access"]),
+    ("engine/access", &["base", "store", "command"]),
+    ("net/tls", &[]),
     ("engine/journal", &["base"]),
     ("net/disk", &["base", "store", "command", "journal"]),
     ("net/resp", &[]),
-    ("net/client", &["resp"]),
-    ("net/settings", &["base", "store"]),
+    ("net/client", &["resp", "tls"]),
+    ("net/settings", &["base", "store", "access", "tls"]),
     (
         "net/serve",
         &[
@@ -29,13 +31,15 @@ const ALLOWED: [(&str, &[&str]); 21] = [
             "disk",
             "cluster-core",
             "cluster-copies",
+            "access",
+            "tls",
         ],
     ),
-    ("net/origin", &["store", "serve", "settings"]),
-    ("net/http", &["base", "store", "command", "resp", "serve", "settings"]),
+    ("net/origin", &["store", "serve", "settings", "tls"]),
+    ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),
     ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
-    ("cluster/control", &["base", "cluster-core"]),
+    ("cluster/control", &["base", "cluster-core", "tls"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
     (
         "bin",
@@ -51,19 +55,31 @@ const ALLOWED: [(&str, &[&str]); 21] = [
             "command",
             "disk",
             "cluster-control",
+            "access",
+            "tls",
         ],
     ),
     ("benches", &["base", "store", "command", "resp"]),
-    ("perf", &["base", "store", "resp", "client", "cluster-sim"]),
+    ("perf", &["base", "store", "resp", "client", "tls", "cluster-sim"]),
     (
         "tests/fuzz",
-        &["base", "journal", "store", "command", "resp", "cluster-core", "cluster-copies"],
+        &[
+            "base",
+            "journal",
+            "store",
+            "command",
+            "resp",
+            "cluster-core",
+            "cluster-copies",
+            "access",
+        ],
     ),
     ("tests/support", &["command", "resp", "client"]),
 ];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
-const PURE: [&str; 8] = [
+const PURE: [&str; 9] = [
+    "engine/access",
     "engine/journal",
     "engine/base",
     "engine/store",
@@ -236,14 +252,14 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 15] = [
-    "io", "metrics", "message", "disk", "caching", "nodes", "execute", "pubsub", "tracking",
-    "wait", "offload", "multi", "clients", "memory", "lane",
+const STATE_MODULES: [&str; 16] = [
+    "io", "metrics", "message", "access", "disk", "caching", "nodes", "execute", "pubsub",
+    "tracking", "wait", "offload", "multi", "clients", "memory", "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 13] = [
-    "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub", "tracking",
-    "caching", "disk", "admin", "lane",
+const WORK_MODULES: [&str; 14] = [
+    "access", "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub",
+    "tracking", "caching", "disk", "admin", "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.
@@ -399,8 +415,8 @@ fn the_parts_of_a_lane_keep_their_fields_to_their_modules() {
 
 /// The number of methods of `LaneState`, and of calls to them from a lower module than their own. Lower a limit when
 /// its number falls. Do not raise it: write a new feature as a type with private state (ARCHITECTURE.md).
-const LANE_METHODS_MAX: usize = 461;
-const UPWARD_CALLS_MAX: usize = 140;
+const LANE_METHODS_MAX: usize = 460;
+const UPWARD_CALLS_MAX: usize = 135;
 
 /// The position of each file's module in `WORK_MODULES`, and the file's text without its tests.
 fn texts_by_module() -> Vec<(usize, String)> {

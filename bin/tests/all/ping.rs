@@ -27,7 +27,7 @@ fn a_server_is_found_by_its_settings_and_asked_with_its_password() {
     // It lives, and that is all that is known.
     let (answers, text) = ping(&["--port", &port], &[]);
     assert!(answers && text.contains("answers: NOAUTH"), "{text}");
-    let (is_ready, text) = ping(&["--ready", "--port", &port], &[("RINGLANE_REQUIREPASS", "old")]);
+    let (is_ready, text) = ping(&["--ready", "--port", &port, "-a", "old"], &[]);
     assert!(!is_ready && text.contains("refused the readiness check: WRONGPASS"), "{text}");
     let port = server.http_port.expect("HTTP has a port").to_string();
     let (answers, text) = ping(&["--port", &port], &[]);

@@ -96,6 +96,10 @@ pub struct Status {
     pub layout: Option<String>,
     /// The layout to which the cluster is changing.
     pub next_layout: Option<String>,
+    /// Whether all links between nodes are encrypted, and plain ones are refused.
+    pub requires_tls: bool,
+    /// The addresses of the nodes that do not offer TLS. The plain links are those to and from these nodes.
+    pub plain_nodes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -249,11 +253,16 @@ impl Status {
 
 /// Sends a request to the node port at `host:port` and waits for the reply. An error is a single line.
 pub fn ask(address: &str, password: &str, question: Question) -> Reply {
+    ask_with(address, PlainOptions::new(password), question)
+}
+
+/// The same with options that may have certificates.
+pub fn ask_with(address: &str, options: PlainOptions, question: Question) -> Reply {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
     let asked = Asked { question, passed_on: false };
     let asked = serde_json::to_vec(&asked).map_err(|error| error.to_string())?;
-    let caller = Caller::new(Arc::new(PlainOptions::new(password)), None);
+    let caller = Caller::new(Arc::new(options), None).map_err(|error| error.to_string())?;
     let introduction = Introduction { from: None, cluster: None, purpose: Purpose::Ask };
     let request = Request::Admin(asked);
     let answer = caller.ask(address, &introduction, &request, ANSWER_MAX);
@@ -288,6 +297,13 @@ fn why_not(address: &str, error: &TransportError) -> String {
                  paused, overloaded or unreachable, so ask another node with -h and -p"
             )
         }
+        TransportError::NoOwnCertificate => {
+            format!("the node at {address} has tls-cluster yes: pass --cacert, --cert and --key")
+        }
+        TransportError::NoPeerCertificate => format!(
+            "the node at {address} has no certificate: omit rediss:// and the TLS options, which its node port \
+             does not need"
+        ),
         error => format!("{address}: {error}"),
     }
 }

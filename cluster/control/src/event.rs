@@ -9,12 +9,12 @@ use ringlane_cluster_core::control::ControlMessage;
 use ringlane_cluster_core::lease::{LogIndex, Round};
 use tokio::sync::oneshot;
 
-use crate::transport::{Answer, Guest, Introduction, Leader, Request, Verdict};
+use crate::transport::{Answer, Guest, Introduction, Leader, Request, Terms, Verdict};
 
 #[derive(Debug)]
 pub enum Event {
-    /// An authenticated peer introduces itself and offers this protocol.
-    Introduced(Box<Introduction>, u16, oneshot::Sender<Verdict>),
+    /// An authenticated peer introduces itself.
+    Introduced(Box<Introduction>, Terms, oneshot::Sender<Verdict>),
     ControlMessage(Guest, ControlMessage),
     Asked(Request, oneshot::Sender<Answer>),
     /// Another node has refused this one because it was removed.
@@ -42,6 +42,8 @@ pub enum Event {
     },
     /// A majority of the voters has no contact with a Raft leader.
     PreVoteWon,
+    /// A voter has refused this candidate because its own Raft log is longer.
+    MetLongerLog,
     /// A round that confirms this node as the Raft leader has ended. It began in this epoch of its leadership.
     Confirmed {
         round: Round,

@@ -1,5 +1,5 @@
 //! This is the control plane: one thread that runs Raft, leases and failover. It drives `cluster/core` with real
-//! clocks, sockets and disks, and has no rules of its own. Tokio runs only on this thread, never on the lanes.
+//! clocks, sockets and disks, and has no rules of its own. Its TLS handshakes run on a second thread.
 //!
 //! ```text
 //! other nodes ⇄ transport ─▶ node ─▶ cluster/core   decisions
@@ -10,14 +10,14 @@
 //! | directory or file | owns |
 //! |---|---|
 //! | `node/` | the thread's event loop |
-//! | `transport/` | the node port: passwords, requests and replies, connections to other nodes |
+//! | `transport/` | the node port: TLS, passwords, requests and replies, connections to other nodes |
 //! | `raft/` | openraft with its storage and network |
 //! | `disk/` | files with checksums in a locked directory |
 //! | `admin_api.rs` | the requests and replies of `ringlane cluster` |
 //! | `event.rs` | the events that the thread receives |
 //! | `warnings.rs` | warnings for the log and the status |
 //! | `live.rs` | the settings that may change while the node runs |
-//! | `hash_seed.rs` | the cluster's hash seed, found before the server starts |
+//! | `start_facts.rs` | the cluster's hash seed and whether it has users, found before the server starts |
 //! | `own_host.rs` | the address that this node announces |
 //! | `clock.rs` | the clock for leases |
 //!
@@ -27,11 +27,11 @@ mod admin_api;
 mod clock;
 mod disk;
 mod event;
-mod hash_seed;
 mod live;
 mod node;
 mod own_host;
 mod raft;
+mod start_facts;
 mod transport;
 mod warnings;
 
@@ -48,15 +48,17 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use admin_api::{
     CapacityStatus, Health, MemoryStatus, NodeStatus, Question, Reply, ShardsStatus,
-    StandingStatus, Status, ask,
+    StandingStatus, Status, ask, ask_with,
 };
 pub use disk::{DiskError, directory};
-pub use hash_seed::find_hash_seed;
-pub use live::{LiveOptions, PlainOptions, Timeouts};
+pub use live::{LiveOptions, PlainOptions, Timeouts, TlsPolicy};
 pub use ringlane_cluster_core::Layout;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
 pub use ringlane_cluster_core::settings::{FailureTimeout, Setting};
 pub use ringlane_cluster_core::topology::Address;
+pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
+pub use start_facts::find_start_facts;
+pub use transport::StartFacts;
 #[doc(hidden)]
 pub use transport::read_all;
 
@@ -275,10 +277,10 @@ pub fn start(mut options: Options, lanes: Arc<dyn Lanes>) -> Result<Handle, Star
     if options.address.host.is_empty() {
         options.address.host = runtime.block_on(own_host::find(&options))?;
     }
-    let Address { host, port, node_port, .. } = &options.address;
+    let Address { host, node_port, .. } = &options.address;
     tracing::info!(
         "this node announces the address {}, and its node port is {node_port}",
-        transport::host_and_port(host, *port)
+        transport::host_and_port(host, options.address.main_port())
     );
     let (orders, taken) = mpsc::channel(ORDERS_MAX);
     let (node, events) = node::Node::new(options, lanes)?;

@@ -20,6 +20,7 @@ fn a_node_whose_disk_is_full_waits_for_room_and_goes_on() {
     node.start().unwrap();
     node.found();
     wait("it takes writes", || (node.lanes.takes_writes_of(now()).len() == 1024).then_some(()));
+    wait("its first entries are written", || node.status().filter(|it| it.requires_tls));
     let before = getrlimit(Resource::Fsize);
     setrlimit(Resource::Fsize, Rlimit { current: Some(64), ..before }).unwrap();
     let name = node.lanes.name().unwrap();

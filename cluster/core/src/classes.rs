@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use ringlane_base::Millis;
-
 use crate::wire::{Malformed, Reader, Wire, write_bytes};
 
 /// The maximum size of the encoded classes.
@@ -43,29 +41,5 @@ impl Wire<'_> for ClassesChange {
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Self::new(Wire::read(from)?, from.bytes(CLASSES_BYTES_MAX)?.into())
             .ok_or(Malformed::Meaningless)
-    }
-}
-
-/// Limits how often changes are passed on. They can be large, and only one of those for a version can succeed.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Throttle(Option<(u64, Millis)>);
-
-impl Throttle {
-    /// Admits a change that is based on the `current` version, unless another one was admitted within `again_ms`.
-    pub(crate) fn admits(
-        &mut self,
-        change: &ClassesChange,
-        current: u64,
-        again_ms: u64,
-        now: Millis,
-    ) -> bool {
-        let is_repeated = self.0.is_some_and(|(version, at)| {
-            version == current && now >= at && now.since(at) < again_ms
-        });
-        let is_admitted = change.based_on == current && !is_repeated;
-        if is_admitted {
-            self.0 = Some((current, now));
-        }
-        is_admitted
     }
 }

@@ -9,7 +9,7 @@ use ringlane_base::Millis;
 
 use crate::balance::Obstacles;
 use crate::census::Census;
-use crate::classes::{ClassesChange, Throttle};
+use crate::classes::ClassesChange;
 use crate::durable::{Inventory, LaneInventories, Recovery};
 use crate::ids::{Epoch, Member, NodeId, Shard, Start};
 use crate::layout::Layout;
@@ -18,15 +18,17 @@ use crate::lease::{Answer, Grants, LeaseHolder, LogIndex, Question, Round};
 use crate::replication::GroupId;
 use crate::rules::{Rule, holds};
 use crate::settings::{FailureTimeout, Setting, SettingsChange};
-use crate::topology::{Entry, NodeFacts, RowChange, Standing, Topology};
+use crate::throttle::Throttle;
+use crate::topology::{Entry, NodeFacts, RowChange, Standing, TlsPart, Topology};
 use crate::usage::{Usage, Usages};
+use crate::users::UsersChange;
 use crate::wire::choices;
 
 /// A primary's request is sent to the same leader again after this time at the earliest.
 const ASK_AGAIN_MS: u64 = 300;
 
-/// The same for a change of the classes. It is shorter than the interval at which lanes repeat one.
-const CLASSES_AGAIN_MS: u64 = 200;
+/// The same for a change of the classes or the users. It is shorter than the interval at which lanes repeat one.
+const CHANGE_AGAIN_MS: u64 = 200;
 
 /// A message between the control planes of two nodes. Any message may be lost, so senders repeat them.
 #[derive(Clone, Debug)]
@@ -52,6 +54,9 @@ pub enum ControlMessage {
     SetClasses(ClassesChange),
     /// What this start of the node can contribute to a recovery, or `None` while it loads its journal.
     Inventory(Start, Option<Box<Inventory>>),
+    SetUsers(UsersChange),
+    /// `Here`, with the part of the address that protocol 2 lacks.
+    HereWithTls(NodeFacts, TlsPart),
 }
 
 #[derive(Clone, Debug)]
@@ -70,7 +75,7 @@ pub enum ControlInput<'a> {
     },
     /// A confirmation round has ended. It has the last index of the Raft log if a majority confirmed this leader.
     Confirmed(Round, Option<LogIndex>),
-    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set`, `Usage` or `SetClasses`.
+    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set`, `Usage`, `SetClasses` or `SetUsers`.
     Lane(ControlMessage),
     /// All pending input has been handled. The requests of primaries are then proposed at once, because writes may be
     /// waiting for them.
@@ -109,7 +114,8 @@ pub struct Control {
     leader: Option<NodeId>,
     /// Set while this node is the Raft leader.
     leadership: Option<Leader>,
-    announced_at: Option<Millis>,
+    /// The facts that this node last announced, and when.
+    announced: Option<(NodeFacts, Millis)>,
     /// The last request for each shard that went to the present leader, and when.
     sent: BTreeMap<Shard, (RowChange, Millis)>,
     /// How many nodes this one has bootstrapped the cluster for.
@@ -119,6 +125,10 @@ pub struct Control {
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
     sent_classes: Throttle,
+    /// The same for the users.
+    first_users: Option<UsersChange>,
+    sent_users: Throttle,
+    awaits_tls_ports: bool,
     inventories: LaneInventories,
     is_loading: bool,
 }
@@ -134,12 +144,15 @@ impl Control {
             lease_holder: LeaseHolder::default(),
             leader: None,
             leadership: None,
-            announced_at: None,
+            announced: None,
             sent: BTreeMap::new(),
             founders: 0,
             first_layout: Layout::default(),
             first_classes: None,
             sent_classes: Throttle::default(),
+            first_users: None,
+            sent_users: Throttle::default(),
+            awaits_tls_ports: false,
             inventories: LaneInventories::default(),
             is_loading: false,
         }
@@ -159,6 +172,29 @@ impl Control {
     /// cluster, no shard begins until the log has classes.
     pub fn offer_classes(&mut self, classes: Option<Arc<[u8]>>) {
         self.first_classes = classes.and_then(|classes| ClassesChange::new(0, classes));
+    }
+
+    /// Does the same for the users. The change must be based on version 0.
+    pub fn offer_users(&mut self, users: Option<UsersChange>) {
+        self.first_users = users;
+    }
+
+    /// Says whether the shards of a new cluster wait for the TLS ports of its nodes, if this node is the Raft leader.
+    pub fn await_tls_ports(&mut self, awaits: bool) {
+        self.awaits_tls_ports = awaits;
+    }
+
+    /// Sets whether this node announces that it offers TLS to other nodes.
+    pub fn offer_tls(&mut self, offers: bool) {
+        self.facts.address.node_tls = Some(offers);
+    }
+
+    /// Whether this node is the Raft leader, and a running node has yet to announce its TLS ports and its offer.
+    pub fn misses_tls_facts(&self) -> bool {
+        let runs = |node| self.grants().is_some_and(|grants| grants.has_lease(node));
+        self.table.nodes().any(|(node, facts)| {
+            facts.standing != Standing::Removed && !facts.address.has_tls_part() && runs(node)
+        })
     }
 
     /// Begins a change of the layout, if this node is the Raft leader. The outcome shows in the table.
@@ -341,14 +377,16 @@ impl Control {
             }
             ControlMessage::SetClasses(change) => {
                 self.table.is_upgraded()
-                    && self.sent_classes.admits(
-                        change,
-                        self.table.classes().0,
-                        CLASSES_AGAIN_MS,
-                        now,
-                    )
+                    && change.based_on() == self.table.classes().0
+                    && self.sent_classes.admits(change.based_on(), CHANGE_AGAIN_MS, now)
+            }
+            ControlMessage::SetUsers(change) => {
+                self.table.is_upgraded()
+                    && change.based_on() == self.table.users().version()
+                    && self.sent_users.admits(change.based_on(), CHANGE_AGAIN_MS, now)
             }
             ControlMessage::Lease(..)
+            | ControlMessage::HereWithTls(..)
             | ControlMessage::Set(_)
             | ControlMessage::Usage(_)
             | ControlMessage::Inventory(..) => self.table.is_upgraded(),
@@ -392,11 +430,10 @@ impl Control {
                 }
             }
             (ControlMessage::Here(facts), Some(_)) => {
-                // A late message must not undo an operator's decision.
-                let facts = self.table.with_decisions(from, &facts);
-                if self.table.node(from) != Some(&facts) {
-                    out.push(ControlOutput::Propose(Entry::Node { node: from, facts }));
-                }
+                out.extend(self.node_entry(from, facts, None).map(ControlOutput::Propose));
+            }
+            (ControlMessage::HereWithTls(facts, tls), Some(_)) => {
+                out.extend(self.node_entry(from, facts, Some(tls)).map(ControlOutput::Propose));
             }
             (ControlMessage::Ask(change), Some(leadership)) => leadership.note_request(change),
             (ControlMessage::Set(setting), Some(_)) => {
@@ -408,6 +445,10 @@ impl Control {
                 out.extend(
                     leadership.set_classes(change, &self.table, now).map(ControlOutput::Propose),
                 );
+            }
+            (ControlMessage::SetUsers(change), Some(leadership)) => {
+                let entry = leadership.set_users(change, &self.table, now);
+                out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::Inventory(start, inventory), Some(leadership)) => {
                 let fits = |facts: &NodeFacts| {
@@ -426,6 +467,47 @@ impl Control {
                 }
             }
         }
+    }
+
+    /// An entry with the facts that a node has announced, unless the table has them.
+    fn node_entry(
+        &self,
+        node: NodeId,
+        mut facts: NodeFacts,
+        tls: Option<TlsPart>,
+    ) -> Option<Entry> {
+        let known = self.table.node(node);
+        // A restarted node speaks protocol 2 until it has replayed the log, and keeps its TLS ports meanwhile.
+        let tls =
+            tls.or(known.map(|it| it.address.tls_part())).filter(|_| self.table.is_upgraded());
+        facts.address.set_tls_part(tls.unwrap_or_default());
+        // A late message must not undo an operator's decision.
+        let facts = self.table.with_decisions(node, &facts);
+        (known != Some(&facts)).then_some(Entry::Node { node, facts })
+    }
+
+    /// Tells the Raft leader this node's facts until the table has them.
+    fn announce(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
+        let mut facts = self.facts.clone();
+        if !self.table.is_upgraded() {
+            facts.address = facts.address.without_tls();
+        }
+        let is_repeated = self.announced.as_ref().is_some_and(|(announced, at)| {
+            *announced == facts && now >= *at && now.since(*at) < AGAIN_MS
+        });
+        if is_repeated
+            || self.table.node(self.me) == Some(&self.table.with_decisions(self.me, &facts))
+        {
+            return;
+        }
+        self.announced = Some((facts.clone(), now));
+        let tls = facts.address.tls_part();
+        let message = if self.table.is_upgraded() {
+            ControlMessage::HereWithTls(facts, tls)
+        } else {
+            ControlMessage::Here(facts)
+        };
+        self.tell_leader(message, now, out);
     }
 
     fn confirm(&mut self, round: Round, now: Millis, out: &mut Vec<ControlOutput>) {
@@ -464,20 +546,21 @@ impl Control {
     }
 
     fn tick(&mut self, voters: &BTreeSet<NodeId>, now: Millis, out: &mut Vec<ControlOutput>) {
-        if self.table.node(self.me) != Some(&self.table.with_decisions(self.me, &self.facts))
-            && self.announced_at.is_none_or(|at| now < at || now.since(at) >= AGAIN_MS)
-        {
-            self.announced_at = Some(now);
-            self.tell_leader(ControlMessage::Here(self.facts.clone()), now, out);
-        }
+        self.announce(now, out);
         if self.inventories.has_news() {
             self.send_inventory(now, out);
         }
         if let Some(change) = self.first_classes.clone() {
             self.request(ControlMessage::SetClasses(change), now, out);
         }
+        if let Some(change) = self.first_users.clone() {
+            self.request(ControlMessage::SetUsers(change), now, out);
+        }
+        let is_incomplete = (self.first_classes.is_some() && self.table.classes().0 == 0)
+            || (self.first_users.is_some() && self.table.users().version() == 0)
+            || (self.awaits_tls_ports && self.misses_tls_facts());
         let Some(leadership) = &mut self.leadership else { return };
-        leadership.await_classes(self.first_classes.is_some(), &self.table);
+        leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
         if !leadership.is_due((&self.table, self.read), now) {
@@ -500,5 +583,7 @@ choices! {
         7 Usage(usage)
         8 SetClasses(change)
         9 Inventory(start, inventory)
+        10 SetUsers(change)
+        11 HereWithTls(facts, tls)
     }
 }

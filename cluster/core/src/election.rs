@@ -38,6 +38,10 @@ const FAILURES_MAX: u32 = 4;
 /// After this time without an election, one failure is forgotten.
 const FORGET_MS: u64 = 10_000;
 
+/// How long a candidate stands back for a voter with a longer log, which needs one election to learn the term and
+/// another to win.
+const STAND_BACK_MS: u64 = 4 * QUIET_MS;
+
 /// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
@@ -61,6 +65,7 @@ pub struct Election {
     term: Option<(u64, Option<Millis>)>,
     failures: u32,
     forgets_at: Millis,
+    stands_back_until: Millis,
 }
 
 impl Election {
@@ -76,6 +81,7 @@ impl Election {
             term: None,
             failures: 0,
             forgets_at: now,
+            stands_back_until: Millis(0),
         }
     }
 
@@ -94,6 +100,14 @@ impl Election {
         }
         (self.term, self.forgets_at) = (Some((term, Some(now))), now.plus(FORGET_MS));
         self.asks_at = now.plus(self.stretch(QUIET_MS / 2 + rng % DRAWN_MS));
+    }
+
+    /// Notes that a voter with a longer log has refused this candidate. That voter does not adopt the candidate's term.
+    /// If its vote is needed, it cannot win either while the others keep raising the term.
+    pub fn met_longer_log(&mut self, now: Millis) {
+        if self.failures > 1 {
+            self.stands_back_until = now.plus(self.stretch(STAND_BACK_MS));
+        }
     }
 
     /// Updates the state; see the field `heard_at` for that argument. Returns whether to start a pre-vote.
@@ -116,11 +130,12 @@ impl Election {
             self.is_silent = true;
         }
         if self.hears_leader(now) {
+            self.stands_back_until = Millis(0);
             let quiet_ms = self.stretch(QUIET_MS);
             self.asks_at = self.heard_at.unwrap_or(now).plus(quiet_ms + rng % DRAWN_MS);
             return false;
         }
-        let asks = part != Part::Learner && now >= self.asks_at;
+        let asks = part != Part::Learner && now >= self.asks_at.max(self.stands_back_until);
         if asks {
             self.asks_at = now.plus(self.stretch(QUIET_MS / 2) + rng % DRAWN_MS);
         }
@@ -176,6 +191,16 @@ mod tests {
             election.tick(part, hears.then_some(now), now, now.0)
         };
         (from..until).step_by(50).filter(asks).collect()
+    }
+
+    #[test]
+    fn a_candidate_stands_back_for_a_longer_log_once_elections_keep_failing() {
+        for (terms, waits_ms) in [(2, QUIET_MS / 2), (4, 2 * STAND_BACK_MS)] {
+            let mut election = Election::new(Millis(0));
+            (0..terms).for_each(|term| election.set_term(term, Millis(0), 0));
+            election.met_longer_log(Millis(0));
+            assert_eq!(pass(&mut election, Part::Voter, false, 0, 5000)[0], waits_ms);
+        }
     }
 
     #[test]

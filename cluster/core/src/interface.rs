@@ -1,6 +1,8 @@
 //! Defines the interface between a node's lanes and its control plane. The control plane makes the calls, which return
 //! immediately, so lanes never wait for it. This file has only types: the socket in `Link` is handed over, not used.
 
+use std::fmt::Debug;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -12,6 +14,7 @@ use crate::ids::{Epoch, Member, Shard};
 use crate::replication::GroupId;
 use crate::topology::{RowChange, Topology};
 use crate::usage::Usage;
+use crate::users::{ClusterUsers, UsersChange};
 use crate::wire::choices;
 
 /// The shard table as it is given to the lanes, which adopt a new one between two turns.
@@ -29,6 +32,31 @@ pub struct Published {
     pub cluster_id: Vec<u8>,
 }
 
+impl Published {
+    /// The cluster's users, once the table records this start of the node. Before that, the node is replaying the Raft
+    /// log, and the table may lack users or hold revoked passwords. A takeover by another node can lower the version or
+    /// use one again.
+    pub fn current_users(&self) -> Option<&ClusterUsers> {
+        let has_caught_up =
+            self.table.node(self.me.node).is_some_and(|it| it.start == self.me.start);
+        has_caught_up.then(|| self.table.users())
+    }
+}
+
+/// The state of TLS on a connection between nodes, after the handshake. It does no I/O. After an error, the connection
+/// must be closed.
+pub trait Cipher: Debug + Send {
+    /// Consumes all of `received`, and appends the content of every complete record to `plain`. Data may have arrived
+    /// with the handshake, so the new owner of a connection first calls this with no bytes.
+    fn decrypt(&mut self, received: &[u8], plain: &mut Vec<u8>) -> io::Result<()>;
+
+    /// Appends the records for all of `plain` to `out`.
+    fn encrypt(&mut self, plain: &[u8], out: &mut Vec<u8>) -> io::Result<()>;
+
+    /// An estimate of the memory that it holds.
+    fn memory_bytes(&self) -> usize;
+}
+
 /// The purpose of a connection between two lanes. Requests have their own, so they never queue behind bulk data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Carries {
@@ -39,7 +67,7 @@ pub enum Carries {
 
 choices! { Carries { 0 Requests 1 Shards } }
 
-/// An authenticated connection to a lane of another node. None of the data for the lane has been read yet.
+/// An authenticated connection to a lane of another node. All data for the lane is still in the socket or the cipher.
 #[derive(Debug)]
 pub struct Link {
     /// The local lane.
@@ -47,6 +75,8 @@ pub struct Link {
     pub peer: Member,
     pub carries: Carries,
     pub socket: OwnedFd,
+    /// `None` on a plain link, which the lane closes once `Topology::must_encrypt` says so.
+    pub cipher: Option<Box<dyn Cipher>>,
 }
 
 /// A request from the lanes. They repeat it until it has taken effect.
@@ -65,6 +95,8 @@ pub enum Report {
     Relay { lane: LaneId, to: Member },
     /// These encoded cache classes are to replace the cluster's, if those still have the version `based_on`.
     SetClasses { based_on: u64, classes: Arc<[u8]> },
+    /// The cluster's users are to change, if they still have the version that the change is based on.
+    SetUsers(UsersChange),
 }
 
 /// How many reports are taken at a time.
@@ -89,10 +121,16 @@ pub trait Lanes: Send + Sync {
     fn connected(&self, link: Link);
 
     /// Answers `Report::Relay` with an authenticated connection, or with `None` if there is none.
-    fn relay_opened(&self, lane: LaneId, to: Member, socket: Option<OwnedFd>);
+    fn relay_opened(
+        &self,
+        lane: LaneId,
+        to: Member,
+        socket: Option<OwnedFd>,
+        cipher: Option<Box<dyn Cipher>>,
+    );
 
-    /// Another node relays a client with this encoded session. None of the client's bytes has been read yet.
-    fn serve_relayed(&self, socket: OwnedFd, session: Vec<u8>);
+    /// Another node relays a client with this encoded session. The client's bytes are still in the socket or the cipher.
+    fn serve_relayed(&self, socket: OwnedFd, cipher: Option<Box<dyn Cipher>>, session: Vec<u8>);
 
     /// A lane of another node needs a connection for requests, which this lane is to make.
     fn invited(&self, lane: LaneId, by: Member);

@@ -7,7 +7,7 @@ use ringlane_base::Millis;
 
 use crate::balance::{self, Obstacles, Planner};
 use crate::census::Census;
-use crate::classes::{ClassesChange, Throttle};
+use crate::classes::ClassesChange;
 use crate::durable::{Inventory, Recovery};
 use crate::failover::Reports;
 use crate::ids::{NodeId, Shard, Start};
@@ -16,8 +16,10 @@ use crate::layout_driver::LayoutDriver;
 use crate::lease::{Answer, Grants, LogIndex, Question, Round};
 use crate::rules::{Rule, holds};
 use crate::settings::SettingsChange;
+use crate::throttle::Throttle;
 use crate::topology::{Entry, NodeFacts, RowChange, Standing, Topology};
 use crate::usage::{Usage, Usages};
+use crate::users::UsersChange;
 use crate::voters::{self, VOTERS_KEPT};
 
 /// How often the leader looks for something to change.
@@ -42,9 +44,10 @@ pub struct Leader {
     layout: LayoutDriver,
     /// No shard may begin yet, because a new cluster does not have its layout.
     awaits_first_layout: bool,
-    /// The same, because it does not have its classes.
-    awaits_first_classes: bool,
+    /// The same, because it does not have its classes, its users or the TLS ports of its nodes.
+    awaits_configuration: bool,
     proposed_classes: Throttle,
+    proposed_users: Throttle,
     usages: Usages,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
@@ -185,9 +188,9 @@ impl Leader {
         }
     }
 
-    /// Keeps the shards of a new cluster from beginning without classes, if some are offered.
-    pub fn await_classes(&mut self, are_offered: bool, table: &Topology) {
-        self.awaits_first_classes = are_offered && table.classes().0 == 0 && !table.has_begun();
+    /// Keeps the shards of a new cluster from beginning while the table lacks a part of the configuration.
+    pub fn await_configuration(&mut self, is_incomplete: bool, table: &Topology) {
+        self.awaits_configuration = is_incomplete && !table.has_begun();
     }
 
     /// An entry with this change, unless it is outdated or another one has just been proposed.
@@ -199,8 +202,23 @@ impl Leader {
     ) -> Option<Entry> {
         let again_ms = table.failure_timeout().stretch(AGAIN_MS);
         let is_due = table.is_upgraded()
-            && self.proposed_classes.admits(&change, table.classes().0, again_ms, now);
+            && change.based_on() == table.classes().0
+            && self.proposed_classes.admits(change.based_on(), again_ms, now);
         is_due.then_some(Entry::Classes(change))
+    }
+
+    /// The same for the users. A change that would make them too large is dropped as well.
+    pub fn set_users(
+        &mut self,
+        change: UsersChange,
+        table: &Topology,
+        now: Millis,
+    ) -> Option<Entry> {
+        let again_ms = table.failure_timeout().stretch(AGAIN_MS);
+        let is_due = table.is_upgraded()
+            && table.users().with(&change).is_ok()
+            && self.proposed_users.admits(change.based_on(), again_ms, now);
+        is_due.then_some(Entry::Users(change))
     }
 
     pub fn change_layout(&mut self, layout: Layout, table: &Topology, now: Millis) {
@@ -268,6 +286,7 @@ impl Leader {
         });
         let mut entries = Vec::from_iter(self.plan_rows(table, now));
         let tidying = self.long_leases_ended(table).or(self.forget(table));
+        let tidying = tidying.or(table.next_tls_requirement().map(Entry::RequireTls));
         if tidying.is_some() && has_passed(self.tidied_at, again_ms, now) {
             self.tidied_at = Some(now);
             entries.extend(tidying);
@@ -295,7 +314,7 @@ impl Leader {
         self.replicas = census.nodes.iter().map(|(node, it)| (*node, it.replicas)).collect();
         let mut changes = self.reports.plan(table, grants);
         changes.extend(std::mem::take(&mut self.asked).into_values());
-        let may_move = !self.changes_layout(table) && !self.awaits_first_classes;
+        let may_move = !self.changes_layout(table) && !self.awaits_configuration;
         let moves = if may_move {
             self.planner.plan(table, grants, &circumstances.obstacles)
         } else {

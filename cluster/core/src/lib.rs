@@ -9,7 +9,8 @@
 //! | `topology.rs`, `row.rs` | the shard table, and how an entry of the Raft log changes it |
 //! | `settings.rs`, `upgrade.rs` | the settings of the whole cluster, and when its protocol is raised |
 //! | `layout.rs`, `layout_driver.rs` | the layouts `spread` and `single`, and the steps from one to the other |
-//! | `classes.rs` | changes of the cache classes |
+//! | `address.rs` | a node's host and ports |
+//! | `classes.rs`, `users.rs`, `throttle.rs` | changes of the cache classes and the ACL users |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
@@ -31,6 +32,7 @@
 //! The simulator (`cluster/sim`) runs all of it under injected faults. `cluster/control` runs it with real clocks,
 //! sockets and disks.
 
+mod address;
 pub mod balance;
 pub mod batch;
 pub mod bootstrap;
@@ -57,9 +59,11 @@ pub mod row;
 pub mod rules;
 pub mod settings;
 mod shard_map;
+mod throttle;
 pub mod topology;
 pub mod upgrade;
 pub mod usage;
+pub mod users;
 pub mod voters;
 pub mod wire;
 

@@ -4,13 +4,16 @@ use crate::interface::Published;
 use crate::layout::STREAM_ROW;
 use crate::topology::Standing;
 
-/// The main port of a node.
+/// The main ports of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// 40 hexadecimal digits that change with each start of the node.
     pub id: String,
     pub host: String,
+    /// The port for plain clients, or the TLS port of a node that has no other.
     pub port: u16,
+    /// The port for TLS clients, or the plain port of a node that has no other.
+    pub tls_port: u16,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,8 +40,8 @@ impl Referral {
         for (node, facts) in table.nodes().filter(|(_, facts)| facts.standing != Standing::Removed)
         {
             let id = format!("{:016x}{:08x}{:016x}", node.0, facts.start.0, u64::MAX);
-            let endpoint =
-                Endpoint { id, host: facts.address.host.clone(), port: facts.address.port };
+            let (port, tls_port) = (facts.address.port_for(false), facts.address.port_for(true));
+            let endpoint = Endpoint { id, host: facts.address.host.clone(), port, tls_port };
             if primary == Some(node) {
                 referral.primary = Some(endpoint.clone());
             }

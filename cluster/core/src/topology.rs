@@ -4,23 +4,20 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::Slot;
 
+pub use crate::address::{Address, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
 use crate::row::{IN_SYNC_MIN, Refusal, Row, Step};
 use crate::rules::{Rule, holds};
 use crate::settings::{FailureTimeout, Settings, SettingsChange};
-use crate::wire::{
-    Malformed, Reader, Wire, choices, fields, write_list, write_short_length, write_text,
-};
+use crate::users::{ClusterUsers, UsersChange};
+use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list, write_short_length};
 
 /// The maximum number of nodes, including removed ones that a row still names.
 pub const NODES_MAX: usize = 1000;
-
-/// Bytes of a host's name or address.
-pub const HOST_BYTES_MAX: usize = 255;
 
 /// The replicas of each shard that must remain when a node shuts down gracefully.
 const REPLICAS_LEFT: usize = 2;
@@ -33,6 +30,8 @@ const FORMAT_VERSION_WITH_SETTINGS: u8 = 2;
 const FORMAT_VERSION_WITH_LAYOUT: u8 = 3;
 /// The format version of entries with cache classes, and of tables to which one has been applied.
 const FORMAT_VERSION_WITH_CLASSES: u8 = 4;
+/// The format version of entries and tables that hold users or anything about TLS.
+const FORMAT_VERSION_WITH_ACCESS: u8 = 5;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,27 +42,6 @@ pub enum Standing {
     Drains,
     /// This start of the node is no longer part of the cluster.
     Removed,
-}
-
-/// Where a node is reached.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Address {
-    pub host: String,
-    /// The main port.
-    pub port: u16,
-    pub node_port: u16,
-    /// The port of the first lane, which the other lanes' ports follow. 0 if there are no lane ports.
-    pub lane_port: u16,
-}
-
-impl Address {
-    /// A lane's port, or the main port if there are no lane ports.
-    pub fn port_of(&self, lane: LaneId) -> u16 {
-        match self.lane_port {
-            0 => self.port,
-            first => first.saturating_add(lane.0),
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +75,9 @@ pub enum Entry {
     Settings(SettingsChange),
     Layout(LayoutChange),
     Classes(ClassesChange),
+    Users(UsersChange),
+    /// From now on, plain links between nodes are refused or, with `false`, allowed again.
+    RequireTls(bool),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +89,8 @@ pub struct Topology {
     layout: LayoutState,
     /// The last change of the classes that was applied.
     classes: Option<ClassesChange>,
+    users: ClusterUsers,
+    requires_tls: bool,
 }
 
 impl Default for Topology {
@@ -126,6 +109,8 @@ impl Topology {
             rows,
             settings: None,
             classes: None,
+            users: ClusterUsers::default(),
+            requires_tls: false,
         }
     }
 
@@ -181,6 +166,33 @@ impl Topology {
         self.classes.as_ref().map_or((0, &[]), ClassesChange::outcome)
     }
 
+    pub fn users(&self) -> &ClusterUsers {
+        &self.users
+    }
+
+    /// Whether all plain connections between nodes are closed and refused.
+    pub fn requires_tls(&self) -> bool {
+        self.requires_tls
+    }
+
+    /// Whether a plain link between these nodes must be closed, because a new one would be encrypted.
+    pub fn must_encrypt(&self, one: NodeId, other: NodeId) -> bool {
+        let offers = |node| self.node(node).is_some_and(|it| it.address.node_tls == Some(true));
+        self.requires_tls || (offers(one) && offers(other))
+    }
+
+    /// The value that `requires_tls` should change to: true once all nodes offer TLS, and false once one declines it.
+    pub fn next_tls_requirement(&self) -> Option<bool> {
+        let members = self.nodes.values().filter(|facts| facts.standing != Standing::Removed);
+        let mut offers = members.map(|facts| facts.address.node_tls).peekable();
+        let is_due = if self.requires_tls {
+            offers.any(|it| it == Some(false))
+        } else {
+            self.is_upgraded() && offers.peek().is_some() && offers.all(|it| it == Some(true))
+        };
+        is_due.then_some(!self.requires_tls)
+    }
+
     pub fn failure_timeout(&self) -> FailureTimeout {
         self.settings().map_or(FailureTimeout::DEFAULT, Settings::failure_timeout)
     }
@@ -231,11 +243,16 @@ impl Topology {
         Some(primary)
     }
 
-    /// The host and lane port of a slot's primary.
+    /// The host and lane port of a slot's primary, for a plain client.
     pub fn lane_address_of(&self, slot: Slot) -> Option<(&str, u16)> {
+        self.lane_address_for(slot, false)
+    }
+
+    /// The same for a plain or a TLS client.
+    pub fn lane_address_for(&self, slot: Slot, is_tls: bool) -> Option<(&str, u16)> {
         let primary = self.primary(Shard::of(slot))?;
         let address = &self.node(primary.node)?.address;
-        Some((&address.host, address.port_of(primary.lane)))
+        Some((&address.host, address.lane_port_for(primary.lane, is_tls)))
     }
 
     /// Whether a member is certainly dead, because its node has restarted or was removed. Being unreachable is not
@@ -303,6 +320,14 @@ impl Topology {
             Entry::Classes(change) => {
                 Vec::from_iter(self.apply_classes(change).err().map(|it| (None, it)))
             }
+            Entry::Users(change) => {
+                Vec::from_iter(self.apply_users(change).err().map(|it| (None, it)))
+            }
+            Entry::RequireTls(is_required) if self.next_tls_requirement() == Some(*is_required) => {
+                self.requires_tls = *is_required;
+                Vec::new()
+            }
+            Entry::RequireTls(_) => vec![(None, Refusal::Stale)],
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
                 refusal.map(|refusal| (None, refusal)).into_iter().collect()
@@ -318,6 +343,14 @@ impl Topology {
             return Err(Refusal::Stale);
         }
         self.classes = Some(change.clone());
+        Ok(())
+    }
+
+    fn apply_users(&mut self, change: &UsersChange) -> Result<(), Refusal> {
+        if !self.is_upgraded() {
+            return Err(Refusal::NotThere);
+        }
+        self.users = self.users.with(change)?;
         Ok(())
     }
 
@@ -380,10 +413,26 @@ impl Topology {
         Ok(())
     }
 
+    /// The oldest format that can hold this table.
+    fn format_version(&self) -> u8 {
+        let has_tls = self.requires_tls || self.nodes.values().any(|it| it.address.has_tls_part());
+        if !self.is_upgraded() {
+            FORMAT_VERSION
+        } else if has_tls || self.users != ClusterUsers::default() {
+            FORMAT_VERSION_WITH_ACCESS
+        } else if self.classes.is_some() {
+            FORMAT_VERSION_WITH_CLASSES
+        } else if self.layout.version() > 0 {
+            FORMAT_VERSION_WITH_LAYOUT
+        } else {
+            FORMAT_VERSION_WITH_SETTINGS
+        }
+    }
+
     /// Encodes the whole table, for snapshots of the Raft log.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out =
-            vec![if self.is_upgraded() { FORMAT_VERSION_WITH_SETTINGS } else { FORMAT_VERSION }];
+        let format_version = self.format_version();
+        let mut out = vec![format_version];
         write_short_length(self.nodes.len(), &mut out);
         for (node, facts) in &self.nodes {
             node.write(&mut out);
@@ -393,13 +442,16 @@ impl Topology {
         if let Some(settings) = &self.settings {
             settings.write(&mut out);
         }
-        if self.layout.version() > 0 || self.classes.is_some() {
-            out[0] = FORMAT_VERSION_WITH_LAYOUT;
+        if format_version >= FORMAT_VERSION_WITH_LAYOUT {
             self.layout.write(&mut out);
             self.rows.iter().for_each(|row| row.seal.write(&mut out));
         }
-        if let Some(classes) = &self.classes {
-            out[0] = FORMAT_VERSION_WITH_CLASSES;
+        if format_version >= FORMAT_VERSION_WITH_ACCESS {
+            self.classes.write(&mut out);
+            self.users.write(&mut out);
+            self.requires_tls.write(&mut out);
+            self.nodes.values().for_each(|facts| facts.address.tls_part().write(&mut out));
+        } else if let Some(classes) = &self.classes {
             classes.write(&mut out);
         }
         out
@@ -407,35 +459,41 @@ impl Topology {
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let (format_version, mut from) = opened(bytes)?;
-        let nodes: Vec<(NodeId, NodeFacts)> = from.list(NODES_MAX)?;
+        let mut nodes: Vec<(NodeId, NodeFacts)> = from.list(NODES_MAX)?;
         let mut rows: Vec<Row> = from.list(SHARD_COUNT)?;
         let settings = (format_version >= FORMAT_VERSION_WITH_SETTINGS)
             .then(|| Wire::read(&mut from))
             .transpose()?;
         let mut layout = LayoutState::new(rows.len());
-        let has_classes = format_version >= FORMAT_VERSION_WITH_CLASSES;
         if format_version >= FORMAT_VERSION_WITH_LAYOUT {
             layout = Wire::read(&mut from)?;
             for row in &mut rows {
                 row.seal = Wire::read(&mut from)?;
             }
             let is_valid = match layout.version() {
-                0 => has_classes && layout == LayoutState::new(rows.len()),
+                0 => layout == LayoutState::new(rows.len()),
                 1.. => layout.fits(rows.len()),
             };
             if !is_valid {
                 return Err(Malformed::Meaningless);
             }
         }
-        let classes = has_classes.then(|| Wire::read(&mut from)).transpose()?;
+        let (mut classes, mut users, mut requires_tls) = (None, ClusterUsers::default(), false);
+        if format_version >= FORMAT_VERSION_WITH_ACCESS {
+            classes = Wire::read(&mut from)?;
+            (users, requires_tls) = Wire::read(&mut from)?;
+            for (_, facts) in &mut nodes {
+                facts.address.set_tls_part(Wire::read(&mut from)?);
+            }
+        } else if format_version == FORMAT_VERSION_WITH_CLASSES {
+            classes = Some(Wire::read(&mut from)?);
+        }
         from.end()?;
         let count = nodes.len();
-        let nodes: BTreeMap<NodeId, NodeFacts> = nodes.into_iter().collect();
-        if nodes.len() == count {
-            Ok(Self { nodes, rows, settings, layout, classes })
-        } else {
-            Err(Malformed::Meaningless)
-        }
+        let nodes = nodes.into_iter().collect();
+        let table = Self { nodes, rows, settings, layout, classes, users, requires_tls };
+        let is_valid = table.nodes.len() == count && table.format_version() == format_version;
+        is_valid.then_some(table).ok_or(Malformed::Meaningless)
     }
 }
 
@@ -453,7 +511,7 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_CLASSES => Ok((format_version, from)),
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_ACCESS => Ok((format_version, from)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }
@@ -466,6 +524,10 @@ impl Entry {
                 0u8.write(&mut out);
                 node.write(&mut out);
                 facts.write(&mut out);
+                if facts.address.has_tls_part() {
+                    out[0] = FORMAT_VERSION_WITH_ACCESS;
+                    facts.address.tls_part().write(&mut out);
+                }
             }
             Self::Rows(changes) => {
                 1u8.write(&mut out);
@@ -483,6 +545,14 @@ impl Entry {
                 out = vec![FORMAT_VERSION_WITH_CLASSES, 4];
                 change.write(&mut out);
             }
+            Self::Users(change) => {
+                out = vec![FORMAT_VERSION_WITH_ACCESS, 5];
+                change.write(&mut out);
+            }
+            Self::RequireTls(is_required) => {
+                out = vec![FORMAT_VERSION_WITH_ACCESS, 6];
+                is_required.write(&mut out);
+            }
         }
         out
     }
@@ -497,6 +567,16 @@ impl Entry {
             (FORMAT_VERSION_WITH_SETTINGS, 2) => Self::Settings(Wire::read(&mut from)?),
             (FORMAT_VERSION_WITH_LAYOUT, 3) => Self::Layout(Wire::read(&mut from)?),
             (FORMAT_VERSION_WITH_CLASSES, 4) => Self::Classes(Wire::read(&mut from)?),
+            (FORMAT_VERSION_WITH_ACCESS, 0) => {
+                let (node, mut facts): (NodeId, NodeFacts) = Wire::read(&mut from)?;
+                facts.address.set_tls_part(Wire::read(&mut from)?);
+                if !facts.address.has_tls_part() {
+                    return Err(Malformed::Meaningless);
+                }
+                Self::Node { node, facts }
+            }
+            (FORMAT_VERSION_WITH_ACCESS, 5) => Self::Users(Wire::read(&mut from)?),
+            (FORMAT_VERSION_WITH_ACCESS, 6) => Self::RequireTls(Wire::read(&mut from)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;
@@ -510,21 +590,3 @@ fields! {
 }
 
 choices! { Standing { 0 Serves 1 Drains 2 Removed } }
-
-impl Wire<'_> for Address {
-    fn write(&self, out: &mut Vec<u8>) {
-        write_text(&self.host, out);
-        self.port.write(out);
-        self.node_port.write(out);
-        self.lane_port.write(out);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Self {
-            host: from.text(HOST_BYTES_MAX)?,
-            port: Wire::read(from)?,
-            node_port: Wire::read(from)?,
-            lane_port: Wire::read(from)?,
-        })
-    }
-}

@@ -6,6 +6,7 @@
 //! | `world.rs` | the events, the network, and the routing of requests |
 //! | `plan.rs`, `faults.rs` | the size of a run and its faults |
 //! | `operations.rs` | runs with many shards, in which nodes join, leave or fill up |
+//! | `access.rs` | runs in which users and `node-tls` change |
 //! | `bootstrap.rs`, `elections.rs` | the bootstrap and Raft elections |
 //! | `node.rs`, `clock.rs`, `memory.rs` | a node, its clock and its memory limit |
 //! | `registers.rs` | the data, in the server's own store |
@@ -16,6 +17,7 @@
 //! | `reads/` | a separate simulation of reads from replicas, in both layouts |
 //! | `checks.rs` | the invariants that are checked after every step |
 
+pub mod access;
 pub mod linear;
 pub mod reads;
 pub mod recovery;

@@ -326,8 +326,11 @@ impl Node {
                     self.control.note_inventory(member, *inventory);
                     continue;
                 }
-                // Every lane reaches every other, and replication does not change classes.
-                Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
+                // Every lane reaches every other, and replication changes neither classes nor users.
+                Report::Connect { .. }
+                | Report::Relay { .. }
+                | Report::SetClasses { .. }
+                | Report::SetUsers(_) => {
                     continue;
                 }
             };

@@ -3,7 +3,7 @@
 
 use std::panic::catch_unwind;
 
-use ringlane_cluster_sim::{Rule, operate, reads, run, stream};
+use ringlane_cluster_sim::{Rule, access, operate, reads, run, stream};
 
 const SEEDS: u64 = 1000;
 /// Each operation eleven times, and so each eviction policy once.
@@ -106,4 +106,13 @@ fn each_rule_of_reads_that_is_left_out_is_missed() {
     let unnoticed: Vec<Rule> =
         Rule::OF_READS.into_iter().filter(|rule| !is_missed(*rule)).collect();
     assert_eq!(unnoticed, []);
+}
+
+const ACCESS_SEEDS: u64 = 50;
+
+#[test]
+fn changes_of_users_and_of_tls_survive_faults() {
+    let run = |seed| access::run(seed).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+    let changes: u64 = (0..ACCESS_SEEDS).map(run).sum();
+    assert!(changes > 20 * ACCESS_SEEDS, "the users changed only {changes} times");
 }

@@ -460,8 +460,6 @@ const KNOWN: &[(&str, &str)] = &[
     ("zunionstore", "Redis"),
 ];
 
-const ONE_USER: &str =
-    "the only user is `default`, which has all permissions; `requirepass` sets its password";
 const MODULES: &str = "modules are not supported";
 const VECTORS: &str = "vector sets are not supported";
 const NO_MIGRATION: &str = "a cluster moves its shards automatically";
@@ -471,13 +469,6 @@ const NO_REPLICATION: &str = "no Redis replica can follow Ringlane; use `--join`
 /// Why a command is not supported, by its name or that of its container. Each reason also ends the error for an
 /// unknown command, so it is a clause without a capital letter or a full stop.
 const ABSENT: &[(&str, &str)] = &[
-    ("acl|deluser", ONE_USER),
-    ("acl|dryrun", ONE_USER),
-    ("acl|genpass", ONE_USER),
-    ("acl|load", ONE_USER),
-    ("acl|log", ONE_USER),
-    ("acl|save", ONE_USER),
-    ("acl|setuser", ONE_USER),
     ("ar*", "arrays are not supported"),
     ("cluster|migration", NO_MIGRATION),
     ("cluster|slot-stats", "no statistics are kept per slot"),
@@ -528,6 +519,16 @@ const ABSENT: &[(&str, &str)] = &[
     ("vsim", VECTORS),
 ];
 
+/// Whether Redis, one of its bundled modules or Valkey has this command or subcommand. The name is in lower case.
+pub fn is_known(name: &[u8]) -> bool {
+    let container = name.strip_suffix(b"help").filter(|rest| rest.ends_with(b"|"));
+    KNOWN.iter().any(|(known, _)| match (known.strip_suffix('*'), container) {
+        (Some(family), _) => name.starts_with(family.as_bytes()),
+        (None, Some(container)) => known.as_bytes().starts_with(container),
+        (None, None) => known.as_bytes() == name,
+    })
+}
+
 /// Returns why a command of Redis or Valkey is not supported.
 pub(crate) fn why_absent(name: &str) -> Option<&'static str> {
     let is_meant = |absent: &str| match absent.strip_suffix('*') {
@@ -559,15 +560,24 @@ const KILLS: &str =
 const PATTERNS: &str = "At a lane port and in the layout `spread`, the patterns of BY and GET must have the hash tag of the sorted key. With \
      `script-allow-undeclared-keys no`, the patterns in a script may name only keys that the script may use. The \
      number of keys that the patterns name is limited ([limits.md](limits.md)).";
-const ONLY_USER: &str = "The only user is `default`, and the hash of its password is not shown.";
+const OWN_KEYS: &str = "A user sees only the keys that it may read or write.";
+const ALL_KEYS: &str = "The user needs the right to read all keys.";
+const SOURCE_DATABASE: &str =
+    "A user with `db=` needs both databases, whereas Valkey 9.1 does not check the selected one.";
 const ORDER: &str = "The order of the results differs from Redis's.";
 const ESTIMATE: &str = "It works under every eviction policy, but is only an estimate from the two bits that eviction keeps per key.";
 
 /// How supported commands differ. Every other reply equals Redis's byte for byte, as far as the differential
 /// tests cover it.
 const DIFFERENT: &[(&str, &str)] = &[
-    ("acl|getuser", ONLY_USER),
-    ("acl|list", ONLY_USER),
+    ("acl|deluser", "In a cluster, it applies to all nodes."),
+    ("acl|load", "In a cluster, it applies to all nodes. The file may have comment lines."),
+    (
+        "acl|setuser",
+        "In a cluster, it applies to all nodes. Errors do not repeat passwords or hashes. Rules for the unsupported \
+         commands on this page have no effect. Rules that could not be read back from an ACL file are refused, and \
+         users are limited in number and size ([limits.md](limits.md)).",
+    ),
     (
         "bitfield",
         "With SAT, a value far below a field's range gives the minimum instead of wrapping at 64 bits. A string \
@@ -579,8 +589,10 @@ const DIFFERENT: &[(&str, &str)] = &[
         "client|tracking",
         "SWAPDB, XSETID and changes to a stream's consumer groups also send invalidations. A write to a key of \
          the same name in another database does not. In the layout `spread`, an invalidation from another \
-         node may arrive after the reply to a later command.",
+         node may arrive after the reply to a later command. BCAST reports only the keys that the user may read \
+         or write.",
     ),
+    ("cluster|getkeysinslot", OWN_KEYS),
     ("cluster|info", SINGLE),
     ("cluster|links", "The list is always empty, because nodes do not use Redis's cluster bus."),
     (
@@ -596,6 +608,7 @@ const DIFFERENT: &[(&str, &str)] = &[
         "The texts are Ringlane's own. There is no `history`, and the only flag in `doc_flags` is `deprecated`.",
     ),
     ("command|info", "Key specifications have no `notes`."),
+    ("copy", SOURCE_DATABASE),
     ("debug", "Every subcommand is refused."),
     ("del", NO_SNAPSHOT),
     (
@@ -623,6 +636,7 @@ const DIFFERENT: &[(&str, &str)] = &[
         "If several functions are running, it shows the one that has run longest. Its command is truncated as in \
          SLOWLOG.",
     ),
+    ("hotkeys", ALL_KEYS),
     ("hscan", ORDER),
     (
         "info",
@@ -632,7 +646,10 @@ const DIFFERENT: &[(&str, &str)] = &[
          write commands, not individual changes. `expire_cycle_cpu_milliseconds` and `eventloop_duration_sum` \
          measure elapsed time.",
     ),
-    ("keys", ORDER),
+    (
+        "keys",
+        "The order of the results differs from Redis's. A user sees only the keys that it may read or write.",
+    ),
     (
         "lcs",
         "The maximum length of the strings is smaller ([limits.md](limits.md)). Redis limits the memory instead.",
@@ -648,7 +665,11 @@ const DIFFERENT: &[(&str, &str)] = &[
     ),
     ("memory|usage", "It reports the memory that the value uses in Ringlane."),
     ("mget", NO_SNAPSHOT),
-    ("monitor", "The `pubsub` class of `client-output-buffer-limit` applies to it."),
+    (
+        "monitor",
+        "The `pubsub` class of `client-output-buffer-limit` applies to it. The user needs the right to read all keys.",
+    ),
+    ("move", SOURCE_DATABASE),
     (
         "mset",
         "In a transaction, a key without a value is refused when the command is queued, not when it runs. In the \
@@ -673,6 +694,7 @@ const DIFFERENT: &[(&str, &str)] = &[
         "In a script, it counts only the subscribers that the script's lane knows of, and the message is sent \
          after the script ends. In the layout `spread`, it counts only the subscribers on this node.",
     ),
+    ("randomkey", OWN_KEYS),
     (
         "readonly",
         "It takes effect at the main port of a cluster node. Reads see the connection's own writes and lag by at most `reads-max-lag`, and writes are forwarded instead of redirected.",
@@ -690,9 +712,10 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "scan",
         "The order and the cursors differ from Redis's. In a script it may examine fewer keys than COUNT \
-         ([limits.md](limits.md)).",
+         ([limits.md](limits.md)). A user sees only the keys that it may read or write.",
     ),
     ("script|kill", KILLS),
+    ("slowlog|get", "Arguments are hidden from a user that may not read all keys."),
     ("sort", PATTERNS),
     ("sort_ro", PATTERNS),
     ("sscan", ORDER),
@@ -721,7 +744,10 @@ const DIFFERENT: &[(&str, &str)] = &[
     ("replconf", "It accepts only what `redis-cli --rdb` sends."),
     ("replicaof", "It follows Redis or Valkey, for moving in. A cluster refuses it."),
     ("shutdown", "The save follows the last reply. If it fails, the process exits with status 1."),
-    ("sync", "The connection is closed after the RDB file."),
+    (
+        "sync",
+        "The connection is closed after the RDB file. The user needs the right to read all keys.",
+    ),
     (
         "watch",
         "A change to a stream's consumer groups (XREADGROUP, XGROUP) counts as a change to the stream.",

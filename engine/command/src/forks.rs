@@ -152,6 +152,13 @@ const FORKS: &[Fork] = &[
         how: "DIFF, DIFF1, ANDOR and ONE are supported.",
     },
     Fork {
+        commands: &["acl|cat", "acl|getuser", "acl|list", "acl|setuser"],
+        when: always,
+        like: Some(Origin::Valkey),
+        differs: Differs::Answer,
+        how: "Users have rules for databases, and the categories are those of Valkey.",
+    },
+    Fork {
         commands: &["command|docs", "command|info"],
         when: always,
         like: Some(Origin::Redis),

@@ -118,10 +118,13 @@ fn flag_names(spec: &CommandSpec) -> Vec<&'static str> {
 pub fn category_names(spec: &CommandSpec) -> Vec<&'static str> {
     let admin = spec.flags.contains(Flags::ADMIN) || spec.categories.contains(Categories::ADMIN);
     let fast = spec.flags.contains(Flags::FAST);
+    let blocking =
+        spec.flags.contains(Flags::BLOCKING) || spec.categories.contains(Categories::BLOCKING);
     let scripted = spec.flags.contains(Flags::NO_MANDATORY_KEYS);
     [
         (spec.categories.contains(Categories::KEYSPACE), "@keyspace"),
-        (spec.access == Access::Read && !scripted, "@read"),
+        // An internal command counts as a read only for routing.
+        (spec.access == Access::Read && !scripted && !admin, "@read"),
         (spec.access == Access::Write && !scripted, "@write"),
         (spec.categories.contains(Categories::SET), "@set"),
         (spec.categories.contains(Categories::SORTEDSET), "@sortedset"),
@@ -136,7 +139,7 @@ pub fn category_names(spec: &CommandSpec) -> Vec<&'static str> {
         (admin, "@admin"),
         (fast, "@fast"),
         (!fast, "@slow"),
-        (spec.flags.contains(Flags::BLOCKING), "@blocking"),
+        (blocking, "@blocking"),
         (admin || spec.categories.contains(Categories::DANGEROUS), "@dangerous"),
         (spec.categories.contains(Categories::CONNECTION), "@connection"),
         (spec.categories.contains(Categories::TRANSACTION), "@transaction"),

@@ -62,6 +62,6 @@ pub use merge::Merge;
 pub use reply::Reply;
 pub use script::{ScriptCommand, ScriptHost, ScriptSource};
 pub use spec::{
-    Access, Arity, Categories, CommandSpec, Flags, Group, Handler, KeyPositions, Keys, Run,
+    Access, Arity, Categories, CommandSpec, Flags, Group, Handler, KeyPositions, Keys, Needs, Run,
     ServeCommand,
 };

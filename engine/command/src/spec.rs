@@ -5,7 +5,7 @@ use std::num::NonZeroU8;
 use bitflags::bitflags;
 use ringlane_base::Database;
 
-use crate::{Args, CommandError, Context, FormedKeys, HandlerLimits, Merge, parse};
+use crate::{Args, CommandError, Context, FormedKeys, HandlerLimits, Merge, parse, table};
 
 /// How many arguments, the name included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +55,11 @@ pub enum Keys {
     CountedPairs(usize),
     /// Argument 1, and as many from argument 3 on as argument 2 says (`ZUNIONSTORE to numkeys key …`).
     ToCounted,
-    /// The first half of what follows the word STREAMS (`XREAD … STREAMS key … id …`).
+    /// The first half of what follows the option STREAMS (`XREAD … STREAMS key … id …`).
     Streams,
-    /// Argument 1, and what follows the last STORE from argument 2 on (`SORT key … STORE to`).
+    /// Argument 1, and what follows the last option STORE from argument 2 on (`SORT key … STORE to`).
     AndStore,
-    /// The same for STORE and STOREDIST, from argument 5 on (`GEORADIUS key … STORE to`).
+    /// The same for STORE and STOREDIST, after the required arguments (`GEORADIUS key … STORE to`).
     AndStoreDist,
 }
 
@@ -277,7 +277,7 @@ impl Group {
 bitflags! {
     /// The ACL categories that do not follow from access and flags.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-    pub struct Categories: u16 {
+    pub struct Categories: u32 {
         const KEYSPACE = 1;
         const STRING = 1 << 1;
         const CONNECTION = 1 << 2;
@@ -295,6 +295,8 @@ bitflags! {
         const PUBSUB = 1 << 14;
         /// Of commands without the flag.
         const ADMIN = 1 << 15;
+        /// Of commands without the flag, which wait for something other than a key.
+        const BLOCKING = 1 << 16;
     }
 }
 
@@ -311,10 +313,38 @@ pub struct Deprecated {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Secrets {
     None,
-    /// Every argument after the name.
+    /// Every argument after the name of the command or subcommand.
     All,
+    /// Every argument of the command that begins at argument 2, unless that is known to have no secrets.
+    OfInnerCommand,
+    /// The two arguments of AUTH, and everything from an unknown option on, which may be a misspelt AUTH.
+    OfHello,
     /// So many behind any of these words, which are separated by spaces.
     Behind(&'static str, usize),
+}
+
+/// What a user needs for a command, besides the rights to the command itself and to the keys that it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Needs {
+    /// The channel in argument 1.
+    Channel,
+    /// The channels in all arguments.
+    Channels,
+    /// The channel patterns in all arguments, each of which must equal one of the user's.
+    ChannelPatterns,
+    /// The databases in all arguments, instead of the selected one.
+    NamedDatabases,
+    AllDatabases,
+    /// The right to read all keys of all databases.
+    ReadAllKeys,
+    /// The right to write all keys of all databases.
+    WriteAllKeys,
+    /// The right to write the whole prefix of the class in argument 2, in all databases.
+    WriteClass,
+    /// The right to write the key that it reads, because it makes the key's writers wait.
+    WriteKey,
+    /// The rights for the command that begins at argument 2.
+    InnerCommand,
 }
 
 /// What is shown in place of a secret argument.
@@ -363,6 +393,7 @@ pub struct CommandSpec {
     /// Which keys its patterns may form, of one that takes patterns.
     pub formed_keys: Option<FormedKeysOf>,
     pub secrets: Secrets,
+    pub needs: Option<Needs>,
     pub run: Run,
 }
 
@@ -394,7 +425,14 @@ impl CommandSpec {
     pub fn is_secret(&self, args: &[&[u8]], index: usize) -> bool {
         match self.secrets {
             Secrets::None => false,
-            Secrets::All => index > 0,
+            Secrets::All => index > usize::from(self.name.contains('|')),
+            Secrets::OfInnerCommand => {
+                let has_secrets = |row: &Self| row.secrets != Secrets::None;
+                let may_have_secrets =
+                    |row: &Self| has_secrets(row) || row.subcommands.iter().any(has_secrets);
+                index > 2 && table::lookup(args[2]).is_none_or(may_have_secrets)
+            }
+            Secrets::OfHello => is_secret_of_hello(args, index),
             Secrets::Behind(words, count) => {
                 let before = index.saturating_sub(count).max(1)..index;
                 before.into_iter().any(|at| words.split(' ').any(|word| parse::is(args[at], word)))
@@ -495,7 +533,9 @@ impl CommandSpec {
             }
             Keys::Streams => streams(count, &argument),
             Keys::AndStore => return and_store(2, &["store"], count, &argument),
-            Keys::AndStoreDist => return and_store(5, &["store", "storedist"], count, &argument),
+            Keys::AndStoreDist => {
+                return and_store(self.arity.least(), &["store", "storedist"], count, &argument);
+            }
         };
         KeyPositions { first: None, next, end: end.min(count), step }
     }
@@ -585,6 +625,19 @@ impl CommandSpec {
     }
 }
 
+fn is_secret_of_hello(args: &[&[u8]], index: usize) -> bool {
+    let (mut at, mut is_secret) = (2, false);
+    while at <= index {
+        let is_auth = parse::is(args[at], "auth");
+        if !is_auth && !parse::is(args[at], "setname") {
+            return true;
+        }
+        is_secret = is_auth && at < index;
+        at += if is_auth { 3 } else { 2 };
+    }
+    is_secret
+}
+
 /// Where a field or member is named, by how the arguments are written (`key [NX | XX] score member`):
 /// the number of the word, those that may be left out not counted.
 pub(crate) const fn member_in(arguments: &str) -> Option<NonZeroU8> {
@@ -629,14 +682,20 @@ fn counted<'a>(
     }
 }
 
+/// Skips the names of the group and the consumer as the handler does, because either may be `streams`.
 #[cold]
 fn streams<'a>(count: usize, argument: &impl Fn(usize) -> &'a [u8]) -> (usize, usize, usize) {
-    match (1..count).find(|&at| parse::is(argument(at), "streams")) {
-        Some(word) => (word + 1, word + 1 + (count - word - 1) / 2, 1),
-        None => (0, 0, 1),
+    let mut at = 1;
+    while at < count {
+        if parse::is(argument(at), "streams") {
+            return (at + 1, at + 1 + (count - at - 1) / 2, 1);
+        }
+        at += if parse::is(argument(at), "group") { 3 } else { 1 };
     }
+    (0, 0, 1)
 }
 
+/// Skips keys and patterns as the handlers do, because any of them may be `store`.
 #[cold]
 fn and_store<'a>(
     from: usize,
@@ -644,8 +703,15 @@ fn and_store<'a>(
     count: usize,
     argument: &impl Fn(usize) -> &'a [u8],
 ) -> KeyPositions {
-    let is_word = |at: &usize| words.iter().any(|word| parse::is(argument(*at), word));
-    match (from..count.saturating_sub(1)).rev().find(is_word) {
+    let is_any = |at, words: &[&str]| words.iter().any(|word| parse::is(argument(at), word));
+    let (mut at, mut last) = (from, None);
+    while at + 1 < count {
+        if is_any(at, words) {
+            last = Some(at);
+        }
+        at += if last == Some(at) || is_any(at, &["by", "get"]) { 2 } else { 1 };
+    }
+    match last {
         Some(word) => KeyPositions { first: Some(1), next: word + 1, end: word + 2, step: 1 },
         None => KeyPositions { first: None, next: 1, end: 2.min(count), step: 1 },
     }

@@ -1,5 +1,6 @@
 //! Implements `FCALL` and the `FUNCTION` commands. Libraries belong to the whole server (`registry.rs`). A lane
-//! runs a library's source once, when it first calls a function of a new version.
+//! runs a library's source once, when it first calls a function of a new version, and once more for each restricted user
+//! (`isolation.rs`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::library::{self, FunctionEntry, Library};
 use crate::named::functions_name_all_keys;
 use crate::news::Stamp;
 use crate::registry::Draft;
-use crate::vm::{Function, Registered, Style};
+use crate::vm::{Function, LibraryState, Registered, Style, Vm};
 
 /// What a lane has of the libraries.
 #[derive(Default)]
@@ -25,6 +26,14 @@ pub struct LaneFunctions {
     functions: HashMap<Vec<u8>, LoadedFunction>,
     /// Why a library is not here. It is tried again when a function is called that is not here either.
     failed: Option<CommandError>,
+}
+
+impl LaneFunctions {
+    pub fn release(self, vm: &mut Vm) {
+        for function in self.libraries.iter().flat_map(|loaded| &loaded.functions) {
+            vm.release(function.callback);
+        }
+    }
 }
 
 struct LoadedLibrary {
@@ -73,7 +82,9 @@ impl LaneScripts {
     /// Loads what has come, forgets what has gone. `wanted` is about to be called.
     fn refresh_functions(&mut self, wanted: &[u8]) {
         let LaneFunctions { version, functions, failed, .. } = &self.interpreter.functions;
-        let is_complete = failed.is_none() || functions.contains_key(wanted);
+        // There may be many restricted users, so each loads only the libraries that it calls.
+        let loads_all = self.user.is_none();
+        let is_complete = (loads_all && failed.is_none()) || functions.contains_key(wanted);
         if self.registry.libraries_version() == *version && is_complete {
             return;
         }
@@ -90,7 +101,10 @@ impl LaneScripts {
         }
         let mut failed = None;
         for library in libraries {
-            if kept.iter().any(|loaded| Arc::ptr_eq(&loaded.library, &library)) {
+            let has_wanted =
+                library.functions.iter().any(|it| it.name.eq_ignore_ascii_case(wanted));
+            let is_needed = loads_all || has_wanted || library.functions.is_empty();
+            if !is_needed || kept.iter().any(|loaded| Arc::ptr_eq(&loaded.library, &library)) {
                 continue;
             }
             match self.run_library(&library.text) {
@@ -134,7 +148,11 @@ impl LaneScripts {
     /// Runs a library's text to learn what is in it.
     fn examine(&mut self, text: &[u8]) -> Result<Library, CommandError> {
         let (name, _) = flags::of_library(text)?;
-        let registered = self.run_library(text)?;
+        // The text may be any user's, so it neither sees nor changes what scripts have left.
+        let before = self.vm().replace_state(LibraryState::seeded(0));
+        let registered = self.run_library(text);
+        self.vm().replace_state(before);
+        let registered = registered?;
         for function in &registered {
             self.vm().release(function.callback);
         }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
+use ringlane_access::User;
 use ringlane_base::Slot;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::{
@@ -17,9 +18,11 @@ use ringlane_command::{
 use ringlane_store::{Key, Reads, Store};
 
 use crate::flags::{self, ScriptFlags};
+use crate::isolation::Isolation;
 use crate::named::names_all_keys;
 use crate::news::News;
 use crate::registry::{Kept, Registry, Script, sha1_hex};
+use crate::rights::Rights;
 use crate::run::{
     HeavyCall, Listeners, Observed, Published, Reach, ReadKey, Run, RunState, StoreKind, Watcher,
 };
@@ -59,6 +62,7 @@ pub(crate) struct Interpreter {
     /// `Registry::departures` when it was last looked at.
     departures: u64,
     pub(crate) functions: crate::functions::LaneFunctions,
+    isolation: Isolation,
 }
 
 /// A script that was left before its end, with its interpreter: its lane has another one meanwhile.
@@ -130,6 +134,10 @@ pub struct LaneScripts {
     pub(crate) clocks: Clocks,
     limits: ScriptLimits,
     place: StoreKind,
+    /// See `set_user`.
+    pub(crate) user: Option<Arc<User>>,
+    /// See `take_denied`.
+    denied: Option<Box<Rights>>,
     pub(crate) interpreter: Box<Interpreter>,
     #[allow(clippy::vec_box, reason = "it goes in its box to the scripts that are paused")]
     spares: Vec<Box<Interpreter>>,
@@ -180,6 +188,8 @@ impl LaneScripts {
                 undeclared: false,
             },
             place: StoreKind::Lane,
+            user: None,
+            denied: None,
             interpreter: Box::default(),
             spares: Vec::new(),
             paused: None,
@@ -267,6 +277,16 @@ impl LaneScripts {
             None => return false,
         }
         true
+    }
+
+    /// Sets the restricted user of the scripts that begin from now on. None stands for an unrestricted user.
+    pub fn set_user(&mut self, user: Option<Arc<User>>) {
+        self.user = user;
+    }
+
+    /// The rights of the script that has just ended, if some of its calls were denied.
+    pub fn take_denied(&mut self) -> Option<Box<Rights>> {
+        self.denied.take()
     }
 
     /// Whose entries the store of the commands to come holds.
@@ -479,6 +499,7 @@ impl LaneScripts {
             next = self.paused.take();
         }
         (self.interrupted, self.errors) = (interrupted, errors);
+        self.denied = None;
         self.runs -= 1;
     }
 
@@ -511,6 +532,7 @@ impl LaneScripts {
         match outcome {
             Outcome::Ended(ended) => {
                 self.reads = state.read_keys.take().unwrap_or_default();
+                self.denied = state.rights.take().filter(|it| !it.denials().is_empty());
                 self.slow = std::mem::take(&mut state.slow);
                 if state.permission == Permission::Own {
                     self.slot_access.give_back_permit();
@@ -662,6 +684,9 @@ impl LaneScripts {
         read_only: bool,
     ) -> Result<(), CommandError> {
         let name = context.args.get(1).expect("arity was checked");
+        if !self.interpreter.isolation.is_current(self.user.as_deref()) {
+            self.switch_user();
+        }
         let compiled = match source {
             ScriptSource::Text => self.by_text(name)?,
             ScriptSource::Sha1 => self.by_sha1(name)?,
@@ -670,6 +695,13 @@ impl LaneScripts {
         let (flags, names_all) = (compiled.flags, compiled.names_all);
         let (function, name) = (compiled.function, &compiled.name);
         self.run(context, (function, Style::Script, names_all), name, (flags, read_only))
+    }
+
+    fn switch_user(&mut self) {
+        self.vm();
+        let Interpreter { vm, functions, isolation, .. } = &mut *self.interpreter;
+        let vm = vm.as_mut().expect("it has just been made");
+        isolation.switch(self.user.as_deref(), self.runs, vm, functions);
     }
 
     /// Refuses a script with these flags that may not run now.
@@ -710,6 +742,7 @@ impl LaneScripts {
         let reach = self.reach(keys, context.routed.filter(|it| it.index() == 3), names_all);
         let state = RunState {
             database: context.database,
+            rights: self.user.clone().map(|user| Box::new(Rights::new(user))),
             read_only: read_only || flags.no_writes,
             allow_oom: flags.allow_oom,
             resp3: false,

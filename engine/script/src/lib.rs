@@ -10,6 +10,8 @@
 //! | `named.rs` | the static check that a script declares all its keys |
 //! | `undeclared_keys.rs` | what a script with undeclared keys needs before a command can run |
 //! | `run.rs` | the rules for the commands that a script calls |
+//! | `rights.rs` | the check of those commands against a restricted user |
+//! | `isolation.rs` | keeps apart what different users leave in an interpreter |
 //! | `no_writes.rs` | the check for the `no-writes` flag before a script runs |
 //! | `watch.rs` | the limits on a script's time, per slice and in total |
 //! | `pattern.rs` | the cost of a pattern, computed before Lua matches it |
@@ -29,6 +31,7 @@ pub mod watch;
 mod catalogue;
 mod flags;
 mod functions;
+mod isolation;
 mod library;
 mod listing;
 mod named;
@@ -36,10 +39,13 @@ mod news;
 mod no_writes;
 mod number;
 mod pattern;
+mod rights;
 
 pub use host::{LaneScripts, PausedScript, ScriptLimits};
+pub use isolation::IDLE_USERS_MAX;
 pub use no_writes::writes_nothing;
 pub use registry::{Registry, sha1_hex};
+pub use rights::{DENIALS_MAX, Rights, check_formed_keys};
 pub use run::{HeavyCall, Listeners, Observed, READS_MAX, StoreKind, Watcher, call_offloaded};
 pub use tape::Tape;
 pub use undeclared_keys::{AllFree, Needs, OnScratch, SlotAccess};

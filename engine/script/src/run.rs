@@ -6,6 +6,7 @@ use std::collections::{HashSet, VecDeque};
 use bytes::Bytes;
 use ringlane_base::{Database, Slot};
 use ringlane_command::caching::check_write;
+use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::lookups::look_up;
 use ringlane_command::slow::SlowCommand;
 use ringlane_command::spec::Handler;
@@ -18,6 +19,7 @@ use ringlane_store::{Key, Reads, Store};
 use smallvec::SmallVec;
 
 use crate::listing::Listing;
+use crate::rights::Rights;
 use crate::tape::Tape;
 use crate::undeclared_keys::{Needs, OnScratch, Permission, SlotAccess};
 use crate::watch::Clocks;
@@ -119,6 +121,8 @@ impl HeavyCall {
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about the run")]
 pub struct RunState {
     pub database: Database,
+    /// None if the user is unrestricted.
+    pub rights: Option<Box<Rights>>,
     pub read_only: bool,
     /// It was declared to run without regard to memory.
     pub allow_oom: bool,
@@ -188,7 +192,7 @@ impl Run<'_> {
         clocks: Clocks,
     ) -> Result<(), CommandError> {
         let spec = find(slices)?;
-        let allowed = self.allow(spec, slices.len());
+        let allowed = self.allow(spec, slices);
         let touches = matches!(spec.run, Runs::Store(_)) || spec.may_replicate();
         if self.state.reach.uses_undeclared_keys && touches && allowed.is_ok() {
             self.reach_out(spec, Args::new(slices, &[]))?;
@@ -245,11 +249,14 @@ impl Run<'_> {
         self.state.reach.uses_undeclared_keys && self.state.permission == Permission::None
     }
 
-    /// Whether a script like this may call the command, with so many arguments.
-    fn allow(&self, spec: &CommandSpec, arguments: usize) -> Result<(), Refused> {
-        spec.check_arity(arguments).map_err(|_| Refused(WRONG_ARITY))?;
+    /// Whether this script and its user may call the command.
+    fn allow(&mut self, spec: &CommandSpec, slices: &[&[u8]]) -> Result<(), Refused> {
+        spec.check_arity(slices.len()).map_err(|_| Refused(WRONG_ARITY))?;
         if spec.flags.contains(Flags::NOSCRIPT) {
             return Err(Refused(NOT_FROM_SCRIPT));
+        }
+        if let Some(rights) = &mut self.state.rights {
+            rights.check(spec, slices, self.state.database).map_err(Refused)?;
         }
         if self.state.read_only && spec.access == Access::Write {
             let text = "ERR Write commands are not allowed from read-only scripts.";
@@ -378,6 +385,12 @@ impl Run<'_> {
             return self.handle_with_patterns(spec, handler, args, reply);
         }
         let mut handling = Handling { store: self.store, database, limits, lookups: None };
+        if let Some(rights) = &self.state.rights
+            && let Some(filtered) = filtered_handler(spec.merge)
+        {
+            let is_visible = |key: &[u8]| rights.user().may_see(key, database);
+            return filtered(&mut handling.context((args, routed), reply), &is_visible);
+        }
         handling.run(spec.merge, handler, (args, routed), reply)
     }
 
@@ -526,7 +539,16 @@ impl Handling<'_> {
         (args, routed): (Args<'_>, Option<RoutedKey>),
         reply: &mut Tape,
     ) -> Result<(), CommandError> {
-        let mut context = Context {
+        merge::run(merge, handler, &mut self.context((args, routed), reply))
+    }
+
+    #[inline]
+    fn context<'a>(
+        &'a mut self,
+        (args, routed): (Args<'a>, Option<RoutedKey>),
+        reply: &'a mut Tape,
+    ) -> Context<'a> {
+        Context {
             store: self.store,
             args,
             routed,
@@ -536,8 +558,7 @@ impl Handling<'_> {
             scripts: None,
             lookups: self.lookups.as_deref_mut(),
             reply,
-        };
-        merge::run(merge, handler, &mut context)
+        }
     }
 }
 
@@ -546,7 +567,7 @@ const WRONG_ARITY: CommandError =
 
 /// The row of a command, with the words that scripts get. Its arity is not checked.
 #[inline]
-fn find(slices: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
+pub(crate) fn find(slices: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     const UNKNOWN: CommandError =
         CommandError::Fixed("ERR Unknown Redis command called from script");
     let Some(mut spec) = table::lookup(slices[0]) else { return Err(UNKNOWN) };

@@ -1,5 +1,6 @@
 //! This module sends commands on one connection and waits for their replies.
 
+use std::fmt;
 use std::io::{Read, Write};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use ringlane_resp::{Value, write_command};
 use crate::{Endpoint, Error, ReplyReader, Stream, accepted, bytes};
 
 /// The arguments of AUTH.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     pub user: Option<Vec<u8>>,
     pub password: Vec<u8>,
@@ -18,6 +19,13 @@ impl Login {
     /// Logs in as the default user.
     pub fn with_password(password: &[u8]) -> Self {
         Self { user: None, password: password.to_vec() }
+    }
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let user = self.user.as_deref().map(String::from_utf8_lossy);
+        formatter.debug_struct("Login").field("user", &user).finish_non_exhaustive()
     }
 }
 
@@ -49,7 +57,7 @@ impl Connection {
         login: Option<&Login>,
         timeout: Duration,
     ) -> Result<Self, Error> {
-        let mut connection = Self::new(endpoint.connect(timeout)?.into_stream());
+        let mut connection = Self::new(Box::new(endpoint.connect(timeout)?));
         if let Some(login) = login {
             connection.log_in(login)?;
         }

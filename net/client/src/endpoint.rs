@@ -1,4 +1,4 @@
-//! This module opens TCP and Unix sockets with timeouts.
+//! This module opens TCP, TLS and Unix sockets with timeouts.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::Socket;
 
-/// A socket of either kind.
+/// A socket of any kind.
 pub trait Stream: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Stream for T {}
@@ -18,14 +18,37 @@ impl<T: Read + Write + Send> Stream for T {}
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint {
     Tcp(String, u16),
+    #[cfg(feature = "tls")]
+    Tls(String, u16, ringlane_tls::Connector),
     Unix(PathBuf),
 }
 
 impl Endpoint {
+    /// Returns the address of another node of this server's cluster, with TLS if this has it. A node without a host
+    /// is on this server's host.
+    #[must_use]
+    pub fn sibling(&self, host: Option<String>, port: u16) -> Self {
+        let or = |own: &str| host.unwrap_or_else(|| own.to_owned());
+        match self {
+            Self::Tcp(own, _) => Self::Tcp(or(own), port),
+            #[cfg(feature = "tls")]
+            Self::Tls(own, _, connector) => Self::Tls(or(own), port, connector.clone()),
+            Self::Unix(_) => Self::Tcp(or("localhost"), port),
+        }
+    }
+
     /// Opens a socket on which each read and write fails after `timeout` without progress.
     pub fn connect(&self, timeout: Duration) -> io::Result<Socket> {
         match self {
             Self::Tcp(host, port) => Ok(Socket::Tcp(connect_host(host, *port, timeout)?)),
+            #[cfg(feature = "tls")]
+            Self::Tls(host, port, connector) => {
+                let (connection, stream) =
+                    (connector.begin(host)?, connect_host(host, *port, timeout)?);
+                Ok(Socket::Tls(Box::new(crate::tls::TlsSocket::connect(
+                    stream, connection, timeout,
+                )?)))
+            }
             Self::Unix(path) => {
                 let stream = UnixStream::connect(path)?;
                 stream.set_read_timeout(Some(timeout))?;
@@ -40,6 +63,8 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(host, port) => write!(formatter, "{host}:{port}"),
+            #[cfg(feature = "tls")]
+            Self::Tls(host, port, _) => write!(formatter, "{host}:{port}"),
             Self::Unix(path) => path.display().fmt(formatter),
         }
     }

@@ -24,6 +24,13 @@ impl Error {
         text.split(' ').next()
     }
 
+    /// The cause, if TLS has failed.
+    #[cfg(feature = "tls")]
+    pub fn tls_cause(&self) -> Option<&ringlane_tls::rustls::Error> {
+        let Self::Io(error) = self else { return None };
+        Some(&error.get_ref()?.downcast_ref::<crate::tls::TlsFailure>()?.0)
+    }
+
     pub fn is_timeout(&self) -> bool {
         let Self::Io(error) = self else { return false };
         matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock)

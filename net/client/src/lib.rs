@@ -6,6 +6,8 @@ mod endpoint;
 mod error;
 mod reader;
 mod socket;
+#[cfg(feature = "tls")]
+mod tls;
 mod values;
 
 pub use connection::{Connection, Login, Pipeline};

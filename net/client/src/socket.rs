@@ -9,6 +9,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub enum Socket {
     Tcp(TcpStream),
+    #[cfg(feature = "tls")]
+    Tls(Box<crate::tls::TlsSocket>),
     Unix(UnixStream),
 }
 
@@ -16,15 +18,26 @@ impl Socket {
     pub fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_read_timeout(Some(timeout)),
+            #[cfg(feature = "tls")]
+            Self::Tls(socket) => socket.stream().set_read_timeout(Some(timeout)),
             Self::Unix(stream) => stream.set_read_timeout(Some(timeout)),
         }
     }
+}
 
-    pub(crate) fn into_stream(self) -> Box<dyn crate::Stream> {
-        match self {
-            Self::Tcp(stream) => Box::new(stream),
-            Self::Unix(stream) => Box::new(stream),
-        }
+impl Read for Socket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        (&*self).read(buffer)
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        (&*self).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -32,6 +45,8 @@ impl Read for &Socket {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => (&*stream).read(buffer),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => socket.read(buffer),
             Socket::Unix(stream) => (&*stream).read(buffer),
         }
     }
@@ -41,6 +56,8 @@ impl Write for &Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => (&*stream).write(bytes),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => socket.write(bytes),
             Socket::Unix(stream) => (&*stream).write(bytes),
         }
     }

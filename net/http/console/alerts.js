@@ -1,13 +1,13 @@
 // Shows the firing alerts at the top of the page.
 
 import { element } from './elements.js'
-import { clock, exact, microseconds, percent } from './forms.js'
+import { clock, exact, microseconds, percent, span } from './forms.js'
 import { document as ask } from './server.js'
 
 const REST = 5000
 const ALERTS_MAX = 10
 /** The formatter for each alert's value. All other values are counts. @type {Record<string, (value: number) => string>} */
-const FORMS = { latency: microseconds, 'hit-ratio': percent, memory: percent, evictions: percent }
+const FORMS = { latency: microseconds, 'hit-ratio': percent, memory: percent, evictions: percent, certificate: seconds => seconds > 0 ? span(seconds) : 'expired' }
 
 /** @typedef {{ name: string, state: 'ok' | 'pending' | 'firing', since_unix_ms: number, value: number | null, threshold: number, summary: string }} Alert */
 

@@ -43,6 +43,7 @@ export class Clients {
     this.table = new Table('Clients', [
       text('Address', 'addr'),
       text('Name', 'name'),
+      text('User', 'user', true),
       { title: 'Last command', field: 'cmd', show: client => element('code', {}, readable((client.cmd ?? '').replace('|', ' '), 60)), order: client => client.cmd ?? '' },
       number('Idle', 'idle', span),
       number('Connected', 'age', span, true),
@@ -66,7 +67,7 @@ export class Clients {
     const isFirst = this.askedAt < 0
     const rests = performance.now() - this.askedAt < REST
     if (!isFirst && (rests || info.number('connected_clients') > CLIENTS_POLLED_MAX)) return
-    await this.ask()
+    await this.panel.ifPermitted(() => this.ask())
   }
 
   async ask () {

@@ -4,7 +4,7 @@ import { toLenientText } from './bytes.js'
 import { element, shape, write } from './elements.js'
 import { bytes, count } from './forms.js'
 import { Panel } from './panel.js'
-import { document as ask, run } from './server.js'
+import { denial, document as ask, run } from './server.js'
 import { Table } from './table.js'
 
 const REST = 4000
@@ -120,7 +120,8 @@ export class Cluster {
   async update (info) {
     if (performance.now() - this.askedAt < REST) return
     this.askedAt = performance.now()
-    const [status, ranges] = await Promise.all([/** @type {Promise<Status | null>} */ (ask('api/v1/cluster')), run('CLUSTER', 'SLOTS')])
+    const slots = run('CLUSTER', 'SLOTS').catch(error => denial(error) ? [] : Promise.reject(error))
+    const [status, ranges] = await Promise.all([/** @type {Promise<Status | null>} */ (ask('api/v1/cluster')), slots])
     this.parts.hidden = !status
     if (!status) return write(this.sentence, 'This server is not part of a cluster. Start it with --join to make it one of the nodes.')
     const replicas = info.rows('replication', 'slave').filter(({ ip }) => ip)

@@ -4,7 +4,7 @@ import { fromSpelled, readableName, toBytes, toLenientText } from './bytes.js'
 import { element, write } from './elements.js'
 import { bytes, exact, span } from './forms.js'
 import { Panel } from './panel.js'
-import { Refusal, ask, run } from './server.js'
+import { Refusal, ask, denial, run } from './server.js'
 import { Table } from './table.js'
 import { look } from './values.js'
 
@@ -63,10 +63,12 @@ export class Keys {
     const type = this.type.value
     this.list.say('Searching …')
     if (text && this.cursor === '0' && this.found.length === 0) {
-      const named = await this.named(text)
+      const isPattern = /[*?[\\]/.test(text)
+      // A pattern can match the user's keys although it is not one of them itself.
+      const named = await this.named(text).catch(error => isPattern && denial(error) ? [] : Promise.reject(error))
       if (turn !== this.turn) return
       this.found.push(...named)
-      if (!/[*?[\\]/.test(text)) {
+      if (!isPattern) {
         this.more.hidden = true
         this.list.say('')
         return this.table.update(this.found, this.found.length > 0 ? '' : `This key does not exist. Search for ${text}* to find keys with that prefix.`)

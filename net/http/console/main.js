@@ -17,7 +17,7 @@ import { Lanes } from './lanes.js'
 import { Overview } from './overview.js'
 import { askForPassword } from './password.js'
 import { Prefixes } from './prefixes.js'
-import { Failure, run } from './server.js'
+import { Failure, Refusal, ask, denial } from './server.js'
 import { Settings } from './settings.js'
 import { listen } from './shortcuts.js'
 import { Slow } from './slow.js'
@@ -53,6 +53,7 @@ const views = {
 
 const alerts = new Alerts()
 const banner = element('p', { class: 'banner', role: 'alert', hidden: true })
+const denied = element('p', { class: 'note', role: 'status' })
 const place = element('div', { id: 'view' })
 byId('main').append(banner, alerts.node, place)
 
@@ -63,9 +64,13 @@ let info = null
 let past = NOTHING
 let pastAt = 0
 let isPaused = false
+/** Whether the user may not run INFO. The views that do not depend on it still work. */
+let isInfoDenied = false
 
 const links = [...document.querySelectorAll('#views a')].map(link => /** @type {HTMLAnchorElement} */ (link))
 const shown = () => location.hash.slice(1) in views ? location.hash.slice(1) : 'overview'
+/** @returns {typeof views[string]} */
+const shownView = () => isInfoDenied && ['overview', 'cluster'].includes(shown()) ? { node: denied } : views[shown()]
 
 function show () {
   const name = shown()
@@ -74,14 +79,17 @@ function show () {
     else link.setAttribute('aria-current', 'page')
   }
   // What is shown already keeps the focus.
-  if (place.firstChild !== views[name].node) place.replaceChildren(views[name].node)
+  const { node } = shownView()
+  if (place.firstChild !== node) place.replaceChildren(node)
   update()
 }
 
 /** Brings what is shown up to date. */
 function update () {
   if (!info) return
-  const parts = [views[shown()], alerts]
+  const parts = [shownView()]
+  if (isInfoDenied) alerts.node.hidden = true
+  else parts.push(alerts)
   if (info.number('cluster_nodes') > 0) parts.push(cluster)
   for (const part of parts) Promise.resolve(part.update?.(info, before, past)).catch(failed)
 }
@@ -89,21 +97,25 @@ function update () {
 /** Polls the server once and updates the page. */
 async function look () {
   const at = Date.now()
-  const now = new Info(toLenientText(await run('INFO', 'everything')), at)
+  const [answer] = await ask([['INFO', 'everything']])
+  isInfoDenied = Boolean(denial(answer))
+  if (answer instanceof Refusal && !isInfoDenied) throw answer
+  write(denied, denial(answer))
+  const now = new Info(isInfoDenied ? '' : toLenientText(answer), at)
   const isNew = info !== null && info.text('run_id') !== now.text('run_id')
   before = isNew ? null : info
   info = now
-  if (isNew || at - pastAt >= past.interval) {
+  if (!isInfoDenied && (isNew || at - pastAt >= past.interval)) {
     pastAt = at
     past = await lastHour()
   }
   banner.hidden = true
   document.body.classList.remove('away')
   const uptime = info.number('uptime_in_seconds')
-  write(byId('server'), `${location.host}, version ${info.text('ringlane_version')}, up ${span(uptime)}`)
+  write(byId('server'), isInfoDenied ? location.host : `${location.host}, version ${info.text('ringlane_version')}, up ${span(uptime)}`)
   // Only a node that looks for its cluster, or has one, may be unready.
   links[1].hidden = !(info.number('cluster_nodes') > 0) && readiness() === READY
-  update()
+  show()
 }
 
 /** @param {unknown} error @returns {Promise<void>} */
@@ -113,7 +125,7 @@ async function failed (error) {
     return look().catch(failed)
   }
   const text = error instanceof Error ? error.message : String(error)
-  const isAway = error instanceof Failure
+  const isAway = error instanceof Failure && !denial(error)
   document.body.classList.toggle('away', isAway)
   const last = info ? ` The data shown is from ${clock(info.at)}.` : ''
   write(banner, isAway ? `No response: ${text}.${last} Trying again.` : text)

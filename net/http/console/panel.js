@@ -1,6 +1,7 @@
 // Defines a titled section of the page, with an optional button and a line for progress or errors.
 
 import { element, write } from './elements.js'
+import { denial } from './server.js'
 
 export class Panel {
   /**
@@ -24,6 +25,19 @@ export class Panel {
     this.note.hidden = !text
   }
 
+  /** Fills the panel, or says that the user may not see it. @param {() => Promise<void>} fill */
+  async ifPermitted (fill) {
+    let text = ''
+    try {
+      await fill()
+    } catch (error) {
+      text = denial(error)
+      if (!text) throw error
+    }
+    this.say(text)
+    this.content.hidden = Boolean(text)
+  }
+
   /** Runs slow work, unless earlier work is still running. @param {() => Promise<void>} work */
   async during (work) {
     if (this.button.disabled) return
@@ -31,7 +45,7 @@ export class Panel {
     try {
       await work()
     } catch (error) {
-      this.say(error instanceof Error ? error.message : String(error))
+      this.say(denial(error) || (error instanceof Error ? error.message : String(error)))
     } finally {
       this.button.disabled = false
     }

@@ -64,7 +64,10 @@ export class Prefixes {
   }
 
   async look () {
-    const [size, [, found]] = await ask([['DBSIZE'], ['SCAN', '0', 'COUNT', String(SAMPLES)]])
+    const answers = await ask([['DBSIZE'], ['SCAN', '0', 'COUNT', String(SAMPLES)]])
+    const refusal = answers.find(answer => answer instanceof Refusal)
+    if (refusal) throw refusal
+    const [size, [, found]] = answers
     /** @type {Uint8Array[]} */
     const keys = found.slice(0, SAMPLES)
     const sizes = keys.length > 0 ? await ask(keys.map(key => ['MEMORY', 'USAGE', key])) : []

@@ -1,5 +1,5 @@
 // Talks to the server that the page came from, like any HTTP client. Commands go to /pipeline, and documents are
-// fetched with GET. The password is kept for the lifetime of the tab.
+// fetched with GET. The credentials are kept for the lifetime of the tab.
 
 import { fromBase64, toBytes, toText } from './bytes.js'
 
@@ -7,6 +7,7 @@ import { fromBase64, toBytes, toText } from './bytes.js'
 const ANSWER_BYTES_MAX = 16 << 20
 const ANSWER_TIME_MAX = 15_000
 const PASSWORD = 'ringlane password'
+const USER = 'ringlane user'
 
 /** The server's base URL, which a proxy may have given a prefix. */
 const root = new URL('..', import.meta.url)
@@ -27,12 +28,25 @@ export class Failure extends Error {
 /** A command was answered with an error. */
 export class Refusal extends Error {}
 
-export const password = {
-  get isKnown () { return sessionStorage.getItem(PASSWORD) !== null },
-  /** @param {string} text */
-  set (text) { sessionStorage.setItem(PASSWORD, text) },
-  forget () { sessionStorage.removeItem(PASSWORD) }
+/**
+ * The sentence to show if the error says that the user lacks a permission, and otherwise an empty string.
+ * @param {unknown} error
+ */
+export const denial = error => error instanceof Error && error.message.startsWith('NOPERM ') ? `Your user may not see this. ${error.message}` : ''
+
+export const credentials = {
+  get areKnown () { return sessionStorage.getItem(PASSWORD) !== null },
+  get name () { return sessionStorage.getItem(USER) ?? '' },
+  /** @param {string} name @param {string} password */
+  set (name, password) {
+    sessionStorage.setItem(USER, name)
+    sessionStorage.setItem(PASSWORD, password)
+  },
+  forgetPassword () { sessionStorage.removeItem(PASSWORD) }
 }
+
+/** A header holds bytes, and so does this string. @param {string} text */
+const inHeader = text => String.fromCharCode(...toBytes(text))
 
 /**
  * @param {string} path
@@ -42,13 +56,14 @@ async function request (path, options = {}) {
   /** @type {Record<string, string>} */
   const headers = { ...options.headers }
   const known = sessionStorage.getItem(PASSWORD)
-  // A header holds bytes, and so does this string.
-  if (known !== null) headers.Authorization = `Bearer ${String.fromCharCode(...toBytes(known))}`
+  const { name } = credentials
+  if (known !== null) headers.Authorization = name ? `Basic ${btoa(inHeader(`${name}:${known}`))}` : `Bearer ${inHeader(known)}`
   const signal = AbortSignal.timeout(ANSWER_TIME_MAX)
   let response, body
   try {
-    // Without credentials the browser does not ask for the password by itself.
-    response = await fetch(new URL(path, root), { ...options, headers, signal, credentials: 'omit' })
+    // Without credentials the browser does not ask for the password by itself. The referrer shows the server that a
+    // request with Basic credentials comes from its own page.
+    response = await fetch(new URL(path, root), { ...options, headers, signal, credentials: 'omit', referrerPolicy: 'same-origin' })
     body = await read(response)
   } catch (error) {
     if (error instanceof Failure) throw error

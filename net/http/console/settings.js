@@ -41,7 +41,7 @@ export class Settings {
   async update () {
     if (this.isKnown) return
     this.isKnown = true
-    await this.ask()
+    await this.panel.ifPermitted(() => this.ask())
   }
 
   async ask () {

@@ -30,6 +30,10 @@ export class Slow {
   async update () {
     if (performance.now() - this.askedAt < REST) return
     this.askedAt = performance.now()
+    await this.panel.ifPermitted(() => this.ask())
+  }
+
+  async ask () {
     /** @type {any[][]} */
     const entries = await run('SLOWLOG', 'GET', String(this.entriesMax))
     this.table.update(entries.map(([id, at, took, words, client]) => ({

@@ -4,7 +4,7 @@ import { pairs, plain, toObject } from './answers.js'
 import { readable, toLenientText, toText } from './bytes.js'
 import { element } from './elements.js'
 import { bytes, clock, count, exact } from './forms.js'
-import { ask, run } from './server.js'
+import { Refusal, ask, run } from './server.js'
 import { Table } from './table.js'
 
 const ELEMENTS_MAX = 100
@@ -130,6 +130,7 @@ const TYPES = {
  */
 export async function look (key) {
   const [type, ttl, size, encoding] = await ask([['TYPE', key], ['PTTL', key], ['MEMORY', 'USAGE', key], ['OBJECT', 'ENCODING', key]])
+  for (const answer of [type, ttl]) if (answer instanceof Refusal) throw answer
   const name = toLenientText(type)
   if (name === 'none' || ttl === -2) return null
   const known = TYPES[name]

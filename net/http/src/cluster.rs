@@ -23,6 +23,7 @@ pub type ClusterStatus = Arc<dyn Fn() -> Told + Send + Sync>;
     (status = 404, description = "This server is not part of a cluster", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
 )))]
 pub async fn status(With(state): With<Arc<State>>) -> Result<Response, Problem> {
+    state.require(&[b"INFO"])?;
     let Some(cluster) = &state.cluster else {
         let text = "this server is not part of a cluster: start it with --join to make it one of the \
              nodes";

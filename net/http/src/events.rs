@@ -12,13 +12,15 @@ use ringlane_resp::Value;
 use tokio::time::timeout;
 
 use crate::command::words_of;
-use crate::memory::Memory;
 use crate::pool::{Batch, LaneConnection, Words};
 use crate::problem::Problem;
+use crate::sender::Sender;
 use crate::state::{Place, State};
 
 /// After this long without an event, a keep-alive is sent to detect clients that have gone.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(15);
+/// How often a quiet stream checks its user's permissions. They are also checked before each event.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A comment line, which clients ignore.
 const KEEP_ALIVE: &[u8] = b":\n\n";
 
@@ -29,7 +31,7 @@ pub async fn listen(With(state): With<Arc<State>>, request: Request) -> Result<R
     let place = Place::take(&state.numbers, |it| &it.streams, streams_max).ok_or_else(|| {
         Problem::busy(format!("too many event streams are open: http-streams-max is {streams_max}"))
     })?;
-    let stream = Events::begin(&state, &words, place).await?;
+    let stream = Events::begin(state, words, place).await?;
     let events = futures_util::stream::unfold(stream, Events::next);
     let head = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
     Ok((head, Body::from_stream(events)).into_response())
@@ -38,36 +40,49 @@ pub async fn listen(With(state): With<Arc<State>>, request: Request) -> Result<R
 /// One event stream.
 struct Events {
     connection: LaneConnection,
-    memory: Arc<Memory>,
+    state: Arc<State>,
+    /// The sender with the rules that last allowed `command`, which began the stream.
+    sender: Sender,
+    command: Words,
     /// The first event, until it has been sent.
     first: Option<Bytes>,
     _place: Place,
 }
 
 impl Events {
-    async fn begin(state: &State, words: &Words, place: Place) -> Result<Self, Problem> {
+    async fn begin(state: Arc<State>, command: Words, place: Place) -> Result<Self, Problem> {
+        let sender = Sender::current(&state.live())?;
         let mut connection = state.pool.open().await?;
-        let words: Vec<&[u8]> = words.iter().collect();
+        let batch = Batch::of(&command.iter().collect::<Vec<_>>());
         // The confirmations for further channels arrive as ordinary messages.
-        let time = state.time_limit();
-        let answers = timeout(time, connection.exchange(&Batch::of(&words), &state.memory)).await;
+        let answers = timeout(state.time_limit(), connection.exchange(&batch, &state.memory)).await;
         let answers = answers
             .map_err(|_| Problem::busy("the server did not reply within http-timeout"))??;
         let first = Some(event(&answers.success(1)?));
-        Ok(Self { connection, memory: Arc::clone(&state.memory), first, _place: place })
+        Ok(Self { connection, state, sender, command, first, _place: place })
     }
 
-    /// The next event; none when the server has closed the connection.
+    /// The next event; none when the server has closed the connection, or the user has lost the right to the stream.
     async fn next(mut self) -> Option<(Result<Bytes, std::io::Error>, Self)> {
         if let Some(first) = self.first.take() {
             return Some((Ok(first), self));
         }
-        let bytes = match timeout(QUIET_TIME_MAX, self.connection.hear(&self.memory)).await {
-            Ok(Ok(message)) => event(&message),
-            Ok(Err(_)) => return None,
-            Err(_) => Bytes::from_static(KEEP_ALIVE),
-        };
-        Some((Ok(bytes), self))
+        for _ in 0..QUIET_TIME_MAX.as_secs() / CHECK_INTERVAL.as_secs() {
+            let heard = timeout(CHECK_INTERVAL, self.connection.hear(&self.state.memory)).await;
+            self.sender = self.permitted_sender()?;
+            if let Ok(message) = heard {
+                return Some((Ok(event(&message.ok()?)), self));
+            }
+        }
+        Some((Ok(Bytes::from_static(KEEP_ALIVE)), self))
+    }
+
+    /// The sender with its latest rules, if they still allow the stream.
+    fn permitted_sender(&self) -> Option<Sender> {
+        self.sender.updated(&self.state.live()).filter(|latest| {
+            Arc::ptr_eq(&latest.user, &self.sender.user)
+                || latest.check(&self.command.iter().collect::<Vec<_>>()).is_ok()
+        })
     }
 }
 

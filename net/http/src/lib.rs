@@ -1,16 +1,17 @@
 //! Serves the cache over HTTP, on one thread next to the lanes. Each request is translated into RESP commands, which
-//! reach the lanes over a socket pair as if a client had sent them to the main port. Passwords, transactions,
+//! reach the lanes over a socket pair as if a client had sent them to the main port. Permissions, transactions,
 //! consistency levels, routing, limits and metrics are therefore those of RESP, and are not implemented here again.
 //!
 //! ```text
-//! TCP ─▶ listen ─▶ guard ─▶ routes ─▶ command │ cache │ events ─▶ pool ═ socket pair ═▶ lanes
+//! TCP ─▶ accept ─▶ guard ─▶ routes ─▶ command │ cache │ events ─▶ pool ═ socket pair ═▶ lanes
 //!        limits    access             request handlers           commands and replies
 //! ```
 //!
 //! | file or directory | owns |
 //! |---|---|
-//! | `listen.rs`, `watched.rs` | the thread, its ports and connections, and timeouts for stalled peers |
-//! | `guard/` | passwords, cross-site requests and host names |
+//! | `listen.rs`, `accept.rs`, `watched.rs` | the thread, its ports and connections, and timeouts for stalled peers |
+//! | `guard/` | authentication, cross-site requests and host names |
+//! | `sender.rs` | the client and the user of the request that is being served |
 //! | `routes.rs`, `openapi.rs` | the routing table and its OpenAPI description |
 //! | `command/` | any command, in the formats of Upstash clients |
 //! | `cache/` | keys as resources: values, expiries, conditions, leases, locks, rate limits, invalidation and classes |
@@ -26,6 +27,7 @@
 //! | `compression.rs` | which responses are compressed |
 //! | `problem.rs` | error responses |
 
+mod accept;
 mod body;
 mod cache;
 mod cluster;
@@ -45,6 +47,7 @@ mod openapi;
 mod pool;
 mod problem;
 mod routes;
+mod sender;
 mod state;
 mod unread;
 mod watched;

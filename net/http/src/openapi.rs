@@ -2,12 +2,17 @@
 //! that file built in, so release builds do not need the generator.
 
 use utoipa::openapi::schema::AdditionalProperties;
-use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{ContentBuilder, Ref, RefOr, ResponseBuilder, Schema};
 use utoipa::{Modify, OpenApi, ToSchema};
 
 use crate::problem::CONTENT;
 use crate::{cache, cluster, health, observe};
+
+const BEARER: &str = "The password of the default user, or a password of at least 32 bytes that exactly one user has";
+const BASIC: &str = "The name and a password of an ACL user";
+const FAILED: &str =
+    "The request failed. 401 means missing or wrong credentials, and 403 a missing permission";
 
 /// The reason why a request failed (RFC 9457)
 #[derive(ToSchema)]
@@ -31,26 +36,30 @@ pub struct Problem {
         cluster::status, health::health, health::ready, observe::metrics::page, observe::page, observe::alerts
     ),
     components(schemas(Problem, cache::OptionValue)),
-    security(("password" = [])),
+    security(("password" = []), ("user" = [])),
     modifiers(&Common),
 )]
 struct Document;
 
-/// Adds the security scheme and the error response that all paths share.
+/// Adds the security schemes and the error response that all paths share.
 struct Common;
 
 impl Modify for Common {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
-        let password = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-        document.components.get_or_insert_default().add_security_scheme("password", password);
+        for (name, scheme, description) in
+            [("password", HttpAuthScheme::Bearer, BEARER), ("user", HttpAuthScheme::Basic, BASIC)]
+        {
+            let scheme = HttpBuilder::new().scheme(scheme).description(Some(description)).build();
+            document
+                .components
+                .get_or_insert_default()
+                .add_security_scheme(name, SecurityScheme::Http(scheme));
+        }
         allow_one_member(document, "Each");
         allow_one_member(document, "Selection");
         let schema = Ref::from_schema_name("Problem");
         let content = ContentBuilder::new().schema(Some(schema)).build();
-        let problem = ResponseBuilder::new()
-            .description("The request failed")
-            .content(CONTENT, content)
-            .build();
+        let problem = ResponseBuilder::new().description(FAILED).content(CONTENT, content).build();
         for path in document.paths.paths.values_mut() {
             let operations = [&mut path.get, &mut path.put, &mut path.post, &mut path.delete];
             for operation in operations.into_iter().flatten() {

@@ -8,6 +8,7 @@ use axum::http::header::{
 };
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use ringlane_serve::LoginError;
 use serde::Serialize;
 
 pub const CONTENT: &str = "application/problem+json";
@@ -108,6 +109,15 @@ impl Problem {
     fn asking_for_password(self) -> Self {
         let ways = HeaderValue::from_static("Bearer, Basic realm=\"ringlane\", charset=\"UTF-8\"");
         self.with(WWW_AUTHENTICATE, ways)
+    }
+}
+
+impl From<LoginError> for Problem {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Rejected => Self::of_command(error.text().as_bytes()),
+            LoginError::NotReady => Self::busy(error.text()),
+        }
     }
 }
 

@@ -11,6 +11,8 @@ use crate::cluster::ClusterStatus;
 use crate::memory::Memory;
 use crate::observe::Observed;
 use crate::pool::Pool;
+use crate::problem::Problem;
+use crate::sender::Sender;
 
 /// The state that all HTTP connections share.
 pub struct State {
@@ -43,6 +45,15 @@ impl State {
 
     pub fn live(&self) -> Arc<LiveSettings> {
         self.settings.live()
+    }
+
+    /// Checks that the sender of the current request may run a command, without running it.
+    ///
+    /// # Errors
+    /// The user may not, which is recorded in ACL LOG.
+    pub fn require(&self, command: &[&[u8]]) -> Result<(), Problem> {
+        let live = self.live();
+        Sender::current(&live)?.require(command, &self.lanes, &live)
     }
 
     /// The longest wait for a lease or a lock. It is 90% of `http-timeout`, which leaves time for the reply.

@@ -5,12 +5,12 @@
 //! close with unread input would reset the connection, and a client that is still uploading would lose the response.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The first bytes that an HTTP/2 client sends. A part of them does not determine the protocol yet.
@@ -20,8 +20,13 @@ const LINGER_IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Bytes that a closing connection discards with one read.
 const DISCARD_BYTES: usize = 16 << 10;
 
+/// A connection with or without TLS.
+pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket for S {}
+
 pub struct Watched {
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
+    peer: SocketAddr,
     time_limit: Duration,
     /// When the peer must have made progress.
     deadline: Pin<Box<Sleep>>,
@@ -34,13 +39,24 @@ pub struct Watched {
 }
 
 impl Watched {
-    pub fn new(stream: TcpStream, time_limit: Duration) -> Self {
+    pub fn new(stream: Box<dyn Socket>, peer: SocketAddr, time_limit: Duration) -> Self {
         let deadline = Box::pin(sleep(time_limit));
-        Self { stream, time_limit, deadline, preface: Some(0), waits: false, linger_end: None }
+        Self {
+            stream,
+            peer,
+            time_limit,
+            deadline,
+            preface: Some(0),
+            waits: false,
+            linger_end: None,
+        }
     }
 
     fn note_read(&mut self, bytes: &[u8]) {
         if let Some(seen) = self.preface {
+            if seen == 0 && ringlane_tls::is_client_hello(bytes) {
+                ringlane_tls::log_tls_at_plain_port(&self.peer);
+            }
             let more = PREFACE[seen..].starts_with(bytes) && seen + bytes.len() < PREFACE.len();
             self.preface = more.then_some(seen + bytes.len());
         }
@@ -112,13 +128,16 @@ impl AsyncWrite for Watched {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        // TLS buffers output, so this can wait for the peer too. Without TLS it always succeeds, which is no progress.
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        if flushed.is_pending() { self.watch(context, flushed) } else { flushed }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let end = self.linger_end.unwrap_or_else(|| Instant::now() + self.time_limit);
         if self.linger_end.is_none() {
-            ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
+            let closed = Pin::new(&mut self.stream).poll_shutdown(context);
+            ready!(self.watch(context, closed))?;
             self.linger(end);
         }
         let mut discarded = [0; DISCARD_BYTES];

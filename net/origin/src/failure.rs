@@ -14,11 +14,15 @@ pub fn one_line(text: &str) -> String {
 }
 
 /// Describes the innermost cause, since the outer errors only name the layers that it has passed.
-pub fn root_cause(mut error: &dyn Error) -> String {
-    while let Some(source) = error.source() {
+pub fn root_cause(mut error: &(dyn Error + 'static)) -> String {
+    // The `source` of an I/O error skips the error that it wraps.
+    while let Some(source) = match error.downcast_ref::<std::io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+        None => error.source(),
+    } {
         error = source;
     }
-    one_line(&error.to_string())
+    one_line(&error.downcast_ref().map_or_else(|| error.to_string(), ringlane_tls::explain))
 }
 
 pub fn too_large(bytes_max: usize) -> String {

@@ -7,18 +7,20 @@ use std::sync::{Arc, PoisonError};
 
 use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_cluster_core::Member;
-use ringlane_cluster_core::interface::{self, Link, Published, Report};
+use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
 use ringlane_command::table;
 use ringlane_resp::write_command;
 use ringlane_settings::{LiveSettings, Settings};
+use ringlane_tls::Handshakes;
 
 use crate::admin::cluster;
 use crate::io::address::SpeaksFor;
 use crate::io::clock;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
+use crate::io::socket::Socket;
 use crate::memory::controller::resident_bytes;
 use crate::message::alerts::AlertState;
 use crate::message::cluster_state::{LaneUsage, SharedClusterState};
@@ -64,6 +66,10 @@ impl PendingReports {
 impl Lanes {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.0
     }
 
     pub fn count(&self) -> usize {
@@ -134,6 +140,7 @@ impl Lanes {
         self.0.post(self.emptiest(), message).map_err(|message| match message {
             Message::Serve(socket, _) | Message::Import(socket) => socket,
             Message::Run(_)
+            | Message::Tls(_)
             | Message::Linked(_)
             | Message::RelayOpened(..)
             | Message::Relayed(..)
@@ -209,6 +216,16 @@ impl Lanes {
         self.0.main_port
     }
 
+    /// The main port for TLS; 0 if there is none.
+    pub fn tls_port(&self) -> u16 {
+        self.0.tls_port
+    }
+
+    /// The threads for TLS handshakes. They run if `tls-port` or `http-tls` is set.
+    pub fn handshakes(&self) -> Option<&Handshakes> {
+        self.0.handshakes.as_ref()
+    }
+
     /// Whether this node can stop now without losing data, according to the lanes' newest table: other nodes hold the
     /// primaries and replicas of all shards.
     pub fn are_spare(&self) -> bool {
@@ -238,7 +255,7 @@ impl Lanes {
     }
 
     /// The lane with the fewest main-port clients.
-    fn emptiest(&self) -> LaneId {
+    pub(crate) fn emptiest(&self) -> LaneId {
         let clients = self.0.lines.iter().map(|line| line.main_connections.load(Ordering::Relaxed));
         let fewest = clients.enumerate().min_by_key(|(_, clients)| *clients);
         LaneId(fewest.map_or(0, |(lane, _)| lane) as u16)
@@ -323,12 +340,20 @@ impl interface::Lanes for Lanes {
         Usage { memory, unreached }
     }
 
-    fn relay_opened(&self, lane: LaneId, to: Member, socket: Option<OwnedFd>) {
+    fn relay_opened(
+        &self,
+        lane: LaneId,
+        to: Member,
+        socket: Option<OwnedFd>,
+        cipher: Option<Box<dyn Cipher>>,
+    ) {
+        let socket = socket.map(|socket| Socket::of_node(socket, cipher));
         // Without room the socket closes, and the lane asks for another.
         let _ = self.0.post(lane, Message::RelayOpened(to, socket));
     }
 
-    fn serve_relayed(&self, socket: OwnedFd, session: Vec<u8>) {
+    fn serve_relayed(&self, socket: OwnedFd, cipher: Option<Box<dyn Cipher>>, session: Vec<u8>) {
+        let socket = Socket::of_node(socket, cipher);
         // Without room the socket closes, and with it the client's connection.
         let _ = self.0.post(self.emptiest(), Message::Relayed(socket, session));
     }

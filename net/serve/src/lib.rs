@@ -20,8 +20,9 @@
 //! | `lane/` | the event loop of a lane and its state |
 //! | `lanes.rs` | the interface to the lanes for other threads of the process |
 //! | `threshold.rs`, `rule.rs` | the constants that the lane simulator varies, and the rules that it leaves out |
-//! | `server.rs` | startup and shutdown |
+//! | `server.rs`, `ports.rs` | startup and shutdown, and opening the ports |
 
+mod access;
 mod admin;
 mod caching;
 mod clients;
@@ -36,6 +37,7 @@ pub mod metrics;
 mod multi;
 mod nodes;
 mod offload;
+mod ports;
 mod pubsub;
 mod rule;
 mod server;
@@ -43,6 +45,7 @@ mod threshold;
 mod tracking;
 mod wait;
 
+pub use access::credentials::{Credentials, LoginError};
 pub use admin::renames::rename_commands;
 pub use execute::scope::Scope;
 pub use io::address::SpeaksFor;

@@ -11,7 +11,8 @@ use std::{fmt, io};
 
 use ringlane_base::{HashSeed, Owners};
 use ringlane_settings::{Io, LiveSettings, Settings, StartSettings, UnixSocket};
-use tracing::{debug, info, warn};
+use ringlane_tls::{Handshakes, Listening};
+use tracing::{info, warn};
 
 use crate::disk::thread::start::{self, LogReplay, Start};
 use crate::disk::thread::{Persistence, host};
@@ -33,6 +34,7 @@ use crate::metrics::process::allocator;
 use crate::offload::backer::Backer;
 use crate::offload::disk_jobs::DiskThread;
 use crate::offload::helpers::OffloadHelpers;
+use crate::ports::Ports;
 
 /// Time for draining, after which the lanes stop regardless.
 const DRAIN_MAX: Duration = Duration::from_millis(800);
@@ -42,11 +44,8 @@ const OUTBOX_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Memory that the rings of a lane and its executor lock, with some room.
 pub const LOCKED_BYTES_PER_LANE: u64 = 512 << 10;
 
-/// How often the system is asked for lane ports when other processes take them first.
-const LANE_PORTS_TRIES_MAX: usize = 32;
-
 /// Numbers that a port can have, 0 included.
-const PORTS: usize = 1 << 16;
+pub(crate) const PORTS: usize = 1 << 16;
 
 /// Has slots dealt out to lanes in stripes. Set by tests alone, to find code that takes the slots
 /// of a lane for adjacent.
@@ -55,12 +54,12 @@ const STRIPES_VARIABLE: &str = "RINGLANE_TEST_STRIPES";
 /// Why the server did not start. Nothing is left behind.
 #[derive(Debug)]
 pub enum StartError {
-    /// A port of this kind could not be opened at this address.
-    Listen { port_kind: PortKind, address: SocketAddr, source: io::Error },
+    /// The port that this setting chooses could not be opened at this address.
+    Listen { setting: &'static str, port_kind: PortKind, address: SocketAddr, source: io::Error },
     /// No Unix socket at this path.
     Socket { path: PathBuf, source: io::Error },
     /// The lane ports would exceed 65535.
-    LanePorts { base: u16, lanes: usize },
+    LanePorts { setting: &'static str, base: u16, lanes: usize },
     /// A ring of a lane or of its executor could not be made.
     Ring(io::Error),
     /// A lane could not get its resources with any I/O backend.
@@ -74,23 +73,20 @@ pub enum StartError {
 impl fmt::Display for StartError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Listen { port_kind, address, source } => match source.kind() {
+            Self::Listen { setting, port_kind, address, source } => match source.kind() {
                 io::ErrorKind::AddrInUse => write!(
                     formatter,
                     "{address} is in use: stop the process that listens there, or choose {}",
                     match port_kind {
-                        PortKind::Main => "another with --port",
-                        PortKind::Lane =>
-                            "other lane ports with --lane-port-base, which sets the first of them",
+                        PortKind::Main => format!("another with --{setting}"),
+                        PortKind::Lane => format!(
+                            "other lane ports with --{setting}, which sets the first of them"
+                        ),
                     }
                 ),
                 io::ErrorKind::PermissionDenied => write!(
                     formatter,
-                    "no permission to listen on {address}: choose a port of 1024 or more with {}",
-                    match port_kind {
-                        PortKind::Main => "--port",
-                        PortKind::Lane => "--lane-port-base",
-                    }
+                    "no permission to listen on {address}: choose a port of 1024 or more with --{setting}"
                 ),
                 io::ErrorKind::AddrNotAvailable => write!(
                     formatter,
@@ -103,12 +99,12 @@ impl fmt::Display for StartError {
                 "cannot listen on the Unix socket {}: {source}; choose another with --unixsocket",
                 path.display()
             ),
-            Self::LanePorts { base, lanes } => {
+            Self::LanePorts { setting, base, lanes } => {
                 let (last, highest) = (usize::from(*base) + lanes - 1, PORTS - lanes);
                 write!(
                     formatter,
                     "{lanes} lanes from port {base} on would need ports up to {last}, but the highest \
-                     port is 65535: choose {highest} or less with --lane-port-base"
+                     port is 65535: choose {highest} or less with --{setting}"
                 )
             }
             Self::Ring(source) => match source.raw_os_error() {
@@ -153,6 +149,8 @@ pub struct Server {
     shared: Arc<Shared>,
     lanes: Vec<LaneThread>,
     addresses: Vec<SocketAddr>,
+    tls_addresses: Vec<SocketAddr>,
+    tls_listeners: Vec<Listening>,
     unix_socket: Option<PathBuf>,
     settings: Arc<Settings>,
     paths: host::Paths,
@@ -232,10 +230,13 @@ pub fn start_unloaded(
 ) -> Result<Server, StartError> {
     let hash_seed = hash_seed.unwrap_or_else(|| HashSeed(fastrand::u64(..)));
     let start = settings.start();
-    let (main_listeners, lane_ports) = open_ports(&start)?;
+    let (plain, tls) = Ports::open(&start)?;
     let unix = open_unix_socket(&start)?;
     let (way, threads) = start_threads(&start)?;
-    let shared = Arc::new(new_shared(&start, hash_seed, (&main_listeners, &lane_ports), way));
+    let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
+    let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
+    shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
+    let shared = Arc::new(shared);
     let paths = host::Paths::new(directory, &start);
     if settings.live().append_only || paths.journal.exists() || paths.rdb.is_file() {
         shared.disk.status().orders.stage = Stage::Loading;
@@ -250,8 +251,7 @@ pub fn start_unloaded(
     controller::start(&shared, settings).map_err(StartError::Thread)?;
     let (begun, begins) = flume::bounded(start.lanes);
     for (lane, thread) in threads.iter().enumerate() {
-        let mut listeners: Vec<Listener> = main_listeners.iter().chain(&unix).cloned().collect();
-        listeners.extend(lane_ports[lane].iter().cloned());
+        let listeners = plain.listeners_of(lane).chain(&unix).cloned().collect();
         thread.serve(Plan {
             listeners: Listeners { listeners },
             peers: std::mem::take(&mut boxes[lane]),
@@ -264,26 +264,32 @@ pub fn start_unloaded(
         });
     }
     drop(begun);
-    if let Some(error) = begins.iter().find_map(Result::err) {
-        shared.set_running(Running::Stopped);
-        shared.ring_doorbells();
-        for thread in threads {
-            // It has its ring, so it has begun.
-            let _ = thread.join();
+    let tls_listeners = match begins.iter().find_map(Result::err) {
+        Some(error) => Err(StartError::Lane(error)),
+        None => tls.accept_tls(&shared),
+    };
+    let tls_listeners = match tls_listeners {
+        Ok(listeners) => listeners,
+        Err(error) => {
+            shared.set_running(Running::Stopped);
+            shared.ring_doorbells();
+            for thread in threads {
+                // It has its ring, so it has begun.
+                let _ = thread.join();
+            }
+            return Err(error);
         }
-        return Err(StartError::Lane(error));
-    }
+    };
     shared.set_startup_bytes(allocator().map_or(0, |allocator| (allocator.usage)().allocated));
     controller::measure_empty(&shared, settings.machine().memory_bytes);
     follow_settings(&shared, settings);
-    let addresses = main_listeners
-        .iter()
-        .map(|listener| SocketAddr::new(listener.address.ip(), listener.address.port()));
     let unix_socket = start.unix_socket.map(|socket| socket.path);
     Ok(Server {
         shared,
         lanes: threads,
-        addresses: addresses.collect(),
+        addresses: plain.addresses(),
+        tls_addresses: tls.addresses(),
+        tls_listeners,
         unix_socket,
         settings: Arc::clone(settings),
         paths,
@@ -316,6 +322,21 @@ impl Server {
     /// The addresses of the main port, with the port numbers that were actually bound.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// The addresses of the main port for TLS.
+    pub fn tls_addresses(&self) -> &[SocketAddr] {
+        &self.tls_addresses
+    }
+
+    /// The addresses of the plain main port, or of the one for TLS if there is no other.
+    pub fn client_addresses(&self) -> &[SocketAddr] {
+        if self.addresses.is_empty() { &self.tls_addresses } else { &self.addresses }
+    }
+
+    /// The lane ports for TLS, in the order of the lanes. They are 0 without `tls-port`.
+    pub fn tls_lane_ports(&self) -> &[u16] {
+        &self.shared.tls_lane_ports
     }
 
     /// The path of the Unix socket, if there is one.
@@ -373,8 +394,9 @@ impl Server {
 
     /// Waits until the server has been told to stop, drains it, saves, and ends the lanes. Returns the reason if data could
     /// not be written.
-    pub fn wait(self) -> Option<String> {
+    pub fn wait(mut self) -> Option<String> {
         self.shared.wait_for_end();
+        self.tls_listeners.clear();
         info!("draining");
         let since = Instant::now();
         while since.elapsed() < DRAIN_MAX {
@@ -416,74 +438,6 @@ fn wait_for_outboxes(shared: &Shared, is_saved: bool) {
         }
         std::thread::sleep(Duration::from_millis(2));
     }
-}
-
-/// Opens the main port and every lane port at every address.
-fn open_ports(start: &StartSettings) -> Result<(Vec<Listener>, Vec<Vec<Listener>>), StartError> {
-    if let Some(base) = start.lane_port_base
-        && usize::from(base) + start.lanes > PORTS
-    {
-        return Err(StartError::LanePorts { base, lanes: start.lanes });
-    }
-    let mut main_listeners: Vec<Listener> = Vec::new();
-    for bind in &start.bind {
-        // With port 0 the first address chooses, the others follow.
-        let port = main_listeners.first().map_or(start.port, |listener| listener.address.port());
-        let address = SocketAddr::new(bind.address, port);
-        match Listener::open(PortKind::Main, address, start.tcp_backlog) {
-            Ok(listener) => main_listeners.push(listener),
-            Err(error) if bind.optional => {
-                debug!(%address, %error, "Skipped an optional bind address.");
-            }
-            Err(source) => {
-                return Err(StartError::Listen { port_kind: PortKind::Main, address, source });
-            }
-        }
-    }
-    let mut lanes = open_lane_ports(start, &main_listeners, start.lane_port_base);
-    for _ in 0..LANE_PORTS_TRIES_MAX {
-        match &lanes {
-            // The user did not choose these ports, and another server may have its main port among them.
-            Err(StartError::Listen { address, source, .. })
-                if source.kind() == io::ErrorKind::AddrInUse && !start.lane_ports_are_given =>
-            {
-                info!("{address} is in use: the system chooses the lane ports instead");
-                lanes = open_lane_ports(start, &main_listeners, None);
-            }
-            Ok(_) | Err(_) => break,
-        }
-    }
-    Ok((main_listeners, lanes?))
-}
-
-/// Opens a port for every lane at every address of the main port. With a base, the ports are consecutive from it.
-fn open_lane_ports(
-    start: &StartSettings,
-    main_listeners: &[Listener],
-    base: Option<u16>,
-) -> Result<Vec<Vec<Listener>>, StartError> {
-    let mut lanes: Vec<Vec<Listener>> = Vec::new();
-    for lane in 0..start.lanes {
-        let mut listeners: Vec<Listener> = Vec::new();
-        // In a cluster the ports must be consecutive, because the shard table names only the first.
-        let first = lanes
-            .first()
-            .and_then(|listeners| listeners.first())
-            .map(|listener| listener.address.port());
-        let base = base.or(first.filter(|_| start.cluster.is_some()));
-        for first in main_listeners {
-            let wanted = base.map_or(0, |base| base.saturating_add(lane as u16));
-            let port = listeners.first().map_or(wanted, |listener| listener.address.port());
-            let address = SocketAddr::new(first.address.ip(), port);
-            let listener =
-                Listener::open(PortKind::Lane, address, start.tcp_backlog).map_err(|source| {
-                    StartError::Listen { port_kind: PortKind::Lane, address, source }
-                })?;
-            listeners.push(listener);
-        }
-        lanes.push(listeners);
-    }
-    Ok(lanes)
 }
 
 fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartError> {
@@ -535,11 +489,9 @@ fn ring_depth(lanes: usize) -> Depth {
 fn new_shared(
     start: &StartSettings,
     hash_seed: HashSeed,
-    (main_listeners, lanes): (&[Listener], &[Vec<Listener>]),
+    (plain, tls): (&Ports, &Ports),
     way: Way,
 ) -> Shared {
-    let port_of =
-        |listeners: &[Listener]| listeners.first().map_or(0, |listener| listener.address.port());
     let hex = || -> String {
         (0..40).map(|_| char::from_digit(fastrand::u32(..16), 16).expect("below 16")).collect()
     };
@@ -548,9 +500,10 @@ fn new_shared(
         hex(),
         hash_seed,
         clock::now(),
-        port_of(main_listeners),
-        lanes.iter().map(|listeners| port_of(listeners)).collect(),
+        plain.main_port(),
+        plain.lane_ports(),
     );
+    (shared.tls_port, shared.tls_lane_ports) = (tls.main_port(), tls.lane_ports());
     shared.way = way.name();
     shared.origins = start
         .origins

@@ -13,6 +13,7 @@ use crate::settings::Values;
 use crate::sources::{Origin, SourceError, apply};
 use crate::table::{Id, Machine, ROWS, Row, When, all_rows, row_named};
 use crate::units::format_bytes;
+use crate::users::{lines::USER, rewrite::WantedUsers};
 
 /// The one word that is no setting.
 pub const INCLUDE: &str = "include";
@@ -76,7 +77,7 @@ impl Reader {
             if let Some(reason) = kind.and_then(|kind| miscounted(kind, words)) {
                 return Err(malformed(format!("{name} {reason}")));
             }
-            let text = if let Some(kind @ Kind::Renames) = kind {
+            let text = if let Some(kind @ (Kind::Renames | Kind::User)) = kind {
                 kind.join(words)
             } else if definitions::is_keyword(&name.to_lowercase()) {
                 definitions::line_of(words)
@@ -267,18 +268,9 @@ pub(crate) fn rewritten(
     while written.last().is_some_and(Vec::is_empty) {
         written.pop();
     }
-    let rows = changed(path, &written.join(end), values, machine)?;
-    if rows.iter().any(|row| row.position == Id::Requirepass as usize) {
-        // The `user` lines that Redis wrote contain the old password.
-        written.retain(|line| {
-            let words = words_of_line(line).unwrap_or_default();
-            words
-                .first()
-                .and_then(|name| row_named(name))
-                .is_none_or(|row| !matches!(row.kind, Kind::User))
-        });
-    }
-    for row in rows {
+    let users = WantedUsers::of(values);
+    written.retain(|line| !users.outdates_line(line));
+    for row in changed(path, &written.join(end), values, machine)? {
         let names_it = |line: &Vec<u8>| {
             words_of_line(line).is_ok_and(|words| {
                 words
@@ -296,20 +288,23 @@ pub(crate) fn rewritten(
         });
         written.splice(first..=first, said(&name, row, values.of_row(row)));
     }
-    let classes = definitions::conf::rewrite(path, &mut written, &values.definitions.classes)?;
+    let mut defined = definitions::conf::rewrite(path, &mut written, &values.definitions.classes)?;
+    for words in users.missing(&entries(path, &written.join(end))?)? {
+        defined.push(format!("{USER} {}", definitions::line_of(&words)).into_bytes());
+    }
     // These settings have no line, or a later `include` overrides their line.
     let mut missing = changed(path, &written.join(end), values, machine)?;
-    if missing.is_empty() && classes.is_empty() && entries(path, &written.join(end))?.is_empty() {
+    if missing.is_empty() && defined.is_empty() && entries(path, &written.join(end))?.is_empty() {
         // A file that has lost its last line no longer implies the defaults of Redis.
         missing.extend(presumed(path).iter().filter_map(|entry| row_named(&entry.name)));
     }
-    if missing.len() + classes.len() > 0 && !written.iter().any(|line| line == ADDED) {
+    if missing.len() + defined.len() > 0 && !written.iter().any(|line| line == ADDED) {
         written.extend([Vec::new(), ADDED.to_vec()]);
     }
     for row in missing {
         written.extend(said(row.name, row, values.of_row(row)));
     }
-    written.extend(classes);
+    written.extend(defined);
     written.push(Vec::new());
     Ok(written.join(end))
 }

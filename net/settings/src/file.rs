@@ -4,15 +4,19 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::fs::{File, Permissions};
 use std::io::Write;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
 use crate::table::Machine;
+use crate::users::rewrite::WantedUsers;
 use crate::{conf, toml};
 
 /// One setting, class or origin of a file.
+#[derive(Clone)]
 pub(crate) struct Entry {
     pub name: String,
     /// In the spelling that the row's kind reads.
@@ -66,6 +70,7 @@ pub(crate) fn entries(path: &str, bytes: &[u8], is_first: bool) -> Result<Vec<En
 pub(crate) fn rewrite(path: &Path, values: &Values, machine: &Machine) -> Result<(), RewriteError> {
     let failed = |error: &dyn fmt::Display| RewriteError::Failed(error.to_string());
     values.definitions.check().map_err(RewriteError::Failed)?;
+    WantedUsers::of(values).check().map_err(RewriteError::Failed)?;
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -82,7 +87,7 @@ pub(crate) fn rewrite(path: &Path, values: &Values, machine: &Machine) -> Result
             conf::rewritten(&name, &text, values, machine).map_err(|error| failed(&error))?
         }
     };
-    write_in_place(path, &written).map_err(|error| failed(&error))
+    write_in_place(path, &written, Visibility::Unchanged).map_err(|error| failed(&error))
 }
 
 /// The text without its byte-order mark, and in UTF-8 if the mark says that it is UTF-16. Other bytes
@@ -151,22 +156,44 @@ fn format_of_line(line: &[u8]) -> Option<Format> {
     }
 }
 
+/// Who may read a file after it has been replaced.
+#[derive(Clone, Copy)]
+pub(crate) enum Visibility {
+    Unchanged,
+    Private,
+}
+
+const PRIVATE_MODE: u32 = 0o600;
+
 /// A reader finds the old file or the new one, never half of either, also after a crash.
-fn write_in_place(path: &Path, text: &[u8]) -> std::io::Result<()> {
+pub(crate) fn write_in_place(
+    path: &Path,
+    text: &[u8],
+    visibility: Visibility,
+) -> std::io::Result<()> {
     // Through a link to the file that it names: mounted settings are often links.
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let mut beside = target.clone().into_os_string();
     beside.push(format!(".{}.new", std::process::id()));
-    let mut file = std::fs::File::create(&beside)?;
-    let written = file.write_all(text).and_then(|()| file.sync_all());
-    if let Ok(metadata) = std::fs::metadata(&target) {
-        // The file may hold a password: it stays as closed as it was.
-        std::fs::set_permissions(&beside, metadata.permissions())?;
-    }
+    let permissions = match (visibility, std::fs::metadata(&target)) {
+        (Visibility::Unchanged, Ok(metadata)) => metadata.permissions(),
+        (Visibility::Unchanged | Visibility::Private, _) => Permissions::from_mode(PRIVATE_MODE),
+    };
+    // The text may hold passwords, so the file is private from its creation.
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(&beside)?;
+    let written = file
+        .set_permissions(permissions)
+        .and_then(|()| file.write_all(text))
+        .and_then(|()| file.sync_all());
     let moved = written.and_then(|()| std::fs::rename(&beside, &target));
     if moved.is_err() {
         // Best effort: the error that matters is the one above.
         let _ = std::fs::remove_file(&beside);
+    } else if let Some(directory) = target.parent() {
+        // The file is in place, even if the file system cannot sync a directory.
+        let _ =
+            File::open(Path::new(".").join(directory)).and_then(|directory| directory.sync_all());
     }
     moved
 }

@@ -92,8 +92,8 @@ inert! {
     "cluster-announce-human-nodename" Live Text, "", "Nodes are identified by their id and address";
     "cluster-announce-port" Live Integer { min: 0, max: 65535 }, "0", "`lane-port-base` sets the ports that cluster clients use";
     "cluster-announce-client-port" Live Integer { min: 0, max: 65535 }, "0", "`lane-port-base` sets the ports that cluster clients use";
-    "cluster-announce-client-tls-port" Live Integer { min: 0, max: 65535 }, "0", "TLS is not supported";
-    "cluster-announce-tls-port" Live Integer { min: 0, max: 65535 }, "0", "TLS is not supported";
+    "cluster-announce-client-tls-port" Live Integer { min: 0, max: 65535 }, "0", "`tls-lane-port-base` sets the ports that TLS cluster clients use";
+    "cluster-announce-tls-port" Live Integer { min: 0, max: 65535 }, "0", "`tls-lane-port-base` sets the ports that TLS cluster clients use";
     "cluster-announce-bus-port" Live Integer { min: 0, max: 65535 }, "0", "Nodes connect to each other at `node-port`";
     "cluster-preferred-endpoint-type" Live Choice(|| vec!["ip", "hostname", "unknown-endpoint"]), "ip", "A cluster node announces `announce-host`, and a standalone server the address that the client connected to";
     "cluster-require-full-coverage" Live Flag, "yes", "A shard without a primary does not stop the other shards from serving";
@@ -112,30 +112,13 @@ inert! {
     "slot-migration-max-failover-repl-bytes" Live Integer { min: -1, max: i64::MAX }, "0", "A cluster moves shards automatically, without Redis's slot migration";
 
     // TLS and other transports.
-    "tls-port" Live Only { value: "0", refusal: "TLS is not supported. Remove tls-port, and terminate TLS in a proxy such as stunnel, HAProxy or a service mesh" }, "0",
-        "Terminate TLS in a proxy, such as stunnel, HAProxy or a service mesh";
-    "tls-replication" Live Flag, "no", "TLS is not supported, even between nodes";
-    "tls-cluster" Live Flag, "no", "TLS is not supported, even between nodes";
-    "tls-auth-clients" Live Choice(|| vec!["yes", "no", "optional"]), "yes", "TLS is not supported";
-    "tls-auth-clients-user" Live Text, "off", "TLS is not supported";
-    "tls-auto-reload-interval" Live Integer { min: 0, max: i64::MAX }, "0", "TLS is not supported";
-    "tls-ca-cert-dir" Live Text, "", "TLS is not supported";
-    "tls-ca-cert-file" Live Text, "", "TLS is not supported";
-    "tls-cert-file" Live Text, "", "TLS is not supported";
-    "tls-ciphers" Live Text, "", "TLS is not supported";
-    "tls-ciphersuites" Live Text, "", "TLS is not supported";
-    "tls-client-cert-file" Live Text, "", "TLS is not supported";
-    "tls-client-key-file" Live Text, "", "TLS is not supported";
-    "tls-client-key-file-pass" Live Text, "", "TLS is not supported";
-    "tls-dh-params-file" Live Text, "", "TLS is not supported";
-    "tls-key-file" Live Text, "", "TLS is not supported";
-    "tls-key-file-pass" Live Text, "", "TLS is not supported";
-    "tls-prefer-server-ciphers" Live Flag, "no", "TLS is not supported";
-    "tls-protocols" Live Text, "", "TLS is not supported";
-    "tls-session-cache-size" Live Integer { min: 0, max: i64::MAX }, "20480", "TLS is not supported";
-    "tls-session-cache-timeout" Live Integer { min: 0, max: i64::MAX }, "300", "TLS is not supported";
-    "tls-session-caching" Live Flag, "yes", "TLS is not supported";
-    "max-new-tls-connections-per-cycle" Live Integer { min: 1, max: i64::MAX }, "1", "TLS is not supported";
+    "tls-ciphers" Live Text, "", "TLS 1.2 always uses ECDHE with AES-GCM or ChaCha20-Poly1305";
+    "tls-dh-params-file" Live Text, "", "Keys are always exchanged with elliptic curves";
+    "tls-key-file-pass" Live Text, "", "Encrypted keys are not supported";
+    "tls-client-key-file-pass" Live Text, "", "Encrypted keys are not supported";
+    "tls-session-cache-size" Live Integer { min: 0, max: i64::MAX }, "20480", "Sessions are resumed with tickets";
+    "tls-session-cache-timeout" Live Integer { min: 0, max: i64::MAX }, "300", "Sessions are resumed with tickets";
+    "max-new-tls-connections-per-cycle" Live Integer { min: 1, max: i64::MAX }, "1", "Handshakes run on their own threads";
     "rdma-port" Start Only { value: "0", refusal: "RDMA is not supported. Remove rdma-port" }, "0",
         "RDMA is not supported";
     "rdma-bind" Start Text, "", "RDMA is not supported";
@@ -148,12 +131,6 @@ inert! {
     "max-new-connections-per-cycle" Live Integer { min: 1, max: i64::MAX }, "10", "Connections are accepted as they arrive";
 
     // Access.
-    "aclfile" Start Only { value: "", refusal: "the only user is `default`. Remove aclfile, and set the password with requirepass" }, "",
-        "The only user is `default`, and `requirepass` sets its password";
-    "user" Load Kind::User, "default on nopass ~* &* +@all",
-        "The only user is `default`, and `requirepass` sets its password";
-    "acl-pubsub-default" Live Choice(|| vec!["resetchannels", "allchannels"]), "resetchannels", "The only user is `default`, which may use every channel";
-    "acllog-max-len" Live Integer { min: 0, max: i64::MAX }, "128", "There is no ACL log";
     "enable-debug-command" Start Choice(|| vec!["no", "yes", "local"]), "no", "DEBUG is not supported";
     "enable-module-command" Start Choice(|| vec!["no", "yes", "local"]), "no", "Modules are not supported";
     "enable-protected-configs" Start Choice(|| vec!["no", "yes", "local"]), "no", "No setting lets a client write files of its choice";

@@ -9,7 +9,7 @@ use ringlane_store::NoticeClasses;
 use crate::renames::RenameRules;
 use crate::table::Machine;
 use crate::units::{format_bytes, parse_bytes};
-use crate::user;
+use crate::users::lines;
 use crate::web_address::WebAddress;
 
 /// The type and range of a setting.
@@ -72,7 +72,7 @@ pub enum Kind {
     Notices,
     /// Pairs of a command and its new name, which are added to the pairs that stand.
     Renames,
-    /// A `user` line of Redis that gives `default` all permissions.
+    /// The name of a user and its ACL rules.
     User,
     /// A setting that supports only one value, with the error message for any other.
     Only {
@@ -209,8 +209,8 @@ impl Kind {
                 None => invalid("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
             },
             Self::Renames => parse_renames(text, before),
-            Self::User => match user::parse(text) {
-                Ok(_) => Ok(Value::Text(text.to_owned())),
+            Self::User => match lines::check(text) {
+                Ok(()) => Ok(Value::Text(text.to_owned())),
                 Err(refusal) => invalid(refusal),
             },
             Self::Only { value, refusal } => {
@@ -287,6 +287,9 @@ impl Kind {
 
     /// The text of a value that was given as separate words, as arguments or elements of an array.
     pub fn join(self, words: &[String]) -> String {
+        if matches!(self, Self::User) {
+            return lines::text_of(words);
+        }
         if matches!(self, Self::Renames) && words.len() > 1 {
             // An empty word has a meaning here, so it must stay a word.
             return words.iter().map(|word| crate::conf::quote(word)).collect::<Vec<_>>().join(" ");
@@ -323,7 +326,7 @@ impl Kind {
             Self::BufferLimits => "LIMITS",
             Self::Notices => "LETTERS",
             Self::Renames => "COMMAND NAME",
-            Self::User => "USER",
+            Self::User => "NAME RULES",
             Self::Only { value: "", .. } => "''",
             Self::Only { value, .. } => value,
         }
@@ -386,7 +389,7 @@ impl Kind {
                     .to_owned()
             }
             Self::Host => "name or address of a host".to_owned(),
-            Self::WebPage => "URL such as http://host:port/path".to_owned(),
+            Self::WebPage => "URL such as http://host:port/path or https://host/path".to_owned(),
             Self::Port => "port, 0 to 65535, or auto".to_owned(),
             Self::Permissions => "permissions in octal, 0 to 777".to_owned(),
             Self::Primary => "a host and a port".to_owned(),
@@ -397,7 +400,7 @@ impl Kind {
             Self::BufferLimits => "class hard soft seconds …".to_owned(),
             Self::Notices => "letters of Ag$lshzxeKEtmdn".to_owned(),
             Self::Renames => "pairs of a command and its new name".to_owned(),
-            Self::User => "`default` with all rights".to_owned(),
+            Self::User => "a name and ACL rules".to_owned(),
             Self::Only { value, .. } => {
                 if value.is_empty() {
                     "empty".to_owned()
@@ -531,7 +534,7 @@ fn parse_web_page(text: &str) -> Result<Value, Invalid> {
         return Ok(Value::Text(text.to_owned()));
     }
     invalid(
-        "argument must be a URL like http://host:port/path; HTTPS and credentials are not supported",
+        "argument must be a URL like http://host:port/path or https://host/path; credentials are not supported",
     )
 }
 

@@ -21,9 +21,10 @@ mod renames;
 mod settings;
 mod sources;
 mod table;
+mod tls;
 mod toml;
 mod units;
-mod user;
+mod users;
 mod web_address;
 
 pub use conf::{INCLUDE, words};
@@ -45,4 +46,5 @@ pub use table::{
     row_named,
 };
 pub use units::parse_bytes;
+pub use users::{RECEIPTS, with_declared};
 pub use web_address::WebAddress;

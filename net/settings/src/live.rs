@@ -2,9 +2,12 @@
 //! startup.
 
 use std::fmt;
-use std::path::{Component, Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
+use ringlane_access::{PubsubDefault, Users};
 use ringlane_store::{Classes, NoticeClasses, PackLimits, Policy};
+use ringlane_tls::TlsOptions;
 
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
 use crate::origin::OriginSettings;
@@ -12,6 +15,7 @@ use crate::persistence::{self, DamagedFiles, Fsync, RdbFlavour};
 use crate::renames::RenameRules;
 use crate::settings::Values;
 use crate::table::{Id, Machine};
+use crate::tls;
 use crate::web_address::WebAddress;
 
 /// A password. It is compared in constant time and never printed.
@@ -94,8 +98,24 @@ pub struct LiveSettings {
     pub timeout_seconds: Option<u32>,
     /// Seconds. None: no probes.
     pub tcp_keepalive_seconds: Option<u32>,
-    /// None: no password is asked for.
+    /// The setting itself, for the node port and `ringlane ping`. Clients are checked against `users`.
     pub requirepass: Option<Secret>,
+    /// The users in force, with `requirepass` applied to `default`. Every change replaces the `Arc`. In a cluster,
+    /// the table has the version of the users in the Raft log, which a change of `requirepass` on one node keeps.
+    pub users: Arc<Users>,
+    pub acl_log_entries_max: usize,
+    pub acl_pubsub_default: PubsubDefault,
+    /// Whether the Raft log holds the user `default`, so that `requirepass` applies to the whole cluster.
+    pub shares_default_user: bool,
+    pub tls: TlsOptions,
+    /// With None, certificates are read again only on request.
+    pub tls_reload_seconds: Option<u64>,
+    /// Whether this node offers TLS to other nodes.
+    pub node_tls: bool,
+    /// Whether nodes verify each other's certificates. It is false without `tls-port`.
+    pub tls_cluster: bool,
+    /// Whether `replicaof` connects with TLS. It is false without `tls-port`.
+    pub tls_replication: bool,
     /// At most two. With none, the node port takes `requirepass`.
     pub cluster_passwords: Vec<Secret>,
     pub failure_timeout_ms: u32,
@@ -189,10 +209,22 @@ pub struct HttpSettings {
 
 /// The values that are read once.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct StartSettings {
     /// The addresses of the main port and the lane ports. Empty if the server listens only on a Unix socket.
     pub bind: Vec<BindAddress>,
+    /// The main port, which identifies the node and from which other ports derive. Unless `has_plain_ports`, it
+    /// is the TLS port.
     pub port: u16,
+    /// Whether the main port and the lane ports are opened without TLS. It is false for `port 0` with `tls-port`.
+    pub has_plain_ports: bool,
+    pub tls_port: Option<u16>,
+    /// With None, the system chooses the TLS ports of the lanes.
+    pub tls_lane_port_base: Option<u16>,
+    /// Whether these ports were configured explicitly.
+    pub tls_lane_ports_are_given: bool,
+    pub http_tls: bool,
+    pub acl_file: Option<PathBuf>,
     pub unix_socket: Option<UnixSocket>,
     pub tcp_backlog: u32,
     /// None: no HTTP.
@@ -318,7 +350,39 @@ fn pack_limits(values: &Values) -> PackLimits {
 
 /// As in Redis, port 0 together with a Unix socket disables TCP.
 fn listens_on_tcp(values: &Values) -> bool {
-    values.integer(Id::Port) != 0 || values.text(Id::Unixsocket).is_empty()
+    main_port(values) != 0 || values.text(Id::Unixsocket).is_empty()
+}
+
+fn main_port(values: &Values) -> u16 {
+    match values.integer(Id::Port) as u16 {
+        0 => tls::port(values).unwrap_or(0),
+        port => port,
+    }
+}
+
+/// The first of the lanes' ports, if all of them fit at `offset` above `port`.
+fn lane_ports_above(values: &Values, port: u16, offset: u16) -> Option<u16> {
+    let lanes = values.integer(Id::Lanes) as u16;
+    port.checked_add(offset).filter(|base| base.checked_add(lanes - 1).is_some())
+}
+
+fn lane_port_base(values: &Values) -> Option<u16> {
+    match (values.integer(Id::LanePortBase) as u16, main_port(values)) {
+        (0, 0) => None,
+        (0, port) => lane_ports_above(values, port, LANE_PORT_OFFSET),
+        (base, _) => Some(base),
+    }
+}
+
+fn tls_lane_port_base(values: &Values) -> Option<u16> {
+    tls::port(values)?;
+    match (values.integer(Id::TlsLanePortBase) as u16, values.integer(Id::Port)) {
+        (0, 0) => lane_port_base(values),
+        (0, _) => {
+            lane_ports_above(values, lane_port_base(values)?, values.integer(Id::Lanes) as u16)
+        }
+        (base, _) => Some(base),
+    }
 }
 
 /// From where on a number is out of the ordinary; 0: never.
@@ -336,6 +400,7 @@ pub struct AlertSettings {
     pub copies: u64,
     pub nodes: u64,
     pub persistence: u64,
+    pub certificate_days: u64,
     /// The webhook for alerts. Without one, alerts are only logged.
     pub webhook: Option<WebAddress>,
 }
@@ -356,6 +421,7 @@ impl AlertSettings {
             copies: number(Id::AlertCopies),
             nodes: number(Id::AlertNodes),
             persistence: number(Id::AlertPersistence),
+            certificate_days: number(Id::AlertCertificate),
             webhook: WebAddress::parse(values.text(Id::AlertWebhook)),
         }
     }
@@ -425,6 +491,16 @@ impl LiveSettings {
             timeout_seconds: seconds(Id::Timeout),
             tcp_keepalive_seconds: seconds(Id::TcpKeepalive),
             requirepass: Secret::of(values),
+            users: Arc::clone(values.users.current()),
+            acl_log_entries_max: values.integer(Id::AcllogMaxLen) as usize,
+            acl_pubsub_default: crate::users::pubsub_default(values),
+            shares_default_user: values.users.shares_default(),
+            tls: tls::options(values),
+            tls_reload_seconds: Some(values.integer(Id::TlsAutoReloadInterval) as u64)
+                .filter(|seconds| *seconds > 0),
+            node_tls: values.flag(Id::NodeTls),
+            tls_cluster: values.flag(Id::TlsCluster) && tls::port(values).is_some(),
+            tls_replication: values.flag(Id::TlsReplication) && tls::port(values).is_some(),
             cluster_passwords: crate::conf::words(values.text(Id::ClusterPassword).as_bytes())
                 .expect("the kind has read it")
                 .into_iter()
@@ -508,20 +584,11 @@ impl LiveSettings {
 
 impl StartSettings {
     pub(crate) fn of(values: &Values, machine: &Machine) -> Self {
-        let port = values.integer(Id::Port) as u16;
+        let port = main_port(values);
+        let has_plain_ports = i64::from(port) == values.integer(Id::Port);
         let lanes = values.integer(Id::Lanes) as u16;
-        let lane_port_base = match (values.integer(Id::LanePortBase) as u16, port) {
-            (0, 0) => None,
-            (0, port) => port
-                .checked_add(LANE_PORT_OFFSET)
-                .filter(|base| base.checked_add(lanes - 1).is_some()),
-            (base, _) => Some(base),
-        };
-        let directory = Path::new(values.text(Id::Dir));
         let text = |id| Some(values.text(id)).filter(|text| !text.is_empty());
-        let is_step = |part: &Component<'_>| *part != Component::CurDir;
-        let path =
-            |id| text(id).map(|path| directory.join(path).components().filter(is_step).collect());
+        let path = |id| values.path(id);
         let permissions = u32::from_str_radix(values.text(Id::Unixsocketperm), 8);
         let unix_socket = path(Id::Unixsocket).map(|path: PathBuf| UnixSocket {
             path,
@@ -542,6 +609,13 @@ impl StartSettings {
         Self {
             bind: if listens_on_tcp(values) { bind.clone() } else { Vec::new() },
             port,
+            has_plain_ports,
+            tls_port: tls::port(values),
+            tls_lane_port_base: tls_lane_port_base(values),
+            tls_lane_ports_are_given: values.integer(Id::TlsLanePortBase) != 0
+                || values.integer(Id::LanePortBase) != 0,
+            http_tls: values.flag(Id::HttpTls),
+            acl_file: path(Id::Aclfile),
             unix_socket,
             tcp_backlog: values.integer(Id::TcpBacklog) as u32,
             http: HttpPort::of(values, port),
@@ -552,7 +626,7 @@ impl StartSettings {
                 _ => Io::Auto,
             },
             cores: cores.clone(),
-            lane_port_base,
+            lane_port_base: lane_port_base(values),
             lane_ports_are_given: values.integer(Id::LanePortBase) != 0,
             databases: values.integer(Id::Databases) as u8,
             rdb_file_name: persistence::file_name(values, Id::Dbfilename),
@@ -561,7 +635,7 @@ impl StartSettings {
             damaged_files: DamagedFiles::of(values),
             cluster: ClusterSettings::of(values),
             sentinel: SentinelSettings::of(values),
-            directory: directory.to_owned(),
+            directory: values.text(Id::Dir).into(),
             logfile: path(Id::Logfile),
             daemonize: values.flag(Id::Daemonize),
             pidfile: path(Id::Pidfile),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 
 use ringlane_store::{check_name, check_template, expand_template, parse_duration};
 
@@ -21,8 +22,18 @@ const CHANNEL_BYTES_MAX: usize = 63;
 
 /// The only option that may be repeated.
 pub(crate) const HEADER: &str = "header";
-pub(crate) const OPTIONS: [&str; 9] =
-    ["url", "timeout", "connections", "value-max", HEADER, "load", "store", "delete", "listen"];
+pub(crate) const OPTIONS: [&str; 10] = [
+    "url",
+    "timeout",
+    "connections",
+    "value-max",
+    HEADER,
+    "load",
+    "store",
+    "delete",
+    "listen",
+    "ca-file",
+];
 const POSTGRES_OPTIONS: [&str; 4] = ["load", "store", "delete", "listen"];
 /// The headers that the server controls.
 const RESERVED_HEADERS: [&str; 5] =
@@ -36,6 +47,8 @@ pub struct OriginSettings {
     pub connections: usize,
     /// The size of the largest value that is loaded.
     pub value_bytes_max: usize,
+    /// The certificate authorities that are trusted instead of the system's.
+    pub ca_file: Option<PathBuf>,
     pub kind: OriginKind,
 }
 
@@ -137,19 +150,26 @@ impl<'a> Options<'a> {
         if url.len() > LINE_BYTES_MAX {
             return Err(format!("url may have at most {LINE_BYTES_MAX} bytes"));
         }
+        let ca_file = self.get("ca-file").map(PathBuf::from);
+        if ca_file.is_some() && url.starts_with("http://") {
+            return Err("ca-file needs a url that begins with https://".to_owned());
+        }
         let kind = match url.split_once("://") {
-            Some(("http", _)) => self.http(url)?,
+            Some(("http" | "https", _)) => self.http(url)?,
             Some(("postgres" | "postgresql", _)) => self.postgres(url)?,
-            Some(("https", _)) => {
-                return Err(
-                    "url needs TLS, which Ringlane does not support yet; use http://".to_owned()
-                );
-            }
             Some(_) | None => {
-                return Err("url must begin with http://, postgres:// or postgresql://".to_owned());
+                return Err("url must begin with http://, https://, postgres:// or postgresql://"
+                    .to_owned());
             }
         };
-        Ok(OriginSettings { name: name.to_owned(), timeout_ms, connections, value_bytes_max, kind })
+        Ok(OriginSettings {
+            name: name.to_owned(),
+            timeout_ms,
+            connections,
+            value_bytes_max,
+            ca_file,
+            kind,
+        })
     }
 
     fn http(self, url: &str) -> Result<OriginKind, String> {

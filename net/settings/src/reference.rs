@@ -21,7 +21,8 @@ current. A setting takes its value from these sources, each of which overrides t
 5. the command line: `--maxmemory 1gb`.
 
 `CONFIG SET` changes a *live* setting while the server runs. In a cluster it changes only the node that receives it,
-except for `failure-timeout` and `forget-after`. `CONFIG REWRITE` writes the current values to the configuration file,
+except for `failure-timeout` and `forget-after`, and for `requirepass` once an ACL command has changed `default`.
+`CONFIG REWRITE` writes the current values to the configuration file,
 and keeps its format and comments. Sizes use Redis's units: `1k` is 1000 bytes and `1kb` is 1024, and likewise for `m`
 and `g`.
 
@@ -113,10 +114,12 @@ fn entry(page: &mut String, row: &Row) {
         When::Start | When::Load => "at startup only",
     };
     let Row { name, meaning, kind, .. } = row;
-    let (words, variable) = (kind.words(), variable(name));
+    let words = kind.words();
+    let variable =
+        if row.has_variable() { format!("`{}`", variable(name)) } else { "none".to_owned() };
     writeln!(
         page,
-        "\n### {name}\n{meaning}.\n\n- takes: {words}\n- default: {default}\n- changes: {when}\n- variable: `{variable}`"
+        "\n### {name}\n{meaning}.\n\n- takes: {words}\n- default: {default}\n- changes: {when}\n- variable: {variable}"
     )
     .expect("a String takes everything");
     let others: Vec<String> = names_of(row).skip(1).map(|name| format!("`{name}`")).collect();

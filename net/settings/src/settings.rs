@@ -2,12 +2,13 @@
 //! fetch again when the version changes.
 
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use ringlane_base::glob;
 use ringlane_store::{Classes, NoticeClasses};
+use ringlane_tls::Certificates;
 
 use crate::definitions::Definitions;
 use crate::file::{self, RewriteError};
@@ -16,6 +17,8 @@ use crate::live::{Bound, LiveSettings, StartSettings};
 use crate::persistence::REPLICA_IN_CLUSTER;
 use crate::sources::{Differing, SourceError, Sources};
 use crate::table::{Id, Machine, ROWS, Row, When, all_rows, is_unlisted, names_of, row_named};
+use crate::tls;
+use crate::users::{self, UserTable};
 
 /// The whole configuration.
 #[derive(Clone)]
@@ -23,6 +26,7 @@ pub(crate) struct Values {
     /// One value for each row, in the table's order.
     rows: Vec<Value>,
     pub definitions: Definitions,
+    pub users: UserTable,
 }
 
 impl Values {
@@ -31,7 +35,11 @@ impl Values {
             let text = row.default.text(machine);
             row.kind.parse(&text, machine, None).expect("every default is valid, held by a test")
         };
-        Self { rows: all_rows().map(value).collect(), definitions: Definitions::default() }
+        Self {
+            rows: all_rows().map(value).collect(),
+            definitions: Definitions::default(),
+            users: UserTable::default(),
+        }
     }
 
     pub(crate) fn value(&self, id: Id) -> &Value {
@@ -47,6 +55,10 @@ impl Values {
         let value = row.kind.parse(text, machine, Some(self.of_row(row)))?;
         self.rows[row.position] = value;
         Ok(())
+    }
+
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        !self.text(Id::Join).is_empty()
     }
 
     pub(crate) fn flag(&self, id: Id) -> bool {
@@ -87,6 +99,13 @@ impl Values {
             Value::Text(text) => text,
             other => unreachable!("{id:?} is no text: {other:?}"),
         }
+    }
+
+    /// A path, which is relative to `dir`. It is None if the setting is empty.
+    pub(crate) fn path(&self, id: Id) -> Option<PathBuf> {
+        let path = Some(self.text(id)).filter(|text| !text.is_empty())?;
+        let is_step = |part: &Component<'_>| *part != Component::CurDir;
+        Some(Path::new(self.text(Id::Dir)).join(path).components().filter(is_step).collect())
     }
 
     pub(crate) fn notices(&self, id: Id) -> NoticeClasses {
@@ -139,6 +158,10 @@ pub struct Settings {
     differing: Differing,
     values: Mutex<Values>,
     rewriting: Mutex<()>,
+    certificates: Option<Arc<Certificates>>,
+    /// This is held while certificates are read, so that those in use always match the settings.
+    loading_tls: Mutex<()>,
+    expects_cluster_users: AtomicBool,
     live: RwLock<Arc<LiveSettings>>,
     version: AtomicU64,
     listeners: Mutex<Vec<Listener>>,
@@ -150,8 +173,26 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Settings {
-    /// Defaults of this machine, overridden by the sources in their order.
+    /// Defaults of this machine, overridden by the sources in their order. It reads the certificates and the ACL file.
     pub fn load(machine: Machine, sources: &Sources) -> Result<Self, SourceError> {
+        let mut settings = Self::load_for_client(machine, sources)?;
+        let mut values = lock(&settings.values);
+        if tls::is_used(&values) {
+            let options = tls::checked_options(&values).map_err(SourceError::Unusable)?;
+            let certificates = Certificates::load(&options)
+                .map_err(|error| SourceError::Unusable(error.to_string()))?;
+            settings.certificates = Some(Arc::new(certificates));
+        }
+        if values.path(Id::Aclfile).is_some() {
+            let declared = users::read_acl_file(&values).map_err(SourceError::Unusable)?;
+            values.users = UserTable::new(&declared, &values);
+        }
+        settings.publish(values);
+        Ok(settings)
+    }
+
+    /// Like `load`, but without the files that only the server needs, which a client may not be allowed to read.
+    pub fn load_for_client(machine: Machine, sources: &Sources) -> Result<Self, SourceError> {
         let mut values = Values::defaults(&machine);
         let differing = sources.apply(&mut values, &machine)?;
         let live = RwLock::new(Arc::new(LiveSettings::of(&values)));
@@ -161,6 +202,9 @@ impl Settings {
             differing,
             values: Mutex::new(values),
             rewriting: Mutex::default(),
+            certificates: None,
+            loading_tls: Mutex::default(),
+            expects_cluster_users: AtomicBool::new(false),
             live,
             version: AtomicU64::new(1),
             listeners: Mutex::default(),
@@ -188,9 +232,36 @@ impl Settings {
             .collect()
     }
 
-    /// `CONFIG SET`: all pairs, or none of them.
+    /// `CONFIG SET`: all pairs, or none of them. A lane must not call it if `reads_files` holds for one of the names.
     pub fn set(&self, pairs: &[(&str, &str)]) -> Result<(), SetError> {
-        let mut values = lock(&self.values);
+        let reading = pairs.iter().find(|(name, _)| self.reads_files(name));
+        let _one_at_a_time = reading.map(|_| lock(&self.loading_tls));
+        if let (Some((name, _)), Some(certificates)) = (reading, &self.certificates) {
+            let changed = self.changed(&self.values(), pairs)?;
+            let refused = |reason| SetError::Refused {
+                name: (*name).to_owned(),
+                reason: format!("Unable to update TLS configuration: {reason}"),
+            };
+            let options = tls::checked_options(&changed).map_err(refused)?;
+            certificates.reload(&options).map_err(|error| refused(error.to_string()))?;
+        }
+        let mut values = self.values();
+        *values = self.changed(&values, pairs)?;
+        self.publish(values);
+        Ok(())
+    }
+
+    /// Whether `set` reads the certificates for this setting. It does so even if the value stays the same.
+    pub fn reads_files(&self, name: &str) -> bool {
+        self.certificates.is_some() && row_named(name).is_some_and(tls::is_option)
+    }
+
+    /// Checks the names and values for `set`, without reading a file.
+    pub fn check(&self, pairs: &[(&str, &str)]) -> Result<(), SetError> {
+        self.changed(&self.values(), pairs).map(drop)
+    }
+
+    fn changed(&self, values: &Values, pairs: &[(&str, &str)]) -> Result<Values, SetError> {
         let mut changed = values.clone();
         let mut seen = Vec::with_capacity(pairs.len());
         for &(name, text) in pairs {
@@ -198,7 +269,9 @@ impl Settings {
                 .filter(|row| row.when != When::Load)
                 .ok_or_else(|| SetError::Unknown { name: name.to_owned() })?;
             let refused = |reason: String| SetError::Refused { name: name.to_owned(), reason };
-            if row.when == When::Start {
+            // Redis can change this port, so tools set it along with the certificates.
+            let keeps_tls_port = row.is(Id::TlsPort) && text == values.of_row(row).to_string();
+            if row.when == When::Start && !keeps_tls_port {
                 return Err(refused("can't set immutable config".to_owned()));
             }
             if seen.contains(&row.position) {
@@ -207,16 +280,17 @@ impl Settings {
             seen.push(row.position);
             changed.put(row, text, &self.machine).map_err(|Invalid(reason)| refused(reason))?;
         }
-        *values = changed;
-        self.publish(values);
-        Ok(())
+        if changed.text(Id::Requirepass) != values.text(Id::Requirepass) {
+            changed.users = values.users.with_requirepass(&changed);
+        }
+        Ok(changed)
     }
 
     /// `REPLICAOF`: changes `replicaof`, which `CONFIG SET` cannot do, as in Redis. It fails with the reason if the
     /// host is malformed or this server is a cluster node.
     pub fn set_replica_of(&self, primary: Option<(String, u16)>) -> Result<(), Invalid> {
         let mut values = lock(&self.values);
-        if primary.is_some() && !values.text(Id::Join).is_empty() {
+        if primary.is_some() && values.is_in_cluster() {
             return Err(Invalid(REPLICA_IN_CLUSTER.to_owned()));
         }
         let text = primary.map(|(host, port)| format!("{host} {port}")).unwrap_or_default();
@@ -241,7 +315,7 @@ impl Settings {
     }
 
     /// Makes changed values visible to readers, releases the lock, and calls the listeners.
-    fn publish(&self, values: MutexGuard<'_, Values>) {
+    pub(crate) fn publish(&self, values: MutexGuard<'_, Values>) {
         let live = Arc::new(LiveSettings::of(&values));
         *self.live.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&live);
         // This follows the snapshot, so a reader that sees the new version also finds the new values.
@@ -257,7 +331,11 @@ impl Settings {
         let path = self.path.as_deref().ok_or(RewriteError::NoFile)?;
         let _one_at_a_time = lock(&self.rewriting);
         // The values are cloned, so that other threads do not wait for the disk.
-        let values = lock(&self.values).clone();
+        let mut values = lock(&self.values).clone();
+        if !values.is_in_cluster() && values.users.current().default_user().has_no_password() {
+            // An ACL command has removed the password, and the next start must not restore it.
+            values.rows[Id::Requirepass as usize] = Value::Text(String::new());
+        }
         file::rewrite(path, &values, &self.machine)
     }
 
@@ -272,13 +350,39 @@ impl Settings {
         self.version.load(Ordering::Acquire)
     }
 
+    /// The certificates, if `tls-port` or `http-tls` is set. Reloads change their contents, not the `Arc`.
+    pub fn tls(&self) -> Option<Arc<Certificates>> {
+        self.certificates.clone()
+    }
+
+    /// Reads the TLS files again, so a lane must not call it. After an error the previous ones stay in use.
+    /// Returns whether anything has changed.
+    pub fn reload_tls(&self) -> Result<bool, String> {
+        let Some(certificates) = &self.certificates else { return Ok(false) };
+        let _one_at_a_time = lock(&self.loading_tls);
+        certificates.reload(&self.live().tls).map_err(|error| error.to_string())
+    }
+
+    /// Notes that the Raft log holds users, so the configured ones must admit no client.
+    pub fn expect_cluster_users(&self) {
+        self.expects_cluster_users.store(true, Ordering::Release);
+    }
+
+    pub fn expects_cluster_users(&self) -> bool {
+        self.expects_cluster_users.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn values(&self) -> MutexGuard<'_, Values> {
+        lock(&self.values)
+    }
+
     /// What is read once.
     pub fn start(&self) -> StartSettings {
         StartSettings::of(&lock(&self.values), &self.machine)
     }
 
     /// The file that REWRITE writes, as INFO prints it.
-    pub fn path(&self) -> Option<&std::path::Path> {
+    pub fn path(&self) -> Option<&Path> {
         self.path.as_deref()
     }
 

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use crate::conf::{self, INCLUDE};
 use crate::definitions::{Definitions, is_definition};
 use crate::file::{self, Entry};
-use crate::kind::Kind;
+use crate::kind::Invalid;
 use crate::persistence::REPLICA_IN_CLUSTER;
 use crate::settings::Values;
-use crate::table::{Group, Id, Machine, ROWS, Row, When, all_rows, names_of, row_named};
-use crate::user::{self, Password};
+use crate::table::{Group, Id, Machine, ROWS, Row, all_rows, names_of, row_named};
+use crate::tls;
+use crate::users::{UserTable, lines};
 
 /// What the names of variables begin with.
 pub const VARIABLE_PREFIX: &str = "RINGLANE_";
@@ -69,11 +70,13 @@ pub enum SourceError {
         origin: Origin,
         reason: String,
     },
-    /// A class or an origin is wrong.
+    /// A class, an origin, a user or a password is wrong. The reason quotes no secret.
     Definition {
         origin: Origin,
         reason: String,
     },
+    /// The certificates or the ACL file cannot be loaded. The text names the file and the cause.
+    Unusable(String),
     Unknown {
         name: String,
         origin: Origin,
@@ -96,6 +99,7 @@ impl fmt::Display for SourceError {
                 write!(formatter, "cannot include {path} ({origin}): {reason}")
             }
             Self::Definition { origin, reason } => write!(formatter, "{origin}: {reason}"),
+            Self::Unusable(reason) => formatter.write_str(reason),
             Self::Unknown { name, origin } => {
                 write!(formatter, "unknown setting '{name}' ({origin})")?;
                 match nearest(name) {
@@ -122,8 +126,7 @@ impl Sources {
         let path = self.path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
         let mut entries = file::entries(&path, &self.file, true)?;
         entries.extend(file::entries(INPUT, &self.input, self.path.is_none())?);
-        let has_variable = |row: &&Row| row.when != When::Load || row.group != Group::Inert;
-        for name in all_rows().filter(has_variable).flat_map(names_of) {
+        for name in all_rows().filter(|row| row.has_variable()).flat_map(names_of) {
             let variable = variable(name);
             if let Some((_, text)) = self.variables.iter().find(|(found, _)| *found == variable)
                 && !is_service_link(text)
@@ -146,7 +149,7 @@ impl Sources {
             row_named(&entry.name).is_some_and(|row| row.position == Id::Replicaof as usize)
         };
         let primary_origin = entries.iter().rfind(names_primary).map(|entry| entry.origin.clone());
-        let differing = apply(entries, values, machine)?;
+        let differing = apply(entries.clone(), values, machine)?;
         if let Some(origin) = primary_origin
             && [Id::Replicaof, Id::Join].iter().all(|id| !values.text(*id).is_empty())
         {
@@ -158,6 +161,7 @@ impl Sources {
             });
         }
         values.definitions = definitions?;
+        values.users = UserTable::new(&lines::declarations(&entries, values)?, values);
         Ok(differing)
     }
 
@@ -210,7 +214,7 @@ pub(crate) fn apply(
     machine: &Machine,
 ) -> Result<Differing, SourceError> {
     let mut differing = Differing::default();
-    let mut hashed = None;
+    let mut without_tls_port = Vec::new();
     let mut bind_is_given = false;
     for Entry { name, mut text, origin } in entries.into_iter().filter(|it| !is_definition(it)) {
         let Some(row) = row_named(&name) else {
@@ -221,46 +225,46 @@ pub(crate) fn apply(
             differing.capped.push(format!("{name} {most}"));
             text = most;
         }
-        if let (Kind::User, Ok(password)) = (row.kind, user::parse(&text)) {
-            match password {
-                Password::Unspecified => {}
-                Password::Plain(password) => {
-                    values.put(&ROWS[Id::Requirepass as usize], password, machine).ok();
-                }
-                Password::Hashed(hash) => hashed = Some((hash.to_owned(), origin.clone())),
-            }
+        if row.is(Id::User)
+            && let Some(password) = lines::requirepass(&text)
+        {
+            let row = &ROWS[Id::Requirepass as usize];
+            values
+                .put(row, &password, machine)
+                .map_err(|invalid| refusal(row, password, origin.clone(), invalid))?;
         }
-        values.put(row, &text, machine).map_err(|invalid| SourceError::Invalid {
-            name: row.name,
-            value: text,
-            origin,
-            reason: match row.kind.example() {
-                Some(example) => format!("{}; write it like {example}", invalid.0),
-                None => invalid.0,
-            },
-        })?;
+        values.put(row, &text, machine).map_err(|invalid| refusal(row, text, origin, invalid))?;
         bind_is_given |= row.position == Id::Bind as usize && !is_presumed;
         differing.has_layout |= row.position == Id::Layout as usize;
-        let is_said = matches!(row.kind, Kind::User) || differing.without_effect.contains(&name);
-        if row.group == Group::Inert && !is_said {
+        let needs_tls = tls::is_option(row) || row.is(Id::TlsReplication);
+        if row.group == Group::Inert && !differing.without_effect.contains(&name) {
             differing.without_effect.push(name);
+        } else if needs_tls && !without_tls_port.contains(&name) {
+            without_tls_port.push(name);
         }
+    }
+    if !tls::is_used(values) {
+        differing.without_effect.extend(without_tls_port);
     }
     if !values.text(Id::Join).is_empty() && !bind_is_given {
         bind_for_cluster(values, machine);
     }
-    match hashed {
-        Some((hash, origin)) if !user::is_hash_of(&hash, values.text(Id::Requirepass)) => {
-            Err(SourceError::Invalid {
-                name: "user",
-                value: format!("#{hash}"),
-                origin,
-                reason: "a password hash is not enough. Set the matching password with requirepass"
-                    .to_owned(),
-            })
-        }
-        Some(_) | None => Ok(differing),
+    Ok(differing)
+}
+
+fn refusal(row: &Row, value: String, origin: Origin, Invalid(reason): Invalid) -> SourceError {
+    let secrets = [Id::User, Id::Requirepass, Id::ClusterPassword, Id::Primaryauth];
+    if secrets.into_iter().any(|id| row.is(id)) {
+        return SourceError::Definition {
+            origin,
+            reason: format!("bad value for {}: {reason}", row.name),
+        };
     }
+    let reason = match row.kind.example() {
+        Some(example) => format!("{reason}; write it like {example}"),
+        None => reason,
+    };
+    SourceError::Invalid { name: row.name, value, origin, reason }
 }
 
 /// Cluster nodes listen on all addresses if they have a password, and otherwise on loopback, whatever the format of
@@ -411,30 +415,6 @@ mod tests {
         assert_eq!(settings.get(&[b"databases"]), pairs(&[("databases", "128")]));
         let port = Settings::load(machine(), &sources("port 70000", &[], &[]));
         assert!(port.is_err());
-    }
-
-    #[test]
-    fn the_line_that_redis_writes_for_its_user_is_read() {
-        let hash = "5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8";
-        let hashed = format!("user default on sanitize-payload #{hash} ~* &* +@all\n");
-        for (file, expected) in [
-            ("user default on nopass sanitize-payload ~* &* +@all", Ok("")),
-            ("user default on >secret ~* &* +@all", Ok("secret")),
-            (&format!("{hashed}requirepass password"), Ok("password")),
-            (&format!("requirepass other\n{hashed}"), Err("matching password with requirepass")),
-            ("user default on nopass ~* &* +@read", Err("Remove the user line")),
-        ] {
-            let loaded = Settings::load(machine(), &sources(file, &[], &[]));
-            match (loaded, expected) {
-                (Ok(settings), Ok(password)) => {
-                    let held = settings.get(&[b"requirepass"]);
-                    assert_eq!(held, pairs(&[("requirepass", password)]), "{file}");
-                    assert_eq!(settings.without_effect(), [""; 0]);
-                }
-                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
-                (loaded, _) => panic!("{file}: {loaded:?}"),
-            }
-        }
     }
 
     #[test]

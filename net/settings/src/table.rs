@@ -58,6 +58,7 @@ pub enum Group {
     Limits,
     Scripts,
     Access,
+    Tls,
     Observing,
     Alerts,
     Process,
@@ -69,7 +70,7 @@ pub enum Group {
 
 impl Group {
     /// Those of settings that have an effect.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Network,
         Self::Http,
         Self::Lanes,
@@ -79,6 +80,7 @@ impl Group {
         Self::Limits,
         Self::Scripts,
         Self::Access,
+        Self::Tls,
         Self::Observing,
         Self::Alerts,
         Self::Process,
@@ -97,6 +99,7 @@ impl Group {
             Self::Limits => "Limits",
             Self::Scripts => "Scripts and functions",
             Self::Access => "Security",
+            Self::Tls => "TLS",
             Self::Observing => "Monitoring and logging",
             Self::Alerts => "Alerts",
             Self::Process => "Process",
@@ -150,6 +153,17 @@ pub struct Row {
     pub meaning: &'static str,
 }
 
+impl Row {
+    pub fn is(&self, id: Id) -> bool {
+        self.position == id as usize
+    }
+
+    /// Whether an environment variable can set it. Installations use `RINGLANE_USER` for the account of the process.
+    pub fn has_variable(&self) -> bool {
+        !self.is(Id::User) && (self.when != When::Load || self.group != Group::Inert)
+    }
+}
+
 macro_rules! settings {
     ($($id:ident $name:literal $group:ident $when:ident $kind:expr, $default:expr, $meaning:literal;)*) => {
         /// Which setting: its position in the table.
@@ -188,7 +202,7 @@ settings! {
     Bind "bind" Network Start Addresses, Fixed("127.0.0.1 -::1"),
         "Sets the addresses to listen on. `*` means every IPv4 address and `::*` every IPv6 address. An address with a leading `-` is skipped if the host does not have it. With `join` and a password, the default is every address";
     Port "port" Network Start Integer { min: 0, max: 65535 }, Fixed("6379"),
-        "Sets the main port, which accepts any key. With 0 the system chooses a port and the server prints it, or no port is opened if `unixsocket` is set";
+        "Sets the main port, which accepts any key. With 0 the system chooses a port and the server prints it, or no port is opened if `unixsocket` or `tls-port` is set";
     Unixsocket "unixsocket" Network Start Text, Fixed(""),
         "Sets the path of a Unix socket that accepts any key, like the main port. If it is empty, no socket is opened";
     Unixsocketperm "unixsocketperm" Network Start Permissions, Fixed("0"),
@@ -330,11 +344,58 @@ settings! {
         "Allows scripts to use any key and to call commands on whole databases, as in Redis. With `no`, and always in the layout `spread`, a script may use only the keys in KEYS and other keys of their slots";
 
     Requirepass "requirepass" Access Live Text, Fixed(""),
-        "Sets the password that clients must give with AUTH or HELLO. If it is empty, no password is required";
+        "Sets the password of the user `default`, which clients give with AUTH or HELLO. If it is empty, no password is required. In a cluster it applies to one node until an ACL command has changed `default`, and from then on CONFIG SET changes it on all nodes";
+    User "user" Access Load Kind::User, Fixed(""),
+        "Defines a user with the rules of ACL SETUSER, such as `app on >password ~app:* +@all`. It may be repeated, and a later definition replaces an earlier one of the same name. In TOML, use a table `[user]` with the rules of each name as a string. CONFIG REWRITE writes the current users, with hashed passwords";
+    Aclfile "aclfile" Access Start Text, Fixed(""),
+        "Sets the file of users, with one `user` line for each. It is read at startup and by ACL LOAD, and written by ACL SAVE. It cannot be combined with `user`. In a cluster, the file is used at startup only if the cluster has no users yet";
+    AclPubsubDefault "acl-pubsub-default" Access Live Choice(|| vec!["allchannels", "resetchannels"]), Fixed("resetchannels"),
+        "Selects whether a new user may use all channels or none";
+    AcllogMaxLen "acllog-max-len" Access Live Integer { min: 0, max: i64::MAX }, Fixed("128"),
+        "Limits the number of entries in ACL LOG, which never holds more than 1024";
     ProtectedMode "protected-mode" Access Live Flag, Fixed("yes"),
         "Refuses connections from other hosts while no password is set";
     RenameCommand "rename-command" Access Load Kind::Renames, Fixed(""),
         "Gives a command a new name, or disables it if the new name is \"\". It may be repeated, and the renames from all sources are combined. CONFIG neither shows nor changes it";
+
+    TlsPort "tls-port" Tls Start Integer { min: 0, max: 65535 }, Fixed("0"),
+        "Sets the main port for TLS clients, and 0 disables it. Together with `port 0` the server opens no unencrypted main or lane port, and `tls-port` takes the place of `port` in `join`, in the ports that derive from it, and in the name of the node's directory";
+    TlsLanePortBase "tls-lane-port-base" Tls Start Integer { min: 0, max: 65535 }, Fixed("0"),
+        "Sets the TLS port of the first lane, and the other lanes use the ports that follow. With 0 they follow the unencrypted lane ports, or take their place if `port` is 0";
+    TlsCertFile "tls-cert-file" Tls Live Text, Fixed(""),
+        "Sets the PEM file with the server's certificate, followed by any intermediate certificates. Like the other TLS files, it is read only with `tls-port` or `http-tls`, and is read again on CONFIG SET and SIGHUP";
+    TlsKeyFile "tls-key-file" Tls Live Text, Fixed(""),
+        "Sets the PEM file with the private key of `tls-cert-file`. The key must not be encrypted";
+    TlsClientCertFile "tls-client-cert-file" Tls Live Text, Fixed(""),
+        "Sets the PEM file with the certificate that the server presents when it is a client. If it is empty, `tls-cert-file` is used";
+    TlsClientKeyFile "tls-client-key-file" Tls Live Text, Fixed(""),
+        "Sets the PEM file with the private key of `tls-client-cert-file`";
+    TlsCaCertFile "tls-ca-cert-file" Tls Live Text, Fixed(""),
+        "Sets the PEM file with the certificate authorities against which peers are verified";
+    TlsCaCertDir "tls-ca-cert-dir" Tls Live Text, Fixed(""),
+        "Sets a directory of PEM files with further certificate authorities";
+    TlsAuthClients "tls-auth-clients" Tls Live Choice(|| vec!["yes", "no", "optional"]), Fixed("yes"),
+        "Selects whether a TLS client must present a valid certificate. With `optional`, a certificate is verified only if the client presents one";
+    TlsAuthClientsUser "tls-auth-clients-user" Tls Live Text, Fixed("off"),
+        "Selects the field of a client's certificate that names the user as which it is authenticated: `CN`, `URI` or `off`";
+    TlsProtocols "tls-protocols" Tls Live Text, Fixed(""),
+        "Lists the allowed versions, `TLSv1.2` and `TLSv1.3`, separated by a space. If it is empty, both are allowed";
+    TlsCiphersuites "tls-ciphersuites" Tls Live Text, Fixed(""),
+        "Lists the allowed cipher suites of TLS 1.3, separated by colons. If it is empty, all are allowed";
+    TlsPreferServerCiphers "tls-prefer-server-ciphers" Tls Live Flag, Fixed("no"),
+        "Chooses the cipher suite by the server's order of preference instead of the client's";
+    TlsSessionCaching "tls-session-caching" Tls Live Flag, Fixed("yes"),
+        "Gives clients tickets with which they can resume their sessions";
+    TlsAutoReloadInterval "tls-auto-reload-interval" Tls Live Integer { min: 0, max: i64::MAX }, Fixed("0"),
+        "Reads the certificates and keys again at this interval, in seconds. If the files are not valid, the previous ones stay in use. 0 disables this";
+    HttpTls "http-tls" Tls Start Flag, Fixed("no"),
+        "Makes the HTTP port speak HTTPS, with the certificate in `tls-cert-file`";
+    NodeTls "node-tls" Tls Live Flag, Fixed("yes"),
+        "Encrypts the traffic between nodes, which needs no certificate files. Once all nodes offer it, the cluster refuses unencrypted links. Set it to `no` before a downgrade";
+    TlsCluster "tls-cluster" Tls Live Flag, Fixed("no"),
+        "Makes nodes verify each other's certificates against the certificate authorities, in addition to the cluster's password. It applies only with `tls-port`";
+    TlsReplication "tls-replication" Tls Live Flag, Fixed("no"),
+        "Makes `replicaof` connect with TLS. It applies only with `tls-port`";
 
     SlowlogLogSlowerThan "slowlog-log-slower-than" Observing Live Integer { min: -1, max: i64::MAX }, Fixed("10000"),
         "Adds a command to the slow log if it takes at least this many microseconds. -1 logs no command, and 0 logs every command";
@@ -379,15 +440,17 @@ settings! {
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
     AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when persistence has this many problems, such as a failed save, a journal that cannot be written or a damaged file. 0 disables the alert";
+    AlertCertificate "alert-certificate-days" Alerts Live Integer { min: 0, max: 3650 }, Fixed("14"),
+        "Raises an alert when a TLS certificate of this server expires within this many days. 0 disables the alert";
     AlertWebhook "alert-webhook" Alerts Live WebPage, Fixed(""),
-        "Sets the URL, as http://host:port/path, that is notified in Alertmanager's format when an alert fires or resolves. If it is empty, no notification is sent";
+        "Sets the URL, as http://host:port/path or with https://, that is notified in Alertmanager's format when an alert fires or resolves. If it is empty, no notification is sent";
 
     Daemonize "daemonize" Process Start Flag, Fixed("no"),
         "Runs the server in the background. The command returns once all ports are open, or prints why the server could not start. It has no effect under systemd with Type=notify";
     Pidfile "pidfile" Process Start Text, Fixed(""),
         "Sets the file that holds the process id while the server runs. If it is empty, no file is written";
     Dir "dir" Process Start Text, Fixed("./"),
-        "Sets the directory for snapshots and the journal, and for relative paths in `logfile`, `pidfile` and `unixsocket`. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
+        "Sets the directory for snapshots and the journal, and for relative paths in `logfile`, `pidfile`, `unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
     ShutdownTimeout "shutdown-timeout" Process Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
         "Sets how many seconds a cluster node may take at shutdown to hand over its primaries and to make sure that other nodes have all its data. With 0 it stops at once";
 

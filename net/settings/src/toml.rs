@@ -10,6 +10,7 @@ use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
 use crate::table::{Machine, When, all_rows, names_of, row_named};
 use crate::units::format_bytes;
+use crate::users::{self, lines::USER, rewrite::WantedUsers};
 
 /// The file's keys in its order.
 pub(crate) fn entries(path: &str, text: &str) -> Result<Vec<Entry>, SourceError> {
@@ -25,6 +26,10 @@ pub(crate) fn entries(path: &str, text: &str) -> Result<Vec<Entry>, SourceError>
     for (name, item) in table {
         if definitions::is_keyword(name) {
             entries.extend(definitions::toml::entries(table, name, place)?);
+            continue;
+        }
+        if name.eq_ignore_ascii_case(USER) {
+            entries.extend(users::toml::entries(item, place)?);
             continue;
         }
         let span = table.key(name).and_then(toml_edit::Key::span).or_else(|| item.span());
@@ -49,7 +54,7 @@ fn text_of(name: &str, item: &Item) -> String {
 }
 
 /// One word for a plain value, and one for each element of an array, however it is nested.
-fn words_of(value: &toml_edit::Value) -> Vec<String> {
+pub(crate) fn words_of(value: &toml_edit::Value) -> Vec<String> {
     if let Some(array) = value.as_array() {
         return array.iter().flat_map(words_of).collect();
     }
@@ -86,6 +91,8 @@ pub(crate) fn rewritten(
     }
     definitions::toml::rewrite(&mut document, &values.definitions.classes)
         .map_err(RewriteError::Failed)?;
+    users::toml::rewrite(&mut document, &WantedUsers::of(values))
+        .map_err(|error| RewriteError::Failed(error.to_string()))?;
     Ok(document.to_string())
 }
 

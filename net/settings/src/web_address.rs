@@ -1,13 +1,15 @@
-//! Parses plain HTTP URLs of the form `http://host:port/path`.
+//! Parses URLs of the form `http://host:port/path` and `https://host:port/path`.
 
 use std::net::Ipv6Addr;
 
 use crate::kind::is_host;
 
 const PORT: u16 = 80;
+const TLS_PORT: u16 = 443;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebAddress {
+    pub is_tls: bool,
     /// A name or an address, that of IPv6 without its brackets.
     pub host: String,
     pub port: u16,
@@ -18,7 +20,8 @@ pub struct WebAddress {
 impl WebAddress {
     /// None: it is something else, or holds what could end a line of a request.
     pub fn parse(text: &str) -> Option<Self> {
-        let rest = text.strip_prefix("http://")?;
+        let is_tls = text.starts_with("https://");
+        let rest = text.strip_prefix(if is_tls { "https://" } else { "http://" })?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (host, port) = if let Some(rest) = authority.strip_prefix('[') {
             let (host, port) = rest.split_once(']')?;
@@ -30,16 +33,21 @@ impl WebAddress {
         };
         let port = match port.strip_prefix(':') {
             Some(port) => port.parse().ok().filter(|port| *port > 0)?,
-            None => port.is_empty().then_some(PORT)?,
+            None => port.is_empty().then_some(if is_tls { TLS_PORT } else { PORT })?,
         };
         let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
         let slash = if path.starts_with('/') { "" } else { "/" };
-        is_plain.then(|| Self { host: host.to_owned(), port, path: format!("{slash}{path}") })
+        is_plain.then(|| Self {
+            is_tls,
+            host: host.to_owned(),
+            port,
+            path: format!("{slash}{path}"),
+        })
     }
 
     /// As the header `Host` has it.
     pub fn authority(&self) -> String {
-        let Self { host, port, path: _ } = self;
+        let Self { host, port, .. } = self;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 }
@@ -56,7 +64,7 @@ mod tests {
             ("http://alerts?c", Some("alerts:80 /?c")),
             ("http://[::1]:80/", Some("[::1]:80 /")),
             ("http://10.0.0.1:1", Some("10.0.0.1:1 /")),
-            ("https://alerts", None),
+            ("https://alerts", Some("alerts:443 /")),
             ("alerts:80", None),
             ("http://", None),
             ("http://:80/", None),

@@ -18,7 +18,9 @@ use ringlane_perf::{
     signals,
     svg::{Line, Plot, Scale, escape, page},
     table::Table,
+    tls::Tls,
 };
+use ringlane_tls::{IdentityFiles, Trust};
 
 /// Loads a cache server with GETs and SETs and reports throughput and latency.
 ///
@@ -45,6 +47,21 @@ struct Options {
     /// Password for AUTH
     #[arg(long, env = "RINGLANE_PERF_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// User for AUTH
+    #[arg(long, requires = "password")]
+    user: Option<String>,
+    /// Connect with TLS 1.3, X25519 and AES-128-GCM
+    #[arg(long)]
+    tls: bool,
+    /// CA certificates that verify the server [default: those of the system]
+    #[arg(long, value_name = "PATH", requires = "tls")]
+    cacert: Option<PathBuf>,
+    /// Client certificate
+    #[arg(long, value_name = "FILE", requires_all = ["tls", "key"])]
+    cert: Option<PathBuf>,
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
     /// Total number of connections
     #[arg(long, short, default_value_t = 50)]
     connections: usize,
@@ -142,6 +159,8 @@ fn plan(options: &Options) -> Result<Plan> {
             protocol: options.protocol,
             cluster: options.cluster,
             password: options.password.clone(),
+            user: options.user.clone(),
+            tls: options.tls.then(|| tls(options)).transpose()?,
         },
         shape: Shape {
             keys: options.keys,
@@ -169,6 +188,13 @@ fn plan(options: &Options) -> Result<Plan> {
         misses_allowed: options.allow_misses || options.no_preload,
         seed: options.seed,
     })
+}
+
+fn tls(options: &Options) -> Result<Tls> {
+    let (host, _) = options.address.rsplit_once(':').context("the address has no port")?;
+    let files = options.cert.clone().zip(options.key.clone());
+    let identity = files.map(|(cert, key)| IdentityFiles { cert, key });
+    Tls::new(host, &options.cacert.clone().map_or(Trust::System, Trust::Ca), identity.as_ref())
 }
 
 fn resolve(address: &str) -> Result<SocketAddr> {

@@ -250,12 +250,7 @@ fn measure(
     let server = Server::start(&setup)?;
     let (before_bytes, settled_before) = settled_resident_bytes(server.pid(), PATIENCE)?;
     let plan = Plan {
-        target: Target {
-            address: server.address,
-            protocol: kind.protocol(),
-            cluster: false,
-            password: None,
-        },
+        target: Target { protocol: kind.protocol(), ..Target::new(server.address) },
         shape: Shape {
             keys: options.items,
             key_bytes: options.key_size,

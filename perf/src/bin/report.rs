@@ -20,10 +20,11 @@ struct Options {
 }
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 13] = [
+const TOOLS: [(&str, &str); 14] = [
     ("compare", "Speed compared with other servers"),
     ("compare-replicated", "Three nodes compared with Valkey"),
     ("compare-persistence", "Persistence compared with Valkey"),
+    ("compare-security", "TLS and users compared with Valkey"),
     ("memory", "Memory per item"),
     ("memory-collections", "Memory of small collections"),
     ("stall", "Longest stalls"),

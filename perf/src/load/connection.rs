@@ -1,18 +1,14 @@
 //! This module tracks one connection of a load: its requests in flight, and a partly received reply.
 
-use std::{
-    collections::VecDeque,
-    net::{SocketAddr, TcpStream},
-    time::Duration,
-};
+use std::{collections::VecDeque, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, bail};
 
 use super::Target;
 use crate::{
-    client::Client,
     keyspace::VALUE_BYTES_MAX,
     protocol::{Answer, Protocol, Scan},
+    tls::Stream,
 };
 
 /// A reply is at most a value and its frame.
@@ -45,20 +41,8 @@ impl Connection {
         address: SocketAddr,
         endpoint: usize,
         patience: Duration,
-    ) -> Result<(Self, TcpStream)> {
-        let mut client = Client::connect(address, patience)?;
-        match (target.protocol, &target.password) {
-            (Protocol::Resp3, Some(password)) => {
-                client.call(&[b"HELLO", b"3", b"AUTH", b"default", password.as_bytes()])?;
-            }
-            (Protocol::Resp3, None) => {
-                client.command("HELLO 3")?;
-            }
-            (Protocol::Resp2, Some(password)) => {
-                client.call(&[b"AUTH", password.as_bytes()])?;
-            }
-            (Protocol::Resp2 | Protocol::Memcached, _) => {}
-        }
+    ) -> Result<(Self, Stream)> {
+        let client = target.connect(address, patience)?;
         let (in_flight, out, partial) = Default::default();
         Ok((Self { endpoint, in_flight, out, partial, needed: 0 }, client.into_stream()))
     }

@@ -22,6 +22,7 @@ use anyhow::{Context, Result, bail};
 use serde::Serialize;
 
 use self::tally::Tally;
+pub use crate::target::Target;
 use crate::{
     cluster::Owners,
     cpu::CpuMeter,
@@ -53,18 +54,6 @@ pub struct Traffic {
     /// Key distribution: uniform, or zipf:THETA
     #[arg(long, default_value = "uniform")]
     pub distribution: Popularity,
-}
-
-/// The server to load, and its protocol.
-#[derive(Clone, Debug, Serialize)]
-pub struct Target {
-    pub address: SocketAddr,
-    pub protocol: Protocol,
-    /// Fetch `CLUSTER SLOTS` and send every key to its owner's address.
-    pub cluster: bool,
-    /// For `AUTH`.
-    #[serde(skip)]
-    pub password: Option<String>,
 }
 
 /// When requests are sent.
@@ -279,12 +268,9 @@ struct Mark {
 /// Runs a plan. `meter` is the server's CPU clock; `title` opens the progress line, which is shown
 /// on a terminal alone; None = silent.
 pub fn run(plan: &Plan, meter: Option<CpuMeter>, title: Option<&str>) -> Result<Outcome> {
-    let Target { address, cluster, password, .. } = &plan.target;
-    let owners = if *cluster {
-        Owners::fetch(*address, password.as_deref(), PATIENCE)?
-    } else {
-        Owners::single(*address)
-    };
+    let Target { address, cluster, .. } = &plan.target;
+    let owners =
+        if *cluster { Owners::fetch(&plan.target, PATIENCE)? } else { Owners::single(*address) };
     run_at(plan, owners, meter, title)
 }
 

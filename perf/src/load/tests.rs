@@ -133,7 +133,7 @@ fn reply(
 
 fn plan(address: SocketAddr, protocol: Protocol) -> Plan {
     Plan {
-        target: Target { address, protocol, cluster: false, password: None },
+        target: Target { protocol, ..Target::new(address) },
         shape: Shape { keys: 500, key_bytes: 16, value_bytes: ValueSizes { min: 1, max: 300 } },
         work: Work::Preload,
         pace: Pace::Closed,

@@ -1,7 +1,6 @@
 //! This module is one thread of the load generator.
 
 use std::{
-    net::TcpStream,
     sync::{Arc, atomic::Ordering, mpsc::Sender},
     time::{Duration, Instant},
 };
@@ -19,6 +18,7 @@ use crate::{
     cpu::pin,
     keyspace::{Values, mix},
     sockets::{self, Sockets},
+    tls::Stream,
     zipf::Random,
 };
 
@@ -32,7 +32,7 @@ pub struct Worker {
     owners: Arc<Owners>,
     thread: usize,
     /// Of the connections, until the thread makes its sockets of them.
-    streams: Vec<TcpStream>,
+    streams: Vec<Stream>,
     connections: Vec<Connection>,
     source: Source,
     values: Values,
@@ -103,7 +103,7 @@ impl Worker {
             Some(&core) => pin(&[core]),
             None => Ok(()),
         };
-        let opened = pinned.and_then(|()| sockets::open(std::mem::take(&mut self.streams)));
+        let opened = pinned.and_then(|()| sockets::open_any(std::mem::take(&mut self.streams)));
         shared.start.wait();
         let result = opened.and_then(|mut sockets| self.turns(&mut *sockets, shared, tallies));
         if result.is_err() {

@@ -4,12 +4,15 @@
 //! each request, and its CPU time per operation rises to that of the load. So sockets go by `io_uring`, and by
 //! epoll only where that is forbidden.
 
+mod encrypted;
 mod epoll;
 mod uring;
 
 use std::{net::TcpStream, sync::Once, time::Duration};
 
 use anyhow::Result;
+
+use crate::tls::Stream;
 
 const CLOSED: &str = "the server closed the connection";
 const READING: &str = "reading from the server";
@@ -38,6 +41,16 @@ pub fn open(streams: Vec<TcpStream>) -> Result<Box<dyn Sockets>> {
             Ok(Box::new(epoll::Epoll::new(streams)?))
         }
     }
+}
+
+/// Works like `open`, for streams that are either all plain or all encrypted.
+pub fn open_any(streams: Vec<Stream>) -> Result<Box<dyn Sockets>> {
+    let (streams, ciphers): (_, Vec<_>) = streams.into_iter().map(Stream::into_parts).unzip();
+    let sockets = open(streams)?;
+    Ok(match ciphers.into_iter().collect() {
+        Some(ciphers) => Box::new(encrypted::Encrypted::new(sockets, ciphers)),
+        None => sockets,
+    })
 }
 
 #[cfg(test)]

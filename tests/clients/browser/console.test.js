@@ -382,11 +382,43 @@ for (const [width, colorScheme] of [[360, 'dark'], [1280, 'light']]) {
   })
 }
 
+test('a restricted user sees its own keys, and is told what it may not see', async () => {
+  const closed = await start({ requirepass: 'secret' })
+  try {
+    await commands(closed, [['ACL', 'SETUSER', 'zoé', 'on', '>hers', '~app:*', '+@read'], ['MSET', 'app:1', 'mine', 'other:1', 'theirs']], 'secret')
+    await visit(async page => {
+      const dialog = page.getByRole('dialog', { name: 'Sign in' })
+      const signIn = async (name, password) => {
+        await dialog.getByLabel('User name').fill(name)
+        await dialog.getByLabel('Password').fill(password)
+        await page.keyboard.press('Enter')
+      }
+      await signIn('zoé', 'wrong')
+      await dialog.getByText('The name or password is incorrect').waitFor()
+      await signIn('zoé', 'hers')
+      for (const [view, command] of [['overview', 'info'], ['clients', 'client'], ['slow', 'slowlog'], ['settings', 'config'], ['classes', 'class']]) {
+        await page.locator(`#views a[href="#${view}"]`).click()
+        await page.getByText(new RegExp(`NOPERM .*'${command}`)).first().waitFor()
+      }
+      await page.locator('#views a[href="#keys"]').click()
+      await page.getByText('app:1').click()
+      await page.locator('.value').getByText('mine').waitFor()
+      assert.equal(await page.getByText('other:1').count(), 0)
+      assert.deepEqual(await page.locator('.banner:visible').allTextContents(), [])
+      await page.getByRole('button', { name: 'zoé' }).click()
+      await signIn('', 'secret')
+      await page.getByText('other:1').waitFor()
+    }, { at: closed })
+  } finally {
+    await closed.stop()
+  }
+})
+
 test('a password is asked for once, and kept for the tab alone', async () => {
   const closed = await start({ requirepass: 'sécret' })
   try {
     await visit(async page => {
-      const dialog = page.getByRole('dialog', { name: 'Password' })
+      const dialog = page.getByRole('dialog', { name: 'Sign in' })
       for (const [word, isRight] of [['wrong', false], ['sécret', true]]) {
         await dialog.getByLabel('Password').fill(word)
         await page.keyboard.press('Enter')
@@ -399,7 +431,7 @@ test('a password is asked for once, and kept for the tab alone', async () => {
       assert.equal(await dialog.isVisible(), false)
       assert.equal(await page.evaluate(() => localStorage.length + document.cookie.length), 0)
     }, { at: closed })
-    await visit(page => page.getByRole('dialog', { name: 'Password' }).waitFor(), { at: closed })
+    await visit(page => page.getByRole('dialog', { name: 'Sign in' }).waitFor(), { at: closed })
   } finally {
     await closed.stop()
   }

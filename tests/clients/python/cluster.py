@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import random
 import socket
 import time
@@ -10,7 +11,11 @@ import time
 PATIENCE_SECONDS = 180
 # These ports are below those that the system assigns. They are given out in turn, so that no node takes a port that
 # was found free for another, or that another has left until it restarts.
-PORTS = itertools.islice(itertools.cycle(range(10000, 22000, 10)), random.randrange(1200), None)
+# A node derives further ports by adding thousands, so parallel workers divide each thousand among themselves.
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+OWN_PORTS = [port for port in range(10000, 22000, 10) if port % 1000 * WORKERS // 1000 == WORKER]
+PORTS = itertools.islice(itertools.cycle(OWN_PORTS), random.randrange(len(OWN_PORTS)), None)
 
 
 def free_port():

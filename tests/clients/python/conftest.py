@@ -1,6 +1,7 @@
 import pytest
 import redis
 
+from certificates import Authority
 from faulty_disk import FaultyDisk, compile_library
 from persistence import Instance
 from replica import CLUSTERS, serve
@@ -36,6 +37,17 @@ def faulty_disk_library(tmp_path_factory):
 @pytest.fixture
 def disk(faulty_disk_library, tmp_path):
     return FaultyDisk(faulty_disk_library, tmp_path)
+
+
+@pytest.fixture(scope="session")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("certificates"))
+
+
+@pytest.fixture(scope="session")
+def identity(authority):
+    """A certificate for this host, which servers and clients can both use. It names no user."""
+    return authority.issue()
 
 
 def pytest_configure(config):

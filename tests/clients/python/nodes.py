@@ -32,9 +32,14 @@ def cluster_command(port, *words, password=PASSWORD, binary=BINARY):
 
 
 class Cluster:
-    """`--join` names the first three ports. Leaving the `with` kills all nodes."""
+    """`--join` names the first three ports. Leaving the `with` kills all nodes.
 
-    def __init__(self, directory, count=3, **settings):
+    With `tls`, an identity from certificates.py, each node also has a TLS port, which is
+    `servers[port].tls_port`. With `tls_only` as well, `ports` are the TLS ports.
+    """
+
+    def __init__(self, directory, count=3, tls_only=False, **settings):
+        self.tls_only = tls_only
         self.ports = []
         while len(set(self.ports)) < count:
             self.ports = [free_port() for _ in range(count)]
@@ -52,7 +57,11 @@ class Cluster:
         self.kill_all()
 
     def start(self, port, binary=BINARY, **settings):
-        self.servers[port] = Server(binary=binary, port=port, **self.settings | settings).__enter__()
+        settings = self.settings | settings
+        ports = {"port": 0, "tls_port": port} if self.tls_only else {"port": port}
+        if settings.get("tls"):
+            ports.setdefault("tls_port", port + 1)
+        self.servers[port] = Server(binary=binary, **ports | settings).__enter__()
 
     def start_all(self, binary=BINARY):
         for port in self.ports:
@@ -65,7 +74,8 @@ class Cluster:
 
     def kill(self, *ports):
         servers = [self.servers[port] for port in ports]
-        listening = [port for it in servers for port in (it.port, it.port + 10000, *it.lane_ports)]
+        listening = [*ports, *(port + 10000 for port in ports)]
+        listening += [port for it in servers for port in it.lane_ports]
         for server in servers:
             server.expected_code = -signal.SIGKILL
             server.process.kill()

@@ -26,6 +26,14 @@ def program(name):
 class Postgres:
     """Use it in a `with`. TCP needs the password, and the Unix socket does not."""
 
+    def __init__(self, tls=None, access=None):
+        """`tls` is an identity from certificates.py, and `access` replaces pg_hba.conf."""
+        self.files = {"pg_hba.conf": access} if access else {}
+        if tls:
+            paths = {"server.crt": tls.cert, "server.key": tls.key, "root.crt": tls.ca}
+            self.files |= {name: pathlib.Path(path).read_text() for name, path in paths.items()}
+            self.files["postgresql.auto.conf"] = "ssl = on\nssl_ca_file = 'root.crt'\n"
+
     def __enter__(self):
         with contextlib.ExitStack() as cleanup:
             # Another user may be unable to enter pytest's directories or TMPDIR.
@@ -40,6 +48,11 @@ class Postgres:
             subprocess.run(
                 [program("initdb"), *arguments.split()], check=True, stdout=subprocess.DEVNULL, **self.options
             )
+            for name, text in self.files.items():
+                path = pathlib.Path(self.directory, "data", name)
+                path.write_text(text)
+                path.chmod(0o600)
+                os.chown(path, self.options.get("user", -1), -1)
             self.port = free_port()
             self.url = f"postgres://cache:{PASSWORD}@127.0.0.1:{self.port}/postgres"
             self.address = ["-h", self.directory, "-p", str(self.port), "-U", "cache", "-d", "postgres"]

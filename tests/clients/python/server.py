@@ -7,6 +7,8 @@ import subprocess
 import tempfile
 import time
 
+from cluster import free_port
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BINARY = os.path.abspath(os.environ.get("RINGLANE_BINARY", TARGET / "test-server" / "ringlane"))
@@ -15,9 +17,15 @@ PATIENCE_SECONDS = 60
 
 
 class Server:
-    """Starts with the given settings (underscores for dashes); use it in a `with`."""
+    """Starts with the given settings (underscores for dashes); use it in a `with`.
 
-    def __init__(self, *arguments, binary=BINARY, environment=None, **settings):
+    With `tls`, an identity from certificates.py, it has a TLS port, and no plain port unless `port` is given.
+    """
+
+    def __init__(self, *arguments, binary=BINARY, environment=None, tls=None, **settings):
+        if tls:
+            files = {"tls_cert_file": tls.cert, "tls_key_file": tls.key, "tls_ca_cert_file": tls.ca}
+            settings = {"tls_port": free_port()} | files | settings
         settings = {"port": 0, "lanes": 2, "maxmemory": "256mb"} | settings
         self.command = [binary, *arguments]
         for name, value in settings.items():
@@ -53,7 +61,9 @@ class Server:
     def wait_until_ready(self):
         line = self.process.stdout.readline()
         match = re.fullmatch(
-            r"ready port=(\d+) lane-ports=([\d,]*)(?: http-port=(\d+))?(?: unixsocket=.+)?\n", line
+            r"ready port=(\d+) lane-ports=([\d,]*)(?: http-port=(\d+))?"
+            r"(?: tls-port=(\d+) tls-lane-ports=([\d,]+))?(?: unixsocket=.+)?\n",
+            line,
         )
         if not match:
             self.process.wait(PATIENCE_SECONDS)
@@ -61,6 +71,9 @@ class Server:
         self.ready_line = line
         self.port = int(match[1])
         self.lane_ports = [int(port) for port in match[2].split(",") if port]
+        self.tls_port = int(match[4] or 0)
+        self.tls_lane_ports = [int(port) for port in (match[5] or "").split(",") if port]
+        self.http_port = int(match[3] or 0)
         self.url = f"http://127.0.0.1:{match[3]}"
         return self
 

@@ -197,7 +197,6 @@ def test_addresses_name_users_passwords_and_sockets(tmp_path):
             (f"redis://{host}?username=ada&password=wrong", 1, f"redis://{host}?username=ada: WRONGPASS"),
             (f"redis://ada:wrong@{host}", 1, f"redis://{host}: WRONGPASS"),
             (f"redis://bob:secret@{host}", 1, "(grant this user access to the command)"),
-            (f"rediss://{host}", 1, "needs TLS"),
         ]:
             done = subprocess.run(
                 [BINARY, "import", "--from", address, "--to", to],

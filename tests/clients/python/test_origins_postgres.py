@@ -107,7 +107,13 @@ def test_a_failed_load_names_its_cause(database, tmp_path):
         assert PASSWORD not in server.logged()
 
 
-@pytest.mark.parametrize(("query", "reason"), [("sslmode=require", "TLS"), ("colour=red", "parameter")])
+def test_a_server_without_tls_is_refused_if_tls_is_required(database, tmp_path):
+    origins = example(database, url=f"{database.url}?sslmode=require")
+    with cache(tmp_path, origins) as (_, client), fails("does not support TLS"):
+        client.get("db:1")
+
+
+@pytest.mark.parametrize(("query", "reason"), [("sslmode=always", "sslmode"), ("colour=red", "parameter")])
 def test_an_unusable_url_stops_the_start(database, tmp_path, query, reason):
     command = [
         BINARY,

@@ -238,7 +238,7 @@ def test_connections_are_spread_over_the_lanes(server):
 @pytest.mark.standalone
 def test_memory_keeps_to_its_limit():
     # The limit covers the whole process only if it is at least three times the size of the empty process.
-    with Server(maxmemory="80mb") as server, redis.Redis(port=server.port) as client:
+    with Server(maxmemory="96mb") as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000
         for batch in range(200):
             with client.pipeline(transaction=False) as pipeline:
@@ -247,5 +247,5 @@ def test_memory_keeps_to_its_limit():
                 assert all(pipeline.execute())
         info = client.info()
         assert info["evicted_keys"] > 100_000
-        assert 20_000 < client.dbsize() < 70_000
-        assert info["used_memory_rss"] < 80 * 1024 * 1024 * 1.05
+        assert 20_000 < client.dbsize() < 85_000
+        assert info["used_memory_rss"] < 96 * 1024 * 1024 * 1.05

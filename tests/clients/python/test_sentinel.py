@@ -12,8 +12,8 @@ from nodes import PASSWORD, Cluster, connect
 from server import Server
 
 
-def named_by(port):
-    with connect(port) as client:
+def named_by(port, **options):
+    with connect(port, **options) as client:
         address = client.execute_command("SENTINEL", "get-master-addr-by-name", "mymaster")
     return address and int(address[1])
 
@@ -99,3 +99,41 @@ def test_replies(server, sent, reply):
     with socket.create_connection(server.sentinel, PATIENCE_SECONDS) as connection:
         connection.sendall(sent + b"\r\nQUIT\r\n")
         assert connection.makefile("rb").read().startswith(reply)
+
+
+@pytest.mark.parametrize("has_plain_port", [False, True])
+def test_the_port_speaks_tls_if_the_server_has_no_plain_port(identity, has_plain_port):
+    port, options = free_port(), {} if has_plain_port else identity.redis_options()
+    settings = {"port": free_port() if has_plain_port else 0, "requirepass": PASSWORD}
+    with Server(tls=identity, sentinel_port=port, **settings) as server:
+        admin = connect(server.tls_port, **identity.redis_options())
+        admin.execute_command("ACL", "SETUSER", "alice", "on", ">hers", "+@all")
+        options |= {"username": "alice", "password": "hers"}
+        sentinel = redis.Sentinel([("localhost", port)], sentinel_kwargs=options)
+        host, named = sentinel.discover_master("mymaster")
+        assert named == server.port if has_plain_port else (host, named) == ("localhost", server.tls_port)
+        assert sentinel.master_for("mymaster", **options).acl_whoami() == "alice"
+        with pytest.raises(redis.RedisError):
+            connect(port, **identity.redis_options() if has_plain_port else {}).ping()
+        until(lambda: "without TLS" in server.logged())
+
+
+@pytest.mark.long
+def test_a_tls_client_is_told_of_a_failover(identity, tmp_path):
+    options = identity.redis_options()
+    with Cluster(tmp_path, layout="single", tls=identity, tls_only=True) as cluster:
+        for port in cluster.ports:
+            cluster.start(port, sentinel_port=port + 9)
+        for port in cluster.ports:
+            cluster.wait_until_replicated(port)
+        old = named_by(cluster.ports[0] + 9, **options)
+        witness, other = (port for port in cluster.ports if port != old)
+        client = connect(witness + 9, **options)
+        assert {it["port"] for it in client.sentinel_sentinels("mymaster")} == {old + 9, other + 9}
+        events = client.pubsub()
+        events.subscribe("+switch-master")
+        assert events.get_message(timeout=PATIENCE_SECONDS)["data"] == 1
+        cluster.kill(old)
+        _, _, before, _, after = events.get_message(timeout=PATIENCE_SECONDS)["data"].split()
+        assert int(before) == old and int(after) in (witness, other)
+        assert connect(int(after), **options).set("a", 1)

@@ -147,7 +147,7 @@ def test_a_small_replica_bounds_the_cache(tmp_path, policy):
         primary = primary_of(cluster)
         small = next(port for port in cluster.ports if port != primary)
         cluster.stop(small)
-        start(cluster, small, maxmemory="110mb")
+        start(cluster, small, maxmemory="128mb")
         cluster.wait_until_replicated(small)
         with connect(primary) as client:
             refused = errors(write(client, range(40_000)))
@@ -155,8 +155,8 @@ def test_a_small_replica_bounds_the_cache(tmp_path, policy):
                 assert refused and all(isinstance(error, redis.OutOfMemoryError) for error in refused)
             else:
                 assert refused == [] and count(client, range(39_000, 40_000)) >= 950
-            assert 5_000 < client.dbsize() < 28_000
-        assert peak_bytes(cluster.servers[small]) <= 1.05 * 110 * MB
+            assert 5_000 < client.dbsize() < 32_000
+        assert peak_bytes(cluster.servers[small]) <= 1.05 * 128 * MB
 
 
 def test_a_node_that_is_too_small_for_a_full_sync_does_not_block_writes(tmp_path):

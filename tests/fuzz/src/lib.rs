@@ -2,6 +2,7 @@
 //! workspace, so the usual test run lints them and replays their seeds without a nightly toolchain. `fuzz/` calls them
 //! under libFuzzer.
 
+pub mod acl;
 pub mod journal;
 pub mod lanes;
 pub mod parser;
@@ -12,6 +13,11 @@ pub mod restore;
 #[cfg(test)]
 mod tests {
     use ringlane_testing::replay_fuzz_seeds;
+
+    #[test]
+    fn fuzz_seeds_of_acl_pass() {
+        replay_fuzz_seeds("acl", super::acl::check);
+    }
 
     #[test]
     fn fuzz_seeds_of_journal_pass() {

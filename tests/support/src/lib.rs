@@ -4,6 +4,8 @@
 
 #[cfg(feature = "grammar")]
 pub mod answer;
+#[cfg(feature = "certificates")]
+pub mod certificates;
 #[cfg(feature = "grammar")]
 pub mod grammar;
 #[cfg(feature = "grammar")]

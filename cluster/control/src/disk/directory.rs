@@ -1,21 +1,30 @@
 //! Manages a node's directory. There is one for each port, and it is locked while a process uses it. Files in it are
 //! replaced atomically.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::identity::Identity;
+use ringlane_cluster_core::topology::Address;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::DiskError;
 use super::frames::{self, FORMAT_VERSION_WITH_SEED, HEAD_BYTES, Head, Kind, Next};
+use super::{DiskError, GenerationFiles, Mark, Marks};
 
 const NODE: &str = "node";
 const LOCK: &str = "lock";
+
+/// The beginning of a directory's name, which the main port follows.
+const PREFIX: &str = "cluster-";
+
+/// Only the owner has access, because the Raft log holds the hashes of passwords.
+const DIRECTORY_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
 
 /// The suffix of a file that is being written.
 const UNFINISHED: &str = ".new";
@@ -60,7 +69,7 @@ impl NodeRecord {
 
 /// The directory of the node with this main port.
 pub fn directory(dir: &Path, port: u16) -> PathBuf {
-    dir.join(format!("cluster-{port}"))
+    dir.join(format!("{PREFIX}{port}"))
 }
 
 #[derive(Debug)]
@@ -71,11 +80,27 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Opens the directory of the node with this address, unless that would abandon its earlier one.
+    pub fn of_node(dir: &Path, address: &Address) -> Result<Self, DiskError> {
+        let new = directory(dir, address.main_port());
+        if address.tls_port != 0
+            && !new.exists()
+            && let Some(old) = earlier_directory(dir, address)
+        {
+            return Err(DiskError::LeftBehind { old, new });
+        }
+        Self::open(dir, address.main_port())
+    }
+
     /// Locks the directory for this port, and creates it if necessary.
     pub fn open(dir: &Path, port: u16) -> Result<Self, DiskError> {
         let path = directory(dir, port);
         let failed = |error| DiskError::Io(path.clone(), error);
         fs::create_dir_all(&path).map_err(failed)?;
+        if let Err(error) = make_private(&path) {
+            // It may belong to another user, or its file system may have no permissions.
+            tracing::warn!("cannot make {} private to its owner: {error}", path.display());
+        }
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK));
         let lock = lock.map_err(failed)?;
@@ -152,8 +177,9 @@ impl Directory {
             frames::write_frame(body, &mut content);
         }
         let unfinished = self.file(&format!("{name}{UNFINISHED}"));
-        let options = File::options().create(true).truncate(true).read(true).write(true).to_owned();
-        let mut file = options.open(&unfinished)?;
+        let mut options =
+            File::options().create(true).truncate(true).read(true).write(true).to_owned();
+        let mut file = options.mode(FILE_MODE).open(&unfinished)?;
         file.write_all(&content)?;
         file.sync_all()?;
         fs::rename(&unfinished, self.file(name))?;
@@ -162,7 +188,8 @@ impl Directory {
     }
 
     /// Removes the files of earlier generations of the cluster. Journals and snapshots of the data may have any other name.
-    pub fn keep_only(&self, names: &[&str]) -> io::Result<()> {
+    pub fn keep_only(&self, current: GenerationFiles) -> io::Result<()> {
+        let names = current.names();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let name = entry.file_name();
@@ -178,11 +205,28 @@ impl Directory {
     }
 }
 
-/// Whether a file is named like `log-G-D`, finished or not.
+fn make_private(directory: &Path) -> io::Result<()> {
+    let mode = fs::metadata(directory)?.permissions().mode();
+    fs::set_permissions(directory, Permissions::from_mode(mode & DIRECTORY_MODE))
+}
+
+/// The directory that a node may have had before `port 0` was set or unset. Its former plain port is unknown, so any
+/// stopped node that had one counts.
+fn earlier_directory(dir: &Path, address: &Address) -> Option<PathBuf> {
+    let is_candidate = |port: &u16| address.port == 0 || *port == address.tls_port;
+    let names = fs::read_dir(dir).ok()?.flatten().map(|entry| entry.file_name());
+    let ports = names.filter_map(|name| name.to_str()?.strip_prefix(PREFIX)?.parse().ok());
+    ports.filter(is_candidate).map(|port| directory(dir, port)).find(|path| {
+        let is_locked = |lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_err();
+        path.join(NODE).exists()
+            && Marks::read(path).has(Mark::TlsOnly) != (address.port == 0)
+            && !File::open(path.join(LOCK)).is_ok_and(is_locked)
+    })
+}
+
+/// Whether a file belongs to some generation, finished or not.
 fn is_of_generation(name: &str) -> bool {
-    let parts: Vec<&str> = name.strip_suffix(UNFINISHED).unwrap_or(name).split('-').collect();
-    let ["log" | "table" | "origin", generation, drawn] = parts[..] else { return false };
-    generation.parse::<u32>().is_ok() && u64::from_str_radix(drawn, 16).is_ok()
+    GenerationFiles::is_name(name.strip_suffix(UNFINISHED).unwrap_or(name))
 }
 
 #[cfg(test)]

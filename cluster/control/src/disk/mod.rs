@@ -5,12 +5,16 @@
 //! |---|---|
 //! | `frames.rs` | frames with checksums, and the detection of torn and damaged ones |
 //! | `directory.rs` | the directory, its lock, and atomic replacement of files |
+//! | `generation_files.rs` | the names of a generation's files |
+//! | `marks.rs` | facts that are needed before the Raft log is read |
 //! | `log_file.rs` | the append-only file |
 //! | `writer.rs` | the thread that writes, and retries while the disk is full |
 
 mod directory;
 mod frames;
+mod generation_files;
 mod log_file;
+mod marks;
 mod writer;
 
 use std::fmt;
@@ -19,7 +23,9 @@ use std::path::PathBuf;
 
 pub use directory::{Directory, NodeRecord, directory};
 pub use frames::{HEAD_BYTES, Kind};
+pub use generation_files::GenerationFiles;
 pub use log_file::LogFile;
+pub use marks::{Mark, Marks};
 pub use writer::Writer;
 
 /// Why a node's directory cannot be used. Nothing in it was changed.
@@ -34,6 +40,11 @@ pub enum DiskError {
     OtherFormatVersion(PathBuf, u32),
     /// A required file is missing.
     Missing(PathBuf),
+    /// The node would start in a new directory, because `port 0` was set or unset.
+    LeftBehind {
+        old: PathBuf,
+        new: PathBuf,
+    },
 }
 
 impl fmt::Display for DiskError {
@@ -67,6 +78,13 @@ impl fmt::Display for DiskError {
                     path.display()
                 )
             }
+            Self::LeftBehind { old, new } => write!(
+                f,
+                "this node would leave {} behind, because its directory is named after tls-port with port 0, and \
+                 after port otherwise: rename it to {} or, if it belongs to another node, create that directory",
+                old.display(),
+                new.display()
+            ),
             Self::Missing(path) => write!(f, "{} is missing: {remedy}", path.display()),
         }
     }

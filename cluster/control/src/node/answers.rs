@@ -123,11 +123,11 @@ impl Node {
     /// Asks every address once more, so that a cluster which has just appeared is joined and no second one is
     /// bootstrapped.
     fn ask_before_bootstrap(&self, answer: oneshot::Sender<Answer>) {
-        let (has_other_password, shared) = (self.ask_all_for_cluster(), Arc::clone(&self.shared));
+        let (is_kept_out, shared) = (self.ask_all_for_cluster(), Arc::clone(&self.shared));
         tokio::spawn(async move {
-            if has_other_password.await {
-                let error = "some nodes in --join have a different password, and may already be in a \
-                     cluster: give all nodes the same password";
+            if is_kept_out.await {
+                let error = "some nodes in --join have a different password or CA, and may already be in a \
+                     cluster: give all nodes the same password and TLS settings";
                 send_reply(answer, &Err(error.to_owned()));
             } else {
                 // The node may be shutting down.
@@ -181,15 +181,18 @@ impl Node {
         let Some(leader) = leader else { return send_reply(answer, &mine) };
         let (links, asked) = (self.links.clone(), Asked { question, passed_on: true });
         let (me, layout) = (self.record.identity, self.layout_name());
+        let plain_nodes = self.plain_nodes();
         tokio::spawn(async move {
             let request = Request::Admin(write(&asked));
             let reply = timeout(longest, links.ask(leader.node, &request)).await;
             if let Ok(Some(Answer::Admin(reply))) = reply {
                 let known = |status: Status| {
                     let is_settled = status.is_settled && counts_with(me, &status.nodes);
-                    // A Raft leader of protocol 2 names no layout.
+                    // A Raft leader of protocol 2 names neither a layout nor plain links.
                     let layout = status.layout.or(layout);
-                    Status { is_settled, layout, ..status }
+                    let plain_nodes =
+                        if status.health.is_some() { status.plain_nodes } else { plain_nodes };
+                    Status { is_settled, layout, plain_nodes, ..status }
                 };
                 send_reply(answer, &read_reply(&reply).map(known));
             } else {

@@ -1,7 +1,6 @@
 //! Opens the connections that lanes request. A lane that gets none asks again.
 
 use std::collections::BTreeSet;
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use ringlane_cluster_core::interface::{Carries, Link};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::transport::{Links, Purpose, Request, Shared};
+use crate::transport::{Links, Parts, Purpose, Request, Shared};
 
 /// The limits on connections that are being opened, and on those that are being opened or are queued.
 const DIALING_MAX: usize = 64;
@@ -62,19 +61,19 @@ impl Dialer {
     pub fn open_relay(&self, lane: LaneId, to: Member) {
         let dialer = self.clone();
         tokio::spawn(async move {
-            let socket = dialer.dial_relay(to).await;
-            dialer.shared.lanes.relay_opened(lane, to, socket);
+            let (socket, cipher) = dialer.dial_relay(to).await.unzip();
+            dialer.shared.lanes.relay_opened(lane, to, socket, cipher.flatten());
         });
     }
 
-    async fn dial_relay(&self, to: Member) -> Option<OwnedFd> {
+    async fn dial_relay(&self, to: Member) -> Option<Parts> {
         let address = self.links.address_of(to.node)?;
         let _turn = timeout(RELAY_QUEUED_MAX, self.dialing_relays.acquire()).await.ok()?;
         let introduction = self.shared.introduction(Purpose::Relay { to });
         let connected = self.shared.caller.connect(&address, &introduction).await;
         let (stream, _) =
             connected.inspect_err(|error| self.links.complain(to.node, error)).ok()?;
-        stream.into_std().ok().map(OwnedFd::from)
+        stream.into_parts().ok()
     }
 
     async fn dial(&self, lane: LaneId, to: Member, carries: Carries) {
@@ -83,13 +82,8 @@ impl Dialer {
         let introduction = self.shared.introduction(Purpose::Lane { from: lane, to, carries });
         match self.shared.caller.connect(&address, &introduction).await {
             Ok((stream, _)) => {
-                let Ok(stream) = stream.into_std() else { return };
-                self.shared.lanes.connected(Link {
-                    lane,
-                    peer: to,
-                    carries,
-                    socket: stream.into(),
-                });
+                let Ok((socket, cipher)) = stream.into_parts() else { return };
+                self.shared.lanes.connected(Link { lane, peer: to, carries, socket, cipher });
             }
             Err(error) => self.links.complain(to.node, &error),
         }

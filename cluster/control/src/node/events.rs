@@ -49,11 +49,24 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         Entry::Classes(change) if change.based_on() == table.classes().0 => {
             tracing::info!("the cluster now uses version {} of its classes", change.outcome().0);
         }
+        Entry::Users(change) if table.users().with(change).is_ok() => {
+            tracing::info!("the cluster now uses version {} of its users", change.based_on() + 1);
+        }
+        Entry::RequireTls(true) if table.next_tls_requirement() == Some(true) => {
+            tracing::info!("the cluster now requires TLS between nodes");
+        }
+        Entry::RequireTls(false) if table.next_tls_requirement() == Some(false) => {
+            tracing::warn!(
+                "the cluster no longer requires TLS between nodes, because a node has node-tls no"
+            );
+        }
         Entry::Settings(
             SettingsChange::Upgrade { .. } | SettingsChange::LongLeasesEnded { .. },
         )
         | Entry::Layout(_)
-        | Entry::Classes(_) => {}
+        | Entry::Classes(_)
+        | Entry::Users(_)
+        | Entry::RequireTls(_) => {}
     }
 }
 

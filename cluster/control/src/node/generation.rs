@@ -18,7 +18,7 @@ use tokio::time::{Duration, timeout};
 
 use super::{Node, facts};
 use crate::clock;
-use crate::disk::{DiskError, LogFile, NodeRecord, Writer};
+use crate::disk::{DiskError, GenerationFiles, LogFile, NodeRecord, Writer};
 use crate::raft::{
     LogId, Machine, Membership, Network, News, Raft, Saved, Silence, Store, StoredMembership, Vote,
     config, readers,
@@ -88,24 +88,6 @@ pub async fn next_news(generation: &mut Option<Generation>) -> Vec<News> {
     pending().await
 }
 
-/// The file names of one generation.
-struct Names {
-    log: String,
-    table: String,
-    origin: String,
-}
-
-impl Names {
-    fn of(ClusterId { generation, drawn, .. }: ClusterId) -> Self {
-        let generation = format!("{generation}-{drawn:016x}");
-        Self {
-            log: format!("log-{generation}"),
-            table: format!("table-{generation}"),
-            origin: format!("origin-{generation}"),
-        }
-    }
-}
-
 /// Why a generation cannot start.
 pub enum GenerationError {
     Disk(DiskError),
@@ -142,8 +124,9 @@ impl Node {
         record: NodeRecord,
     ) -> Result<(), GenerationError> {
         let record = NodeRecord { cluster: Some(cluster), ..record };
-        let kept = LogFile::create(&self.directory, &Names::of(cluster).log)
-            .and_then(|()| self.directory.keep_node(&record));
+        let [log, ..] = GenerationFiles(cluster).names();
+        let kept =
+            LogFile::create(&self.directory, &log).and_then(|()| self.directory.keep_node(&record));
         match kept {
             Ok(()) => self.change_generation(record, Topology::default()).await,
             Err(error) if error.is_full() => {
@@ -183,17 +166,17 @@ impl Node {
     /// Starts Raft for the cluster that this node is in.
     pub async fn begin_generation(&mut self) -> Result<(), GenerationError> {
         let Some(cluster) = self.record.cluster else { return Ok(()) };
-        let Names { log, table, origin } = Names::of(cluster);
+        let [log, table, origin] = GenerationFiles(cluster).names();
         self.data_generation = self.directory.data_generation(&origin)?.or(Some(cluster));
         let failed = |error| DiskError::Io(self.directory.path().to_owned(), error);
-        self.directory.keep_only(&[&log, &table, &origin]).map_err(failed)?;
+        self.directory.keep_only(GenerationFiles(cluster)).map_err(failed)?;
         let writer = Writer::start(Arc::clone(&self.shared.warnings)).map_err(failed)?;
         let (tell, news) = mpsc::channel(NEWS_MAX);
         let machine = Machine::open(&self.directory, &table, writer.clone(), tell)?;
         let store = Store::open(&self.directory, &log, writer.clone(), machine.saved_up_to())?;
         let is_new = store.is_empty();
         let (me, silence) = (self.me().0, Silence::default());
-        let network = Network::new(self.links.clone(), silence.clone());
+        let network = Network::new(self.links.clone(), silence.clone(), self.shared.events.clone());
         let raft = Raft::new(me, config(), network, store.clone(), machine).await;
         let raft = raft.map_err(|error| GenerationError::Raft(error.to_string()))?;
         self.shared.now().raft = Some(raft.clone());
@@ -264,7 +247,7 @@ impl Node {
         let members = Membership::new(vec![BTreeSet::from([me])], readers([me]));
         let members = StoredMembership::new(Some(last), members);
         // The table may lack the last entries, but a node that has applied them discards its state when it returns.
-        let Names { log, table: name, origin } = Names::of(cluster);
+        let [log, name, origin] = GenerationFiles(cluster).names();
         // This node keeps its data, so its journal stays valid.
         self.directory
             .save_data_generation(&origin, self.data_generation.unwrap_or(cluster))

@@ -5,19 +5,22 @@ use ringlane_cluster_core::{Member, NodeId, Standing};
 
 use super::Node;
 use crate::clock;
-use crate::transport::{Introduction, Peer, Purpose, Refusal, Verdict, Welcome};
+use crate::transport::{Introduction, Peer, Purpose, Refusal, Terms, Verdict, Welcome};
 
 impl Node {
     pub async fn judge(
         &mut self,
         introduction: &Introduction,
-        protocol: u16,
+        Terms { protocol, is_plain }: Terms,
     ) -> Result<Verdict, String> {
         if let Some(peer) = &introduction.from {
             self.shared.caller.offers().note(peer.identity, protocol, clock::now());
             if self.control.table().settings().is_some_and(|it| protocol < it.protocol) {
                 return Ok(Verdict::Refused(Refusal::OldProtocol));
             }
+        }
+        if is_plain && self.shared.caller.refuses_plain() {
+            return Ok(Verdict::Refused(Refusal::Plain));
         }
         let refusal = match introduction.purpose {
             // A peer that has no cluster yet may ask about this one.

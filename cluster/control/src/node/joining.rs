@@ -1,7 +1,7 @@
 //! Finds this node's cluster. The node asks every address in `--join` until it can join or bootstrap one. Later,
 //! whenever it has no contact with a Raft leader, it asks the nodes that it knows for the leader's address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::bootstrap::{
     Bootstrap, BootstrapInput, BootstrapOutput, ClusterId, Known,
 };
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use super::Node;
@@ -50,6 +50,8 @@ pub struct Joining {
     /// The node ports of the hosts in `--join`.
     names: Vec<String>,
     addresses: BTreeSet<String>,
+    /// The questions that are under way, by address.
+    asking: BTreeMap<String, JoinHandle<()>>,
     /// When they were last looked up, and whether that is still going on.
     looked_up_at: Option<Millis>,
     looks_up: bool,
@@ -66,6 +68,7 @@ impl Joining {
             bootstrap: Bootstrap::new(me),
             names,
             addresses: BTreeSet::new(),
+            asking: BTreeMap::new(),
             looked_up_at: None,
             looks_up: false,
             sought_at: None,
@@ -81,6 +84,13 @@ impl Joining {
 
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
+    }
+
+    /// Asks an address a question, unless it has yet to answer the last one. Each costs both nodes a TLS handshake, so
+    /// slow nodes must not get more and more of them.
+    fn ask(&mut self, address: String, question: impl Future + Send + 'static) {
+        self.asking.retain(|_, task| !task.is_finished());
+        self.asking.entry(address).or_insert_with(|| tokio::spawn(async { drop(question.await) }));
     }
 
     /// Notes that a node has named the Raft leader. Returns for how many milliseconds only others have heard from that.
@@ -100,7 +110,7 @@ pub fn names(options: &Options) -> Result<Vec<String>, StartError> {
     if !(1..=JOIN_MAX).contains(&count) {
         return Err(StartError::JoinCount(count));
     }
-    let port = options.address.port;
+    let port = options.address.main_port();
     let above = i32::from(options.address.node_port) - i32::from(port);
     let name = |text: &String| {
         let (host, port) = split(text, port).ok_or_else(|| StartError::Join(text.clone()))?;
@@ -156,7 +166,7 @@ async fn look_up_all(shared: &Arc<Shared>, names: Vec<String>) -> BTreeSet<Strin
     addresses.take(ADDRESSES_MAX).collect()
 }
 
-/// Asks an address which cluster it knows. Returns whether it has a different password.
+/// Asks an address which cluster it knows. Returns whether its password or its certificates keep this node out.
 async fn ask_for_cluster(shared: Arc<Shared>, address: String, request: Request) -> bool {
     let asked_at = clock::now();
     let introduction = shared.introduction(Purpose::Ask);
@@ -169,7 +179,7 @@ async fn ask_for_cluster(shared: Arc<Shared>, address: String, request: Request)
         Ok(_) => false,
         Err(error) => {
             complain(&shared, &address, &error);
-            matches!(error, TransportError::OtherPassword)
+            error.is_about_credentials()
         }
     }
 }
@@ -271,7 +281,9 @@ impl Node {
             let line = match output {
                 BootstrapOutput::Ask { address, wants_promise } => {
                     let request = Request::Known { from: self.me(), wants_promise };
-                    tokio::spawn(ask_for_cluster(Arc::clone(&self.shared), address, request));
+                    let question =
+                        ask_for_cluster(Arc::clone(&self.shared), address.clone(), request);
+                    self.joining.ask(address, question);
                     continue;
                 }
                 BootstrapOutput::Answer { .. } => continue, // `answer_seeker` gives these.
@@ -313,7 +325,7 @@ impl Node {
         self.enter(cluster, record).await.map_err(|error| error.to_string())
     }
 
-    /// Asks every current address of `--join` which cluster it knows. Returns whether any has a different password.
+    /// Asks every current address of `--join` which cluster it knows. Returns whether any keeps this node out.
     pub fn ask_all_for_cluster(&self) -> impl Future<Output = bool> + use<> {
         let (shared, names) = (Arc::clone(&self.shared), self.joining.names.clone());
         let request = Request::Known { from: self.me(), wants_promise: false };
@@ -325,7 +337,7 @@ impl Node {
     }
 
     /// Asks a random sample of the known addresses for the Raft leader.
-    fn seek(&self) {
+    fn seek(&mut self) {
         let Some(mine) = self.record.cluster else { return };
         let mut addresses = self.joining.addresses.clone();
         addresses.extend(self.links.addresses());
@@ -333,7 +345,7 @@ impl Node {
         fastrand::shuffle(&mut addresses);
         for address in addresses.into_iter().take(SEEK_MAX) {
             let shared = Arc::clone(&self.shared);
-            tokio::spawn(async move {
+            self.joining.ask(address.clone(), async move {
                 let introduction = shared.introduction(Purpose::Ask);
                 let asked =
                     shared.caller.ask(&address, &introduction, &Request::FindLeader, ASK_MAX);

@@ -27,6 +27,7 @@ impl Node {
         let version = self.version_base.saturating_add(self.control.read().0);
         if version > self.version {
             self.version = version;
+            self.learn_access();
             let (me, table) = (self.record.identity, self.control.table().clone());
             let old_nodes = self.old_nodes();
             let cluster_id = self.data_generation.as_ref().map(bytes_of).unwrap_or_default();
@@ -58,6 +59,9 @@ impl Node {
                 Report::SetClasses { based_on, classes } => {
                     self.set_classes(based_on, classes).await;
                 }
+                Report::SetUsers(change) => {
+                    self.step(ControlInput::Lane(ControlMessage::SetUsers(change))).await;
+                }
                 Report::Relay { lane, to } => self.dialer.open_relay(lane, to),
                 Report::Connect { lane, to, carries } => {
                     let Identity { node, start } = self.record.identity;
@@ -79,7 +83,11 @@ impl Node {
         }
         self.reported_at = now;
         self.adopt_layout();
-        self.compare_classes();
+        self.compare_configuration();
+        self.check_node_password();
+        self.close_plain_links();
+        // This repeats a write that has failed.
+        self.learn_access();
         let (usage, table) = (self.lanes.usage(), self.control.table());
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);

@@ -7,7 +7,8 @@
 //! | `lanes.rs` | the exchange with this node's lanes |
 //! | `dialer.rs` | connections for lanes |
 //! | `settings.rs` | this node's settings and the cluster's |
-//! | `classes.rs` | this node's cache classes and the cluster's |
+//! | `configuration.rs` | this node's cache classes and users, and the cluster's |
+//! | `access.rs` | the requirement of TLS, and what a restart must remember |
 //! | `events.rs` | the logging of cluster events |
 //! | `generation.rs` | starting and stopping Raft for a generation of the cluster |
 //! | `reading.rs` | applying committed entries |
@@ -21,8 +22,9 @@
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
 //! | `status.rs` | the cluster's status |
 
+mod access;
 mod answers;
-mod classes;
+mod configuration;
 mod dialer;
 mod events;
 mod generation;
@@ -56,11 +58,12 @@ use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
 
 use crate::admin_api::{Asked, Question, write};
-use crate::disk::{Directory, NodeRecord};
+use crate::disk::{Directory, Mark, Marks, NodeRecord};
 use crate::event::Event;
-use crate::transport::{self, Answer, Caller, Links, Now, Request, Shared};
+use crate::transport::{self, Answer, Caller, Links, Now, Request, Shared, StartFacts};
 use crate::{Options, Order, StartError, clock};
 use answers::Watcher;
+use configuration::Compared;
 use dialer::Dialer;
 use events::EventLog;
 use generation::Generation;
@@ -80,6 +83,7 @@ pub struct Node {
     options: Options,
     directory: Arc<Directory>,
     record: NodeRecord,
+    marks: Marks,
     /// The generation in which this node's data originates. It is older than the current one after its own takeover.
     data_generation: Option<ClusterId>,
     shared: Arc<Shared>,
@@ -100,7 +104,7 @@ pub struct Node {
     layout_request: Option<LayoutRequest>,
     /// The cluster's layout as this node's settings show it.
     adopted_layout: Option<Layout>,
-    has_compared_classes: bool,
+    compared: Compared,
     event_log: EventLog,
     settings: SettingsSync,
     reported_at: Millis,
@@ -123,22 +127,11 @@ impl Node {
         lanes: Arc<dyn Lanes>,
     ) -> Result<(Self, Receiver<Event>), StartError> {
         let names = names_of_join(&options)?;
-        let directory = Arc::new(Directory::open(&options.dir, options.address.port)?);
-        let found = directory.node()?;
-        let mut drawn = [0; 8];
-        transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
-        let identity =
-            Identity::at_start(found.map(|record| record.identity), u64::from_le_bytes(drawn));
-        let nothing = NodeRecord {
-            identity,
-            cluster: None,
-            is_founder: false,
-            weight: None,
-            hash_seed: None,
-        };
-        let record = NodeRecord { identity, ..found.unwrap_or(nothing) };
-        // Save the identity before any other node can learn it.
-        directory.keep_node(&record)?;
+        let directory = Arc::new(Directory::of_node(&options.dir, &options.address)?);
+        let mut marks = Marks::read(directory.path());
+        marks.set(&directory, Mark::TlsOnly, options.address.port == 0)?;
+        let record = count_start(&directory)?;
+        let identity = record.identity;
         options.weight = record.weight.unwrap_or(options.weight);
         let (events, taken) = mpsc::channel(EVENTS_MAX);
         let now = Now {
@@ -148,8 +141,10 @@ impl Node {
             raft: None,
             leader_spoke_at: None,
         };
-        let caller = Caller::new(Arc::clone(&options.live), options.source);
-        let port = options.address.port;
+        let caller =
+            Caller::new(Arc::clone(&options.live), options.source).map_err(StartError::System)?;
+        caller.require_tls(marks.has(Mark::RequiresTls));
+        let port = options.address.main_port();
         let shared = Arc::new(Shared::new(caller, Arc::clone(&lanes), events, port, now));
         let rung = Arc::new(AtomicBool::new(false));
         lanes.attach(lanes::bell(&shared, &rung));
@@ -157,6 +152,7 @@ impl Node {
         let node = Self {
             directory,
             record,
+            marks,
             data_generation: None,
             dialer: Dialer::new(Arc::clone(&shared), links.clone()),
             links,
@@ -176,7 +172,7 @@ impl Node {
             watchers: Vec::new(),
             layout_request: None,
             adopted_layout: None,
-            has_compared_classes: false,
+            compared: Compared::default(),
             event_log: EventLog::default(),
             settings: SettingsSync::new(options.live.timeouts()),
             reported_at: Millis(0),
@@ -288,7 +284,7 @@ impl Node {
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
         self.control.bootstrap_as(self.options.layout.unwrap_or_default());
-        self.offer_classes();
+        self.offer_configuration();
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.look_at_lease();
@@ -302,9 +298,9 @@ impl Node {
 
     async fn hear(&mut self, event: Event) -> Result<(), String> {
         match event {
-            Event::Introduced(introduction, protocol, answer) => {
+            Event::Introduced(introduction, terms, answer) => {
                 // The peer may have disconnected.
-                let _ = answer.send(self.judge(&introduction, protocol).await?);
+                let _ = answer.send(self.judge(&introduction, terms).await?);
             }
             Event::ControlMessage(from, message) => {
                 // The message may be from an earlier generation of the cluster.
@@ -323,6 +319,7 @@ impl Node {
             Event::NoSurvivorHasKeys(answer) => self.take_over(answer).await?,
             Event::Met { node, address, leader } => self.met_node(node, address, leader),
             Event::PreVoteWon => self.elect(),
+            Event::MetLongerLog => self.election.met_longer_log(clock::now()),
             Event::Confirmed { round, epoch, last } => self.confirmed(round, epoch, last).await,
             Event::MembersChanged => self.members_changed(),
             Event::Bell => {
@@ -343,7 +340,10 @@ impl Node {
             Request::FindLeader => Answer::Leader(self.raft_leader()),
             Request::Known { from, wants_promise } => self.answer_seeker(from, wants_promise),
             Request::Admin(question) => return self.admin_request(&question, answer).await,
-            Request::HashSeed => Answer::HashSeed(self.record.hash_seed),
+            Request::StartFacts => Answer::StartFacts(StartFacts {
+                hash_seed: self.record.hash_seed,
+                has_users: self.marks.has(Mark::HasUsers),
+            }),
             // The transport handles these itself.
             Request::Append(_)
             | Request::Vote(_)
@@ -359,6 +359,20 @@ impl Node {
     fn voters(&self) -> BTreeSet<NodeId> {
         self.generation.as_ref().map(Generation::voters).unwrap_or_default()
     }
+}
+
+/// Gives this start its identity, and saves that before any other node can learn it.
+fn count_start(directory: &Directory) -> Result<NodeRecord, StartError> {
+    let found = directory.node()?;
+    let mut drawn = [0; 8];
+    transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
+    let identity =
+        Identity::at_start(found.map(|record| record.identity), u64::from_le_bytes(drawn));
+    let nothing =
+        NodeRecord { identity, cluster: None, is_founder: false, weight: None, hash_seed: None };
+    let record = NodeRecord { identity, ..found.unwrap_or(nothing) };
+    directory.keep_node(&record)?;
+    Ok(record)
 }
 
 /// This node's record for the shard table.

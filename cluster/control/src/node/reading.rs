@@ -36,7 +36,11 @@ impl Node {
                     match entry {
                         Entry::Node { node, .. } => self.learn_nodes(Some(node))?,
                         Entry::Settings(_) => self.learn_hash_seed(),
-                        Entry::Rows(_) | Entry::Layout(_) | Entry::Classes(_) => {}
+                        Entry::Rows(_)
+                        | Entry::Layout(_)
+                        | Entry::Classes(_)
+                        | Entry::Users(_)
+                        | Entry::RequireTls(_) => {}
                     }
                 }
                 News::Table(id, table) => {

@@ -38,7 +38,10 @@ fn sentence(address: &str, cause: Cause, shards: usize) -> String {
     let subject =
         if shards == 1 { "1 shard waits".to_owned() } else { format!("{shards} shards wait") };
     match (cause, shards) {
-        (Cause::Loading | Cause::Down, 0) => format!(
+        (Cause::Down, 0) => {
+            format!("{address} went down before it had loaded its journal: start it again")
+        }
+        (Cause::Loading, 0) => format!(
             "{address} is loading its journal: its replicas are rebuilt on other nodes if that takes more than {} minutes",
             LOADING_MS_MAX / 60_000
         ),
@@ -52,5 +55,18 @@ fn sentence(address: &str, cause: Cause, shards: usize) -> String {
         (Cause::Silent, _) => format!(
             "{subject} for {address} to report which replicas it has: if this lasts, check its log and its disk"
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_is_down_is_not_said_to_be_loading() {
+        for shards in [0, 1] {
+            assert!(sentence("cache1", Cause::Loading, shards).contains("is loading"));
+            assert!(!sentence("cache1", Cause::Down, shards).contains("is loading"));
+        }
     }
 }

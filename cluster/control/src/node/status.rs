@@ -72,6 +72,7 @@ impl Node {
         });
         let ShardCounts { total, with_primary: led, served, whole, moving } = census.shards;
         let address = |node| table.node(node).map_or_else(|| name(node), main_port);
+        let addresses = |(one, other): &(NodeId, NodeId)| [address(*one), address(*other)];
         let replicas =
             |node| census.nodes.get(&node).map_or(0, |it: &Holdings| it.replicas + it.takes);
         let capacity = usages.and_then(|usages| usages.capacity(total, replicas));
@@ -89,7 +90,7 @@ impl Node {
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
-            is_settled: self.control.is_settled() && (table.is_upgraded() || !old_nodes.is_empty()),
+            is_settled: self.is_settled(&old_nodes),
             generation: self.record.cluster.map_or(0, |cluster| cluster.generation),
             leader: self.raft_leader().map(|leader| name(leader.node)),
             version: self.control.read().0,
@@ -99,18 +100,21 @@ impl Node {
             health: None,
             capacity: capacity
                 .map(|it| CapacityStatus { bytes: it.bytes, limited_by: address(it.limited_by) }),
-            broken_links: obstacles
-                .broken_links
-                .iter()
-                .map(|(one, other)| [address(*one), address(*other)])
-                .collect(),
+            broken_links: obstacles.broken_links.iter().map(addresses).collect(),
             protocol: table.settings().map_or(PROTOCOL_OLDEST, |settings| settings.protocol),
             old_nodes,
             layout: self.layout_name(),
             next_layout: table.layout().next().map(|it| it.name().to_owned()),
+            requires_tls: table.requires_tls(),
+            plain_nodes: self.plain_nodes(),
         };
         status.health = Some(status.judge());
         status
+    }
+
+    fn is_settled(&self, old_nodes: &[String]) -> bool {
+        let is_up_to_date = self.control.table().is_upgraded() && self.has_settled_tls();
+        self.control.is_settled() && (is_up_to_date || !old_nodes.is_empty())
     }
 
     /// Why this node or its new cluster has not begun to serve.
@@ -261,5 +265,5 @@ fn of_node(node: NodeId, facts: &NodeFacts, grants: Option<&Grants>) -> NodeStat
 
 /// The address by which clients and operators know a node.
 pub fn main_port(facts: &NodeFacts) -> String {
-    host_and_port(&facts.address.host, facts.address.port)
+    host_and_port(&facts.address.host, facts.address.main_port())
 }

@@ -7,6 +7,7 @@ use openraft::{EntryPayload, LeaderId};
 use ringlane_cluster_core::Entry;
 use ringlane_cluster_core::classes::CLASSES_BYTES_MAX;
 use ringlane_cluster_core::topology::NODES_MAX;
+use ringlane_cluster_core::users::USERS_BYTES_MAX;
 use ringlane_cluster_core::wire::{
     Malformed, Reader, Wire, write_bytes, write_list, write_short_length,
 };
@@ -19,8 +20,9 @@ const VOTERS_MAX: usize = 16;
 /// The maximum number of Raft members: the nodes of the shard table, and voters that are being removed.
 const READERS_MAX: usize = NODES_MAX + 2 * VOTERS_MAX;
 
-/// The largest entries hold cache classes. A step for each of 1,024 shards takes some 25 KiB.
+/// The largest entries hold cache classes or users. A step for each of 1,024 shards takes some 25 KiB.
 const ENTRY_BYTES_MAX: usize = CLASSES_BYTES_MAX + 64;
+const _: () = assert!(USERS_BYTES_MAX <= CLASSES_BYTES_MAX);
 
 /// Earlier releases put this many entries into a message or a record.
 const ENTRIES_READ_MAX: usize = 32;

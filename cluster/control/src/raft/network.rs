@@ -16,8 +16,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use ringlane_cluster_core::NodeId;
+use tokio::sync::mpsc;
 
 use super::{Saved, TypeConfig, Vote};
+use crate::event::Event;
 use crate::transport::{Answer, Links, Request};
 
 /// How soon a node that was not reached is tried again.
@@ -45,11 +47,12 @@ impl Silence {
 pub struct Network {
     links: Links,
     silence: Silence,
+    events: mpsc::Sender<Event>,
 }
 
 impl Network {
-    pub fn new(links: Links, silence: Silence) -> Self {
-        Self { links, silence }
+    pub fn new(links: Links, silence: Silence, events: mpsc::Sender<Event>) -> Self {
+        Self { links, silence, events }
     }
 }
 
@@ -112,9 +115,14 @@ impl RaftNetwork<TypeConfig> for Peer {
         rpc: VoteRequest<u64>,
         _: RPCOption,
     ) -> Result<VoteResponse<u64>, RPCError<u64, (), RaftError<u64>>> {
+        let last = rpc.last_log_id;
         let Answer::Vote(answer) = self.ask(&Request::Vote(rpc)).await? else {
             return Err(odd().into());
         };
+        if answer.last_log_id > last {
+            // If the queue is full, the next election repeats this.
+            let _ = self.network.events.try_send(Event::MetLongerLog);
+        }
         Ok(answer)
     }
 

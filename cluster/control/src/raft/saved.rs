@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::Snapshot;
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::classes::CLASSES_BYTES_MAX;
+use ringlane_cluster_core::users::USERS_BYTES_MAX;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole, write_bytes};
 use tokio::sync::watch;
 
@@ -14,8 +15,8 @@ use super::encoding::{Id, Members};
 use super::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::disk::{Directory, DiskError, HEAD_BYTES, Kind, Writer};
 
-/// This is enough for 1,024 rows of 16 replica assignments, 1,000 nodes and the classes.
-const TABLE_BYTES_MAX: usize = (1 << 20) + CLASSES_BYTES_MAX;
+/// This is enough for 1,024 rows of 16 replica assignments, 1,000 nodes, the classes and the users.
+const TABLE_BYTES_MAX: usize = (1 << 20) + CLASSES_BYTES_MAX + USERS_BYTES_MAX;
 
 /// A snapshot of the shard table with its Raft metadata.
 #[derive(Clone, Debug)]

@@ -2,24 +2,32 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringlane_cluster_core::settings::PROTOCOL_OLDEST;
 use ringlane_cluster_core::upgrade::Offers;
 use ringlane_cluster_core::wire::{Reader, Wire, bytes_of, read_whole};
+use ringlane_tls::node::NodeTls;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::hello::Password;
+use super::hello::{Handshake, Password};
 use super::lookup::Resolver;
 use super::message::ANSWER_BYTES_MAX;
-use super::{Answer, Introduction, Request, TransportError, Verdict, Welcome, frame, hello};
+use super::{
+    Answer, Introduction, Refusal, Request, Stream, Terms, TransportError, Verdict, Welcome, frame,
+    hello,
+};
 use crate::clock;
 use crate::live::LiveOptions;
 
-/// The time limit for the handshake. The name lookup has its own limit.
-pub const MEETING_MAX: Duration = Duration::from_secs(1);
+/// How long a peer has to accept a connection, and to send its hello. The name lookup has its own limit.
+const HELLO_MAX: Duration = Duration::from_secs(1);
+
+/// The time limit for the whole handshake. On a node that is short of CPU, giving up early only causes more handshakes.
+pub const MEETING_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum size of the reply to an introduction.
 const VERDICT_BYTES_MAX: usize = 256;
@@ -31,11 +39,42 @@ pub struct Caller {
     source: Option<IpAddr>,
     pub resolver: Resolver,
     offers: Arc<Mutex<Offers>>,
+    tls: Arc<NodeTls>,
+    is_tls_required: Arc<AtomicBool>,
 }
 
 impl Caller {
-    pub fn new(live: Arc<dyn LiveOptions>, source: Option<IpAddr>) -> Self {
-        Self { live, source, resolver: Resolver::default(), offers: Arc::default() }
+    pub fn new(live: Arc<dyn LiveOptions>, source: Option<IpAddr>) -> io::Result<Self> {
+        let (resolver, offers, is_tls_required) = Default::default();
+        Ok(Self {
+            live,
+            source,
+            resolver,
+            offers,
+            tls: Arc::new(NodeTls::start()?),
+            is_tls_required,
+        })
+    }
+
+    /// Says whether the cluster requires TLS.
+    pub fn require_tls(&self, is_required: bool) {
+        self.is_tls_required.store(is_required, Ordering::Relaxed);
+    }
+
+    /// Whether the cluster or `tls-cluster` forbids plain connections.
+    pub fn refuses_plain(&self) -> bool {
+        self.is_tls_required.load(Ordering::Relaxed) || self.live.tls().checks_certificates
+    }
+
+    /// This side of a handshake under the current settings.
+    pub fn handshake(&self) -> Handshake<'_> {
+        let is_tls_required = self.is_tls_required.load(Ordering::Relaxed);
+        Handshake {
+            tls: &self.tls,
+            policy: self.live.tls(),
+            is_tls_required,
+            hello_max: self.stretch(HELLO_MAX),
+        }
     }
 
     pub fn passwords(&self) -> Vec<Password> {
@@ -57,7 +96,7 @@ impl Caller {
         &self,
         address: &str,
         introduction: &Introduction,
-    ) -> Result<(TcpStream, Welcome), TransportError> {
+    ) -> Result<(Stream, Welcome), TransportError> {
         self.connect_for(address, introduction, PROTOCOL_OLDEST).await
     }
 
@@ -67,10 +106,10 @@ impl Caller {
         address: &str,
         introduction: &Introduction,
         protocol: u16,
-    ) -> Result<(TcpStream, Welcome), TransportError> {
+    ) -> Result<(Stream, Welcome), TransportError> {
         let addresses = self.resolver.look_up(address).await?;
         let met = timeout(self.stretch(MEETING_MAX), async {
-            let (mut stream, offered) = self.prove(&addresses).await?;
+            let (mut stream, Terms { protocol: offered, .. }) = self.prove(&addresses).await?;
             if offered < protocol {
                 return Err(TransportError::OtherVersion(offered, offered));
             }
@@ -87,14 +126,17 @@ impl Caller {
         met.await.unwrap_or(Err(TransportError::Silent))
     }
 
-    /// Connects with one password after the other. Returns the newest protocol of the other side, too.
-    async fn prove(&self, addresses: &[SocketAddr]) -> Result<(TcpStream, u16), TransportError> {
+    /// Connects with one password after the other.
+    async fn prove(&self, addresses: &[SocketAddr]) -> Result<(Stream, Terms), TransportError> {
+        let mut handshake = self.handshake();
         for password in self.passwords() {
-            let mut stream = self.dial(addresses).await?;
-            stream.set_nodelay(true)?;
-            match hello::come(&mut stream, &password).await {
-                Err(TransportError::OtherPassword) => {}
-                offered => return Ok((stream, offered?)),
+            let mut met = handshake.call(self.dial(addresses).await?, &password).await;
+            if matches!(met, Err(TransportError::Refused(Refusal::Plain))) {
+                handshake.is_tls_required = true;
+                met = handshake.call(self.dial(addresses).await?, &password).await;
+            }
+            if !matches!(met, Err(TransportError::OtherPassword)) {
+                return met;
             }
         }
         Err(TransportError::OtherPassword)
@@ -108,7 +150,7 @@ impl Caller {
             hello::offer_newest_only(&mut self.dial(&addresses).await?).await
         };
         // If this fails, it is repeated when that node next connects.
-        let _ = timeout(MEETING_MAX, call).await;
+        let _ = timeout(HELLO_MAX, call).await;
     }
 
     /// Sends a single request to the node at an address.
@@ -130,8 +172,13 @@ impl Caller {
         Ok((welcome, answer))
     }
 
+    async fn dial(&self, addresses: &[SocketAddr]) -> Result<TcpStream, TransportError> {
+        let dialed = timeout(self.stretch(HELLO_MAX), self.dial_any(addresses)).await;
+        Ok(dialed.map_err(|_| TransportError::Silent)??)
+    }
+
     /// Connects to the first of a host's addresses that takes it.
-    async fn dial(&self, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    async fn dial_any(&self, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
         let mut error = io::Error::other(
             "the host has no address of the same IP version as this node's source address",
         );
@@ -152,6 +199,7 @@ impl Caller {
         // The system may pick the port of a stopped node as the source port, and that node must still be able to bind
         // it.
         socket.set_reuseaddr(true)?;
+        socket.set_nodelay(true)?;
         if let Some(source) = self.source {
             socket.bind(SocketAddr::new(source, 0))?;
         }

@@ -23,5 +23,6 @@ pub async fn write(to: &mut (impl AsyncWrite + Unpin), parts: [&[u8]; 2]) -> io:
     for part in parts {
         bytes.extend_from_slice(part);
     }
-    to.write_all(&bytes).await
+    to.write_all(&bytes).await?;
+    to.flush().await
 }

@@ -5,31 +5,35 @@
 //! client                                 server
 //! hello (48 bytes) ────────────────────▶ is it a node? then
 //!                  ◀──────────────────── hello
-//!                                        (here TLS begins, once both offer it)
+//!                 ◀───── TLS 1.3 ──────▶ if both offer it
 //! proof (32 bytes) ────────────────────▶ is it right? then
 //!                  ◀──────────────────── 1, proof; else 0
 //!
-//! hello | RINGLANE 8 | oldest version 2 | newest 2 | protection offered 4 | random 32 |
-//! proof   HMAC-SHA-256 of the side's name and both hellos, under the password
+//! hello | RINGLANE 8 | oldest version 2 | newest 2 | protection 4 | random 32 |
+//! proof   HMAC-SHA-256 of the side's name, both hellos and the TLS exporter's value, under the password
 //! ```
-//! The client proves first, so that an attacker cannot collect proofs by connecting to a node.
+//! The client proves first, so that an attacker cannot collect proofs by connecting to a node. Someone in between
+//! has two TLS connections with different exporter values, and so cannot pass the proofs on.
 
 use std::fmt;
 use std::io;
+use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST as NEWEST, PROTOCOL_OLDEST as OLDEST};
 use ringlane_cluster_core::wire::{Reader, Wire};
+use ringlane_tls::node::{Binding, Credentials, NodeTls};
 use rustix::rand::{GetRandomFlags, getrandom};
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
-use super::TransportError;
+use super::protection::{Mode, Protection};
+use super::{Refusal, Stream, TransportError};
+use crate::live::TlsPolicy;
 
 const MAGIC: [u8; 8] = *b"RINGLANE";
-
-/// No protection is offered yet. The proofs cover both hellos, so an attacker in between cannot remove an offer.
-const PROTECTION: u32 = 0;
 
 pub const HELLO_BYTES: usize = 48;
 const PROOF_BYTES: usize = 32;
@@ -43,23 +47,26 @@ impl Password {
         Self(password.to_owned())
     }
 
-    fn hmac(&self, side: Side, hellos: [&Hello; 2]) -> Hmac<Sha256> {
+    fn hmac(&self, side: Side, transcript: &Transcript) -> Hmac<Sha256> {
         let mut hmac =
             Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("a key of any length will do");
         hmac.update(side.name());
-        for hello in hellos {
+        for hello in transcript.hellos {
             hmac.update(&hello.to_bytes());
+        }
+        if let Some(binding) = &transcript.binding {
+            hmac.update(binding);
         }
         hmac
     }
 
-    fn proof(&self, side: Side, hellos: [&Hello; 2]) -> [u8; PROOF_BYTES] {
-        self.hmac(side, hellos).finalize().into_bytes().into()
+    fn proof(&self, side: Side, transcript: &Transcript) -> [u8; PROOF_BYTES] {
+        self.hmac(side, transcript).finalize().into_bytes().into()
     }
 
     /// Verifies a proof in constant time.
-    fn proves(&self, side: Side, hellos: [&Hello; 2], proof: &[u8]) -> bool {
-        self.hmac(side, hellos).verify_slice(proof).is_ok()
+    fn proves(&self, side: Side, transcript: &Transcript, proof: &[u8]) -> bool {
+        self.hmac(side, transcript).verify_slice(proof).is_ok()
     }
 }
 
@@ -67,6 +74,14 @@ impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password")
     }
+}
+
+/// What the proofs cover.
+#[derive(Clone, Copy)]
+struct Transcript {
+    /// The client's hello, and then the server's.
+    hellos: [Hello; 2],
+    binding: Option<Binding>,
 }
 
 /// Each side has its own proof, so a proof cannot be reflected.
@@ -89,15 +104,15 @@ impl Side {
 pub struct Hello {
     oldest: u16,
     newest: u16,
-    protection: u32,
+    protection: Protection,
     random: [u8; 32],
 }
 
 impl Hello {
-    fn new() -> io::Result<Self> {
+    fn new(protection: Protection) -> io::Result<Self> {
         let mut random = [0; 32];
         fill_randomly(&mut random)?;
-        Ok(Self { oldest: OLDEST, newest: NEWEST, protection: PROTECTION, random })
+        Ok(Self { oldest: OLDEST, newest: NEWEST, protection, random })
     }
 
     pub fn to_bytes(self) -> [u8; HELLO_BYTES] {
@@ -163,106 +178,206 @@ async fn read_hello(from: &mut (impl AsyncRead + Unpin)) -> Result<Hello, Transp
 pub async fn offer_newest_only(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<(), TransportError> {
-    stream.write_all(&Hello { oldest: NEWEST, ..Hello::new()? }.to_bytes()).await?;
+    stream
+        .write_all(&Hello { oldest: NEWEST, ..Hello::new(Protection::default())? }.to_bytes())
+        .await?;
     read_hello(stream).await.map(drop)
 }
 
-/// Runs the client's side of the handshake, after which both sides know that the other has the password. Returns the
-/// newest protocol that the server offers.
-pub async fn come(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    password: &Password,
-) -> Result<u16, TransportError> {
-    let mine = Hello::new()?;
-    stream.write_all(&mine.to_bytes()).await?;
-    let theirs = read_hello(stream).await?;
-    theirs.suits()?;
-    let hellos = [&mine, &theirs];
-    stream.write_all(&password.proof(Side::Client, hellos)).await?;
-    if stream.read_u8().await? == 0 {
-        return Err(TransportError::OtherPassword);
+/// What a handshake has established about a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Terms {
+    /// The newest protocol that the peer offers.
+    pub protocol: u16,
+    pub is_plain: bool,
+}
+
+/// One side of a handshake, after which both know that the other has the password.
+pub struct Handshake<'a> {
+    pub tls: &'a NodeTls,
+    pub policy: TlsPolicy,
+    /// Whether the cluster is known to require TLS.
+    pub is_tls_required: bool,
+    pub hello_max: Duration,
+}
+
+impl Handshake<'_> {
+    pub async fn read_hello(&self, socket: &mut TcpStream) -> Result<Hello, TransportError> {
+        timeout(self.hello_max, read_hello(socket)).await.unwrap_or(Err(TransportError::Silent))
     }
-    let mut proof = [0; PROOF_BYTES];
-    stream.read_exact(&mut proof).await?;
-    if password.proves(Side::Server, hellos, &proof) {
-        Ok(theirs.newest)
-    } else {
-        Err(TransportError::OtherPassword)
+
+    /// Runs the client's side. If that ends with `Refusal::Plain`, it can be repeated with `is_tls_required`.
+    pub async fn call(
+        &self,
+        mut socket: TcpStream,
+        password: &Password,
+    ) -> Result<(Stream, Terms), TransportError> {
+        let mine = Hello::new(Protection::new(&self.policy, self.is_tls_required))?;
+        socket.write_all(&mine.to_bytes()).await?;
+        let theirs = self.read_hello(&mut socket).await?;
+        theirs.suits()?;
+        let (mut stream, binding): (Stream, _) =
+            match mine.protection.mode_with(theirs.protection)? {
+                Mode::Plain if mine.protection.requires_tls() => return Err(TransportError::NoTls),
+                Mode::Plain if theirs.protection.requires_tls() => {
+                    return Err(TransportError::Refused(Refusal::Plain));
+                }
+                Mode::Plain => (Box::new(socket), None),
+                mode @ (Mode::RawKeys | Mode::Certificates) => {
+                    let (stream, binding) =
+                        self.tls.connect(socket, self.credentials(mode)).await?;
+                    (Box::new(stream), Some(binding))
+                }
+            };
+        let transcript = Transcript { hellos: [mine, theirs], binding };
+        let sent = send(&mut stream, &password.proof(Side::Client, &transcript)).await;
+        // A server that has refused the certificate has sent an alert, which says more than a failed write.
+        if stream.read_u8().await? == 0 {
+            return Err(TransportError::OtherPassword);
+        }
+        sent?;
+        let mut proof = [0; PROOF_BYTES];
+        stream.read_exact(&mut proof).await?;
+        if !password.proves(Side::Server, &transcript, &proof) {
+            return Err(TransportError::OtherPassword);
+        }
+        Ok((stream, Terms { protocol: theirs.newest, is_plain: binding.is_none() }))
+    }
+
+    /// Runs the server's side after the client's hello, and accepts any of these passwords. A plain connection is
+    /// refused only after its introduction, which has the address at which an older node can be told why.
+    pub async fn answer(
+        &self,
+        mut socket: TcpStream,
+        theirs: Hello,
+        passwords: &[Password],
+    ) -> Result<(Stream, Terms), TransportError> {
+        let is_required = self.is_tls_required || theirs.protection.requires_tls();
+        let mine = Hello::new(Protection::new(&self.policy, is_required))?;
+        socket.write_all(&mine.to_bytes()).await?;
+        theirs.suits()?;
+        let (mut stream, binding): (Stream, _) =
+            match mine.protection.mode_with(theirs.protection)? {
+                Mode::Plain => (Box::new(socket), None),
+                mode @ (Mode::RawKeys | Mode::Certificates) => {
+                    let checks = self.policy.checks_certificates;
+                    let (stream, binding) =
+                        self.tls.accept(socket, self.credentials(mode), checks).await?;
+                    (Box::new(stream), Some(binding))
+                }
+            };
+        let transcript = Transcript { hellos: [theirs, mine], binding };
+        let mut proof = [0; PROOF_BYTES];
+        stream.read_exact(&mut proof).await?;
+        let Some(password) =
+            passwords.iter().find(|it| it.proves(Side::Client, &transcript, &proof))
+        else {
+            send(&mut stream, &[0]).await?;
+            return Err(TransportError::OtherPassword);
+        };
+        send(&mut stream, &[&[1][..], &password.proof(Side::Server, &transcript)].concat()).await?;
+        Ok((stream, Terms { protocol: theirs.newest, is_plain: binding.is_none() }))
+    }
+
+    fn credentials(&self, mode: Mode) -> Option<&Credentials> {
+        self.policy.credentials.as_ref().filter(|_| mode == Mode::Certificates)
     }
 }
 
-/// Runs the server's side of the handshake, and accepts any of these passwords.
-pub async fn receive(
-    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    passwords: &[Password],
-) -> Result<u16, TransportError> {
-    let theirs = read_hello(stream).await?;
-    let mine = Hello::new()?;
-    stream.write_all(&mine.to_bytes()).await?;
-    theirs.suits()?;
-    let hellos = [&theirs, &mine];
-    let mut proof = [0; PROOF_BYTES];
-    stream.read_exact(&mut proof).await?;
-    let Some(password) = passwords.iter().find(|it| it.proves(Side::Client, hellos, &proof)) else {
-        stream.write_all(&[0]).await?;
-        return Err(TransportError::OtherPassword);
-    };
-    let mut answer = vec![1];
-    answer.extend_from_slice(&password.proof(Side::Server, hellos));
-    stream.write_all(&answer).await?;
-    Ok(theirs.newest)
+async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    fn meet(
-        come_with: &str,
-        there_with: &str,
-    ) -> (Result<u16, TransportError>, Result<u16, TransportError>) {
-        let (mut a, mut b) = tokio::io::duplex(1024);
-        let come_with = Password::new(come_with);
-        let there_with: Vec<Password> = there_with.split(' ').map(Password::new).collect();
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(async {
-            tokio::join!(come(&mut a, &come_with), receive(&mut b, &there_with))
-        })
+    /// Whether a side has `node-tls no`, and whether it knows that the cluster requires TLS.
+    type Stance = (bool, bool);
+    const OFFERS: Stance = (false, false);
+    const DECLINES: Stance = (true, false);
+    const REQUIRES: Stance = (true, true);
+
+    /// Returns for the client and for the server whether the connection is plain.
+    async fn meet(passwords: [&str; 2], stances: [Stance; 2]) -> [Result<bool, TransportError>; 2] {
+        let (tls, listener) =
+            (NodeTls::start().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let [client, server] = stances.map(|(declines, is_tls_required)| Handshake {
+            tls: &tls,
+            policy: TlsPolicy { declines, ..TlsPolicy::default() },
+            is_tls_required,
+            hello_max: Duration::MAX,
+        });
+        let [calls_with, accepts] =
+            passwords.map(|it| it.split(' ').map(Password::new).collect::<Vec<_>>());
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let answer = async {
+            let (mut far, _) = listener.accept().await?;
+            let hello = read_hello(&mut far).await?;
+            server.answer(far, hello, &accepts).await
+        };
+        let met: [_; 2] = tokio::join!(client.call(near, &calls_with[0]), answer).into();
+        met.map(|met| met.map(|(_, terms)| terms.is_plain))
+    }
+
+    fn hello() -> Hello {
+        Hello::new(Protection::default()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn both_sides_learn_whether_the_other_has_the_password() {
+        for stances in [[OFFERS; 2], [DECLINES; 2]] {
+            for passwords in
+                [["secret", "secret"], ["", ""], ["old", "old new"], ["new", "old new"]]
+            {
+                assert!(matches!(meet(passwords, stances).await, [Ok(_), Ok(_)]), "{passwords:?}");
+            }
+            for passwords in [["secret", "Secret"], ["secret", ""], ["", "secret"]] {
+                for met in meet(passwords, stances).await {
+                    assert!(matches!(met, Err(TransportError::OtherPassword)), "{met:?}");
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn tls_begins_if_both_offer_it_or_the_client_requires_it() {
+        for (stances, is_plain) in [
+            ([OFFERS, OFFERS], Some(false)),
+            ([OFFERS, DECLINES], Some(true)),
+            ([DECLINES, OFFERS], Some(true)),
+            ([REQUIRES, DECLINES], Some(false)),
+            ([OFFERS, REQUIRES], Some(false)),
+            ([DECLINES, REQUIRES], None),
+        ] {
+            assert_eq!(meet(["x"; 2], stances).await.map(Result::ok), [is_plain; 2], "{stances:?}");
+        }
     }
 
     #[test]
-    fn both_sides_learn_whether_the_other_has_the_password() {
-        for (one, other) in [("secret", "secret"), ("", ""), ("old", "old new"), ("new", "old new")]
-        {
-            assert!(matches!(meet(one, other), (Ok(NEWEST), Ok(NEWEST))), "{one}");
+    fn a_proof_is_good_for_one_side_of_one_connection() {
+        let (password, first, second) = (Password::new("x"), hello(), hello());
+        let transcript = Transcript { hellos: [first, second], binding: Some([1; 32]) };
+        let proof = password.proof(Side::Client, &transcript);
+        assert!(password.proves(Side::Client, &transcript, &proof));
+        assert!(!password.proves(Side::Server, &transcript, &proof));
+        let offered = Hello { protection: Protection::new(&TlsPolicy::default(), false), ..first };
+        for other in [
+            Transcript { hellos: [first, hello()], ..transcript },
+            Transcript { hellos: [offered, second], ..transcript },
+            Transcript { binding: Some([2; 32]), ..transcript },
+            Transcript { binding: None, ..transcript },
+        ] {
+            assert!(!password.proves(Side::Client, &other, &proof));
         }
-        for (one, other) in [("secret", "Secret"), ("secret", ""), ("", "secret")] {
-            let met = meet(one, other);
-            assert!(
-                matches!(
-                    met,
-                    (Err(TransportError::OtherPassword), Err(TransportError::OtherPassword))
-                ),
-                "{met:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn a_proof_is_good_for_one_side_of_one_meeting() {
-        let (password, first, second) =
-            (Password::new("x"), Hello::new().unwrap(), Hello::new().unwrap());
-        let proof = password.proof(Side::Client, [&first, &second]);
-        assert!(password.proves(Side::Client, [&first, &second], &proof));
-        assert!(!password.proves(Side::Server, [&first, &second], &proof));
-        assert!(!password.proves(Side::Client, [&first, &Hello::new().unwrap()], &proof));
-        let offered = Hello { protection: 1, ..first };
-        assert!(!password.proves(Side::Client, [&offered, &second], &proof));
     }
 
     #[test]
     fn other_versions_and_strangers_are_told_apart() {
-        let hello = Hello::new().unwrap();
+        let hello = hello();
         assert!(hello.suits().is_ok());
         let newer = Hello { oldest: NEWEST + 1, newest: NEWEST + 2, ..hello };
         assert!(matches!(newer.suits(), Err(TransportError::OtherVersion(..))));

@@ -62,6 +62,8 @@ pub enum Refusal {
     OtherStart,
     /// The caller does not speak the protocol that the cluster was raised to.
     OldProtocol,
+    /// The connection is plain, and the refusing node requires TLS.
+    Plain,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,10 @@ impl fmt::Display for Refusal {
                 "the calling node runs an older version of Ringlane, whose protocol this cluster \
                  no longer supports: upgrade it",
             ),
+            Self::Plain => f.write_str(
+                "the called node requires TLS, and the caller did not offer it: use the same version of Ringlane \
+                 as that node",
+            ),
         }
     }
 }
@@ -122,7 +128,8 @@ impl Refusal {
             | Self::NotMe(_)
             | Self::SameAddress(_)
             | Self::Removed
-            | Self::OldProtocol => true,
+            | Self::OldProtocol
+            | Self::Plain => true,
         }
     }
 }
@@ -144,6 +151,7 @@ choices! {
         6 Removed
         7 OtherStart
         8 OldProtocol
+        9 Plain
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the control plane's connections to other nodes, one per node, opened on first use. A request to an unreachable
 //! node fails quickly instead of waiting for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 use ringlane_cluster_core::control::ControlMessage;
 use ringlane_cluster_core::wire::bytes_of;
 use ringlane_cluster_core::{NodeId, Start};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{ReadHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::caller::read_answer;
 use super::message::ANSWER_BYTES_MAX;
-use super::{Answer, Introduction, Purpose, Refusal, Request, Shared, TransportError, frame, name};
+use super::{
+    Answer, Introduction, Purpose, Refusal, Request, Shared, Stream, TransportError, frame, name,
+};
 use crate::event::Event;
 
 /// The pause before reconnecting after a failure.
@@ -61,6 +62,8 @@ struct Inner {
     addresses: Mutex<BTreeMap<NodeId, String>>,
     /// The start number that each node gave at its last connection.
     starts: Mutex<BTreeMap<NodeId, Start>>,
+    /// The nodes whose last connection was plain.
+    plain: Mutex<BTreeSet<NodeId>>,
 }
 
 impl fmt::Debug for Links {
@@ -71,8 +74,8 @@ impl fmt::Debug for Links {
 
 impl Links {
     pub fn new(shared: Arc<Shared>) -> Self {
-        let (queues, addresses, starts) = Default::default();
-        Self(Arc::new(Inner { shared, queues, addresses, starts }))
+        let (queues, addresses, starts, plain) = Default::default();
+        Self(Arc::new(Inner { shared, queues, addresses, starts, plain }))
     }
 
     /// Records a node's current address.
@@ -89,6 +92,10 @@ impl Links {
         lock(&self.0.starts).get(&node).copied()
     }
 
+    pub fn plain(&self) -> BTreeSet<NodeId> {
+        lock(&self.0.plain).clone()
+    }
+
     /// The addresses of all known nodes.
     pub fn addresses(&self) -> Vec<String> {
         lock(&self.0.addresses).values().cloned().collect()
@@ -99,6 +106,7 @@ impl Links {
         lock(&self.0.queues).retain(|node, _| stays(*node));
         lock(&self.0.addresses).retain(|node, _| stays(*node));
         lock(&self.0.starts).retain(|node, _| stays(*node));
+        lock(&self.0.plain).retain(|node| stays(*node));
     }
 
     /// Closes all connections, because this node has changed its cluster or generation.
@@ -109,6 +117,7 @@ impl Links {
     /// Closes the connection to one node, so that the next one is checked again.
     pub fn hang_up_on(&self, node: NodeId) {
         lock(&self.0.queues).remove(&node);
+        lock(&self.0.plain).remove(&node);
     }
 
     /// Stretches a time limit by `failure-timeout`.
@@ -169,10 +178,15 @@ impl Links {
         &self,
         to: NodeId,
         introduction: &Introduction,
-    ) -> Result<TcpStream, TransportError> {
+    ) -> Result<Stream, TransportError> {
         let address = self.address_of(to).ok_or(TransportError::Silent)?;
         let (stream, met) = self.0.shared.caller.connect(&address, introduction).await?;
         lock(&self.0.starts).insert(met.identity.node, met.identity.start);
+        if stream.is_plain() {
+            lock(&self.0.plain).insert(to);
+        } else {
+            lock(&self.0.plain).remove(&to);
+        }
         Ok(stream)
     }
 
@@ -228,8 +242,8 @@ impl Open {
 }
 
 /// Sends requests and receives replies until the connection breaks, stalls or becomes idle.
-async fn speak(stream: TcpStream, first: Call, calls: &mut Calls, silent_max: Duration) {
-    let (read, mut write) = stream.into_split();
+async fn speak(stream: Stream, first: Call, calls: &mut Calls, silent_max: Duration) {
+    let (read, mut write) = split(stream);
     let open = Open { answers: BTreeMap::new(), heard_at: Instant::now() };
     let open = Arc::new(Mutex::new(open));
     let mut hears = tokio::spawn(hear(read, Arc::clone(&open)));
@@ -261,7 +275,7 @@ async fn speak(stream: TcpStream, first: Call, calls: &mut Calls, silent_max: Du
     hears.abort();
 }
 
-async fn hear(mut read: OwnedReadHalf, open: Arc<Mutex<Open>>) {
+async fn hear(mut read: ReadHalf<Stream>, open: Arc<Mutex<Open>>) {
     while let Ok(bytes) = frame::read(&mut read, ANSWER_BYTES_MAX).await {
         let Some((number, answer)) = read_answer(&bytes) else { return };
         let mut open = lock(&open);

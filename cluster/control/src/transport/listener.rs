@@ -1,5 +1,5 @@
-//! Accepts connections on the node port and answers their requests. A peer has one second to prove the password, and
-//! only a few unproven connections are admitted at a time.
+//! Accepts connections on the node port and answers their requests. A peer has a few seconds to prove the password,
+//! and only a few unproven connections are admitted at a time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use std::time::Duration;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::Link;
 use ringlane_cluster_core::wire::{Reader, Wire, bytes_of, read_whole};
-use tokio::io::AsyncWriteExt;
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncWriteExt, WriteHalf, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::timeout;
@@ -18,8 +17,8 @@ use super::caller::MEETING_MAX;
 use super::message::REQUEST_BYTES_MAX;
 use super::unproven::{Evicted, Unproven};
 use super::{
-    Answer, Guest, Introduction, Purpose, Refusal, Request, Shared, TransportError, Verdict, frame,
-    hello, node_address,
+    Answer, Guest, Introduction, Purpose, Refusal, Request, Shared, Stream, Terms, TransportError,
+    Verdict, frame, node_address,
 };
 use crate::clock;
 use crate::event::Event;
@@ -71,23 +70,21 @@ pub async fn listen(listener: TcpListener, shared: Arc<Shared>) {
 
 /// Runs the handshake and reads the introduction. The reason for a refusal is sent to the peer and logged.
 async fn meet(
-    mut stream: TcpStream,
+    socket: TcpStream,
     from: SocketAddr,
     shared: &Shared,
     evicted: Evicted,
-) -> Option<(TcpStream, Introduction)> {
+) -> Option<(Stream, Introduction)> {
     let met = timeout(shared.caller.stretch(MEETING_MAX), async {
-        stream.set_nodelay(true)?;
-        let passwords = shared.caller.passwords();
-        let protocol = tokio::select! {
+        let (mut stream, terms) = tokio::select! {
             biased;
-            proven = hello::receive(&mut stream, &passwords) => proven?,
+            proven = shake_hands(socket, shared) => proven?,
             _ = evicted => return Err(TransportError::Silent),
         };
         let bytes = frame::read(&mut stream, INTRODUCTION_BYTES_MAX).await?;
         let introduction: Introduction =
             read_whole(&bytes).map_err(|_| TransportError::Malformed)?;
-        let verdict = judge(&introduction, protocol, shared).await?;
+        let verdict = judge(&introduction, terms, shared).await?;
         frame::write(&mut stream, [&bytes_of(&verdict), &[]]).await?;
         if let (Verdict::Refused(Refusal::OldProtocol), Some(peer)) = (verdict, &introduction.from)
         {
@@ -95,20 +92,13 @@ async fn meet(
             tokio::spawn(async move { caller.explain_refusal(&address).await });
         }
         match verdict {
-            Verdict::Welcome(_) => Ok(introduction),
+            Verdict::Welcome(_) => Ok((stream, introduction)),
             Verdict::Refused(refusal) => Err(TransportError::Refused(refusal)),
         }
     });
     match met.await.unwrap_or(Err(TransportError::Silent)) {
-        Ok(introduction) => Some((stream, introduction)),
+        Ok(met) => Some(met),
         Err(error) => {
-            if matches!(error, TransportError::NoNode) {
-                let line = format!(
-                    "-ERR This is the node port of a Ringlane cluster. Clients use port {}\r\n",
-                    shared.port
-                );
-                let _ = timeout(REST, stream.write_all(line.as_bytes())).await;
-            }
             if error.lasts() {
                 shared.warnings.raise(&format!(
                     "refused a connection from {} to the node port: {error}",
@@ -120,18 +110,35 @@ async fn meet(
     }
 }
 
+async fn shake_hands(
+    mut socket: TcpStream,
+    shared: &Shared,
+) -> Result<(Stream, Terms), TransportError> {
+    socket.set_nodelay(true)?;
+    let handshake = shared.caller.handshake();
+    let hello = handshake.read_hello(&mut socket).await;
+    if matches!(hello, Err(TransportError::NoNode)) {
+        let line = format!(
+            "-ERR This is the node port of a Ringlane cluster. Clients use port {}\r\n",
+            shared.port
+        );
+        let _ = socket.write_all(line.as_bytes()).await;
+    }
+    handshake.answer(socket, hello?, &shared.caller.passwords()).await
+}
+
 async fn judge(
     introduction: &Introduction,
-    protocol: u16,
+    terms: Terms,
     shared: &Shared,
 ) -> Result<Verdict, TransportError> {
     let (answer, verdict) = oneshot::channel();
-    let event = Event::Introduced(Box::new(introduction.clone()), protocol, answer);
+    let event = Event::Introduced(Box::new(introduction.clone()), terms, answer);
     shared.events.send(event).await.map_err(|_| TransportError::Silent)?;
     verdict.await.map_err(|_| TransportError::Silent)
 }
 
-async fn serve(mut stream: TcpStream, introduction: Introduction, shared: Arc<Shared>) {
+async fn serve(mut stream: Stream, introduction: Introduction, shared: Arc<Shared>) {
     let Introduction { from, cluster, purpose } = introduction;
     let from = from.map(|peer| peer.identity);
     match (purpose, from, cluster) {
@@ -140,14 +147,14 @@ async fn serve(mut stream: TcpStream, introduction: Introduction, shared: Arc<Sh
             answer_all(stream, Some(Guest { node: from.node, cluster }), shared).await;
         }
         (Purpose::Lane { from: lane, to, carries }, Some(from), _) => {
-            let Ok(stream) = stream.into_std() else { return };
+            let Ok((socket, cipher)) = stream.into_parts() else { return };
             let peer = Member { node: from.node, start: from.start, lane };
-            shared.lanes.connected(Link { lane: to.lane, peer, carries, socket: stream.into() });
+            shared.lanes.connected(Link { lane: to.lane, peer, carries, socket, cipher });
         }
         (Purpose::Relay { .. }, Some(_), _) => {
             let session = timeout(IDLE_MAX, frame::read(&mut stream, SESSION_BYTES_MAX)).await;
-            if let (Ok(Ok(session)), Ok(stream)) = (session, stream.into_std()) {
-                shared.lanes.serve_relayed(stream.into(), session);
+            if let (Ok(Ok(session)), Ok((socket, cipher))) = (session, stream.into_parts()) {
+                shared.lanes.serve_relayed(socket, cipher, session);
             }
         }
         // A peer without an identity is never accepted for these purposes.
@@ -157,11 +164,15 @@ async fn serve(mut stream: TcpStream, introduction: Introduction, shared: Arc<Sh
 
 /// Answers the requests on a connection concurrently. A peer that is not a `Guest` may be a node of any cluster, or the
 /// command line.
-async fn answer_all(stream: TcpStream, guest: Option<Guest>, shared: Arc<Shared>) {
-    let (mut read, write) = stream.into_split();
+async fn answer_all(stream: Stream, guest: Option<Guest>, shared: Arc<Shared>) {
+    let is_plain = stream.is_plain();
+    let (mut read, write) = split(stream);
     let write = Arc::new(Mutex::new(write));
     let open = Arc::new(Semaphore::new(OPEN_MAX));
     while let Ok(Ok(bytes)) = timeout(IDLE_MAX, frame::read(&mut read, REQUEST_BYTES_MAX)).await {
+        if is_plain && shared.caller.refuses_plain() {
+            return;
+        }
         // This node may have moved to another generation since the handshake.
         if guest.is_some_and(|guest| shared.now().cluster != Some(guest.cluster)) {
             return;
@@ -189,14 +200,14 @@ fn read_question(bytes: &[u8]) -> Option<(u64, Request)> {
     from.end().ok().map(|()| question)
 }
 
-async fn send(number: u64, answer: &Answer, write: &Mutex<OwnedWriteHalf>) {
+async fn send(number: u64, answer: &Answer, write: &Mutex<WriteHalf<Stream>>) {
     let bytes = bytes_of(answer);
     let mut write = write.lock().await;
     let number = number.to_le_bytes();
     let written = frame::write(&mut *write, [&number, &bytes]);
     if !matches!(timeout(WRITE_MAX, written).await, Ok(Ok(()))) {
         // Part of a frame may have been sent, so the stream can no longer be parsed.
-        let _ = write.shutdown().await;
+        let _ = timeout(WRITE_MAX, write.shutdown()).await;
     }
 }
 
@@ -206,7 +217,7 @@ async fn answer(request: Request, guest: Option<Guest>, shared: &Shared) -> Answ
             request @ (Request::FindLeader
             | Request::Known { .. }
             | Request::Admin(_)
-            | Request::HashSeed),
+            | Request::StartFacts),
             _,
         )
         | (request @ Request::HearsLeader, Some(_)) => {
@@ -262,7 +273,7 @@ async fn ask_raft(request: Request, guest: Guest, shared: &Shared) -> Option<Ans
         | Request::FindLeader
         | Request::Known { .. }
         | Request::Admin(_)
-        | Request::HashSeed
+        | Request::StartFacts
         | Request::Stays
         | Request::Invite { .. } => None,
     }

@@ -6,7 +6,7 @@ use ringlane_cluster_core::bootstrap::Known;
 use ringlane_cluster_core::control::ControlMessage;
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 use ringlane_cluster_core::topology::HOST_BYTES_MAX;
-use ringlane_cluster_core::wire::{Malformed, Reader, Wire, write_bytes, write_text};
+use ringlane_cluster_core::wire::{Malformed, Reader, Wire, fields, write_bytes, write_text};
 use ringlane_cluster_core::{Member, NodeId};
 
 use crate::raft::encoding::{Ballot, Id, read_entries, write_entries};
@@ -43,8 +43,7 @@ pub enum Request {
     },
     /// An operator's request, in JSON.
     Admin(Vec<u8>),
-    /// Asks for the cluster's hash seed.
-    HashSeed,
+    StartFacts,
     /// Asks whether the node runs on, or is shutting down.
     Stays,
     /// Asks that this lane of the node connects to one of the caller's, for requests.
@@ -66,10 +65,21 @@ impl Request {
             | Self::FindLeader
             | Self::Known { .. }
             | Self::Admin(_) => PROTOCOL_OLDEST,
-            Self::HashSeed | Self::Stays | Self::Invite { .. } => PROTOCOL_NEWEST,
+            Self::StartFacts | Self::Stays | Self::Invite { .. } => PROTOCOL_NEWEST,
         }
     }
 }
+
+/// What a server must know of its cluster before it starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StartFacts {
+    /// `None` if the cluster has recorded none yet, or no node answers. It cannot change while a process runs.
+    pub hash_seed: Option<u64>,
+    /// Whether the Raft log holds users, so that those of the node's configuration do not count.
+    pub has_users: bool,
+}
+
+fields! { StartFacts { hash_seed, has_users } }
 
 /// The Raft leader and its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +102,7 @@ pub enum Answer {
     Known(Known),
     /// In JSON.
     Admin(Vec<u8>),
-    HashSeed(Option<u64>),
+    StartFacts(StartFacts),
     Stays(bool),
 }
 
@@ -142,7 +152,7 @@ impl Wire<'_> for Request {
                 7u8.write(out);
                 write_bytes(question, out);
             }
-            Self::HashSeed => 8u8.write(out),
+            Self::StartFacts => 8u8.write(out),
             Self::Stays => 9u8.write(out),
             Self::Invite { lane, by } => {
                 10u8.write(out);
@@ -172,7 +182,7 @@ impl Wire<'_> for Request {
             5 => Self::FindLeader,
             6 => Self::Known { from: Wire::read(from)?, wants_promise: Wire::read(from)? },
             7 => Self::Admin(from.bytes(ADMIN_BYTES_MAX)?.to_vec()),
-            8 => Self::HashSeed,
+            8 => Self::StartFacts,
             9 => Self::Stays,
             10 => Self::Invite { lane: Wire::read(from)?, by: Wire::read(from)? },
             11.. => return Err(Malformed::Meaningless),
@@ -226,9 +236,9 @@ impl Wire<'_> for Answer {
                 11u8.write(out);
                 write_bytes(answer, out);
             }
-            Self::HashSeed(seed) => {
+            Self::StartFacts(facts) => {
                 12u8.write(out);
-                seed.write(out);
+                facts.write(out);
             }
             Self::Stays(stays) => {
                 13u8.write(out);
@@ -254,7 +264,7 @@ impl Wire<'_> for Answer {
             9 => Self::Leader(Wire::read(from)?),
             10 => Self::Known(Wire::read(from)?),
             11 => Self::Admin(from.bytes(ANSWER_BYTES_MAX)?.to_vec()),
-            12 => Self::HashSeed(Wire::read(from)?),
+            12 => Self::StartFacts(Wire::read(from)?),
             13 => Self::Stays(Wire::read(from)?),
             14.. => return Err(Malformed::Meaningless),
         })

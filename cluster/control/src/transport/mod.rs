@@ -1,10 +1,12 @@
-//! Implements the node port. On each connection, both sides first exchange their protocol versions and prove that they
-//! know the password, and nothing else is read before that. The connection then carries requests and replies, or is
-//! handed to a lane.
+//! Implements the node port. On each connection, both sides first exchange their protocol versions, begin TLS and
+//! prove that they know the password, and nothing else is read before that. The connection then carries requests and
+//! replies, or is handed to a lane.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `hello.rs` | the handshake: versions and proofs |
+//! | `hello.rs` | the handshake: versions, TLS and proofs |
+//! | `protection.rs` | the choice between no TLS, raw public keys and certificates |
+//! | `stream.rs` | a plain or encrypted connection |
 //! | `introduction.rs` | a peer's identity and purpose, and the reasons for refusing it |
 //! | `message.rs` | requests and replies |
 //! | `frame.rs` | length-prefixed frames |
@@ -23,7 +25,9 @@ mod links;
 mod listener;
 mod lookup;
 mod message;
+mod protection;
 mod shared;
+mod stream;
 mod unproven;
 
 use std::fmt;
@@ -31,15 +35,17 @@ use std::io;
 
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 use ringlane_cluster_core::wire::{Wire, bytes_of, read_whole};
+use ringlane_tls::rustls;
 
 pub use caller::Caller;
-pub use hello::{HELLO_BYTES, Hello, fill_randomly};
+pub use hello::{HELLO_BYTES, Hello, Terms, fill_randomly};
 pub use introduction::{Introduction, Peer, Purpose, Refusal, Verdict, Welcome, name};
 pub use links::Links;
 pub use listener::listen;
 pub use lookup::{LOOKUPS_MAX, Resolver, host_and_port, node_address};
-pub use message::{Answer, Leader, Request};
+pub use message::{Answer, Leader, Request, StartFacts};
 pub use shared::{Guest, Now, Shared};
+pub use stream::{Parts, Stream};
 
 /// Why a connection between two nodes failed.
 #[derive(Debug)]
@@ -52,6 +58,13 @@ pub enum TransportError {
     /// Its oldest and newest version.
     OtherVersion(u16, u16),
     OtherPassword,
+    /// This side requires TLS, and the peer does not offer it.
+    NoTls,
+    /// One side checks certificates, and this side has none.
+    NoOwnCertificate,
+    /// This side checks certificates, and the peer has none.
+    NoPeerCertificate,
+    Tls(rustls::Error),
     Refused(Refusal),
     /// The peer has the password, but sent a malformed message.
     Malformed,
@@ -74,6 +87,17 @@ impl fmt::Display for TransportError {
                 "the peer has a different password: give all nodes the same cluster-password, or \
                  the same requirepass if that is not set",
             ),
+            Self::NoTls => f.write_str("TLS is required, and the peer runs a version of Ringlane without it: upgrade it"),
+            Self::NoOwnCertificate => f.write_str(
+                "the peer checks certificates, and this node has none: set tls-port, tls-cert-file, tls-key-file \
+                 and tls-ca-cert-file",
+            ),
+            Self::NoPeerCertificate => f.write_str(
+                "the peer has no certificate, which tls-cluster requires: give every node tls-port and its files, \
+                 and `ringlane cluster` the options --cacert, --cert and --key",
+            ),
+            Self::Tls(rustls::Error::General(cause)) => f.write_str(cause),
+            Self::Tls(error) => write!(f, "TLS failed: {}", ringlane_tls::explain(error)),
             Self::Refused(refusal) => write!(f, "{refusal}"),
             Self::Malformed => f.write_str(
                 "the peer sent a message that this version does not understand: upgrade the older \
@@ -85,17 +109,36 @@ impl fmt::Display for TransportError {
 
 impl From<io::Error> for TransportError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error)
+        error.downcast().map_or_else(Self::Io, Self::Tls)
     }
 }
 
 impl TransportError {
+    /// Whether a node has answered, and one side has not accepted the other's password or certificate.
+    pub fn is_about_credentials(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherPassword
+                | Self::NoTls
+                | Self::NoOwnCertificate
+                | Self::NoPeerCertificate
+                | Self::Tls(_)
+        )
+    }
+
     /// Whether an operator has to act. An unreachable peer may come back by itself.
     pub fn lasts(&self) -> bool {
         match self {
             Self::Io(_) | Self::Silent => false,
             Self::Refused(refusal) => refusal.lasts(),
-            Self::NoNode | Self::OtherVersion(..) | Self::OtherPassword | Self::Malformed => true,
+            Self::NoNode
+            | Self::OtherVersion(..)
+            | Self::OtherPassword
+            | Self::NoTls
+            | Self::NoOwnCertificate
+            | Self::NoPeerCertificate
+            | Self::Tls(_)
+            | Self::Malformed => true,
         }
     }
 }

@@ -4,7 +4,8 @@
 
 mod support;
 
-mod classes;
 mod clusters;
+mod configuration;
 mod directories;
 mod node_port;
+mod tls;

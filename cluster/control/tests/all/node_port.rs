@@ -131,15 +131,17 @@ fn lanes_are_given_connections_to_each_other() {
         caller.lanes.take_link()
     });
     let accepted = wait("the other is connected", || listener.lanes.take_link());
-    let [one, other] = [opened, accepted].map(|socket| {
-        let stream = TcpStream::from(socket);
+    let [(mut one, mut sender), (mut other, mut receiver)] = [opened, accepted].map(|link| {
+        let stream = TcpStream::from(link.socket);
         stream.set_nonblocking(false).unwrap();
-        stream
+        (stream, link.cipher.unwrap())
     });
-    (&one).write_all(b"a frame").unwrap();
-    let mut bytes = [0; 7];
-    (&other).read_exact(&mut bytes).unwrap();
-    assert_eq!(&bytes, b"a frame");
+    let (mut records, mut plain) = (Vec::new(), Vec::new());
+    sender.encrypt(b"a frame", &mut records).unwrap();
+    one.write_all(&records).unwrap();
+    other.read_exact(&mut records).unwrap();
+    receiver.decrypt(&records, &mut plain).unwrap();
+    assert_eq!(plain, b"a frame");
     assert!(listener.lanes.take_link().is_none());
 }
 

@@ -1,5 +1,6 @@
 //! The pure state machines of a cluster.
 
+mod access;
 mod bootstrap;
 mod classes;
 mod durable;

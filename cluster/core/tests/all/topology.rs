@@ -15,8 +15,13 @@ fn member(node: u64, start: u32) -> Member {
 }
 
 fn node(node: u64, start: u32, standing: Standing) -> Entry {
-    let address =
-        Address { host: format!("cache{node}"), port: 6379, node_port: 16379, lane_port: 7000 };
+    let address = Address {
+        host: format!("cache{node}"),
+        port: 6379,
+        node_port: 16379,
+        lane_port: 7000,
+        ..Address::default()
+    };
     let facts = NodeFacts { start: Start(start), lanes: 4, weight: 1 << 30, standing, address };
     Entry::Node { node: NodeId(node), facts }
 }
@@ -167,7 +172,7 @@ fn format_version_1_opens() {
     assert_eq!(hex(&entry.to_bytes()), ENTRY);
     assert_eq!(Topology::from_bytes(&unhex(TABLE)), Ok(table));
     assert_eq!(Entry::from_bytes(&unhex(ENTRY)), Ok(entry));
-    assert_eq!(Entry::from_bytes(&[5, 0]), Err(Malformed::OtherFormatVersion(5)));
+    assert_eq!(Entry::from_bytes(&[6, 0]), Err(Malformed::OtherFormatVersion(6)));
 }
 
 #[test]

@@ -141,9 +141,14 @@ pub fn bitfield_ro(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// What BITFIELD does to its key with these arguments.
 pub fn key_flags(args: Args<'_>) -> &'static str {
-    match parse_fields(args, usize::MAX) {
-        Ok(fields) if fields.iter().all(|field| field.action == Action::Get) => "RO access",
-        Ok(_) | Err(_) => "RW access update",
+    let mut rest = args.from(2);
+    loop {
+        rest = match rest {
+            [] => return "RO access",
+            [word, _, _, rest @ ..] if is(word, "get") => rest,
+            [word, _, rest @ ..] if is(word, "overflow") => rest,
+            _ => return "RW access update",
+        };
     }
 }
 

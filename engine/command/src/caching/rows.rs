@@ -23,7 +23,8 @@ commands! { CACHING;
     "lease.get" AtLeast(3) Read First Single => Store(leases::get),
         "key lease-ms [WAIT milliseconds] [STALE milliseconds]"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE PRIMARY_ONLY AWAITS_FILL] [STRING] ["RO access"] []
-        String "1.0.0" "O(1)" "Returns a value, or gives one caller the lease to compute it.";
+        String "1.0.0" "O(1)" "Returns a value, or gives one caller the lease to compute it.",
+        needs WriteKey;
     "lease.set" AtLeast(4) Write First Single => Store(leases::set),
         "key token value [IFVERSION version] \
          [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | KEEPTTL] \
@@ -87,7 +88,8 @@ commands! { INVALIDATE;
     "invalidate|class" Exactly(3) Write None SpreadOk => Store(invalidate::refuse_job),
         "name"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE] [] []
-        Generic "1.0.0" "O(1) for each shard" "Invalidates all keys of a class.";
+        Generic "1.0.0" "O(1) for each shard" "Invalidates all keys of a class.",
+        needs WriteClass;
     "invalidate|help" Exactly(2) Neither None Single => Store(introspect::help),
         ""
         [LOADING STALE] [KEYSPACE] [] []
@@ -103,5 +105,6 @@ commands! { INVALIDATE;
     "invalidate|tags" AtLeast(3) Write None SpreadOk => Store(invalidate::refuse_job),
         "tag [tag ...]"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE] [] []
-        Generic "1.0.0" "O(1) for each tag and shard" "Invalidates all keys that have one of these tags.";
+        Generic "1.0.0" "O(1) for each tag and shard" "Invalidates all keys that have one of these tags.",
+        needs WriteAllKeys;
 }

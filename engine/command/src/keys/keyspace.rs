@@ -5,7 +5,7 @@ use ringlane_store::types::Item;
 use ringlane_store::{ClassUses, Store, TypeName};
 
 use crate::parse::{self, is};
-use crate::{Args, CommandError, Context, Reply};
+use crate::{Args, CommandError, Context, Merge, Reply};
 
 /// Keys that SCAN looks at in one go, whatever COUNT says, so that it does not hold its lane for long:
 /// who wants more goes on from the cursor.
@@ -14,6 +14,37 @@ pub const SCAN_KEYS_MAX: usize = 2048;
 const SCAN_KEYS_DEFAULT: usize = 10;
 /// Keys that KEYS looks at between two looks at the clock of its caller.
 pub const KEYS_STEP: usize = 1024;
+
+/// Tells whether a restricted user may learn the name of a key.
+pub type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
+
+/// The handler of a command that lists keys, for a restricted user.
+pub type FilteredHandler = fn(&mut Context<'_>, Visible<'_>) -> Result<(), CommandError>;
+
+/// Returns that handler for KEYS, SCAN and RANDOMKEY, and None for all other commands.
+pub fn filtered_handler(merge: Merge) -> Option<FilteredHandler> {
+    match merge {
+        Merge::SpreadJoin => Some(keys_where),
+        Merge::Cursor => Some(|context, is_visible| scan_where(context, is_visible)),
+        Merge::Pick => Some(random_where),
+        Merge::Single
+        | Merge::Together
+        | Merge::Ordered
+        | Merge::Sum
+        | Merge::SpreadSum
+        | Merge::SpreadOk => None,
+    }
+}
+
+/// It looks at no more keys than SCAN does, so it may miss those of a user who has very few among many.
+#[allow(clippy::unnecessary_wraps, reason = "the shape of all handlers")]
+fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<(), CommandError> {
+    match context.store.random_key_where(context.database, SCAN_KEYS_MAX, is_visible) {
+        Some(key) => context.reply.bulk(&key),
+        None => context.reply.null(),
+    }
+    Ok(())
+}
 
 /// `DBSIZE`, of this lane's store.
 pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
@@ -83,12 +114,21 @@ fn swap_index(
 /// `KEYS pattern`, of this lane's store, at one go. A lane that must not be held calls
 /// [`KeySearch::step`] itself.
 pub fn keys(context: &mut Context<'_>) -> Result<(), CommandError> {
+    keys_where(context, &|_| true)
+}
+
+#[allow(clippy::unnecessary_wraps, reason = "the shape of all handlers")]
+fn keys_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<(), CommandError> {
     let pattern = context.args.get(1).expect("arity was checked");
     let search = KeySearch { database: context.database, pattern };
     let mut found = KeyList::default();
     let mut cursor = 0;
     loop {
-        let mut take = |key: &[u8]| found.push(key);
+        let mut take = |key: &[u8]| {
+            if is_visible(key) {
+                found.push(key);
+            }
+        };
         cursor = search.step(context.store, cursor, KEYS_STEP, &mut take);
         if cursor == 0 {
             break;
@@ -266,10 +306,17 @@ pub fn scan_cursor(text: &[u8]) -> Result<u64, CommandError> {
 
 /// `SCAN`, of this lane's store: its cursor is 0 when this store is through.
 pub fn scan(context: &mut Context<'_>) -> Result<(), CommandError> {
+    scan_where(context, |_| true)
+}
+
+fn scan_where(
+    context: &mut Context<'_>,
+    is_visible: impl Fn(&[u8]) -> bool,
+) -> Result<(), CommandError> {
     let request = ScanRequest::parse(context.args)?;
     let mut found = KeyList::default();
     let mut visit = |key: &[u8], type_name| {
-        if request.wants(key, type_name) {
+        if request.wants(key, type_name) && is_visible(key) {
             found.push(key);
             if request.with_type {
                 found.push(type_name.name().as_bytes());

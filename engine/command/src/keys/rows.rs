@@ -98,11 +98,11 @@ commands! { KEYS;
         [FAST REACHES_ORIGIN] [KEYSPACE] ["RM delete"] [MULTI_SHARD SUM]
         Generic "4.0.0" "O(N) in the keys" "Deletes keys, and frees large values incrementally.";
     "wait" Exactly(3) Neither None Single => Serve(On::Wait), "replicas timeout"
-        [NOSCRIPT] [CONNECTION] [] [ALL_SHARDS MIN]
+        [NOSCRIPT] [CONNECTION BLOCKING] [] [ALL_SHARDS MIN]
         Generic "3.0.0" "O(1)" "Waits until a number of replicas have acknowledged this connection's writes.";
     "waitaof" Exactly(4) Neither None Single => Serve(On::WaitAof), "numlocal numreplicas timeout"
-        [NOSCRIPT] [CONNECTION] [] [ALL_SHARDS MIN]
-        Generic "7.2.0" "O(1)" "Returns zero counts at once, because there is no append-only file to wait for.";
+        [NOSCRIPT] [CONNECTION BLOCKING] [] [ALL_SHARDS MIN]
+        Generic "7.2.0" "O(1)" "Waits until this connection's writes are in the journals of this node and of a number of replicas.";
 
     // Whole databases
     "dbsize" Exactly(1) Read None SpreadSum => Store(keyspace::dbsize), ""
@@ -110,13 +110,15 @@ commands! { KEYS;
         Server "1.0.0" "O(1)" "Counts the keys of the database.";
     "flushall" AtLeast(1) Write None SpreadOk => Store(keyspace::flushall), "[ASYNC | SYNC]"
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS SUCCEEDED]
-        Server "1.0.0" "O(N) in the keys, freed incrementally" "Deletes the keys of all databases.";
+        Server "1.0.0" "O(N) in the keys, freed incrementally" "Deletes the keys of all databases.",
+        needs AllDatabases;
     "flushdb" AtLeast(1) Write None SpreadOk => Store(keyspace::flushdb), "[ASYNC | SYNC]"
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS SUCCEEDED]
         Server "1.0.0" "O(N) in the keys, freed incrementally" "Deletes the keys of the database.";
     "swapdb" Exactly(3) Write None SpreadOk => Store(keyspace::swapdb), "index1 index2"
         [FAST] [KEYSPACE DANGEROUS] [] []
-        Server "4.0.0" "O(1)" "Swaps two databases.";
+        Server "4.0.0" "O(1)" "Swaps two databases.",
+        needs NamedDatabases;
 
 }
 

@@ -39,26 +39,53 @@ struct Options<'a> {
 pub fn formed_keys<'a>(count: usize, argument: &dyn Fn(usize) -> &'a [u8]) -> FormedKeys {
     let mut formed = FormedKeys::None;
     let own = Slot::of(argument(1));
-    let mut at = 2;
-    while at + 1 < count {
-        let option = argument(at);
-        if is(option, "by") || is(option, "get") {
-            let pattern = argument(at + 1);
-            if pattern.contains(&b'*') {
-                if pattern_slot(pattern) != Some(own) {
-                    return FormedKeys::Any;
-                }
-                formed = FormedKeys::OfItsSlot;
-            }
-            at += 1;
-        } else if is(option, "store") {
-            at += 1;
-        } else if is(option, "limit") {
-            at += 2;
+    for (_, pattern) in patterns(count, argument).filter(|(_, it)| it.contains(&b'*')) {
+        if pattern_slot(pattern) != Some(own) {
+            return FormedKeys::Any;
         }
-        at += 1;
+        formed = FormedKeys::OfItsSlot;
     }
     formed
+}
+
+/// Refuses what Valkey refuses to a user who may not read all keys: every GET, and a BY that forms keys.
+pub fn refuse_patterns(words: &[&[u8]]) -> Result<(), CommandError> {
+    let refusal = patterns(words.len(), |at| words[at]).find_map(|(option, pattern)| {
+        if is(option, "get") {
+            Some(GET_DENIED)
+        } else {
+            pattern.contains(&b'*').then_some(BY_DENIED)
+        }
+    });
+    refusal.map_or(Ok(()), Err)
+}
+
+const BY_DENIED: CommandError =
+    CommandError::Fixed("ERR BY option of SORT denied due to insufficient ACL permissions.");
+const GET_DENIED: CommandError =
+    CommandError::Fixed("ERR GET option of SORT denied due to insufficient ACL permissions.");
+
+/// Returns each BY and GET among the arguments, with its pattern.
+fn patterns<'a>(
+    count: usize,
+    argument: impl Fn(usize) -> &'a [u8],
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    let mut at = 2;
+    std::iter::from_fn(move || {
+        while at + 1 < count {
+            let option = argument(at);
+            if is(option, "by") || is(option, "get") {
+                at += 2;
+                return Some((option, argument(at - 1)));
+            } else if is(option, "store") {
+                at += 1;
+            } else if is(option, "limit") {
+                at += 2;
+            }
+            at += 1;
+        }
+        None
+    })
 }
 
 impl<'a> Options<'a> {

@@ -6,11 +6,13 @@ use crate::spec::ServeCommand as On;
 commands! { PUBSUB;
     "psubscribe" AtLeast(2) Neither None Single => Serve(On::Psubscribe), "pattern [pattern ...]"
         [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
-        PubSub "2.0.0" "O(N) in the patterns" "Subscribes to the channels that match patterns.";
+        PubSub "2.0.0" "O(N) in the patterns" "Subscribes to the channels that match patterns.",
+        needs ChannelPatterns;
     "publish" Exactly(3) Neither None Single => Serve(On::Publish), "channel message"
         [PUBSUB LOADING STALE FAST MAY_REPLICATE NO_BARRIER PUBLISHES] [PUBSUB] [] []
         PubSub "2.0.0" "O(N+M) for N subscribers and M patterns"
-        "Publishes a message to a channel.";
+        "Publishes a message to a channel.",
+        needs Channel;
     "pubsub" AtLeast(2) Neither None Single => Serve(On::Pubsub), "subcommand [argument ...]"
         [] [] [] []
         PubSub "2.8.0" "Depends on the subcommand" "Inspects channels and their subscribers."
@@ -21,14 +23,17 @@ commands! { PUBSUB;
     "spublish" Exactly(3) Neither First Single => Serve(On::Spublish), "shardchannel message"
         [PUBSUB LOADING STALE FAST MAY_REPLICATE NO_BARRIER PUBLISHES] [PUBSUB] ["not_key"] []
         PubSub "7.0.0" "O(N) in the subscribers"
-        "Publishes a message to a shard channel.";
+        "Publishes a message to a shard channel.",
+        needs Channel;
     "ssubscribe" AtLeast(2) Neither All Single => Serve(On::Ssubscribe),
         "shardchannel [shardchannel ...]"
         [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []
-        PubSub "7.0.0" "O(N) in the channels" "Subscribes to shard channels.";
+        PubSub "7.0.0" "O(N) in the channels" "Subscribes to shard channels.",
+        needs Channels;
     "subscribe" AtLeast(2) Neither None Single => Serve(On::Subscribe), "channel [channel ...]"
         [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] [] []
-        PubSub "2.0.0" "O(N) in the channels" "Subscribes to channels.";
+        PubSub "2.0.0" "O(N) in the channels" "Subscribes to channels.",
+        needs Channels;
     "sunsubscribe" AtLeast(1) Neither All Single => Serve(On::Sunsubscribe),
         "[shardchannel [shardchannel ...]]"
         [PUBSUB NOSCRIPT LOADING STALE WHILE_LISTENING ANSWERS_BY_PUSH] [PUBSUB] ["not_key"] []

@@ -25,7 +25,7 @@ commands! { SERVER;
         "[protover [AUTH username password] [SETNAME clientname]]"
         [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY SELECTS_PROTOCOL] [CONNECTION] [] []
         Connection "6.0.0" "O(1)"
-        "Selects the protocol version and returns information about the server.", hides Behind("auth", 2);
+        "Selects the protocol version and returns information about the server.", hides OfHello;
     "ping" AtLeast(1) Neither None Single => Serve(On::Ping), "[message]"
         [FAST NO_BARRIER WHILE_LISTENING] [CONNECTION] [] [ALL_SHARDS SUCCEEDED]
         Connection "1.0.0" "O(1)" "Returns PONG, or the given message.";
@@ -45,12 +45,13 @@ commands! { SERVER;
         Connection "6.2.0" "O(1)" "Resets the connection to its initial state.";
     "select" Exactly(2) Neither None Single => Serve(On::Select), "index"
         [LOADING STALE FAST SELECTS_DATABASE] [CONNECTION] [] []
-        Connection "1.0.0" "O(1)" "Selects the connection's database.";
+        Connection "1.0.0" "O(1)" "Selects the connection's database.",
+        needs NamedDatabases;
 
     // Server
     "acl" AtLeast(2) Neither None Single => Serve(On::Acl), "subcommand [argument ...]"
         [] [] [] []
-        Server "6.0.0" "Depends on the subcommand" "Inspects the only user, `default`." of ACL;
+        Server "6.0.0" "Depends on the subcommand" "Manages users and their permissions." of ACL;
     "cluster" AtLeast(2) Neither None Single => Serve(On::Cluster), "subcommand [argument ...]"
         [] [] [] []
         Cluster "3.0.0" "Depends on the subcommand" "Returns information about the cluster and its slots." of CLUSTER;
@@ -93,7 +94,8 @@ commands! { SERVER;
         Server "4.0.0" "Depends on the subcommand" "Lists modules, which are not supported." of MODULE;
     "monitor" Exactly(1) Neither None Single => Serve(On::Monitor), ""
         [ADMIN NOSCRIPT LOADING STALE] [] [] []
-        Server "1.0.0" "O(1)" "Streams every command that the server processes.";
+        Server "1.0.0" "O(1)" "Streams every command that the server processes.",
+        needs ReadAllKeys;
     "mrc" Exactly(1) Neither None Single => Serve(On::Mrc), ""
         [LOADING STALE] [DANGEROUS] [] [VARIES ALL_SHARDS SPECIAL]
         Server "1.0.0" "O(1)" "Returns the estimated hit ratio at other memory sizes (the miss ratio curve).";
@@ -121,7 +123,8 @@ commands! { SERVER;
         Server "2.2.12" "Depends on the subcommand" "Inspects the slow log." of SLOWLOG;
     "sync" Exactly(1) Neither None Single => Serve(On::Sync), ""
         [ADMIN NOSCRIPT NO_MULTI NO_ASYNC_LOADING] [] [] []
-        Server "1.0.0" "O(N) in the keys" "Sends a new RDB file, and closes the connection.";
+        Server "1.0.0" "O(N) in the keys" "Sends a new RDB file, and closes the connection.",
+        needs ReadAllKeys;
     "time" Exactly(1) Neither None Single => Serve(On::Time), ""
         [LOADING STALE FAST NO_BARRIER] [] [] [VARIES]
         Server "2.6.0" "O(1)" "Returns the server's time.";

@@ -136,11 +136,11 @@ commands! { COMMAND;
         Server "7.0.0" "O(N) in the names" "Returns the documentation of commands.";
     "command|getkeys" AtLeast(3) Neither None Single => Store(introspect::getkeys), "command [argument ...]"
         [LOADING STALE] [CONNECTION] [] []
-        Server "2.8.13" "O(N) in the arguments" "Returns the keys of a given command.";
+        Server "2.8.13" "O(N) in the arguments" "Returns the keys of a given command.", hides OfInnerCommand;
     "command|getkeysandflags" AtLeast(3) Neither None Single => Store(introspect::getkeysandflags),
         "command [argument ...]"
         [LOADING STALE] [CONNECTION] [] []
-        Server "7.0.0" "O(N) in the arguments" "Returns the keys of a given command with their access flags.";
+        Server "7.0.0" "O(N) in the arguments" "Returns the keys of a given command with their access flags.", hides OfInnerCommand;
     "command|help" Exactly(2) Neither None Single => Store(introspect::help), ""
         [LOADING STALE] [CONNECTION] [] []
         Server "5.0.0" "O(1)" "Prints this help.";
@@ -168,26 +168,31 @@ commands! { CONFIG;
         Server "2.8.0" "O(1)" "Writes the settings to the configuration file.";
     "config|set" AtLeast(4) Neither None Single => Serve(On::Config), "name value [name value ...]"
         [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
-        Server "2.0.0" "O(N) in the settings" "Changes settings.", hides Behind("requirepass masterauth primaryauth", 1);
+        Server "2.0.0" "O(N) in the settings" "Changes settings.",
+        hides Behind("requirepass masterauth primaryauth alert-webhook cluster-password tls-key-file-pass tls-client-key-file-pass", 1);
 }
 
 commands! { HOTKEYS;
     "hotkeys|get" Exactly(2) Neither None Single => Serve(On::HotKeys), ""
         [ADMIN NOSCRIPT] [] [] [VARIES SPECIAL_REQUEST SPECIAL]
-        Server "8.6.0" "O(K) in the keys shown" "Returns the hottest keys and the totals.";
+        Server "8.6.0" "O(K) in the keys shown" "Returns the hottest keys and the totals.",
+        needs ReadAllKeys;
     "hotkeys|help" Exactly(2) Neither None Single => Store(introspect::help), ""
         [LOADING STALE] [] [] []
         Server "8.6.1" "O(1)" "Prints this help.";
     "hotkeys|reset" Exactly(2) Neither None Single => Serve(On::HotKeys), ""
         [ADMIN NOSCRIPT] [] [] [SPECIAL_REQUEST]
-        Server "8.6.0" "O(1)" "Discards the collected data.";
+        Server "8.6.0" "O(1)" "Discards the collected data.",
+        needs ReadAllKeys;
     "hotkeys|start" AtLeast(2) Neither None Single => Serve(On::HotKeys),
         "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]"
         [ADMIN NOSCRIPT] [] [] [SPECIAL_REQUEST]
-        Server "8.6.0" "O(1)" "Starts tracking hot keys.";
+        Server "8.6.0" "O(1)" "Starts tracking hot keys.",
+        needs ReadAllKeys;
     "hotkeys|stop" Exactly(2) Neither None Single => Serve(On::HotKeys), ""
         [ADMIN NOSCRIPT] [] [] [SPECIAL_REQUEST]
-        Server "8.6.0" "O(1)" "Stops tracking hot keys, and keeps the collected data.";
+        Server "8.6.0" "O(1)" "Stops tracking hot keys, and keeps the collected data.",
+        needs ReadAllKeys;
 }
 
 commands! { LATENCY;
@@ -255,15 +260,36 @@ commands! { ACL;
     "acl|cat" AtLeast(2) Neither None Single => Serve(On::Acl), "[category]"
         [NOSCRIPT LOADING STALE] [] [] []
         Server "6.0.0" "O(N) in the commands" "Lists the ACL categories, or the commands in one category.";
+    "acl|deluser" AtLeast(3) Neither None Single => Serve(On::Acl), "username [username ...]"
+        [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
+        Server "6.0.0" "O(N) in the users" "Deletes users and closes their connections.", hides All;
+    "acl|dryrun" AtLeast(4) Neither None Single => Serve(On::Acl), "username command [argument ...]"
+        [ADMIN NOSCRIPT LOADING STALE] [] [] []
+        Server "7.0.0" "O(N) in the arguments" "Tells whether a user may run a command, without running it.", hides All;
+    "acl|genpass" AtLeast(2) Neither None Single => Serve(On::Acl), "[bits]"
+        [NOSCRIPT LOADING STALE] [] [] []
+        Server "6.0.0" "O(1)" "Returns a random password.";
     "acl|getuser" Exactly(3) Neither None Single => Serve(On::Acl), "username"
         [ADMIN NOSCRIPT LOADING STALE] [] [] []
-        Server "6.0.0" "O(1)" "Returns the permissions of a user. The only user, `default`, has all of them.";
+        Server "6.0.0" "O(1)" "Returns the permissions of a user.", hides All;
     "acl|help" Exactly(2) Neither None Single => Store(introspect::help), ""
         [LOADING STALE] [] [] []
         Server "6.0.0" "O(1)" "Prints this help.";
     "acl|list" Exactly(2) Neither None Single => Serve(On::Acl), ""
         [ADMIN NOSCRIPT LOADING STALE] [] [] []
         Server "6.0.0" "O(1)" "Lists the users with their permissions.";
+    "acl|load" Exactly(2) Neither None Single => Serve(On::Acl), ""
+        [ADMIN NOSCRIPT LOADING STALE] [] [] []
+        Server "6.0.0" "O(N) in the users" "Replaces all users with those of the ACL file.";
+    "acl|log" AtLeast(2) Neither None Single => Serve(On::Acl), "[count | RESET]"
+        [ADMIN NOSCRIPT LOADING STALE] [] [] []
+        Server "6.0.0" "O(N) in the entries" "Lists or clears this node's recent denials and failed logins.";
+    "acl|save" Exactly(2) Neither None Single => Serve(On::Acl), ""
+        [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
+        Server "6.0.0" "O(N) in the users" "Writes all users to the ACL file.";
+    "acl|setuser" AtLeast(3) Neither None Single => Serve(On::Acl), "username [rule [rule ...]]"
+        [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
+        Server "6.0.0" "O(N) in the rules" "Creates a user, or changes its rules.", hides All;
     "acl|users" Exactly(2) Neither None Single => Serve(On::Acl), ""
         [ADMIN NOSCRIPT LOADING STALE] [] [] []
         Server "6.0.0" "O(1)" "Lists the names of all users.";

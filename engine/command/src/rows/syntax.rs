@@ -34,6 +34,7 @@ pub mod tip {
 /// | `, by function` | The key flags depend on the arguments. |
 /// | `, forms function` | Patterns among the arguments name further keys. |
 /// | `, hides Secrets` | Some arguments must be redacted. |
+/// | `, needs Needs` | A user needs more than the rights to the command and its keys. |
 /// | `, instead "version" "replacement"` | The command is deprecated. |
 macro_rules! commands {
     ($table:ident; $(
@@ -43,6 +44,7 @@ macro_rules! commands {
         $group:ident $since:literal $complexity:literal $summary:literal
         $(of $subcommands:ident)? $(at $second_database:path)? $(, by $key_flags_by:path)? $(, forms $formed_keys:path)?
         $(, hides $secrets:ident $(($secret_word:literal, $secret_count:literal))?)?
+        $(, needs $needs:ident)?
         $(, instead $deprecated:literal $instead:literal)? ;
     )*) => {
         pub const $table: &[$crate::spec::CommandSpec] = &[$($crate::spec::CommandSpec {
@@ -69,6 +71,7 @@ macro_rules! commands {
             key_flags_by: optional!($($key_flags_by)?),
             formed_keys: optional!($($formed_keys)?),
             secrets: secrets!($($secrets $(($secret_word, $secret_count))?)?),
+            needs: optional!($($crate::spec::Needs::$needs)?),
             run: $crate::spec::Run::$run($target),
         }),*];
     };
@@ -105,7 +108,7 @@ macro_rules! optional {
     () => {
         None
     };
-    ($function:path) => {
-        Some($function)
+    ($value:path) => {
+        Some($value)
     };
 }

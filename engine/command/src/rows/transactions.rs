@@ -25,5 +25,6 @@ commands! { TRANSACTIONS;
     "with" AtLeast(3) Neither None Single => Serve(On::With),
         "ASYNC | QUORUM | STRONG command [argument ...]"
         [NOSCRIPT NO_MULTI] [CONNECTION] [] []
-        Cluster "1.0.0" "Depends on the command" "Runs one command at the given consistency level.";
+        Cluster "1.0.0" "Depends on the command" "Runs one command at the given consistency level.", hides OfInnerCommand,
+        needs InnerCommand;
 }

@@ -4,6 +4,7 @@
 
 mod support;
 
+mod checked_keys;
 mod clocks;
 mod conditional;
 mod differential;

@@ -115,8 +115,37 @@ fn keys_are_found() {
     assert_eq!(positions("COPY a b DB 1"), [1, 2]);
     assert_eq!(positions("OBJECT FREQ k"), [2]);
     assert_eq!(positions("MEMORY USAGE k SAMPLES 5"), [2]);
+    assert_eq!(positions("SORT k STORE to BY store ALPHA"), [1, 3]);
+    assert_eq!(positions("SORT k STORE a STORE store DESC"), [1, 5]);
+    assert_eq!(positions("GEORADIUS k 1 1 1 km STORE storedist ASC"), [1, 7]);
+    assert_eq!(positions("XREADGROUP GROUP streams streams STREAMS k >"), [5]);
     assert_eq!(positions("OBJECT HELP"), [0; 0]);
     assert_eq!(positions("PING"), [0; 0]);
+}
+
+#[test]
+fn secrets_are_found() {
+    // The words that begin with `$` must be hidden, and no others.
+    for line in [
+        "AUTH $user $password",
+        "HELLO 3 SETNAME name AUTH $user $password SETNAME name",
+        "HELLO 3 $AUHT $user $password",
+        "HELLO AUTH $user $password",
+        "ACL SETUSER $user $on $password",
+        "ACL DRYRUN $user $AUTH $password",
+        "CONFIG SET maxmemory 1 Cluster-Password $a requirepass $b",
+        "CONFIG SET tls-key-file-pass $a tls-client-key-file-pass $b",
+        "WITH ASYNC AUTH $password",
+        "WITH ASYNC ACL $SETUSER $user $password",
+        "WITH ASYNC SET key value",
+        "COMMAND GETKEYS AUTH $password",
+    ] {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let spec = table::resolve(&args).unwrap();
+        for (index, word) in args.iter().enumerate() {
+            assert_eq!(spec.is_secret(&args, index), word.starts_with(b"$"), "{line}: {index}");
+        }
+    }
 }
 
 #[test]

@@ -23,7 +23,7 @@ use std::ptr;
 use mlua_sys::{self as ffi, lua_State};
 use ringlane_command::{CommandError, Reply};
 
-use crate::codec::Scratch;
+use crate::codec::{Scratch, json};
 use crate::run::Run;
 use crate::tape::{Item, Tape};
 use crate::watch::{TimeLimits, Watch};
@@ -152,6 +152,20 @@ pub enum Outcome {
     Paused(Pause),
 }
 
+/// What scripts can change in the built-in libraries.
+#[derive(Clone, Copy)]
+pub struct LibraryState {
+    json: json::Options,
+    random: u64,
+}
+
+impl LibraryState {
+    /// The initial state. The seed 0 gives the random numbers of a new interpreter.
+    pub fn seeded(seed: u64) -> Self {
+        Self { json: json::Options::default(), random: base::RANDOM_START ^ seed << 16 }
+    }
+}
+
 /// A state of Lua.
 pub struct Vm {
     /// Dropped before what its stack refers to.
@@ -228,6 +242,16 @@ impl Vm {
         // SAFETY: the state lives and nothing runs on it.
         unsafe { alarm::watch_on(vm.state) };
         vm
+    }
+
+    /// Replaces the state of the built-in libraries, and drops the last script's KEYS and ARGV. No script may be paused.
+    pub fn replace_state(&mut self, new: LibraryState) -> LibraryState {
+        // SAFETY: the state lives and nothing runs on it.
+        unsafe { self.bridge.references.inputs.forget(self.state) };
+        LibraryState {
+            json: std::mem::replace(&mut self.bridge.scratch.json, new.json),
+            random: std::mem::replace(&mut self.bridge.random, new.random),
+        }
     }
 
     /// Bytes of memory that the state holds.

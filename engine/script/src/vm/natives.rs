@@ -18,7 +18,7 @@ use super::{Argument, Bridge, Function, Registered, bridge, tables};
 use ringlane_command::CommandError;
 
 use crate::codec::{self, Fault, json, msgpack, structs};
-use crate::run::{Run, Slices};
+use crate::run::{Run, Slices, find};
 use crate::tape::Item;
 use crate::{flags, number};
 
@@ -423,13 +423,8 @@ enum Performed {
 /// The arguments that `gather` noted are still on the stack.
 unsafe fn perform(bridge: &mut Bridge) -> Performed {
     let mut slices = Slices::new();
-    for argument in &bridge.arguments {
-        slices.push(match *argument {
-            // SAFETY: the caller vouches for the stack.
-            Argument::Lua(start, length) => unsafe { std::slice::from_raw_parts(start, length) },
-            Argument::Number(start, end) => &bridge.numbers[start..end],
-        });
-    }
+    // SAFETY: the caller vouches for the stack.
+    unsafe { add_gathered(&bridge.arguments, &bridge.numbers, &mut slices) };
     // SAFETY: the run lives until `Vm::run` returns, and takes no part in what Lua holds.
     let run = unsafe { &mut *bridge.run };
     bridge.reply.clear();
@@ -445,6 +440,21 @@ unsafe fn perform(bridge: &mut Bridge) -> Performed {
             bridge.say(&error);
             Performed::Refused
         }
+    }
+}
+
+/// Appends the arguments that `gather` noted.
+///
+/// # Safety
+/// They stay on the stack for as long as `slices` is used.
+#[inline]
+unsafe fn add_gathered<'a>(arguments: &[Argument], numbers: &'a [u8], slices: &mut Slices<'a>) {
+    for argument in arguments {
+        slices.push(match *argument {
+            // SAFETY: the caller vouches for the stack.
+            Argument::Lua(start, length) => unsafe { std::slice::from_raw_parts(start, length) },
+            Argument::Number(start, end) => &numbers[start..end],
+        });
     }
 }
 
@@ -579,20 +589,31 @@ unsafe extern "C-unwind" fn nothing(_: *mut lua_State) -> i32 {
     0
 }
 
-/// Whether the user of this connection may run a command: every user may run every one.
+/// Whether the script's user may run a command.
 unsafe extern "C-unwind" fn acl_check_cmd(state: *mut lua_State) -> i32 {
-    // SAFETY: called by Lua; a name is looked at, nothing is made.
+    // SAFETY: called by Lua with the bridge as upvalue 1. The slices are dropped before Lua is called again.
     unsafe {
         if ffi::lua_gettop(state) == 0 {
             let text = b"ERR Please specify at least one argument for this redis lib call";
             return raise_table(state, text);
         }
-        let name = bytes_at(state, 1).unwrap_or_default();
-        if ringlane_command::table::lookup(name).is_none() {
-            let text = b"ERR Invalid command passed to redis.acl_check_cmd()";
-            return raise_table(state, text);
-        }
-        ffi::lua_pushboolean(state, 1);
+        let bridge = bridge(state);
+        let is_allowed = if let Some(run) = bridge.run.as_ref()
+            && let Some(rights) = &run.state.rights
+        {
+            if let Err(text) = gather(state, bridge) {
+                return raise_table(state, text);
+            }
+            let mut slices = Slices::new();
+            add_gathered(&bridge.arguments, &bridge.numbers, &mut slices);
+            find(&slices).ok().map(|spec| rights.would_allow(spec, &slices, run.state.database))
+        } else {
+            ringlane_command::table::lookup(bytes_at(state, 1).unwrap_or_default()).map(|_| true)
+        };
+        let Some(is_allowed) = is_allowed else {
+            return raise_table(state, b"ERR Invalid command passed to redis.acl_check_cmd()");
+        };
+        ffi::lua_pushboolean(state, i32::from(is_allowed));
     }
     1
 }

@@ -7,3 +7,4 @@ mod support;
 mod effects;
 mod repairs;
 mod scripts;
+mod users;

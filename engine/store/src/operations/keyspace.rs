@@ -66,15 +66,17 @@ impl Store {
         count
     }
 
-    /// Shows up to `max` keys of the slot, over all databases.
-    pub fn slot_keys(&self, slot: Slot, max: usize, visit: &mut dyn FnMut(&[u8])) {
+    /// Shows up to `max` keys of the slot, each with its database.
+    pub fn slot_keys(&self, slot: Slot, max: usize, visit: &mut dyn FnMut(Database, &[u8])) {
         let mut left = max;
         self.visit_slot(slot, &mut |entry| {
             if left == 0 {
                 return false;
             }
             left -= 1;
-            visit(entry.key());
+            if let Some(database) = self.databases.logical(entry.header().physical()) {
+                visit(database, entry.key());
+            }
             true
         });
     }
@@ -97,8 +99,18 @@ impl Store {
 
     /// A key of the database by chance; None if it is empty.
     pub fn random_key(&mut self, database: Database) -> Option<Vec<u8>> {
+        self.random_key_where(database, usize::MAX, &|_| true)
+    }
+
+    /// A random key that `accepts` takes. None if there is none among `looks_max` entries.
+    pub fn random_key_where(
+        &mut self,
+        database: Database,
+        looks_max: usize,
+        accepts: &dyn Fn(&[u8]) -> bool,
+    ) -> Option<Vec<u8>> {
         let physical = self.databases.physical(database);
-        let mut left = self.databases.entries() + RANDOM_TRIES;
+        let mut left = self.databases.entries().min(looks_max) + RANDOM_TRIES;
         let hand = self.hands.main;
         let mut tries = 0;
         let mut key = None;
@@ -108,7 +120,8 @@ impl Store {
             let found =
                 if tries <= RANDOM_TRIES { self.random_entry()? } else { self.next_entry()? };
             let entry = self.entry(found);
-            if entry.header().physical() == physical && !self.is_gone(entry) {
+            if entry.header().physical() == physical && !self.is_gone(entry) && accepts(entry.key())
+            {
                 key = Some(entry.key().to_vec());
             }
         }

@@ -191,7 +191,8 @@ impl From<Document> for Outcome {
 
 /// Runs the operations in order, and returns their outcomes in JSON. Consecutive transactions are sent together.
 async fn run(state: &State, mut rest: &[Each], hold: &mut Hold) -> Result<Vec<u8>, Problem> {
-    let told = Told::Entry.extended(metadata::is_available(state).await?);
+    let keys: Vec<_> = rest.iter().map(|each| each.key().as_bytes()).collect();
+    let told = Told::Entry.extended(metadata::is_available(state, keys).await?);
     let mut array = vec![b'['];
     while let Some(first) = rest.first() {
         let mut commands = Batch::default();
@@ -203,8 +204,11 @@ async fn run(state: &State, mut rest: &[Each], hold: &mut Hold) -> Result<Vec<u8
             first.report(Box::pin(first.run_alone(state)).await, &mut array);
         } else {
             let answers = state.pool.ask(&commands).await?;
-            for (each, places) in rest.iter().zip(places) {
-                each.report(results(&answers, places).and_then(|it| each.outcome(it)), &mut array);
+            for (each, (places, omitted)) in rest.iter().zip(places) {
+                each.report(
+                    results(&answers, places, &omitted).and_then(|it| each.outcome(it)),
+                    &mut array,
+                );
             }
         }
         hold.grow_to(array.capacity())?;

@@ -49,7 +49,7 @@ impl Target {
     }
 
     pub async fn read_entry(&self, state: &State) -> Result<Found, Problem> {
-        let told = Told::Entry.extended(metadata::is_available(state).await?);
+        let told = Told::Entry.extended(metadata::is_available(state, [&self.key[..]]).await?);
         let loaded = if Backing::of(state, &self.key).fills_misses {
             Some(self.load(state).await?.ok_or_else(missing)?)
         } else {
@@ -89,7 +89,7 @@ impl Target {
             // The preconditions also apply to a value that only the origin has.
             self.load(state).await?;
         }
-        let told = told.extended(metadata::is_available(state).await?);
+        let told = told.extended(metadata::is_available(state, [&self.key[..]]).await?);
         let write = Write { value, query, backing, told };
         match self.store(state, write).await {
             // The primary may learn of the cluster's upgrade later than this node, and refuse VERSIONED until then.
@@ -111,6 +111,10 @@ impl Target {
     }
 
     pub async fn delete(&self, state: &State, version: Option<&Stamp>) -> Result<(), Problem> {
+        if self.single_condition() == Some(Condition::Absent) {
+            // Such a request deletes nothing, so the lanes see only auxiliary commands.
+            state.require(&[b"DEL", &self.key])?;
+        }
         let backing = Backing::of(state, &self.key);
         if backing.has_origin && !self.preconditions.is_empty() {
             self.load(state).await?.ok_or_else(missing)?;

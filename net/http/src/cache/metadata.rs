@@ -13,6 +13,7 @@ use crate::cache::maps::{count, elements, field, text};
 use crate::cache::value::seconds;
 use crate::pool::Batch;
 use crate::problem::Problem;
+use crate::sender::may_run;
 use crate::state::State;
 
 /// What the server keeps about a key besides its value and expiry. A field that it does not keep is null.
@@ -69,7 +70,12 @@ pub fn format_time(unix_ms: i64) -> Option<String> {
 }
 
 /// Whether operations may ask for versions and metadata, which a cluster refuses until all its nodes support them.
-pub async fn is_available(state: &State) -> Result<bool, Problem> {
+/// The user must be allowed to run META on one of the request's keys.
+pub async fn is_available<'a>(
+    state: &State,
+    keys: impl IntoIterator<Item = &'a [u8]>,
+) -> Result<bool, Problem> {
+    let Some(key) = keys.into_iter().find(|key| may_run(&[b"META", key])) else { return Ok(false) };
     if state.has_metadata.load(Ordering::Relaxed) {
         return Ok(true);
     }
@@ -77,7 +83,7 @@ pub async fn is_available(state: &State) -> Result<bool, Problem> {
     if is_available && state.cluster.is_some() {
         // META is accepted or refused when it is queued, so the probe needs no shard.
         let mut probe = Batch::of(&[b"MULTI"]);
-        probe.push(&[b"META", b""]);
+        probe.push(&[b"META", key]);
         if !renames::is_lost(b"DISCARD") {
             probe.push(&[b"DISCARD"]);
         }

@@ -1,5 +1,7 @@
 //! Translates the HTTP operations on a key into commands, and interprets their replies.
 
+use std::ops::Range;
+
 use axum::http::StatusCode;
 use axum::http::uri::Uri;
 use ringlane_resp::Value;
@@ -13,6 +15,7 @@ use crate::cache::queries::WriteQuery;
 use crate::command::decode;
 use crate::pool::{Answers, Batch, LaneConnection};
 use crate::problem::Problem;
+use crate::sender::may_run;
 use crate::state::State;
 
 /// How many replicas must acknowledge a write, or confirm a read, before the response. The levels are those of WITH.
@@ -127,6 +130,21 @@ pub struct Operation {
     batch: Batch,
     level: Level,
     framing: Framing,
+    omitted: Omitted,
+}
+
+/// The positions of the reports that were left out of an operation, in ascending order.
+#[derive(Default)]
+pub struct Omitted(Vec<usize>);
+
+impl Omitted {
+    /// Inserts a null for each missing reply.
+    fn fill(&self, mut replies: Vec<Value>) -> Vec<Value> {
+        for position in &self.0 {
+            replies.insert(replies.len().min(*position), Value::Null);
+        }
+        replies
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -142,7 +160,7 @@ impl Framing {
     }
 }
 
-/// The time of the last write in the replies that `telling` adds.
+/// The time of the last write in the replies to the reports that `Told` selects.
 fn updated_ms(told: &[Value]) -> Option<i64> {
     match told {
         [Value::Integer(updated), ..] => Some(*updated),
@@ -150,36 +168,20 @@ fn updated_ms(told: &[Value]) -> Option<i64> {
     }
 }
 
-/// The reply of META among those that `telling` adds.
+/// The reply of META among the same replies.
 fn meta(told: &[Value]) -> &Value {
     told.get(1).unwrap_or(&Value::Null)
 }
 
-/// The two commands at `level`, followed by those that `told` needs.
-fn telling(
-    told: Told,
-    framing: Framing,
-    level: Level,
-    key: &[u8],
-    [first, second]: [&[&[u8]]; 2],
-) -> Operation {
-    let commands: [&[&[u8]]; 4] =
-        [first, second, &[b"OBJECT", b"LASTUPDATED", key], &[b"META", key]];
-    let length = match told {
-        Told::Value | Told::Version => 2,
-        Told::Entry => 3,
-        Told::Metadata => 4,
-    };
-    match framing {
-        Framing::Transaction => together(level, &commands[..length]),
-        Framing::Pipeline => {
-            let mut batch = at_level(level);
-            for command in &commands[..length] {
-                batch.push(command);
-            }
-            Operation { batch, level, framing }
-        }
-    }
+/// Calls `make` with the reports that `told` needs, after the key's expiry time.
+fn with_reports<T>(told: Told, key: &[u8], make: impl FnOnce(&[&[&[u8]]]) -> T) -> T {
+    let reports: [&[&[u8]]; 3] =
+        [&[b"PEXPIRETIME", key], &[b"OBJECT", b"LASTUPDATED", key], &[b"META", key]];
+    make(match told {
+        Told::Value | Told::Version => &reports[..1],
+        Told::Entry => &reports[..2],
+        Told::Metadata => &reports,
+    })
 }
 
 /// Calls `make` with the command that reads a key, and that renews its expiry if the options have a `ttl`.
@@ -223,29 +225,40 @@ pub fn at_level(level: Level) -> Batch {
     batch
 }
 
-/// A transaction of these commands at `level`.
-fn together(level: Level, commands: &[&[&[u8]]]) -> Operation {
-    let mut batch = at_level(level);
-    batch.push(&[b"MULTI"]);
-    for command in commands {
-        batch.push(command);
-    }
-    batch.push(&[b"EXEC"]);
-    Operation { batch, level, framing: Framing::Transaction }
-}
-
 impl Operation {
+    /// `reports` only add details to the response, so those that the user may not run are left out.
+    fn new(framing: Framing, level: Level, commands: &[&[&[u8]]], reports: &[&[&[u8]]]) -> Self {
+        let (mut batch, mut omitted) = (at_level(level), Omitted::default());
+        if framing == Framing::Transaction {
+            batch.push(&[b"MULTI"]);
+        }
+        for (position, command) in commands.iter().chain(reports).enumerate() {
+            if position < commands.len() || may_run(command) {
+                batch.push(command);
+            } else {
+                omitted.0.push(position);
+            }
+        }
+        if framing == Framing::Transaction {
+            batch.push(&[b"EXEC"]);
+        }
+        Self { batch, level, framing, omitted }
+    }
+
     pub fn read(key: &[u8], options: Options, told: Told) -> Self {
         let level = options.consistency_level;
         with_get(key, options, |get| {
-            telling(told, Framing::Transaction, level, key, [get, &[b"PEXPIRETIME", key]])
+            with_reports(told, key, |reports| {
+                Self::new(Framing::Transaction, level, &[get], reports)
+            })
         })
     }
 
     /// Reads an entry without GET, for a request that has sent a GET already and must not count as a second hit.
     pub fn inspect(key: &[u8], level: Level) -> Self {
-        let commands: [&[&[u8]]; 2] = [&[b"META", key, b"VALUE"], &[b"PEXPIRETIME", key]];
-        telling(Told::Entry, Framing::Transaction, level, key, commands)
+        with_reports(Told::Entry, key, |reports| {
+            Self::new(Framing::Transaction, level, &[&[b"META", key, b"VALUE"]], reports)
+        })
     }
 
     pub fn write(key: &[u8], write: Write<'_>, options: Options, condition: Condition<'_>) -> Self {
@@ -276,7 +289,10 @@ impl Operation {
             set.extend([&b"TAGS"[..], count.as_bytes()]);
             set.extend(tags.split(',').map(str::as_bytes));
         }
-        telling(told, framing, options.consistency_level, key, [&[b"EXISTS", key], &set])
+        // A write knows its expiry.
+        with_reports(told, key, |reports| {
+            Self::new(framing, options.consistency_level, &[&[b"EXISTS", key], &set], &reports[1..])
+        })
     }
 
     pub fn delete(key: &[u8], level: Level, condition: Condition<'_>, backing: Backing) -> Self {
@@ -288,20 +304,19 @@ impl Operation {
             Condition::OtherDigest(digest) => vec![b"DELEX", key, b"IFDNE", digest.as_bytes()],
             Condition::Version(version) => vec![b"DELEX", key, b"IFVERSION", version.as_bytes()],
         };
-        telling(Told::Value, Framing::of_write(backing), level, key, [&[b"EXISTS", key], &delete])
+        Self::new(Framing::of_write(backing), level, &[&[b"EXISTS", key], &delete], &[])
     }
 
     /// Applies `ttl` only if the key has no expiry yet.
     pub fn increment(key: &[u8], Delta(by): Delta, options: Options) -> Self {
         let (by, ttl) = (by.to_string(), options.ttl.map(|Ttl(seconds)| seconds.to_string()));
         let incr: &[&[u8]] = &[b"INCRBY", key, by.as_bytes()];
-        let level = options.consistency_level;
+        let make = |commands: &[&[&[u8]]]| {
+            Self::new(Framing::Transaction, options.consistency_level, commands, &[&[b"PTTL", key]])
+        };
         match &ttl {
-            Some(seconds) => together(
-                level,
-                &[incr, &[b"EXPIRE", key, seconds.as_bytes(), b"NX"], &[b"PTTL", key]],
-            ),
-            None => together(level, &[incr, &[b"PTTL", key]]),
+            Some(seconds) => make(&[incr, &[b"EXPIRE", key, seconds.as_bytes(), b"NX"]]),
+            None => make(&[incr]),
         }
     }
 
@@ -312,12 +327,14 @@ impl Operation {
     pub async fn run(&self, state: &State) -> Result<Vec<Value>, Problem> {
         let (answers, commands) = (state.pool.ask(&self.batch).await?, self.batch.commands());
         match self.framing {
-            Framing::Transaction => results(&answers, 0..commands),
+            Framing::Transaction => results(&answers, 0..commands, &self.omitted),
             Framing::Pipeline => {
                 let first = usize::from(self.level != Level::Async);
                 // The write has happened even if a command that reports on it fails.
                 answers.success(first + 2)?;
-                (first..commands).map(|place| answers.get(place)).collect()
+                let replies: Result<_, _> =
+                    (first..commands).map(|place| answers.get(place)).collect();
+                Ok(self.omitted.fill(replies?))
             }
         }
     }
@@ -333,11 +350,11 @@ impl Operation {
         if matches!(answers.get(commands - 1)?, Value::NullArray) {
             return Ok(None);
         }
-        results(&answers, 0..commands).map(Some)
+        results(&answers, 0..commands, &self.omitted).map(Some)
     }
 
     /// Appends a transaction to a batch of operations, and returns the positions of its commands.
-    pub fn join(&self, batch: &mut Batch) -> std::ops::Range<usize> {
+    pub fn join(self, batch: &mut Batch) -> (Range<usize>, Omitted) {
         let begin = batch.commands();
         batch.append(&self.batch);
         let end = batch.commands();
@@ -345,12 +362,16 @@ impl Operation {
             // Its level must not apply to the operations after it.
             batch.push(&[b"CLIENT", b"CONSISTENCY", Level::Async.name()]);
         }
-        begin..end
+        (begin..end, self.omitted)
     }
 }
 
 /// The replies of an operation whose commands are at `places` in the batch.
-pub fn results(answers: &Answers, places: std::ops::Range<usize>) -> Result<Vec<Value>, Problem> {
+pub fn results(
+    answers: &Answers,
+    places: Range<usize>,
+    omitted: &Omitted,
+) -> Result<Vec<Value>, Problem> {
     for place in places.clone() {
         match answers.get(place)? {
             Value::Error(error) => return Err(Problem::of_command(&error)),
@@ -359,7 +380,7 @@ pub fn results(answers: &Answers, places: std::ops::Range<usize>) -> Result<Vec<
                     Value::Error(error) => Some(Problem::of_command(error)),
                     _ => None,
                 });
-                return error.map_or(Ok(results), Err);
+                return error.map_or(Ok(omitted.fill(results)), Err);
             }
             _ => {}
         }
@@ -386,15 +407,15 @@ pub fn refused() -> Problem {
 /// There is no such key.
 pub fn found(mut results: Vec<Value>) -> Result<Found, Problem> {
     match &mut results[..] {
-        [Value::Bulk(value), Value::Integer(expires), updated @ ..] => Ok(Found {
+        [Value::Bulk(value), expires, updated @ ..] => Ok(Found {
             value: std::mem::take(value),
-            expires_ms: Some(*expires).filter(|expires| *expires >= 0),
+            expires_ms: count(expires).map(u64::cast_signed),
             updated_ms: updated_ms(updated),
             metadata: Metadata::of(meta(updated)),
         }),
-        [inspected @ Value::Array(_), Value::Integer(expires), updated @ ..] => Ok(Found {
+        [inspected @ Value::Array(_), expires, updated @ ..] => Ok(Found {
             value: bytes(field(inspected, "value")).ok_or_else(missing)?.to_vec(),
-            expires_ms: Some(*expires).filter(|expires| *expires >= 0),
+            expires_ms: count(expires).map(u64::cast_signed),
             updated_ms: updated_ms(updated),
             metadata: Metadata::of(inspected),
         }),
@@ -457,7 +478,7 @@ fn unmet(condition: Condition<'_>) -> Problem {
 /// The key's new value and its time to live in milliseconds.
 pub fn incremented(results: &[Value]) -> Result<(i64, Option<u64>), Problem> {
     match results {
-        [Value::Integer(value), .., Value::Integer(ttl)] => Ok((*value, u64::try_from(*ttl).ok())),
+        [Value::Integer(value), .., ttl] => Ok((*value, count(ttl))),
         _ => Err(unexpected()),
     }
 }

@@ -122,6 +122,9 @@ pub async fn multi_exec(
 ) -> Result<Response, Problem> {
     check_untagged(&head)?;
     let (bytes, _hold) = body::read(&state, &head, body).await?;
+    // If only the lanes refused MULTI, the commands would run one by one.
+    state.require(&[b"MULTI"])?;
+    state.require(&[b"EXEC"])?;
     let mut batch = Batch::of(&[b"MULTI"]);
     for words in &commands(&bytes)? {
         batch.push_asked(words)?;

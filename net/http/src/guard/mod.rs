@@ -2,6 +2,7 @@
 //! without the password cannot take any of `http-memory-max` with one.
 
 mod credentials;
+mod login;
 mod site;
 
 use std::sync::Arc;
@@ -19,10 +20,12 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ringlane_settings::LiveSettings;
 
-use crate::pool::{Batch, CLIENT, reads};
+use crate::pool::reads;
 use crate::problem::Problem;
+use crate::sender::{PEER, Peer, SENDER, Sender};
 use crate::state::State;
-use credentials::{Credentials, Scheme};
+use credentials::Scheme;
+use login::Proof;
 use site::Source;
 
 const METHODS: HeaderValue =
@@ -32,13 +35,10 @@ const SHOWN: HeaderValue = HeaderValue::from_static(
 );
 /// How long a browser remembers what an origin may do, in seconds.
 const REMEMBERED: HeaderValue = HeaderValue::from_static("600");
-const NO_PASSWORD: &[u8] = b"NOAUTH Authentication required.";
 const PROTECTED: &str = "DENIED Ringlane is running in protected mode because no password is set: only this machine \
     may connect. Set requirepass to let others in";
 const UNVERIFIED: &str = "this request comes from a browser and does not show which site sent it; use the console, \
     or send an Authorization header with a Bearer token (any token will do while there is no password)";
-/// The only user is `default`. Clients that send only a password leave the name empty.
-const USERS: [&[u8]; 2] = [b"default", b""];
 /// The paths that a browser may request without showing which site sent it. They change nothing and take no key, so
 /// another site learns nothing from a response that the browser does not let it read.
 const STATUS_PAGES: [&str; 5] =
@@ -65,12 +65,13 @@ impl Permission {
     }
 }
 
-/// Passes a request on with its `Permission`, or refuses it.
+/// Passes a request on with its `Sender` and `Permission`, or refuses it.
 pub async fn guard(With(state): With<Arc<State>>, request: Request, next: Next) -> Response {
     state.numbers.requests.fetch_add(1, Ordering::Relaxed);
     let live = state.live();
     let (mut parts, body) = request.into_parts();
-    let source = match site::source(&live.http, &parts.headers, &parts.uri) {
+    let peer = PEER.get();
+    let source = match site::source(&live.http, &parts.headers, &parts.uri, peer.is_tls) {
         Ok(source) => source,
         Err(problem) => return problem.into_response(),
     };
@@ -78,16 +79,18 @@ pub async fn guard(With(state): With<Arc<State>>, request: Request, next: Next) 
     let mut response = if parts.method == Method::OPTIONS {
         preflight(&parts.headers)
     } else {
-        match admit(&state, &live, &mut parts, source).await {
-            Ok(permission) => {
+        match admit(&state, &live, &mut parts, peer, source) {
+            Ok((sender, permission)) => {
                 parts.extensions.insert(permission);
                 let preparation = reads::preparation(&parts.headers);
                 let serve = next.run(Request::from_parts(parts, body));
                 match preparation {
                     Some(preparation) => {
-                        Box::pin(state.pool.serve_prepared(preparation, serve)).await
+                        SENDER
+                            .scope(sender, Box::pin(state.pool.serve_prepared(preparation, serve)))
+                            .await
                     }
-                    None => serve.await,
+                    None => SENDER.scope(sender, serve).await,
                 }
             }
             Err(problem) => problem.into_response(),
@@ -119,50 +122,41 @@ fn preflight(request: &HeaderMap) -> Response {
     response
 }
 
-/// Checks the request's source and password, and removes the password from its URI.
-async fn admit(
+/// Checks the request's source and credentials, and removes the password from its URI.
+fn admit(
     state: &State,
     live: &LiveSettings,
     request: &mut Parts,
+    mut peer: Peer,
     source: Source,
-) -> Result<Permission, Problem> {
+) -> Result<(Sender, Permission), Problem> {
     if source == Source::Unverified && !STATUS_PAGES.contains(&request.uri.path()) {
         return Err(Problem::new(StatusCode::FORBIDDEN, UNVERIFIED));
     }
     let credentials = credentials::take(&request.headers, &mut request.uri)?;
-    let is_deliberate = match authenticate(state, live, request, credentials).await? {
+    let default = live.users.default_user();
+    if live.protected_mode
+        && default.is_enabled()
+        && default.has_no_password()
+        && !peer.address.ip().to_canonical().is_loopback()
+    {
+        return Err(Problem::new(StatusCode::FORBIDDEN, PROTECTED));
+    }
+    // A browser presents its certificate whichever page has sent the request, so other sites need a token.
+    peer.certificate_name.take_if(|_| site::is_other_site(source, &request.headers));
+    let (user, proof) = login::authenticate(&state.lanes, live, &peer, credentials.as_ref())?;
+    let is_deliberate = match proof {
         // Browsers remember these credentials and add them to requests by themselves.
-        Some(Scheme::Basic) => false,
-        Some(Scheme::Token) => true,
-        None => source != Source::Link,
+        Proof::Password(Scheme::Basic) => false,
+        Proof::Password(Scheme::Token) => true,
+        Proof::Certificate => !site::is_browser(&request.headers) && source != Source::Link,
+        Proof::None => {
+            site::check_host(&live.http, site::host(&request.headers, &request.uri).as_deref())?;
+            source != Source::Link
+        }
     };
     let is_safe_method = matches!(request.method, Method::GET | Method::HEAD);
-    Ok(if is_safe_method && !is_deliberate { Permission::ReadOnly } else { Permission::ReadWrite })
-}
-
-/// Returns how the client gave the password, or `None` if the server has no password.
-async fn authenticate(
-    state: &State,
-    live: &LiveSettings,
-    request: &Parts,
-    credentials: Option<Credentials>,
-) -> Result<Option<Scheme>, Problem> {
-    let Some(required) = &live.requirepass else {
-        let client = CLIENT.try_with(|client| client.ip().to_canonical());
-        if live.protected_mode && !client.is_ok_and(|client| client.is_loopback()) {
-            return Err(Problem::new(StatusCode::FORBIDDEN, PROTECTED));
-        }
-        site::check_host(&live.http, site::host(&request.headers, &request.uri).as_deref())?;
-        return Ok(None);
-    };
-    let Credentials { scheme, user, password } =
-        credentials.ok_or_else(|| Problem::of_command(NO_PASSWORD))?;
-    if USERS.contains(&&*user) && required.matches(&password) {
-        return Ok(Some(scheme));
-    }
-    // The lanes produce the error and count the failed attempt.
-    let user = if user.is_empty() { USERS[0] } else { &user };
-    let auth = ringlane_command::renames::name_to_send("AUTH");
-    let refused = state.pool.ask(&Batch::of(&[auth, user, &password])).await?.success(1);
-    Err(refused.err().unwrap_or_else(|| Problem::busy("the password has just changed")))
+    let permission =
+        if is_safe_method && !is_deliberate { Permission::ReadOnly } else { Permission::ReadWrite };
+    Ok((Sender { address: peer.address, user }, permission))
 }

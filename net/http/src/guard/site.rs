@@ -28,7 +28,12 @@ pub enum Source {
 
 /// # Errors
 /// The request comes from a page of another site, which `http-origins` does not allow.
-pub fn source(http: &HttpSettings, head: &HeaderMap, uri: &Uri) -> Result<Source, Problem> {
+pub fn source(
+    http: &HttpSettings,
+    head: &HeaderMap,
+    uri: &Uri,
+    is_tls: bool,
+) -> Result<Source, Problem> {
     let foreign = || {
         let text = "requests from pages of other sites are refused, unless http-origins lists their \
              origin";
@@ -36,8 +41,10 @@ pub fn source(http: &HttpSettings, head: &HeaderMap, uri: &Uri) -> Result<Source
     };
     let is_open_to_all = http.origins.iter().any(|allowed| allowed == "*");
     let is_ours = |origin: &str| {
-        let authority = origin.split_once("://").map(|(_, authority)| authority);
-        authority.is_some() && authority == host(head, uri).as_deref()
+        // Anyone on the network can forge a plain page of our host. Without TLS here, a proxy may have ended it.
+        origin.split_once("://").is_some_and(|(scheme, authority)| {
+            (!is_tls || scheme == "https") && Some(authority) == host(head, uri).as_deref()
+        })
     };
     if let Some(origin) = head.get(ORIGIN).map(origin_of) {
         return if is_ours(&origin) {
@@ -68,6 +75,12 @@ pub fn source(http: &HttpSettings, head: &HeaderMap, uri: &Uri) -> Result<Source
     })
 }
 
+/// Whether an admitted request comes from another origin's page, which `http-origins` must then have allowed.
+pub fn is_other_site(source: Source, head: &HeaderMap) -> bool {
+    source == Source::AllowedOrigin
+        || head.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+}
+
 /// The scheme and authority of a URL, in lower case.
 fn origin_of(url: &HeaderValue) -> String {
     let url = String::from_utf8_lossy(url.as_bytes());
@@ -77,7 +90,7 @@ fn origin_of(url: &HeaderValue) -> String {
 
 /// A page can neither change nor remove `User-Agent` without a preflight, and every browser begins it with `Mozilla/`.
 /// So does PowerShell, which is no browser.
-fn is_browser(head: &HeaderMap) -> bool {
+pub fn is_browser(head: &HeaderMap) -> bool {
     head.get(USER_AGENT).is_some_and(|agent| {
         let agent = String::from_utf8_lossy(agent.as_bytes());
         agent.starts_with("Mozilla/") && !agent.contains("PowerShell/")
@@ -186,7 +199,7 @@ mod tests {
             for (name, text) in lines.iter().filter_map(|line| line.split_once(": ")) {
                 head.insert(name, text.parse().unwrap());
             }
-            let found = |http| source(http, &head, &Uri::from_static("/")).ok();
+            let found = |http| source(http, &head, &Uri::from_static("/"), false).ok();
             assert_eq!((found(&closed), found(&open)), (at_closed, Some(at_open)), "{lines:?}");
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringlane_serve::{AlertState, Phase};
 use ringlane_settings::AlertSettings;
 
-use crate::observe::measure::Measure::{Growth, Latency, Now, Ratio, Share};
+use crate::observe::measure::Measure::{CertificateExpiry, Growth, Latency, Now, Ratio, Share};
 use crate::observe::measure::{Measure, Moment, Reading};
 
 /// Alerts are evaluated over the last five minutes, or over the uptime if that is shorter.
@@ -101,6 +101,8 @@ pub const ALERTS: &[Alert] = &[
         "Some nodes have no in-sync replica, and are probably down."),
     row("persistence", Now("persistence_problems"), AtLeast(|it| it.persistence as f64), 0,
         "Data could not be saved or loaded; INFO persistence gives the cause."),
+    row("certificate", CertificateExpiry, Below(|it| it.certificate_days as f64 * 86_400.0), 0,
+        "A TLS certificate expires soon or has expired; the value is the seconds left."),
 ];
 
 /// The name of an alert in Prometheus and Alertmanager, such as `RinglaneHitRatio`.

@@ -1,7 +1,7 @@
 //! Derives rates, ratios and percentiles from two readings of the metrics.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringlane_serve::metrics::report::{Latencies, merged_latencies, percentile};
 use ringlane_serve::metrics::table::Facts;
@@ -14,6 +14,8 @@ const STEPS_LOG: u32 = 4;
 pub enum Measure {
     /// The value at the end.
     Now(&'static str),
+    /// The seconds until the first TLS certificate expires, if the server has any.
+    CertificateExpiry,
     /// The growth per second.
     Rate(&'static str),
     /// The total growth.
@@ -30,10 +32,12 @@ impl Measure {
     /// The rows that it needs.
     fn names(self) -> Vec<&'static str> {
         match self {
-            Self::Now(name) | Self::Rate(name) | Self::Growth(name) => vec![name],
+            Self::Now(name) | Self::Rate(name) | Self::Growth(name) => {
+                vec![name]
+            }
             Self::Ratio(part, whole) => vec![part, whole],
             Self::Share(part, whole, _) => whole.iter().copied().chain([part]).collect(),
-            Self::Latency(..) => Vec::new(),
+            Self::CertificateExpiry | Self::Latency(..) => Vec::new(),
         }
     }
 }
@@ -52,6 +56,7 @@ pub struct Reading {
     numbers: HashMap<&'static str, f64>,
     /// A histogram that maps a latency in nanoseconds to a number of commands.
     latencies: HashMap<u64, u64>,
+    certificate_expiry: Option<SystemTime>,
 }
 
 impl Reading {
@@ -66,6 +71,7 @@ impl Reading {
             at: Moment { steady_ms: facts.now.steady.0, unix_ms: facts.now.wall.0 },
             numbers: names.map(|name| (name, facts.number(name))).collect(),
             latencies,
+            certificate_expiry: facts.settings.tls().map(|it| it.expiry().earliest()),
         }
     }
 
@@ -102,6 +108,11 @@ impl Reading {
     pub fn since(&self, before: Option<&Self>, measure: Measure) -> Option<f64> {
         match measure {
             Measure::Now(name) => return Some(self.number(name)),
+            Measure::CertificateExpiry => {
+                let expiry =
+                    self.certificate_expiry?.duration_since(UNIX_EPOCH).unwrap_or_default();
+                return Some(expiry.as_secs() as f64 - (self.at.unix_ms / 1000) as f64);
+            }
             Measure::Ratio(part, whole) => {
                 let whole = self.number(whole);
                 return (whole > 0.0).then(|| self.number(part) / whole);
@@ -115,7 +126,7 @@ impl Reading {
             if to < from { to } else { to - from }
         };
         match measure {
-            Measure::Now(_) | Measure::Ratio(..) => None,
+            Measure::Now(_) | Measure::CertificateExpiry | Measure::Ratio(..) => None,
             Measure::Growth(name) => Some(growth(name)),
             Measure::Rate(name) => Some(growth(name) * 1000.0 / self.ms_since(before) as f64),
             Measure::Share(part, whole, least) => {
@@ -155,6 +166,7 @@ mod tests {
             at: Moment { steady_ms: at_ms, unix_ms: at_ms },
             numbers: numbers.iter().copied().collect(),
             latencies: latencies.iter().copied().collect(),
+            certificate_expiry: None,
         }
     }
 

@@ -16,6 +16,7 @@ use crate::state::State;
     (status = 200, description = "All metrics of this node", body = String, content_type = prometheus::CONTENT),
 )))]
 pub async fn page(With(state): With<Arc<State>>) -> Result<Response, Problem> {
+    state.require(&[b"INFO"])?;
     let reports = reports(&state).await?;
     let live = state.live();
     let page = prometheus::page(&state.lanes.facts(&state.settings, &live, &reports));

@@ -60,10 +60,11 @@ pub async fn reports(state: &State) -> Result<Vec<LaneReport>, Problem> {
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/history", tag = "server", responses(
     (status = 200, description = "This node's metrics over the last hour", body = history::Page),
 )))]
-pub async fn page(With(state): With<Arc<State>>) -> Response {
+pub async fn page(With(state): With<Arc<State>>) -> Result<Response, Problem> {
+    state.require(&[b"INFO"])?;
     let page = state.observed.lock().page();
     let page = serde_json::to_string(&page).expect("names and numbers");
-    ([(CONTENT_TYPE, "application/json")], page).into_response()
+    Ok(([(CONTENT_TYPE, "application/json")], page).into_response())
 }
 
 /// An alert and its state
@@ -87,7 +88,8 @@ pub struct Alert {
 #[cfg_attr(test, utoipa::path(get, path = "/alerts", tag = "server", responses(
     (status = 200, description = "All alerts", body = [Alert]),
 )))]
-pub async fn alerts(With(state): With<Arc<State>>) -> Response {
+pub async fn alerts(With(state): With<Arc<State>>) -> Result<Response, Problem> {
+    state.require(&[b"INFO"])?;
     let alert = |it: &AlertState| Alert {
         name: it.name,
         state: it.phase.name(),
@@ -98,5 +100,5 @@ pub async fn alerts(With(state): With<Arc<State>>) -> Response {
     };
     let all: Vec<Alert> = state.lanes.alerts().iter().map(alert).collect();
     let all = serde_json::to_string(&all).expect("names and numbers");
-    ([(CONTENT_TYPE, "application/json")], all).into_response()
+    Ok(([(CONTENT_TYPE, "application/json")], all).into_response())
 }

@@ -40,6 +40,7 @@ fn query(measure: Measure) -> String {
     let now = |row: &str| name_of(row).expect("the name is that of a row").0.into_owned();
     match measure {
         Measure::Now(row) => now(row),
+        Measure::CertificateExpiry => now("tls_certificate_expiry_seconds"),
         Measure::Rate(row) => over("rate", row),
         Measure::Growth(row) => over("increase", row),
         Measure::Ratio(part, whole) => format!("{} / {}", now(part), now(whole)),
@@ -59,9 +60,11 @@ fn condition(measure: Measure) -> String {
     let minutes = WINDOW.as_secs() / 60;
     let of = |row: &str| name_of(row).expect("the name is that of a row").0.into_owned();
     match measure {
-        Measure::Now(_) | Measure::Rate(_) | Measure::Growth(_) | Measure::Ratio(..) => {
-            String::new()
-        }
+        Measure::Now(_)
+        | Measure::CertificateExpiry
+        | Measure::Rate(_)
+        | Measure::Growth(_)
+        | Measure::Ratio(..) => String::new(),
         Measure::Share(_, whole, least) => {
             let whole = whole.iter().map(|row| format!("increase({}[{minutes}m])", of(row)));
             format!(" and {} >= {least}", whole.collect::<Vec<_>>().join(" + "))

@@ -15,13 +15,17 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use ringlane_serve::{AlertState, HttpNumbers, Phase};
 use ringlane_settings::{Settings, WebAddress};
+use ringlane_tls::rustls::pki_types::ServerName;
+use ringlane_tls::{Trust, client_config, explain};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsConnector;
 
 use crate::observe::alerts::{SEVERITY, title};
+use crate::watched::Socket;
 
 /// The number of notifications that can wait while one is sent.
 const NOTICES_MAX: usize = 32;
@@ -78,13 +82,27 @@ async fn send_all(
     }
 }
 
+async fn connect(address: &WebAddress) -> io::Result<Box<dyn Socket>> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+    if !address.is_tls {
+        return Ok(Box::new(stream));
+    }
+    // Notifications are rare, so the system's certificates are read each time instead of being kept in memory.
+    let config =
+        spawn_blocking(|| client_config(&Trust::System, None)).await?.map_err(io::Error::other)?;
+    let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
+    match TlsConnector::from(Arc::new(config)).connect(name, stream).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) => Err(io::Error::other(explain(&error.downcast()?))),
+    }
+}
+
 /// Posts a body. Redirects are not followed, and count as failures.
 async fn post(address: &WebAddress, body: &str) -> io::Result<()> {
-    let WebAddress { host, port, path } = address;
-    let stream = TcpStream::connect((host.as_str(), *port)).await?;
+    let stream = connect(address).await?;
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let request = Request::post(path)
+    let request = Request::post(&address.path)
         .header(HOST, address.authority())
         .header(USER_AGENT, "ringlane")
         .header(CONTENT_TYPE, "application/json")

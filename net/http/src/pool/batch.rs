@@ -35,6 +35,8 @@ pub struct Batch {
     reads: usize,
     /// A command makes a replica in the layout `single` relay the connection to the primary.
     needs_primary: bool,
+    /// The client has chosen a command itself.
+    has_asked: bool,
 }
 
 impl Batch {
@@ -109,6 +111,7 @@ impl Batch {
                 return Err(Problem::bad("ERR CLIENT REPLY is not supported over HTTP"));
             }
         }
+        self.has_asked = true;
         self.write(&words);
         Ok(())
     }
@@ -131,6 +134,11 @@ impl Batch {
         self.looks_back
     }
 
+    /// Whether a route has built all commands. Only then do its auxiliary ones, such as MULTI, need no permission.
+    pub fn is_composed(&self) -> bool {
+        !self.has_asked
+    }
+
     pub fn needs_primary(&self) -> bool {
         self.needs_primary
     }
@@ -145,6 +153,7 @@ impl Batch {
         self.commands += other.commands;
         self.reads += other.reads;
         self.marks |= other.marks;
+        self.has_asked |= other.has_asked;
         self.needs_primary |= other.needs_primary;
         self.unavailable = self.unavailable.take().or_else(|| other.unavailable.clone());
         self.looks_back |= other.looks_back;

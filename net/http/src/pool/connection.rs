@@ -10,14 +10,14 @@ use axum::http::StatusCode;
 use ringlane_command::renames;
 use ringlane_resp::{ReplyEnd, Value};
 use ringlane_serve::{Lanes, SpeaksFor};
-use ringlane_settings::Settings;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::ReadHalf;
 
 use crate::memory::{Hold, Memory};
-use crate::pool::{Answers, Batch, CLIENT};
+use crate::pool::{Answers, Batch};
 use crate::problem::Problem;
+use crate::sender::Sender;
 
 /// The buffer space reserved for the first read, which usually gets all replies, and for later reads.
 const FIRST_READ_BYTES: usize = 2 << 10;
@@ -43,15 +43,16 @@ pub struct LaneConnection {
     stream: UnixStream,
     /// Bytes that were received but are not part of a returned reply yet.
     input: Vec<u8>,
-    /// The client address that CLIENT LIST shows.
+    /// Tells the lanes who has sent the next commands.
     speaks_for: SpeaksFor,
+    sender: Sender,
 }
 
 impl LaneConnection {
-    /// Connects and authenticates. The guard has already checked the HTTP client's password.
+    /// Connects on behalf of a client that the guard has authenticated.
     pub async fn open(
         lanes: &Lanes,
-        settings: &Settings,
+        sender: Sender,
         memory: &Arc<Memory>,
     ) -> Result<Self, Problem> {
         let no_file = |_| {
@@ -63,15 +64,13 @@ impl LaneConnection {
         ours.set_nonblocking(true).map_err(no_file)?;
         let stream = UnixStream::from_std(ours).map_err(no_file)?;
         let speaks_for = SpeaksFor::default();
+        speaks_for.set(sender.address, sender.user.id(), false);
         lanes
             .serve(theirs.into(), Some(speaks_for.clone()))
             .map_err(|_| Problem::busy("the server cannot accept clients at the moment"))?;
-        let mut connection = Self { stream, input: Vec::new(), speaks_for };
-        connection.name_client();
+        let mut connection = Self { stream, input: Vec::new(), speaks_for, sender };
+        // A refusal, as at `maxclients`, then answers the greeting and not one of the request's commands.
         let mut greeting = Batch::default();
-        if let Some(password) = &settings.live().requirepass {
-            greeting.push(&[renames::name_to_send("AUTH"), password.reveal().as_bytes()]);
-        }
         if let Some(client) = renames::current_name("CLIENT") {
             greeting.push(&[client.as_bytes(), b"SETNAME", NAME]);
         }
@@ -79,11 +78,15 @@ impl LaneConnection {
         Ok(connection)
     }
 
-    /// Tells the lanes which HTTP client the next request is from.
-    pub fn name_client(&self) {
-        if let Ok(client) = CLIENT.try_with(|client| *client) {
-            self.speaks_for.set(client);
-        }
+    /// Whether the connection belongs to this sender's user.
+    pub fn suits(&self, sender: &Sender) -> bool {
+        let identity = |Sender { user, .. }: &Sender| (user.id(), user.created_version());
+        identity(&self.sender) == identity(sender)
+    }
+
+    /// Passes the connection to another client that it suits.
+    pub fn pass_to(&mut self, sender: Sender) {
+        self.sender = sender;
     }
 
     /// Whether the lanes have not closed it.
@@ -103,6 +106,7 @@ impl LaneConnection {
         memory: &Arc<Memory>,
     ) -> Result<Answers, Problem> {
         batch.check_available()?;
+        self.speaks_for.set(self.sender.address, self.sender.user.id(), batch.is_composed());
         let Self { stream, input, .. } = self;
         let (mut reader, mut writer) = stream.split();
         let write = async {

@@ -1,13 +1,13 @@
 //! Keeps a pool of connections to the lanes. Each connection carries one request at a time, so a blocked or slow
 //! command delays no other request. A connection whose state is unchanged is kept for reuse, up to a limit. The others
-//! are closed.
+//! are closed. A connection never changes its user, so nothing that one user leaves on it, or that ends that user's
+//! connections, affects another.
 
 mod answers;
 mod batch;
 mod connection;
 pub mod reads;
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,12 +24,8 @@ pub use connection::LaneConnection;
 
 use crate::memory::Memory;
 use crate::problem::Problem;
+use crate::sender::Sender;
 use crate::state::time_limit;
-
-tokio::task_local! {
-    /// The address of the client whose request is being served. Connections to the lanes act on its behalf.
-    pub static CLIENT: SocketAddr;
-}
 
 /// The maximum number of idle connections in each list.
 const IDLE_MAX: usize = 64;
@@ -55,6 +51,14 @@ struct Idle {
     connections: Vec<(Instant, LaneConnection)>,
     /// Whether a task is running that closes expired connections.
     is_watched: bool,
+}
+
+impl Idle {
+    fn take(&mut self, sender: &Sender) -> Option<(Instant, LaneConnection)> {
+        let latest =
+            self.connections.iter().rposition(|(_, connection)| connection.suits(sender))?;
+        Some(self.connections.remove(latest))
+    }
 }
 
 fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
@@ -143,16 +147,17 @@ impl Pool {
     /// # Errors
     /// No connection can be opened.
     pub async fn open(&self) -> Result<LaneConnection, Problem> {
-        LaneConnection::open(&self.lanes, &self.settings, &self.memory).await
+        LaneConnection::open(&self.lanes, Sender::current(&self.settings.live())?, &self.memory)
+            .await
     }
 
     async fn take(&self, idle: &Mutex<Idle>) -> Result<LaneConnection, Problem> {
-        let time = self.idle_time();
+        let (time, sender) = (self.idle_time(), Sender::current(&self.settings.live())?);
         loop {
-            let last = lock(idle).connections.pop();
+            let last = lock(idle).take(&sender);
             match last {
-                Some((since, connection)) if since.elapsed() < time && connection.is_open() => {
-                    connection.name_client();
+                Some((since, mut connection)) if since.elapsed() < time && connection.is_open() => {
+                    connection.pass_to(sender);
                     return Ok(connection);
                 }
                 Some(_) => {}
@@ -164,7 +169,8 @@ impl Pool {
     fn keep(&self, list: &Arc<Mutex<Idle>>, connection: LaneConnection) {
         let mut idle = lock(list);
         if idle.connections.len() >= IDLE_MAX {
-            return;
+            // The oldest may belong to a user who has gone.
+            idle.connections.remove(0);
         }
         idle.connections.push((Instant::now(), connection));
         if !std::mem::replace(&mut idle.is_watched, true) {

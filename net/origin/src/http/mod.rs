@@ -1,21 +1,21 @@
 //! This module sends the requests to an HTTP origin.
 
+mod connector;
 mod response;
 mod url;
 
 use std::error::Error;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Request, Uri};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use ringlane_serve::{OriginAction, OriginAnswer, OriginJob};
 use ringlane_settings::OriginSettings;
 
+use self::connector::Connector;
 use self::url::UrlTemplate;
 use crate::IDLE_MAX;
 use crate::failure::root_cause;
@@ -25,7 +25,7 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const USER_AGENT: &str = concat!("ringlane/", env!("CARGO_PKG_VERSION"));
 
 pub struct HttpOrigin {
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<Connector, Full<Bytes>>,
     template: UrlTemplate,
     headers: HeaderMap,
     value_bytes_max: usize,
@@ -41,10 +41,7 @@ impl HttpOrigin {
         let mut headers = parse_headers(headers)?;
         headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
         headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        // The pool may go on connecting after the call has ended.
-        connector.set_connect_timeout(Some(Duration::from_millis(origin.timeout_ms)));
+        let connector = Connector::new(template.is_tls(), origin)?;
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)

@@ -1,7 +1,7 @@
 //! This module makes the URL of a key. The host is fixed beforehand, so no key can change it.
 
 use hyper::Uri;
-use hyper::http::uri::Authority;
+use hyper::http::uri::{Authority, Scheme};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use ringlane_store::expand_template;
 
@@ -11,6 +11,7 @@ const PATH_BYTES_MAX: usize = 8000;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub struct UrlTemplate {
+    scheme: Scheme,
     authority: Authority,
     path: String,
 }
@@ -18,9 +19,14 @@ pub struct UrlTemplate {
 impl UrlTemplate {
     /// Errors do not quote the URL, which may hold a secret.
     pub fn parse(url: &str) -> Result<Self, &'static str> {
-        let rest = url.strip_prefix("http://").ok_or("the url must begin with http://")?;
+        let (scheme, rest) = match url.split_once("://") {
+            Some(("http", rest)) => (Scheme::HTTP, rest),
+            Some(("https", rest)) => (Scheme::HTTPS, rest),
+            Some(_) | None => return Err("the url must begin with http:// or https://"),
+        };
         let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let template = Self {
+            scheme,
             authority: host
                 .parse()
                 .ok()
@@ -34,6 +40,10 @@ impl UrlTemplate {
         Ok(template)
     }
 
+    pub fn is_tls(&self) -> bool {
+        self.scheme == Scheme::HTTPS
+    }
+
     pub fn url_of(&self, key: &[u8]) -> Result<Uri, String> {
         let path = expand_template(&self.path, key, |part, path| {
             let encoded = percent_encode(part, ENCODED).flat_map(str::bytes);
@@ -44,7 +54,7 @@ impl UrlTemplate {
         if path.len() > PATH_BYTES_MAX {
             return Err(format!("the key makes the URL longer than {PATH_BYTES_MAX} bytes"));
         }
-        let url = Uri::builder().scheme("http").authority(self.authority.clone());
+        let url = Uri::builder().scheme(self.scheme.clone()).authority(self.authority.clone());
         url.path_and_query(path).build().map_err(|error| format!("the URL is invalid: {error}"))
     }
 }

@@ -1,81 +1,130 @@
 //! This module opens connections to PostgreSQL and drives their I/O.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use ringlane_settings::OriginSettings;
-use tokio::io::{AsyncRead, AsyncWrite, Join};
+use ringlane_tls::client_config;
 use tokio::net::{TcpStream, UnixStream};
-use tokio_postgres::config::{Host, SslMode};
-use tokio_postgres::tls::NoTlsStream;
-use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls};
+use tokio_postgres::config::{Host, SslMode, SslNegotiation};
+use tokio_postgres::{AsyncMessage, Client, Config, Connection};
+use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::handshake::{Handshake, Socket, TlsSocket};
 use super::limited::Limited;
+use super::ssl_options::{Encryption, SslOptions};
 use crate::failure::{one_line, root_cause};
 
 const DEFAULT_PORT: u16 = 5432;
-
-type Reader = Box<dyn AsyncRead + Send + Unpin>;
-type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// The address and credentials of a database, and the limits of connections to it.
 #[derive(Clone)]
 pub struct Endpoint {
     config: Config,
     host: Host,
+    encryption: Encryption,
+    tls: MakeRustlsConnect,
     pub timeout: Duration,
     pub value_bytes_max: usize,
 }
 
 impl Endpoint {
     /// Errors do not quote the URL, which may hold a secret.
-    pub fn new(url: &str, origin: &OriginSettings) -> Result<Self, &'static str> {
+    pub fn new(url: &str, origin: &OriginSettings) -> Result<Self, String> {
+        let (ssl, url) = SslOptions::take(url, origin.ca_file.as_deref())?;
         let mut config: Config =
             url.parse().map_err(|_| "the url has an invalid port, parameter or encoding")?;
         let ([host], []) = (config.get_hosts(), config.get_hostaddrs()) else {
-            return Err("the url must name exactly one host, and no hostaddr");
+            return Err("the url must name exactly one host, and no hostaddr".into());
         };
         let host = host.clone();
-        if !matches!(config.get_ssl_mode(), SslMode::Disable | SslMode::Prefer) {
-            return Err("the url requires TLS, which origins do not support");
+        if config.get_ssl_negotiation() == SslNegotiation::Direct
+            && ssl.encryption != Encryption::Required
+        {
+            return Err(
+                "sslnegotiation=direct needs sslmode=require, verify-ca or verify-full".into()
+            );
         }
-        config.ssl_mode(SslMode::Disable);
+        let mut tls =
+            client_config(&ssl.trust, ssl.identity.as_ref()).map_err(|error| error.to_string())?;
+        tls.alpn_protocols = vec![b"postgresql".to_vec()];
+        let tls = MakeRustlsConnect::new(tls);
+        // PostgreSQL offers no TLS on a Unix socket, so libpq ignores `sslmode` there.
+        let encryption =
+            if matches!(host, Host::Tcp(_)) { ssl.encryption } else { Encryption::Never };
         if config.get_application_name().is_none() {
             config.application_name("ringlane");
         }
         let timeout = Duration::from_millis(origin.timeout_ms);
-        Ok(Self { config, host, timeout, value_bytes_max: origin.value_bytes_max })
+        Ok(Self { config, host, encryption, tls, timeout, value_bytes_max: origin.value_bytes_max })
     }
 
     pub async fn connect(&self) -> Result<(Client, Driver), String> {
-        let (reader, writer) =
-            self.open_socket().await.map_err(|error| format!("cannot connect: {error}"))?;
-        let socket = tokio::io::join(Limited::new(reader, self.value_bytes_max), writer);
-        let result = self.config.connect_raw(socket, NoTls).await;
-        let (client, connection) =
-            result.map_err(|error| format!("cannot connect: {}", describe(&error)))?;
-        let mut driver = Driver(connection);
+        let (client, mut driver) = Box::pin(self.negotiate())
+            .await
+            .map_err(|reason| format!("cannot connect: {reason}"))?;
         // The server would otherwise go on with a statement after its connection has been closed.
         let limit = format!("SET statement_timeout = {}", self.timeout.as_millis());
         driver.run(execute(&client, &limit), |_| {}).await?;
         Ok((client, driver))
     }
 
-    async fn open_socket(&self) -> io::Result<(Reader, Writer)> {
+    /// As in libpq, `allow` and `prefer` try the other kind of connection if the first fails, since `pg_hba.conf` may
+    /// accept only one.
+    async fn negotiate(&self) -> Result<(Client, Driver), String> {
+        let mode = match self.encryption {
+            Encryption::Never | Encryption::Allowed => SslMode::Disable,
+            Encryption::Preferred => SslMode::Prefer,
+            Encryption::Required => SslMode::Require,
+        };
+        let used_tls = Cell::new(false);
+        let first = match self.log_in(mode, &used_tls).await {
+            Ok(connected) => return Ok(connected),
+            Err(reason) => reason,
+        };
+        let (mode, how) = match self.encryption {
+            Encryption::Allowed => (SslMode::Require, "with"),
+            Encryption::Preferred if used_tls.get() => (SslMode::Disable, "without"),
+            Encryption::Never | Encryption::Preferred | Encryption::Required => return Err(first),
+        };
+        let result = self.log_in(mode, &used_tls).await;
+        result.map_err(|second| {
+            if second == first { first } else { format!("{first}; {how} TLS: {second}") }
+        })
+    }
+
+    async fn log_in(
+        &self,
+        mode: SslMode,
+        used_tls: &Cell<bool>,
+    ) -> Result<(Client, Driver), String> {
+        let socket = self.open_socket().await.map_err(|error| error.to_string())?;
+        let mut socket = Limited::new(socket, self.value_bytes_max);
+        if mode != SslMode::Disable {
+            socket.expect_tls_answer();
+        }
+        let host = if let Host::Tcp(name) = &self.host { name.as_str() } else { "" };
+        let handshake = Handshake { tls: self.tls.clone(), host, has_begun: used_tls };
+        let result = self.config.clone().ssl_mode(mode).connect_raw(socket, handshake).await;
+        result
+            .map(|(client, connection)| (client, Driver(connection)))
+            .map_err(|error| describe(&error))
+    }
+
+    async fn open_socket(&self) -> io::Result<Socket> {
         let port = self.config.get_ports().last().copied().unwrap_or(DEFAULT_PORT);
         match &self.host {
             Host::Tcp(name) => {
                 let socket = TcpStream::connect((name.as_str(), port)).await?;
                 socket.set_nodelay(true)?;
-                let (reader, writer) = socket.into_split();
-                Ok((Box::new(reader), Box::new(writer)))
+                Ok(Box::new(socket))
             }
             Host::Unix(directory) => {
                 let path = directory.join(format!(".s.PGSQL.{port}"));
-                let (reader, writer) = UnixStream::connect(path).await?.into_split();
-                Ok((Box::new(reader), Box::new(writer)))
+                Ok(Box::new(UnixStream::connect(path).await?))
             }
         }
     }
@@ -83,7 +132,7 @@ impl Endpoint {
 
 /// The I/O half of a connection. It has no task of its own, so that its errors reach the caller, and dropping it closes
 /// the socket at once.
-pub struct Driver(Connection<Join<Limited<Reader>, Writer>, NoTlsStream>);
+pub struct Driver(Connection<Limited<Socket>, Limited<TlsSocket>>);
 
 impl Driver {
     /// Runs `work`, which uses the connection's client, and passes on the payloads of notifications meanwhile.

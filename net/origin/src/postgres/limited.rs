@@ -4,7 +4,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_postgres::tls::{ChannelBinding, TlsStream};
 
 use crate::failure::too_large;
 
@@ -14,19 +15,29 @@ const DATA_ROW: u8 = b'D';
 /// A message may exceed `value-max` by this much, so that errors and notifications pass however small that is.
 const OVERHEAD_BYTES_MAX: usize = 1024 * 1024;
 
-/// A reader that fails as soon as it sees the header of a message that is too large.
-pub struct Limited<R> {
-    reader: R,
+/// A stream that fails as soon as it sees the header of a message that is too large.
+pub struct Limited<S> {
+    stream: S,
     value_bytes_max: usize,
     header: [u8; 1 + LENGTH_BYTES],
     header_bytes: usize,
     body_bytes_left: usize,
 }
 
-impl<R> Limited<R> {
-    pub fn new(reader: R, value_bytes_max: usize) -> Self {
+impl<S> Limited<S> {
+    pub fn new(stream: S, value_bytes_max: usize) -> Self {
         let header = [0; 1 + LENGTH_BYTES];
-        Self { reader, value_bytes_max, header, header_bytes: 0, body_bytes_left: 0 }
+        Self { stream, value_bytes_max, header, header_bytes: 0, body_bytes_left: 0 }
+    }
+
+    /// Lets the answer to a request for TLS pass, which is one byte and not a message.
+    pub fn expect_tls_answer(&mut self) {
+        self.body_bytes_left = 1;
+    }
+
+    /// Returns the stream and the limit.
+    pub fn into_parts(self) -> (S, usize) {
+        (self.stream, self.value_bytes_max)
     }
 
     fn check(&mut self, mut bytes: &[u8]) -> Result<(), String> {
@@ -56,19 +67,43 @@ impl<R> Limited<R> {
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Limited<R> {
+impl<S: AsyncRead + Unpin> AsyncRead for Limited<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.reader).poll_read(context, buffer))?;
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let result = self.check(&buffer.filled()[before..]);
         if result.is_err() {
             buffer.set_filled(before);
         }
         Poll::Ready(result.map_err(io::Error::other))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Limited<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+impl<S: TlsStream + Unpin> TlsStream for Limited<S> {
+    fn channel_binding(&self) -> ChannelBinding {
+        self.stream.channel_binding()
     }
 }
 

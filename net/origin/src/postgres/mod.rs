@@ -1,8 +1,10 @@
 //! This module runs the statements of a PostgreSQL origin on a pool of connections.
 
 mod connection;
+mod handshake;
 mod limited;
 mod listener;
+mod ssl_options;
 mod values;
 
 use std::cell::RefCell;

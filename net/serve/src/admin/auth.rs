@@ -1,51 +1,42 @@
 //! This module implements the commands that change a session: AUTH, HELLO, RESET, SELECT and QUIT.
 
+use ringlane_access::DEFAULT_USER;
 use ringlane_base::{Database, number};
 use ringlane_cluster_copies::Level;
+use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_resp::Version;
 
 use super::client::{NAME_REFUSED, is_printable_name};
 use super::cluster;
+use crate::access::credentials::Credentials;
+use crate::access::{check, login};
 use crate::admin::reads::default_reader;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
-use crate::io::session::{ReplyMode, USER};
+use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
 
 const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, \
     otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client \
     and select the RESP protocol version at the same time";
-const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the \
     default user. Are you sure your configuration is correct?";
 
 /// `AUTH [username] password`.
 pub fn auth(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let (user, password) = match args.from(1) {
-        [password] if state.live.requirepass.is_some() => (USER, *password),
-        [_] => return Err(CommandError::Fixed(NO_PASSWORD_SET)),
-        [user, password] => (*user, *password),
+    let needs_none =
+        state.logins.may_authenticate() && state.live.users.default_user().has_no_password();
+    let (name, password) = match args.from(1) {
+        [_] if needs_none => return Err(CommandError::Fixed(NO_PASSWORD_SET)),
+        [password] => (DEFAULT_USER, *password),
+        [name, password] => (*name, *password),
         _ => return Err(CommandError::Syntax),
     };
-    check_password(state, user, password)?;
-    session(state, id).authenticated = true;
+    let user = login::authenticate(state, id, Credentials::Password { name, password }, &args[0])?;
+    login::set_user(session(state, id), user);
     ok(state, id)
-}
-
-/// Checks the name and the password. Without a password in the settings any will do, as for Redis's
-/// `nopass`.
-fn check_password(state: &mut LaneState, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    let right = match &state.live.requirepass {
-        Some(secret) => secret.matches(password),
-        None => true,
-    };
-    if right && user == USER {
-        return Ok(());
-    }
-    state.stats.wrong_passwords += 1;
-    Err(CommandError::Fixed(WRONG_PASSWORD))
 }
 
 /// The options of HELLO.
@@ -85,7 +76,9 @@ impl<'a> Greeting<'a> {
                     rest
                 }
                 [option, ..] => {
-                    let option = quoted(option);
+                    // It may be the rest of a password that contains a space.
+                    let option =
+                        quoted(if greeting.credentials.is_some() { REDACTED } else { option });
                     let text = format!("ERR Syntax error in HELLO option '{option}'");
                     return Err(CommandError::Text(text));
                 }
@@ -97,16 +90,24 @@ impl<'a> Greeting<'a> {
 /// `HELLO`: all options are checked before any takes effect.
 pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let greeting = Greeting::parse(args)?;
-    if let Some((user, password)) = greeting.credentials {
-        check_password(state, user, password)?;
-    } else if !session(state, id).authenticated {
-        return Err(CommandError::Fixed(HELLO_NOAUTH));
-    }
+    let user = match (greeting.credentials, &*session(state, id)) {
+        (Some((name, password)), _) => Some(login::authenticate(
+            state,
+            id,
+            Credentials::Password { name, password },
+            &args[0],
+        )?),
+        (None, session) if session.claim.is_some() => return Err(check::not_logged_in(session)),
+        (None, session) if !session.authenticated => return Err(CommandError::Fixed(HELLO_NOAUTH)),
+        (None, _) => None,
+    };
     if greeting.name.is_some_and(|name| !is_printable_name(name)) {
         return Err(CommandError::Fixed(NAME_REFUSED));
     }
     let session = session(state, id);
-    session.authenticated = true;
+    if let Some(user) = user {
+        login::set_user(session, user);
+    }
     if let Some(name) = greeting.name {
         session.name = name.to_vec();
     }
@@ -145,14 +146,13 @@ fn write_greeting(reply: &mut RespReply<'_>, client: u64, version: Version, mode
 pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     state.publish_notices(); // It still listens to those of changes and scripts before.
     state.let_go(id);
-    let open = state.live.requirepass.is_none();
     state.leave_transaction(id);
     let connection = state.connections.get(id).expect("its command is running");
     let session = &mut connection.session;
     if session.reply_mode == ReplyMode::Off {
         connection.replies.muted = false;
     }
-    session.authenticated = open;
+    login::begin(session, None);
     session.database = Database(0);
     session.version = Version::Resp2;
     session.reply_mode = ReplyMode::On;
@@ -166,6 +166,7 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     let reader = default_reader(&state.live);
     session.reader.choose(reader.reads(), reader.lag_ms_max());
     session.name.clear();
+    login::refresh(state, id);
     done(state, id, |reply| reply.simple("RESET"))
 }
 

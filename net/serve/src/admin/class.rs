@@ -7,6 +7,7 @@ use ringlane_store::{Class, WriteMode};
 
 use crate::caching::adapter::classes;
 use crate::caching::class_changes::{Change, refusal};
+use crate::execute::rights::reads_all_keys;
 use crate::execute::served::{Served, Step, Subcommand, done, session};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
@@ -96,6 +97,8 @@ fn finish_stats(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'
 }
 
 fn origins(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
+    // An origin's error may quote a key or a value.
+    let shows_errors = reads_all_keys(state, id);
     let shared = std::sync::Arc::clone(&state.shared);
     done(state, id, |reply| {
         reply.map(shared.origins.len());
@@ -113,7 +116,8 @@ fn origins(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
             write_numbers(reply, numbers);
             reply.bulk(b"last_error");
             match health.last_error {
-                Some(error) => reply.bulk(error.as_bytes()),
+                Some(error) if shows_errors => reply.bulk(error.as_bytes()),
+                Some(_) => reply.bulk(b"(redacted)"),
                 None => reply.null(),
             }
         }

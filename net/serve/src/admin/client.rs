@@ -1,27 +1,22 @@
 //! This module implements CLIENT, which configures, lists, kills and pauses connections.
 
-use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Millis, number};
+use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, Reply, parse};
-use ringlane_resp::Version;
 
 use crate::admin::{consistency, reads};
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::waits::WaitsFor;
+use crate::clients::description::{flags, line, write_line};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok, ok, session, sum};
-use crate::io::address::Address;
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
 use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Answers, Question};
 use crate::message::client_filter::{Asking, Filter, Kind};
-use crate::message::notes::Kind as Space;
 use crate::message::waits::Unblock;
-use crate::metrics::names::command_name;
 use crate::tracking::commands as tracking;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -71,14 +66,14 @@ pub fn is_printable_name(name: &[u8]) -> bool {
 pub fn lines(state: &LaneState, filter: &Filter, from: usize) -> Answer {
     let (now, places) = (state.store.now().steady, state.connections.places());
     let until = places.min(from + CONNECTIONS_A_SLICE);
-    let mut fields = Fields(String::new());
+    let mut lines = String::new();
     for index in from..until {
         if let Some(connection) = meant(state, filter, index, now) {
-            write_line(&mut fields, connection, state.lane, now);
+            write_line(&mut lines, connection, state.lane, now);
         }
     }
     let rest = || Box::new(Question::Clients(filter.clone(), until));
-    Answer::Lines { lines: Bytes::from(fields.0), rest: (until < places).then(rest) }
+    Answer::Lines { lines: Bytes::from(lines), rest: (until < places).then(rest) }
 }
 
 /// Closes the matching ones among a slice of this lane's connections, from place `from` on. The
@@ -129,139 +124,6 @@ fn unblock(_: &mut LaneState, _: ConnectionId, args: Args<'_>) -> Served {
     Ok(Step::Ask(Question::Unblock(client, how), |_, answers, reply| {
         reply.integer(sum(answers.by_lane) as i64);
     }))
-}
-
-/// Writes `name=value` pairs, separated by spaces.
-struct Fields(String);
-
-impl Fields {
-    fn text(&mut self, name: &str, value: &str) {
-        self.name(name);
-        self.0.push_str(value);
-    }
-
-    /// Writes the name of a field, and the sign before its value.
-    fn name(&mut self, name: &str) {
-        if !self.0.is_empty() && !self.0.ends_with('\n') {
-            self.0.push(' ');
-        }
-        self.0.push_str(name);
-        self.0.push('=');
-    }
-
-    /// Writes an address like its `Display`, but faster for IPv4.
-    fn address(&mut self, name: &str, address: Address) {
-        self.name(name);
-        match address {
-            Address::Ip(SocketAddr::V4(address)) => {
-                let ip = address.ip();
-                for (index, octet) in ip.octets().iter().enumerate() {
-                    self.0.push_str(if index > 0 { "." } else { "" });
-                    self.0.push_str(itoa::Buffer::new().format(*octet));
-                }
-                self.0.push(':');
-                self.0.push_str(itoa::Buffer::new().format(address.port()));
-            }
-            Address::Ip(SocketAddr::V6(_)) | Address::Unix(_) => {
-                self.0.push_str(&address.to_string());
-            }
-        }
-    }
-
-    fn number(&mut self, name: &str, value: u64) {
-        self.text(name, itoa::Buffer::new().format(value));
-    }
-
-    fn bytes(&mut self, name: &str, value: &[u8]) {
-        self.text(name, &String::from_utf8_lossy(value));
-    }
-}
-
-/// Writes everything about one connection in a line, with the fields of Redis and, last, the lane
-/// that holds it. Some 0.3 µs.
-fn write_line(fields: &mut Fields, connection: &Connection, lane: LaneId, now: Millis) {
-    let session = &connection.session;
-    let input = connection.input.len();
-    let output = connection.output_len();
-    fields.number("id", session.id);
-    fields.address("addr", session.client());
-    fields.address("laddr", session.local);
-    fields.number("fd", u64::try_from(connection.socket()).unwrap_or_default());
-    fields.bytes("name", &session.name);
-    fields.number("age", now.since(Millis(session.connected_ms)) / 1000);
-    fields.number("idle", now.since(Millis(session.active_ms)) / 1000);
-    fields.text("flags", &flags(connection));
-    fields.number("db", u64::from(session.database.0));
-    for (name, kind) in [("sub", Space::Channel), ("psub", Space::Pattern), ("ssub", Space::Shard)]
-    {
-        let count = connection.listening.as_ref().map_or(0, |it| it.of(kind).len());
-        fields.number(name, count as u64);
-    }
-    match &connection.transaction {
-        Some(transaction) => fields.number("multi", transaction.len() as u64),
-        None => fields.text("multi", "-1"),
-    }
-    fields.number("watch", session.watched.len() as u64);
-    fields.number("qbuf", input as u64);
-    fields.number("qbuf-free", (connection.input.capacity() - input) as u64);
-    fields.number("argv-mem", connection.input.parser.pending_bytes() as u64);
-    let queued = connection.transaction.as_ref().map_or(0, |transaction| transaction.bytes());
-    fields.number("multi-mem", queued as u64);
-    fields.number("tot-net-in", session.bytes_in);
-    fields.number("tot-net-out", session.bytes_out);
-    fields.number("rbs", connection.replies.output.bytes.capacity() as u64);
-    fields.number("rbp", connection.pending_send.buffer.bytes.capacity() as u64);
-    fields.number("obl", connection.replies.output.len() as u64);
-    fields.number("oll", connection.replies.places_waiting() as u64);
-    fields.number("omem", output as u64);
-    fields.number("tot-mem", connection.memory() as u64);
-    fields.text("events", if output > 0 { "rw" } else { "r" });
-    fields.text("cmd", session.last_command.map_or("NULL", command_name));
-    fields.text("user", "default");
-    let redirect = tracking::redirect_id(connection.tracking.as_deref());
-    fields.text("redir", itoa::Buffer::new().format(redirect));
-    fields.text(
-        "resp",
-        match session.version {
-            Version::Resp2 => "2",
-            Version::Resp3 => "3",
-        },
-    );
-    fields.bytes("lib-name", &session.library_name);
-    fields.bytes("lib-ver", &session.library_version);
-    fields.number("tot-cmds", session.commands);
-    fields.number("lane", u64::from(lane.0));
-    fields.0.push('\n');
-}
-
-fn line(connection: &Connection, lane: LaneId, now: Millis) -> String {
-    let mut fields = Fields(String::new());
-    write_line(&mut fields, connection, lane, now);
-    fields.0
-}
-
-/// The letters of Redis that apply; N if none does.
-fn flags(connection: &Connection) -> String {
-    let session = &connection.session;
-    let letters: String = [
-        (connection.monitor, 'O'),
-        (connection.listening.is_some(), 'P'),
-        (connection.transaction.is_some(), 'x'),
-        (connection.blocked.is_some() || connection.waits_for.contains(WaitsFor::PAUSE), 'b'),
-        (session.watch_touched, 'd'),
-        (connection.tracking.is_some(), 't'),
-        (connection.tracking.as_ref().is_some_and(|it| it.is_redirect_broken()), 'R'),
-        (connection.tracking.as_ref().is_some_and(|it| it.is_broadcast()), 'B'),
-        (session.peer.is_unix(), 'U'),
-        (session.read_only, 'r'),
-        (connection.phase == Phase::Draining, 'c'),
-        (session.no_evict, 'e'),
-        (!session.traces.used, 'T'),
-    ]
-    .iter()
-    .filter_map(|(holds, letter)| holds.then_some(*letter))
-    .collect();
-    if letters.is_empty() { "N".to_owned() } else { letters }
 }
 
 /// `CLIENT ID`.
@@ -323,7 +185,8 @@ fn asking(state: &LaneState, client: u64) -> Asking {
 fn list(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
     let asking = asking(state, client);
-    Ok(Step::Ask(Question::Clients(Filter::of_list(args, asking)?, 0), finish_list))
+    let filter = Filter::of_list(args, asking)?.check_users(&state.live.users)?;
+    Ok(Step::Ask(Question::Clients(filter, 0), finish_list))
 }
 
 /// Lists the clients lane by lane; within a lane in the order of its table.
@@ -335,7 +198,7 @@ fn finish_list(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_
 /// `CLIENT KILL ip:port`, or `CLIENT KILL condition value …`.
 fn kill(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let client = session(state, id).id;
-    let filter = Filter::of_kill(args, asking(state, client))?;
+    let filter = Filter::of_kill(args, asking(state, client))?.check_users(&state.live.users)?;
     let finish = if args.len() == 3 { finish_kill_one } else { finish_kill };
     Ok(Step::Ask(Question::KillClients(filter, 0), finish))
 }
@@ -441,43 +304,7 @@ fn on_or_off(word: &[u8]) -> Result<bool, CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::OwnedFd;
-
-    use ringlane_command::table;
-
     use super::*;
-    use crate::clients::connection::Connections;
-    use crate::io::session::{PortKind, Session};
-
-    fn a_session(id: u64, peer: &str, connected_ms: u64) -> Session {
-        let local = "127.0.0.1:6379".parse().expect("an address");
-        Session::new(id, PortKind::Main, peer.parse().expect("an address"), local, connected_ms)
-    }
-
-    #[test]
-    fn a_line_holds_the_fields_of_redis() {
-        let mut connections = Connections::default();
-        let (socket, _peer) = std::os::unix::net::UnixStream::pair().expect("two sockets");
-        let mut session = a_session(7, "10.0.0.1:99", 1_000);
-        session.name = b"worker".to_vec();
-        session.traces.used = false;
-        session.last_command = table::lookup(b"get").map(|row| row.id);
-        let id = connections.insert(OwnedFd::from(socket), session);
-        let connection = connections.get(id).expect("just inserted");
-        let text = line(connection, LaneId(1), Millis(5_500));
-        for field in [
-            "id=7 ",
-            " addr=10.0.0.1:99 ",
-            " laddr=127.0.0.1:6379 ",
-            " name=worker ",
-            " age=4 idle=4 flags=T db=0 ",
-            " multi=-1 ",
-            " events=r cmd=get user=default redir=-1 resp=2 lib-name= lib-ver= ",
-            " lane=1\n",
-        ] {
-            assert!(text.contains(field), "{field:?} in {text:?}");
-        }
-    }
 
     #[test]
     fn names_that_would_break_a_line_are_refused() {

@@ -6,12 +6,16 @@
 //! cluster. Clients that detect the mode send HELLO, INFO, CLUSTER INFO or CLUSTER SHARDS, and find a standalone
 //! server. `tests/all/handshakes.rs` lists the questions of each client.
 
+use std::sync::Arc;
+
+use ringlane_access::UserId;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::fresh::Reads;
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_settings::Advertise;
 
 use crate::admin::cluster_view::View;
+use crate::execute::rights::carried_user;
 use crate::execute::served::{Served, Step, Subcommand, done, ok, session, sum};
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
@@ -67,9 +71,8 @@ fn check_found(state: &mut LaneState, id: ConnectionId) -> Result<(), CommandErr
 }
 
 fn view(state: &mut LaneState, id: ConnectionId) -> View {
-    let session = session(state, id);
-    let (port_kind, reached) = (session.port_kind, session.local.ip());
-    View::new(&state.shared, state.live.advertise, port_kind, state.lane, reached)
+    let (shared, advertise, lane) = (Arc::clone(&state.shared), state.live.advertise, state.lane);
+    View::new(&shared, advertise, lane, session(state, id))
 }
 
 /// `CLUSTER INFO`.
@@ -164,11 +167,12 @@ fn get_keys_in_slot(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> 
     let count = usize::try_from(parse::integer(&args[3])?)
         .map_err(|_| CommandError::Fixed(REFUSAL))?
         .min(SLOT_KEYS_MAX);
+    let user = session(state, id).restricted_user().map(|user| user.id());
     if answers_alone(state, id, slot) {
-        let keys = slot_keys(state, slot, count);
+        let keys = slot_keys(state, slot, count, user);
         return done(state, id, |reply| write_keys(reply, &keys));
     }
-    Ok(Step::Ask(Question::SlotKeys(slot, count), finish_slot_keys))
+    Ok(Step::Ask(Question::SlotKeys(slot, count, user), finish_slot_keys))
 }
 
 fn finish_slot_keys(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
@@ -189,10 +193,19 @@ pub fn slot_length(state: &LaneState, slot: Slot) -> u64 {
 }
 
 /// Some keys of a slot on this lane; none if it is another lane's.
-pub fn slot_keys(state: &LaneState, slot: Slot, max: usize) -> Vec<Vec<u8>> {
+/// A restricted user gets those among the first `SLOT_KEYS_MAX` that it may see.
+pub fn slot_keys(state: &LaneState, slot: Slot, max: usize, user: Option<UserId>) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     if state.owns(slot) {
-        state.store.slot_keys(slot, max, &mut |key| keys.push(key.to_vec()));
+        let (rights, looks) =
+            (carried_user(state, state.lane, user), user.map_or(max, |_| SLOT_KEYS_MAX));
+        state.store.slot_keys(slot, looks, &mut |database, key| {
+            if keys.len() < max
+                && (user.is_none() || rights.as_ref().is_ok_and(|it| it.may_see(key, database)))
+            {
+                keys.push(key.to_vec());
+            }
+        });
     }
     keys
 }

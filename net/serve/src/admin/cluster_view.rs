@@ -2,7 +2,6 @@
 //! as a cluster. A cluster node shows the primaries and replicas of all nodes.
 
 use std::fmt::Write;
-use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,29 +13,24 @@ use ringlane_settings::Advertise;
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::session::PortKind;
+use crate::io::session::{PortKind, Session};
 use crate::message::directory::{Primaries, Primary, Unit};
+use crate::message::redirect;
 use crate::message::shared::Shared;
 
 pub struct View {
     primaries: Arc<Primaries>,
     /// The lane or node that the client is connected to. It is not among the primaries while it has no slots.
     pub me: Primary,
-    /// The address that the client has reached.
+    /// The host that the client has connected to, where it also finds the other lanes of a standalone server.
     reached: String,
+    is_tls: bool,
 }
 
 impl View {
-    /// `reached` is the address that the client has connected to, where it also finds the other lanes of a standalone
-    /// server. On the main port every lane presents itself as lane 0, so that a client that reconnects finds the same
-    /// node.
-    pub fn new(
-        shared: &Shared,
-        advertise: Advertise,
-        port_kind: PortKind,
-        lane: LaneId,
-        reached: IpAddr,
-    ) -> Self {
+    /// On the main port every lane presents itself as lane 0, so that a client that reconnects finds the same node.
+    pub fn new(shared: &Shared, advertise: Advertise, lane: LaneId, session: &Session) -> Self {
+        let Session { port_kind, is_tls, .. } = *session;
         let unit = match advertise {
             Advertise::Auto | Advertise::Lanes => Unit::Lane,
             Advertise::Node | Advertise::Off => Unit::Node,
@@ -45,22 +39,22 @@ impl View {
             (Unit::Lane, PortKind::Lane) => lane,
             (Unit::Lane, PortKind::Main) | (Unit::Node, _) => LaneId(0),
         };
-        let alone = of_one_node(shared, unit);
+        let alone = of_one_node(shared, unit, is_tls);
         let mut me = alone.all[lane.index()].clone();
         let primaries = match &shared.cluster_state {
             None => Arc::new(alone),
             Some(cluster_state) => {
                 (me.runs, me.epoch) = (Vec::new(), 0);
                 let directory = cluster_state.directory();
-                let known = directory.as_ref().and_then(|it| it.myself(unit, lane));
+                let known = directory.as_ref().and_then(|it| it.myself(unit, lane, is_tls));
                 me = known.unwrap_or(me);
-                directory.map_or_else(Arc::default, |it| it.primaries(unit))
+                directory.map_or_else(Arc::default, |it| it.primaries(unit, is_tls))
             }
         };
         if let Some(primary) = primaries.all.iter().find(|primary| primary.id == me.id) {
             me = primary.clone();
         }
-        Self { primaries, me, reached: reached.to_canonical().to_string() }
+        Self { primaries, me, reached: redirect::reached_host(session), is_tls }
     }
 
     /// All primaries, and the lane or node that the client is connected to.
@@ -159,23 +153,24 @@ impl View {
             let replicas = self.primaries.replicas_of(&primary.runs);
             reply.bulk(b"nodes");
             reply.array(1 + replicas.len());
-            write_node(reply, primary, self.host_of(primary), "master");
+            write_node(reply, primary, self.host_of(primary), "master", self.is_tls);
             for replica in replicas {
-                write_node(reply, replica, self.host_of(replica), "replica");
+                write_node(reply, replica, self.host_of(replica), "replica", self.is_tls);
             }
         }
     }
 }
 
 /// The primaries of a standalone server. Each has its own epoch, from 1 on.
-fn of_one_node(shared: &Shared, unit: Unit) -> Primaries {
+fn of_one_node(shared: &Shared, unit: Unit, is_tls: bool) -> Primaries {
+    let (main_port, lane_ports) = redirect::own_ports(shared, is_tls);
     let primary = |epoch, id: &String, port: u16| {
         let (id, runs) = (id.clone(), Vec::new());
         Primary { id, host: None, port, epoch, runs }
     };
     let all = match unit {
         Unit::Lane => {
-            let lanes = (1..).zip(shared.lane_ids.iter().zip(&shared.lane_ports));
+            let lanes = (1..).zip(shared.lane_ids.iter().zip(lane_ports));
             let mut lanes: Vec<Primary> =
                 lanes.map(|(epoch, (id, port))| primary(epoch, id, *port)).collect();
             for (lane, run) in shared.owners.runs() {
@@ -184,7 +179,7 @@ fn of_one_node(shared: &Shared, unit: Unit) -> Primaries {
             lanes
         }
         Unit::Node => {
-            let mut node = primary(1, &shared.run_id, shared.main_port);
+            let mut node = primary(1, &shared.run_id, main_port);
             node.runs.push(0..SLOT_COUNT as u16);
             vec![node]
         }
@@ -203,8 +198,8 @@ fn write_run(reply: &mut RespReply<'_>, run: &Range<u16>) {
     reply.integer(i64::from(run.end) - 1);
 }
 
-fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str) {
-    reply.map(7);
+fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str, is_tls: bool) {
+    reply.map(7 + usize::from(is_tls));
     let text = |reply: &mut RespReply<'_>, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -212,6 +207,11 @@ fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str)
     text(reply, "id", &node.id);
     reply.bulk(b"port");
     reply.integer(i64::from(node.port));
+    if is_tls {
+        // Some TLS clients read this field, and others `port`.
+        reply.bulk(b"tls-port");
+        reply.integer(i64::from(node.port));
+    }
     text(reply, "ip", host);
     text(reply, "endpoint", host);
     text(reply, "role", role);
@@ -233,8 +233,8 @@ mod tests {
     }
 
     fn view(advertise: Advertise, port_kind: PortKind) -> View {
-        let local = "::ffff:10.0.0.5".parse().expect("an address");
-        View::new(&shared(), advertise, port_kind, LaneId(1), local)
+        let local = "[::ffff:10.0.0.5]:1".parse().expect("an address");
+        View::new(&shared(), advertise, LaneId(1), &Session::new(1, port_kind, local, local, 0))
     }
 
     #[test]
@@ -254,8 +254,13 @@ mod tests {
     fn a_primary_may_have_several_runs() {
         let mut shared = shared();
         shared.owners = Arc::new(Owners::deal(|shard| LaneId(shard.number() / 2 % 2 * 2)));
-        let local = "::1".parse().expect("an address");
-        let view = View::new(&shared, Advertise::Lanes, PortKind::Main, LaneId(0), local);
+        let local = "[::1]:1".parse().expect("an address");
+        let view = View::new(
+            &shared,
+            Advertise::Lanes,
+            LaneId(0),
+            &Session::new(1, PortKind::Main, local, local, 0),
+        );
         let text = view.nodes_text(99, |_| true);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[0].contains(" connected 0-31 64-95 128-159 "), "{text}");

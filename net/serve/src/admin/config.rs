@@ -1,9 +1,12 @@
 //! This module implements CONFIG. The names and values of the settings are in the table of `net/settings`.
 
 use ringlane_base::LaneId;
-use ringlane_command::{Args, CommandError, Reply, table};
-use ringlane_settings::{Id, SetError, row_named};
+use ringlane_command::{Args, CommandError, Reply};
+use ringlane_settings::{Id, SetError, Settings, row_named};
 
+use crate::access::changes::change::Change;
+use crate::access::changes::proposal;
+use crate::admin::acl_changes::{deadline, offload};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -12,6 +15,7 @@ use crate::message::ask::Question;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::gather::{Gather, Kind};
 use crate::message::lane_message::{Await, LaneMessage};
+use crate::message::returns::Finished;
 use crate::offload::disk_jobs::DiskJob;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -20,6 +24,11 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
     ("rewrite", rewrite),
     ("set", set),
 ];
+
+/// These changes fail independently of each other, so they could not be all or nothing.
+const SEPARATE_CHANGES: CommandError = CommandError::Fixed(
+    "ERR CONFIG SET failed - in this cluster, requirepass, notify-keyspace-events and the TLS settings need separate commands",
+);
 
 /// `CONFIG GET pattern …`.
 fn get(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
@@ -51,15 +60,58 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     }
     let pairs: Vec<(&str, &str)> = texts.iter().map(|(name, value)| (&**name, *value)).collect();
     refuse_before_upgrade(state, &pairs)?;
-    state.settings.set(&pairs).map_err(|error| one_line(&error.to_string()))?;
-    let is_events =
-        |name| row_named(name).is_some_and(|row| row.position == Id::NotifyKeyspaceEvents as usize);
-    match pairs.iter().find(|(name, _)| is_events(name)) {
-        Some((_, value)) if state.stream.is_on() => {
-            Ok(share_keyspace_events(state, id, value.as_bytes()))
+    let value_of = |id| {
+        let pair = pairs.iter().find(|(name, _)| row_named(name).is_some_and(|row| row.is(id)));
+        pair.map(|(_, value)| *value)
+    };
+    let events = value_of(Id::NotifyKeyspaceEvents).filter(|_| state.stream.is_on());
+    let password = value_of(Id::Requirepass).filter(|_| state.settings.live().shares_default_user);
+    let reads_files = pairs.iter().any(|(name, _)| state.settings.reads_files(name));
+    if reads_files || password.is_some() {
+        if events.is_some() || (reads_files && password.is_some()) {
+            return Err(SEPARATE_CHANGES);
         }
-        Some(_) | None => Ok(Step::Ask(Question::Refresh, finish_ok)),
+        return set_off_lane(state, id, &pairs, password);
     }
+    state.settings.set(&pairs).map_err(|error| one_line(&error.to_string()))?;
+    Ok(match events {
+        Some(value) => share_keyspace_events(state, id, value.as_bytes()),
+        None => Step::Ask(Question::Refresh, finish_ok),
+    })
+}
+
+/// Makes a change that reads certificates, or that sets `password` for the whole cluster.
+fn set_off_lane(
+    state: &mut LaneState,
+    id: ConnectionId,
+    pairs: &[(&str, &str)],
+    password: Option<&str>,
+) -> Served {
+    state.settings.check(pairs).map_err(|error| one_line(&error.to_string()))?;
+    let pairs: Vec<(String, String)> =
+        pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let set = move |settings: &Settings| {
+        let pairs: Vec<(&str, &str)> =
+            pairs.iter().map(|(name, value)| (&**name, &**value)).collect();
+        settings.set(&pairs).map_err(|error| error.to_string())
+    };
+    let deadline = deadline(state);
+    let job = match password.map(|password| Change::Requirepass(password.to_owned())) {
+        Some(change) => DiskJob::on_users(move |shared, settings| {
+            let finished = proposal::commit(&change, deadline, shared, settings)?;
+            set(settings)?;
+            shared.ring_doorbells();
+            Ok(finished)
+        }),
+        None => DiskJob::on_settings(move |settings| {
+            set(settings).inspect_err(|error| {
+                tracing::warn!("The previous TLS certificates stay in use: {error}");
+            })?;
+            tracing::info!("CONFIG SET has reloaded the TLS certificates.");
+            Ok(Finished::Changed { count: None })
+        }),
+    };
+    offload(state, id, "config|set", job)
 }
 
 /// Passes `notify-keyspace-events` on to all nodes, because programs that expect one server set it themselves. The
@@ -115,24 +167,17 @@ fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<()
         row_named(name).is_some_and(|row| shared.contains(&row.position))
     };
     let name = pairs.iter().map(|(name, _)| *name).find(is_shared);
-    let directory = state.shared.cluster_state.as_ref().and_then(SharedClusterState::directory);
-    let (Some(name), Some(directory)) = (name, directory) else { return Ok(()) };
-    let old_nodes = &directory.published.old_nodes;
-    if old_nodes.is_empty() {
-        return Ok(());
-    }
-    let reason = format!(
-        "these nodes run an older version or are unreachable: {}. Upgrade or remove them first",
-        old_nodes.join(", ")
-    );
+    let reason = state.shared.cluster_state.as_ref().and_then(SharedClusterState::why_not_upgraded);
+    let (Some(name), Some(reason)) = (name, reason) else { return Ok(()) };
     Err(one_line(&SetError::Refused { name: name.to_owned(), reason }.to_string()))
 }
 
 /// `CONFIG REWRITE`: answered once the file is safely on disk.
 fn rewrite(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let spec = table::find(b"config|rewrite").expect("its row has led here");
-    state.send_disk_job(id, spec, DiskJob::RewriteSettings)?;
-    Ok(Step::Done)
+    let job = DiskJob::on_settings(|settings| {
+        settings.rewrite().map(|()| Finished::Written).map_err(|error| error.to_string())
+    });
+    offload(state, id, "config|rewrite", job)
 }
 
 /// An error on one line, since it may quote the client.

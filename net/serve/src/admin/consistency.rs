@@ -4,8 +4,9 @@
 use ringlane_base::{Millis, number};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::disk::Piece;
-use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse, table};
+use ringlane_command::{Args, CommandError, Flags, Keys, Reply, Run, parse};
 
+use crate::access::misspelt;
 use crate::disk::adapter::position;
 use crate::disk::waits::{Awaited, WaitingCommand};
 use crate::execute::call::Call;
@@ -48,7 +49,7 @@ pub fn consistency(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> S
 /// `WITH ASYNC|QUORUM|STRONG command [argument ...]`.
 pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let (level, words) = (level(&args[1])?, args.from(2));
-    let spec = table::resolve(words)?;
+    let spec = misspelt::resolve(words)?;
     let has_keys = spec.keys != Keys::None;
     let is_on_keys = matches!(spec.run, Run::Store(_)) && !spec.is_on_databases() && has_keys;
     if !is_on_keys && !spec.flags.contains(Flags::INVALIDATES) {

@@ -3,6 +3,7 @@
 //! (`Step::Ask`), which `answer_question` answers on each.
 
 pub mod acl;
+mod acl_changes;
 pub mod auth;
 pub mod class;
 pub mod client;
@@ -141,6 +142,14 @@ impl LaneState {
                 self.refresh_pause();
                 Answer::Done
             }
+            Question::ReviewClients => {
+                self.refresh_settings();
+                let has_more = crate::access::review::slice(self);
+                Answer::Killed {
+                    count: 0,
+                    rest: has_more.then(|| Box::new(Question::ReviewClients)),
+                }
+            }
             Question::FindClient(client) => crate::tracking::commands::find_client(self, *client),
             Question::Channels { kind, pattern, until } => {
                 pubsub::list(self, *kind, pattern.as_ref(), *until)
@@ -149,7 +158,9 @@ impl LaneState {
             Question::SlotLength(slot) => Answer::Count(cluster::slot_length(self, *slot)),
             Question::KillScripts { functions } => Answer::Kills(self.kill_scripts(*functions)),
             Question::RunningFunction => Answer::Function(self.running_function()),
-            Question::SlotKeys(slot, max) => Answer::Keys(cluster::slot_keys(self, *slot, *max)),
+            Question::SlotKeys(slot, max, user) => {
+                Answer::Keys(cluster::slot_keys(self, *slot, *max, *user))
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use ringlane_settings::Rename;
 /// Commands that the server's own clients send under their current names, and what fails if one is
 /// disabled.
 const NEEDED: [(&str, &str); 2] = [
-    ("AUTH", "HTTP and `ringlane ping --ready` cannot log in while there is a password"),
+    ("AUTH", "`ringlane ping --ready` cannot log in while there is a password"),
     ("INFO", "/ready and `ringlane ping --ready` report the server as not ready"),
 ];
 

@@ -3,6 +3,7 @@
 
 use ringlane_command::{Args, CommandError, Reply as _};
 
+use crate::execute::rights::reads_all_keys;
 use crate::execute::served::{Served, Step, Subcommand};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
@@ -43,13 +44,18 @@ fn kill_functions(_: &mut LaneState, _: ConnectionId, _: Args<'_>) -> Served {
 /// `FUNCTION STATS`: the function that has run longest over all lanes, and how many libraries and
 /// functions there are.
 fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
+    let shows_arguments = reads_all_keys(state, answers.connection);
     let running = answers.by_lane.into_iter().filter_map(Answer::function);
     let (libraries, functions) = state.shared.scripts.library_counts();
     reply.map(2);
     reply.bulk(b"running_script");
     match running.max_by_key(|function| function.milliseconds) {
         None => reply.null(),
-        Some(function) => {
+        Some(mut function) => {
+            if !shows_arguments {
+                // The names of the command and the function remain.
+                function.command.truncate(2);
+            }
             reply.map(3);
             reply.bulk(b"name");
             reply.bulk(function.name.as_bytes());

@@ -107,9 +107,9 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         }));
     }
     choose_last_save(state, args)?;
-    if state.live.append_only || state.shared.disk.saves_at_end(&state.live) {
-        let socket = state.connections.get(id).and_then(|it| it.duplicate_socket());
-        state.shared.disk.status().last_client = socket;
+    if let Some(connection) = state.connections.get(id) {
+        connection.awaits_last_save =
+            state.live.append_only || state.shared.disk.saves_at_end(&state.live);
     }
     tracing::info!("A client requested a shutdown.");
     if ending == Ending::Begin && (hands_over || cluster_state.is_some_and(SharedClusterState::end))

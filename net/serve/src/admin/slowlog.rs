@@ -1,6 +1,7 @@
 //! This module implements SLOWLOG, which merges the slow commands of all lanes, newest first.
 
 use ringlane_base::number;
+use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandError, Reply};
 
 use crate::execute::served::{Served, Step, Subcommand, finish_ok, sum};
@@ -44,7 +45,15 @@ fn wanted(count: Option<&[u8]>) -> Result<usize, CommandError> {
 fn finish_get(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let wanted = wanted(answers.args.get(2).map(Vec::as_slice)).expect("read before");
     let lanes = answers.by_lane.into_iter().map(Answer::slow_commands);
-    let entries = merged(lanes, wanted.min(state.live.slowlog_max_len));
+    let mut entries = merged(lanes, wanted.min(state.live.slowlog_max_len));
+    let user =
+        state.connections.get(answers.connection).and_then(|it| it.session.restricted_user());
+    if user.is_some_and(|user| !user.reads_all_keys()) {
+        for entry in entries.iter_mut().filter(|entry| entry.args.len() > 1) {
+            entry.args.truncate(1);
+            entry.args.push(REDACTED.into());
+        }
+    }
     reply.array(entries.len());
     for entry in &entries {
         reply.array(6);

@@ -10,6 +10,7 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, WATCHED_KEYS_MAX};
 use crate::lane::state::LaneState;
 use crate::multi::queue::Transaction;
+use crate::multi::recheck::recheck;
 
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
@@ -20,7 +21,8 @@ pub fn multi(state: &mut LaneState, id: ConnectionId) -> Served {
         return Err(CommandError::Fixed("ERR MULTI calls can not be nested"));
     }
     let (session, commands) = (&connection.session, state.outbox.fresh());
-    let transaction = Transaction::new(session.database, session.version, commands);
+    let mut transaction = Transaction::new(session.database, session.version, commands);
+    transaction.checked_for = session.restricted_user().cloned();
     connection.transaction = Some(Box::new(transaction));
     ok(state, id)
 }
@@ -39,7 +41,7 @@ pub fn discard(state: &mut LaneState, id: ConnectionId) -> Served {
 pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
     let connection = state.connections.get(id).expect("its command is running");
     let on_lane_port = connection.session.port_kind == PortKind::Lane;
-    let Some(transaction) = connection.transaction.take() else {
+    let Some(mut transaction) = connection.transaction.take() else {
         return Err(CommandError::Fixed("ERR EXEC without MULTI"));
     };
     if transaction.is_spoiled() {
@@ -51,11 +53,17 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
     }
-    if transaction.needs_memory() && (state.store.refuses_writes() || state.shared.is_full()) {
+    let lacks_memory =
+        transaction.needs_memory() && (state.store.refuses_writes() || state.shared.is_full());
+    let verdict = if lacks_memory {
+        Err(CommandError::OutOfMemory)
+    } else {
+        recheck(state, id, &mut transaction)
+    };
+    if let Err(error) = verdict {
         state.end_watching(id);
         return Err(CommandError::Text(format!(
-            "EXECABORT Transaction discarded because of: {}",
-            CommandError::OutOfMemory
+            "EXECABORT Transaction discarded because of: {error}"
         )));
     }
     state.run_transaction(id, *transaction);

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ringlane_base::{LaneId, Millis, Owners, Shard, ShardSet, Slot};
+use ringlane_access::User;
+use ringlane_base::{LaneId, Millis, Owners, Shard, ShardSet, Slot, glob};
 use ringlane_cluster_copies::PendingAck;
 use ringlane_command::caching::Job;
 use ringlane_store::{Invalidated, OwnedKey, PatternWalk, Store};
@@ -35,6 +36,8 @@ pub struct Running {
     /// Since when the job has waited for other nodes.
     pub(super) waits_since: Option<Millis>,
     job: Job,
+    /// The user, if it is restricted.
+    user: Option<Arc<User>>,
     tags_done: usize,
     walk: PatternWalk,
     is_walked: bool,
@@ -67,7 +70,11 @@ impl Running {
             Job::Pattern(pattern) if !self.is_walked => {
                 let database = self.parcel.requests[0].database;
                 self.is_walked = store.invalidate_matching(
-                    (database, pattern),
+                    database,
+                    |key| {
+                        glob::matches(pattern, key)
+                            && self.user.as_ref().is_none_or(|it| it.may_invalidate(key, database))
+                    },
                     &mut self.walk,
                     KEYS_A_STEP,
                     |key| {
@@ -142,7 +149,14 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    pub fn add(&mut self, from: LaneId, parcel: Box<Parcel>, job: Job, owners: Arc<Owners>) {
+    pub fn add(
+        &mut self,
+        from: LaneId,
+        parcel: Box<Parcel>,
+        job: Job,
+        user: Option<Arc<User>>,
+        owners: Arc<Owners>,
+    ) {
         self.has_news = true;
         self.running.push_back(Running {
             from,
@@ -151,6 +165,7 @@ impl Jobs {
             acks: None,
             waits_since: None,
             job,
+            user,
             tags_done: 0,
             walk: PatternWalk::default(),
             is_walked: false,

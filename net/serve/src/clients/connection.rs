@@ -1,7 +1,7 @@
 //! A client connection holds a socket, its input, and its replies in request order. It executes nothing itself; the
 //! lane does that.
 
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, RawFd};
 
 use ringlane_cluster_copies::Level;
 use ringlane_command::{CommandSpec, Flags, Run};
@@ -13,6 +13,7 @@ use crate::clients::waits::{Lists, WaitsFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::{ConnectionId, GENERATION_MASK};
 use crate::io::session::{DataUse, Session};
+use crate::io::socket::{Socket, Tls};
 use crate::multi::queue::Transaction;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::rule::{self, Rule};
@@ -61,7 +62,9 @@ struct Stall {
 pub struct Connection {
     pub id: ConnectionId,
     /// None for a client that is a thread of this process and runs a single command.
-    socket: Option<OwnedFd>,
+    pub socket: Option<Socket>,
+    /// The client has sent SHUTDOWN, and its socket stays open until the data is on disk.
+    pub awaits_last_save: bool,
     pub caller: Option<flume::Sender<ReplyBuffer>>,
     pub session: Session,
     /// Commands queued since MULTI, until EXEC, DISCARD or RESET.
@@ -115,10 +118,11 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(id: ConnectionId, socket: Option<OwnedFd>, session: Session) -> Self {
+    pub fn new(id: ConnectionId, socket: Option<Socket>, session: Session) -> Self {
         Self {
             id,
             socket,
+            awaits_last_save: false,
             caller: None,
             session,
             transaction: None,
@@ -218,13 +222,24 @@ impl Connection {
         self.socket.as_ref().map_or(-1, AsRawFd::as_raw_fd)
     }
 
-    /// Another descriptor of the socket, which keeps it open.
-    pub fn duplicate_socket(&self) -> Option<OwnedFd> {
-        self.socket.as_ref()?.try_clone().ok()
+    #[inline]
+    pub fn is_encrypted(&self) -> bool {
+        self.socket.as_ref().is_some_and(Socket::is_encrypted)
+    }
+
+    #[inline]
+    pub fn tls(&mut self) -> Option<&mut Tls> {
+        self.socket.as_mut()?.tls()
+    }
+
+    /// Whether the client is relayed from or to this node without TLS between the nodes.
+    pub fn has_plain_relay(&self) -> bool {
+        (self.session.is_relayed && !self.is_encrypted())
+            || self.upstream.as_ref().is_some_and(|it| !it.is_encrypted())
     }
 
     /// The socket and the session, to be served by another lane. Not within a transaction.
-    pub fn into_parts(self) -> (OwnedFd, Session) {
+    pub fn into_parts(self) -> (Socket, Session) {
         debug_assert!(self.transaction.is_none(), "a connection in a transaction does not move");
         (self.socket.expect("a connection without a socket is never quiet"), self.session)
     }
@@ -301,6 +316,7 @@ impl Connection {
             + self.input.parser.pending_bytes()
             + self.buffers().map(|buffer| buffer.bytes.capacity()).sum::<usize>()
             + self.replies.place_bytes()
+            + self.socket.as_ref().map_or(0, Socket::memory_bytes)
             + self.upstream.as_ref().map_or(0, |it| it.buffer_bytes())
             + self.transaction.as_ref().map_or(0, |it| it.bytes());
         Footprint { owned, checked_out: self.buffers().map(ReplyBuffer::blob_bytes).sum() }
@@ -406,6 +422,13 @@ impl Connection {
         self.pending_send.clear(keep_bytes_max);
         self.early_bytes = self.early_bytes.min(self.replies.len());
         self.replies.release_beyond(keep_bytes_max);
+        self.release_records(keep_bytes_max);
+    }
+
+    fn release_records(&mut self, keep_bytes_max: usize) {
+        if let Some(socket) = &mut self.socket {
+            socket.release_beyond(keep_bytes_max);
+        }
     }
 
     /// Frees the buffers of a connection with no pending input or output. Returns whether it had any.
@@ -416,6 +439,7 @@ impl Connection {
         let held = self.input.bytes.capacity() + self.replies.output.bytes.capacity() > 0;
         (self.input.bytes, self.input.start, self.input.seen) = (Vec::new(), 0, 0);
         self.replies.release();
+        self.release_records(0);
         self.pending_send = PendingSend::default();
         held
     }
@@ -439,7 +463,7 @@ impl Connections {
     }
 
     /// Adds a connection.
-    pub fn insert(&mut self, socket: impl Into<Option<OwnedFd>>, session: Session) -> ConnectionId {
+    pub fn insert(&mut self, socket: Option<Socket>, session: Session) -> ConnectionId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.places.push((0, None));
             self.places.len() as u32 - 1
@@ -447,7 +471,7 @@ impl Connections {
         let place = &mut self.places[index as usize];
         place.0 = (place.0 + 1) & GENERATION_MASK;
         let id = ConnectionId { index, generation: place.0 };
-        place.1 = Some(Box::new(Connection::new(id, socket.into(), session)));
+        place.1 = Some(Box::new(Connection::new(id, socket, session)));
         self.count += 1;
         id
     }

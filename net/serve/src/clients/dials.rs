@@ -2,10 +2,11 @@
 //! until a session is sent, so each goes to the client that has waited longest.
 
 use std::collections::VecDeque;
-use std::os::fd::OwnedFd;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
+
+use crate::io::socket::Socket;
 
 /// Requests that one lane may have outstanding.
 const DIALS_MAX: usize = 16;
@@ -19,7 +20,7 @@ pub struct Dials {
     primary: Option<Member>,
     /// When each outstanding request was made.
     requested: VecDeque<Millis>,
-    opened: Vec<OwnedFd>,
+    opened: Vec<Socket>,
     failed_at: Option<Millis>,
 }
 
@@ -29,7 +30,7 @@ impl Dials {
         *self = Self { primary, ..Self::default() };
     }
 
-    pub fn on_answer(&mut self, to: Member, socket: Option<OwnedFd>, now: Millis) {
+    pub fn on_answer(&mut self, to: Member, socket: Option<Socket>, now: Millis) {
         if self.primary == Some(to) {
             self.requested.pop_front();
             self.failed_at = socket.is_none().then_some(now);
@@ -42,7 +43,7 @@ impl Dials {
         !self.opened.is_empty()
     }
 
-    pub fn take_opened(&mut self) -> Option<OwnedFd> {
+    pub fn take_opened(&mut self) -> Option<Socket> {
         self.opened.pop()
     }
 

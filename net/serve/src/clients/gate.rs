@@ -25,7 +25,7 @@ pub enum Verdict {
     Redirect,
     /// It is answered with CLUSTERDOWN.
     Refuse,
-    /// Its connection has state on this node, which is no longer the primary.
+    /// Its connection has state on this node, which is no longer the primary, or it has waited for its user in vain.
     Close,
 }
 
@@ -49,6 +49,8 @@ pub struct Gate {
     /// Connections whose wait has timed out. The rest of their input is refused without another wait.
     overdue: IndexSet<ConnectionId>,
     has_new_waits: bool,
+    /// A relayed client waits until this is as new as the users that have authenticated it.
+    users_version: u64,
     refusals: u64,
     relayed: u64,
 }
@@ -56,7 +58,16 @@ pub struct Gate {
 impl Gate {
     pub fn new(role: Role) -> Self {
         let (down_since, waiting, overdue) = Default::default();
-        Self { role, down_since, waiting, overdue, has_new_waits: false, refusals: 0, relayed: 0 }
+        Self {
+            role,
+            down_since,
+            waiting,
+            overdue,
+            has_new_waits: false,
+            users_version: 0,
+            refusals: 0,
+            relayed: 0,
+        }
     }
 
     /// Whether every command may begin.
@@ -75,6 +86,10 @@ impl Gate {
         self.down_since = (role == Role::Down).then_some(now);
     }
 
+    pub fn set_users_version(&mut self, version: u64) {
+        self.users_version = version;
+    }
+
     /// Returns true once when the node has been down for this long.
     pub fn take_outage(&mut self, limit_ms: u64, now: Millis) -> bool {
         self.down_since.take_if(|since| now.since(*since) >= limit_ms).is_some()
@@ -83,6 +98,9 @@ impl Gate {
     /// Decides on a command, and notes in the session if it uses this node as the primary.
     pub fn judge(&self, connection: &mut Connection, call: &Call<'_>) -> Verdict {
         let session = &connection.session;
+        if session.awaited_users() > self.users_version {
+            return self.verdict_for_primary(connection);
+        }
         if !session.authenticated || (session.uses_primary && self.is_open()) {
             return Verdict::Run;
         }
@@ -116,6 +134,13 @@ impl Gate {
 
     /// The verdict on a command that only a primary may run.
     pub fn verdict_for_primary(&self, connection: &Connection) -> Verdict {
+        if connection.session.awaited_users() > self.users_version {
+            return if self.overdue.contains(&connection.id) {
+                Verdict::Close
+            } else {
+                Verdict::Wait
+            };
+        }
         let is_in_transaction =
             connection.transaction.is_some() || !connection.session.watched.is_empty();
         match self.role {
@@ -197,4 +222,27 @@ impl Gate {
 /// Cluster clients find the primary themselves, and a thread's command has no socket to relay.
 fn is_redirected(connection: &Connection) -> bool {
     connection.session.port_kind == PortKind::Lane || connection.caller.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlane_access::UserId;
+
+    use super::*;
+    use crate::io::address::Address;
+    use crate::io::session::{Claim, Session};
+
+    #[test]
+    fn a_relayed_client_waits_for_its_users_until_it_is_overdue() {
+        let mut session = Session::new(1, PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
+        session.set_claim(Claim::User { id: UserId::DEFAULT, version: Some(2) });
+        let connection = Connection::new(ConnectionId { index: 0, generation: 1 }, None, session);
+        let mut gate = Gate::new(Role::Primary);
+        gate.set_users_version(1);
+        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Wait);
+        gate.note_overdue(connection.id);
+        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Close);
+        gate.set_users_version(2);
+        assert_eq!(gate.verdict_for_primary(&connection), Verdict::Run);
+    }
 }

@@ -325,6 +325,8 @@ pub enum SendState {
     Waiting,
     /// The bytes wait until the journal or the replicas have what they report.
     Unconfirmed,
+    /// The bytes wait for their turn to be encrypted.
+    Queued,
     /// There is no socket: a thread gets the reply.
     Given,
 }

@@ -2,13 +2,14 @@
 //! parsing it. What it receives becomes the client's output. Neither side is read while the other is behind.
 
 use std::net::Shutdown;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 
 use ringlane_cluster_core::Member;
 
 use crate::clients::input::Input;
 use crate::clients::replies::SendState;
 use crate::io::ring::{Brings, ConnectionId, Ring};
+use crate::io::socket::Socket;
 
 /// A send buffer that has grown beyond this is not kept for reuse.
 const KEEP_BYTES_MAX: usize = 8 << 10;
@@ -31,7 +32,7 @@ enum Forwarding {
 
 pub struct Upstream {
     id: ConnectionId,
-    socket: OwnedFd,
+    socket: Socket,
     primary: Member,
     /// Bytes to send, from `sent` on. They do not change while the kernel has them.
     buffer: Vec<u8>,
@@ -47,7 +48,7 @@ impl Upstream {
     /// Registers the socket. `session` is the frame that precedes the client's bytes.
     pub fn new(
         client: ConnectionId,
-        socket: OwnedFd,
+        socket: Socket,
         primary: Member,
         session: Vec<u8>,
         ring: &mut Ring,
@@ -72,17 +73,39 @@ impl Upstream {
     }
 
     pub fn buffer_bytes(&self) -> usize {
-        self.buffer.capacity()
+        self.buffer.capacity() + self.socket.memory_bytes()
     }
 
-    /// Sends the next piece of the input, unless a send is in progress. Returns true for a tried send, which has no
+    pub fn is_encrypted(&self) -> bool {
+        self.socket.is_encrypted()
+    }
+
+    /// Appends what the primary has sent to the client's output.
+    ///
+    /// # Errors
+    /// The bytes are not valid TLS.
+    pub fn take_in(&mut self, received: &[u8], output: &mut Vec<u8>) -> std::io::Result<()> {
+        self.socket.take_in(received, output)
+    }
+
+    /// Whether all earlier input has been sent, and more may follow.
+    pub fn wants_input(&self) -> bool {
+        self.buffer.is_empty() && self.forwarding == Forwarding::Open
+    }
+
+    /// Takes the next piece of the input, and puts `preamble` in front of it. Call it only if `wants_input`.
+    pub fn load(&mut self, preamble: Vec<u8>, input: &mut Input) {
+        self.sent = input.take_piece(&mut self.buffer);
+        if !preamble.is_empty() {
+            self.buffer.splice(..std::mem::take(&mut self.sent), preamble);
+        }
+    }
+
+    /// Sends what has been loaded, unless a send is in progress. Returns true for a tried send, which has no
     /// completion if it succeeds.
-    pub fn send(&mut self, input: &mut Input, ring: &mut Ring) -> bool {
+    pub fn send(&mut self, ring: &mut Ring) -> bool {
         if self.send_state != SendState::Completed {
             return false;
-        }
-        if self.buffer.is_empty() && self.forwarding == Forwarding::Open && !input.is_empty() {
-            self.sent = input.take_piece(&mut self.buffer);
         }
         if self.buffer.is_empty() {
             if self.forwarding == Forwarding::Ending {
@@ -92,7 +115,8 @@ impl Upstream {
             }
             return false;
         }
-        let (socket, bytes) = (self.socket.as_raw_fd(), &self.buffer[self.sent..]);
+        let socket = self.socket.as_raw_fd();
+        let Some(bytes) = self.socket.outgoing(&self.buffer[self.sent..]) else { return false };
         if self.is_full {
             self.send_state = SendState::Waiting;
             // SAFETY: the buffer is not touched, and `release` fails, until `on_sent`.
@@ -121,7 +145,7 @@ impl Upstream {
     /// Completes a tried send, unless the kernel has reported on it.
     pub fn on_sent_whole(&mut self) {
         if self.is_trying() {
-            self.advance(self.buffer.len() - self.sent);
+            self.advance_to_end();
         }
     }
 
@@ -131,17 +155,22 @@ impl Upstream {
         } else {
             // Replies that have already arrived are still received.
             self.end_forwarding();
-            self.advance(self.buffer.len() - self.sent);
+            self.advance_to_end();
         }
+    }
+
+    fn advance_to_end(&mut self) {
+        self.advance(self.socket.sending_bytes(self.buffer.len() - self.sent));
     }
 
     fn advance(&mut self, taken: usize) {
         self.send_state = SendState::Completed;
-        self.sent += taken;
+        self.sent += self.socket.on_sent(taken);
         self.is_full = self.sent < self.buffer.len();
         if !self.is_full {
             self.sent = 0;
             self.buffer.clear();
+            self.socket.release_beyond(KEEP_BYTES_MAX);
             if self.buffer.capacity() > KEEP_BYTES_MAX {
                 self.buffer = Vec::new();
             }

@@ -1,13 +1,18 @@
 //! This module applies the verdicts of the gate (`clients/gate.rs`) to the commands of a cluster node.
 
 use ringlane_base::Slot;
+use ringlane_command::CommandError;
 
+use crate::access::check;
 use crate::clients::gate::Verdict;
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::Call;
 use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::nodes::outputs::Failure;
+
+const USERS_BEHIND: CommandError =
+    CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");
 
 /// What the caller does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,12 +51,16 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
             return Admission::Keep;
         }
         Verdict::Close => {
+            if connection.session.awaited_users() > 0 {
+                state.refuse(id, &USERS_BEHIND);
+            }
             state.drain(id);
             return Admission::Drop;
         }
         Verdict::Redirect => {
             let key = spec.keys_of(args).next().and_then(|index| args.get(index));
-            state.moved(id, Slot::of(key.unwrap_or_default()))
+            let denial = check::command(state, id, spec, args.from(0)).err();
+            denial.or_else(|| state.moved(id, Slot::of(key.unwrap_or_default())))
         }
         Verdict::Refuse => {
             state.gate.note_refusal();

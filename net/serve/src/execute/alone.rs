@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use ringlane_base::LaneId;
 use ringlane_command::caching::{Job, NOT_UPGRADED};
-use ringlane_command::{Args, Flags, Merge};
+use ringlane_command::{Args, CommandError, Flags, Merge};
 use ringlane_store::ClassUses;
 
+use crate::execute::rights::user_of_job;
 use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -50,12 +51,22 @@ pub(super) fn run_alone(
 
 fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<'_>) {
     let mut parcel = Parcel::of_one(*request, args);
-    match if state.store.is_legacy() {
-        Err(NOT_UPGRADED)
-    } else {
-        Job::parse(args, state.store.classes())
-    } {
-        Ok(job) => state.caching.jobs().add(from, parcel, job, Arc::clone(&state.owners)),
+    let checked = user_of_job(state, from, request).and_then(|user| {
+        if state.store.is_legacy() {
+            return Err(NOT_UPGRADED);
+        }
+        let classes = state.store.classes();
+        if let Some(user) = &user {
+            // The client's lane may have known a class of this name with another prefix.
+            user.check_with_classes(request.spec, args.from(0), request.database, classes)
+                .map_err(|denial| CommandError::Text(denial.error(user)))?;
+        }
+        Ok((Job::parse(args, classes)?, user))
+    });
+    match checked {
+        Ok((job, user)) => {
+            state.caching.jobs().add(from, parcel, job, user, Arc::clone(&state.owners));
+        }
         Err(error) => {
             parcel.refuse(request.return_to, request.version, &error);
             parcel.clear_requests();

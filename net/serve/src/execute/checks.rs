@@ -3,6 +3,8 @@
 //!
 //! The checks of a client are separate from those of the lane, because the fast path caches the former. Both are
 //! always inlined, so that a caller computes only the fields that it reads.
+//!
+//! Both paths check the rights of a session that is not unrestricted, for each command (`access::check`).
 
 use ringlane_cluster_copies::Level;
 
@@ -20,7 +22,6 @@ pub(super) struct ClientChecks {
     pub is_tracking: bool,
     /// The client is a subscriber or a monitor, and may not run every command.
     pub is_restricted: bool,
-    pub needs_password: bool,
     /// The client's replies wait for acknowledgements from replicas.
     pub needs_acks: bool,
     /// `CLIENT REPLY` suppresses the next reply.
@@ -35,7 +36,6 @@ impl ClientChecks {
             in_transaction: connection.transaction.is_some(),
             is_tracking: connection.tracking.is_some(),
             is_restricted: connection.is_restricted(),
-            needs_password: !session.authenticated,
             needs_acks: session.level != Level::Async,
             is_muted: session.reply_mode != ReplyMode::On,
         }

@@ -12,6 +12,7 @@ use ringlane_resp::ProtocolError;
 use ringlane_store::{Asked, ClassUses, KEY_BYTES_MAX};
 use smallvec::SmallVec;
 
+use crate::access::{check, login};
 use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
@@ -20,21 +21,23 @@ use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
+use crate::execute::counted::Counted;
 use crate::execute::disk_checks::{check_disk, waits_for_disk};
 use crate::execute::plain::Course;
 use crate::execute::policies::apply_policies;
-use crate::execute::refusals::{NOAUTH, forbidden};
+use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
-use crate::execute::served::Step;
-use crate::execute::visit::{Counted, Visit};
+use crate::execute::served::{Step, session};
+use crate::execute::visit::Visit;
 use crate::io::clock;
+use crate::io::relayed_session::restore_sender;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, ReplyMode, Session};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices};
+use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices, user_for};
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
@@ -71,6 +74,10 @@ impl LaneState {
         if self.pubsub.has_run() && !joins_run(&command.action) {
             self.end_run();
         }
+        // A relay's next sender must not depend on whether the last one still exists.
+        if matches!(command.action, Action::Command { .. }) {
+            login::refresh(self, command.connection);
+        }
         let Some(connection) = self.connections.get(command.connection) else { return };
         if connection.phase != Phase::Open {
             return;
@@ -103,6 +110,9 @@ impl LaneState {
                     }
                     Placement::Waits => self.cut_before(command, batch, ring),
                 }
+            }
+            Action::Unresolved if restore_sender(slices, &mut connection.session) => {
+                course.forget();
             }
             Action::Unresolved => self.refuse_unresolved(command.connection, args),
             Action::Malformed(error) => self.refuse_malformed(command.connection, error),
@@ -180,7 +190,7 @@ impl LaneState {
 
     /// True if a command locks slots, or goes through keys, by another way than earlier ones of its connection that
     /// other lanes have still to run: it could come first. Also if it ends what these bring besides their answers, such
-    /// as messages.
+    /// as messages, or changes the user against which they may be checked again.
     fn may_overtake(&self, spec: &CommandSpec, target: Target, args: Args<'_>) -> bool {
         match target {
             Target::Several => !matches!(spec.merge, Merge::Ordered | Merge::Sum),
@@ -190,7 +200,9 @@ impl LaneState {
                     || matches!(
                         spec.run,
                         Run::Serve(
-                            ServeCommand::Quit
+                            ServeCommand::Auth
+                                | ServeCommand::Hello
+                                | ServeCommand::Quit
                                 | ServeCommand::Reset
                                 | ServeCommand::Save
                                 | ServeCommand::BgSave
@@ -267,22 +279,18 @@ impl LaneState {
         let Call { connection: id, spec, target, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
         connection.busy_slots = u64::MAX;
-        let checks = ClientChecks::of(connection);
-        let ClientChecks { in_transaction, is_tracking, needs_password, .. } = checks;
-        if checks.is_restricted
-            && let Some(error) = forbidden(connection, spec)
+        let ClientChecks { in_transaction, is_tracking, is_restricted, .. } =
+            ClientChecks::of(connection);
+        let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
+        let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
+        let mut options = options_of(&connection.session, mark, self.handler_limits);
+        let is_lane_port = connection.session.port_kind == PortKind::Lane;
+        if (is_restricted || !connection.session.is_unrestricted)
+            && let Err(error) = authorize(self, call, &mut options)
         {
             self.turn_down(id, spec, error);
             return false;
         }
-        let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
-        let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
-        if needs_password && !spec.flags.contains(Flags::NO_AUTH) {
-            self.turn_down(id, spec, CommandError::Fixed(NOAUTH));
-            return false;
-        }
-        let mut options = options_of(&connection.session, mark, self.handler_limits);
-        let is_lane_port = connection.session.port_kind == PortKind::Lane;
         if (self.disk.restricts() || self.disk.holds_replies())
             && let Err(error) = check_disk(self, call)
         {
@@ -316,6 +324,7 @@ impl LaneState {
         let may_wait = spec.flags.contains(Flags::BLOCKING);
         if may_wait {
             self.expect_to_wait(id, if let Target::Lane(lane) = target { lane } else { self.lane });
+            session(self, id).blocked_command.get_or_insert_default().begin(spec, args.from(0));
         }
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
@@ -777,12 +786,12 @@ impl LaneState {
         let options = ExecOptions { waiting, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {
-                self.visit_store(&visit, (replies, ticks), |store, scripts, out| {
+                self.visit_store(&visit, (replies, ticks), |store, host, out| {
                     if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }
-                    run_here(store, spec, args, routed, &options, Some(scripts as _), out)
+                    run_here(store, spec, args, routed, &options, Some(host), out)
                 })
             }
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => {
@@ -790,12 +799,12 @@ impl LaneState {
                 // In a cluster the lane of the client does not know whether there is memory here.
                 let is_refused = self.is_spread && spec.flags.contains(Flags::DENYOOM);
                 self.tracking.begin_part(spec.merge == Merge::SpreadOk && !self.is_spread);
-                let ran = self.visit_store(&visit, (replies, ticks), |store, _, out| {
+                let ran = self.visit_store(&visit, (replies, ticks), |store, host, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }
-                    run_part(store, spec, args, routed, &options, out)
+                    run_part(store, spec, args, routed, &options, host, out)
                 });
                 self.tracking.end_part();
                 ran
@@ -899,9 +908,24 @@ pub(super) fn options_of(
         level,
         at_replica,
         mark,
+        user: None,
         limits,
         waiting: Waiting::Later,
     }
+}
+
+/// Checks the command of a client that may not run everything, and adds its user to the options if that is needed.
+#[inline(never)]
+fn authorize(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    options: &mut ExecOptions,
+) -> Result<(), CommandError> {
+    check::command(state, call.connection, call.spec, call.args.from(0))?;
+    let connection = state.connections.get(call.connection).expect("looked up by the caller");
+    options.user =
+        connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
+    forbidden(connection, call.spec).map_or(Ok(()), Err)
 }
 
 /// True if the command publishes a message, which may join the messages just before it.

@@ -1,8 +1,9 @@
 //! This module runs commands that change scripts or functions in a cluster, where all nodes have the same scripts.
 
 use crate::execute::call::Call;
+use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
-use crate::execute::visit::{Counted, Visit};
+use crate::execute::visit::Visit;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
@@ -18,10 +19,10 @@ impl LaneState {
         let to = self.reserve(id, true);
         let mut reply = ReplyBuffer::default();
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
-        self.visit_store(&visit, (&mut reply, &mut 0), |store, scripts, out| {
-            scripts.set_repeats(port_kind == Some(PortKind::Lane));
-            let ran = run_here(store, spec, args, None, &options, Some(scripts as _), out);
-            scripts.set_repeats(false);
+        self.visit_store(&visit, (&mut reply, &mut 0), |store, host, out| {
+            host.scripts.set_repeats(port_kind == Some(PortKind::Lane));
+            let ran = run_here(store, spec, args, None, &options, Some(host), out);
+            host.scripts.set_repeats(false);
             ran
         });
         let told = self.tell_scripts();

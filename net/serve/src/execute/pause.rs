@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_script::writes_nothing;
 
+use crate::access::login;
 use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
 use crate::execute::call::{Call, Target};
@@ -124,6 +125,7 @@ impl LaneState {
     /// Runs a command that was held back.
     pub fn run_held(&mut self, held: &Held) {
         let Held { connection: id, spec, target, routed, .. } = *held;
+        login::refresh(self, id);
         if !self.is_open(id) {
             return;
         }

@@ -8,6 +8,7 @@ use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
 use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Store, Traces};
 
+use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
@@ -157,10 +158,12 @@ impl LaneState {
     }
 
     fn look_at_client(&mut self, id: ConnectionId) -> Looked {
+        login::refresh(self, id);
         let connection = self.connections.get(id).filter(|it| !ClientChecks::of(it).any());
         let limits = self.handler_limits;
         let usual = connection.map(|connection| {
-            connection.session.uses_primary |= self.gate.role() == Role::Primary;
+            connection.session.uses_primary |=
+                self.gate.role() == Role::Primary && connection.session.authenticated;
             options_of(&connection.session, None, limits)
         });
         Looked { connection: id, usual }
@@ -188,7 +191,6 @@ impl LaneState {
         if connection.phase != Phase::Open || connection.thrifty || !may_run {
             return 0;
         }
-        let longest = longest_output(client_memory, connection);
         // A plain command exceeds a batch's time budget only if the machine has stalled, so it does not matter which
         // command it was.
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
@@ -198,6 +200,8 @@ impl LaneState {
         let mut client = Client {
             copies: self.caching.hot_copies(),
             lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
+            has_checks: has_checks(store.classes(), connection),
+            longest: longest_output(client_memory, connection),
             router,
             store,
             connection,
@@ -208,7 +212,6 @@ impl LaneState {
             batch,
             source,
             input: batch.input(source, ring),
-            longest,
             spread: self.nodes.as_deref().filter(|_| self.is_spread),
         };
         let (mut next, mut interrupted) = (from, None);
@@ -274,6 +277,8 @@ struct Client<'a> {
     copies: &'a mut HotCopies,
     /// The lanes below this number may lend hot copies to the client.
     lenders: usize,
+    /// Whether `needs_dispatch` has to look at each command.
+    has_checks: bool,
     store: &'a mut Store,
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
@@ -311,7 +316,7 @@ impl<'a> Client<'a> {
                 return before_it(End::OfAlike);
             }
             let words = self.batch.small_arguments(self.input, command, room);
-            if needs_dispatch(store.classes(), spec, words, connection) {
+            if self.has_checks && needs_dispatch(store.classes(), spec, words, connection) {
                 return before_it(End::NeedsMore);
             }
             let mut target = *target;
@@ -443,28 +448,28 @@ fn forward(
     outbox.request(lane, request, &words[1..], &[]);
 }
 
-/// Whether the class of a command's key needs more than the fast path does.
-#[inline(always)]
+/// See `Client::has_checks`.
+#[inline]
+fn has_checks(classes: &Classes, connection: &Connection) -> bool {
+    !connection.session.is_unrestricted || classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
+}
+
+/// Whether a command must be refused, or the class of its key needs more than the fast path does.
+#[inline(never)]
 fn needs_dispatch(
     classes: &Classes,
     spec: &CommandSpec,
     words: &[&[u8]],
     connection: &mut Connection,
 ) -> bool {
-    #[inline(never)]
-    fn check(
-        classes: &Classes,
-        spec: &CommandSpec,
-        args: Args<'_>,
-        connection: &mut Connection,
-    ) -> bool {
-        let is_owed = connection.replies.places_waiting() > 0;
-        class_level(classes, spec, args) != Level::Async
-            || writes_through(classes, spec, args, connection.session.database)
-            || overtakes_load(classes, spec, args, (&mut connection.loading_slots, is_owed))
+    if !check::permits(&connection.session, spec, words, classes) {
+        return true;
     }
+    let (args, is_owed) = (Args::new(words, &[]), connection.replies.places_waiting() > 0);
     classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
-        && check(classes, spec, Args::new(words, &[]), connection)
+        && (class_level(classes, spec, args) != Level::Async
+            || writes_through(classes, spec, args, connection.session.database)
+            || overtakes_load(classes, spec, args, (&mut connection.loading_slots, is_owed)))
 }
 
 #[inline]

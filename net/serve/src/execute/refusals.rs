@@ -8,12 +8,14 @@ use ringlane_command::{
 };
 use ringlane_resp::Version;
 
+use crate::access::{check, misspelt};
 use crate::clients::connection::Connection;
 use crate::execute::call::{Call, Target};
 use crate::execute::web_guard::is_web_request;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
+use crate::message::redirect;
 use crate::message::shared::LaneLine;
 use crate::nodes::state::Nodes;
 
@@ -39,9 +41,9 @@ impl LaneState {
         let named = args.get(0).and_then(table::lookup);
         let may_ask = connection.session.authenticated
             || named.is_some_and(|spec| spec.flags.contains(Flags::NO_AUTH));
-        let error = match arranged.or_else(|| table::resolve(args.from(0)).err()) {
+        let error = match arranged.or_else(|| misspelt::resolve(args.from(0)).err()) {
             Some(error) if may_ask => error,
-            Some(_) | None => CommandError::Fixed(NOAUTH),
+            Some(_) | None => check::not_logged_in(&connection.session),
         };
         let peer = connection.session.peer;
         // No browser reaches a Unix socket.
@@ -164,12 +166,10 @@ impl LaneState {
         if owner == LaneId::NOBODY {
             return None;
         }
-        let address = if let Some(nodes) = &self.nodes {
-            let (host, port) = nodes.topology()?.lane_address_of(slot)?;
-            format!("{host}:{port}")
-        } else {
-            let port = self.shared.lane_ports[owner.index()];
-            format!("{}:{port}", self.advertised_host(id))
+        let session = &self.connections.get(id)?.session;
+        let address = match &self.nodes {
+            Some(nodes) => redirect::in_cluster(nodes.topology()?, slot, session)?,
+            None => redirect::standalone(&self.shared, owner, session),
         };
         self.stats.moved += 1;
         Some(CommandError::Text(format!("MOVED {} {address}", slot.number())))
@@ -183,7 +183,6 @@ pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
 }
 
 /// Why a subscribed connection in RESP2, or a monitor, may not run this command; None if it may.
-#[cold]
 pub fn forbidden(connection: &Connection, spec: &CommandSpec) -> Option<CommandError> {
     let listens = connection.listening.is_some() && connection.session.version == Version::Resp2;
     if listens && !spec.flags.contains(Flags::WHILE_LISTENING) {
@@ -197,9 +196,6 @@ pub fn forbidden(connection: &Connection, spec: &CommandSpec) -> Option<CommandE
     (connection.monitor && touches_keys)
         .then_some(CommandError::Fixed("ERR Replica can't interact with the keyspace"))
 }
-
-/// The answer to anything but AUTH, HELLO, QUIT and RESET before the client has given the password.
-pub const NOAUTH: &str = "NOAUTH Authentication required.";
 
 const SLOTS: &str =
     "slots are assigned automatically by node weight; see `ringlane cluster weights`";

@@ -6,6 +6,7 @@ use ringlane_cluster_copies::fresh::{Reads, Route};
 use ringlane_command::{Access, CommandSpec, Flags, Group, Keys, Run, ServeCommand};
 use ringlane_store::{Classes, KEY_BYTES_MAX};
 
+use crate::access::check;
 use crate::caching::policy::needs_primary;
 use crate::clients::connection::Connection;
 use crate::clients::gate::Gate;
@@ -44,7 +45,10 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     };
     let checks = ClientChecks::of(connection);
     let uses_data = spec.access != Access::Neither || may_write(spec);
-    if !uses_data || checks.needs_password || (checks.in_transaction && spec.is_queued()) {
+    if !uses_data
+        || (checks.in_transaction && spec.is_queued())
+        || !check::permits(&connection.session, spec, args.from(0), state.store.classes())
+    {
         return Placement::Usual;
     }
     let needs_no_locks = match target {

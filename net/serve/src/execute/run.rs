@@ -1,16 +1,84 @@
 //! This module runs a handler on a store, on any thread, and returns its reply and outcome. It knows nothing about
 //! connections or other lanes.
 
+use std::sync::Arc;
+
+use ringlane_access::User;
 use ringlane_command::caching::check_write;
+use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::script::Scripts;
 use ringlane_command::{
     Args, CommandError, CommandSpec, Context, Lookups, Merge, RoutedKey, Run, Waiting, merge,
 };
+use ringlane_script::{LaneScripts, check_formed_keys};
 use ringlane_store::Store;
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{Mark, ReplyBuffer};
 use crate::message::exec_options::{ExecOptions, Outcome};
+
+pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
+
+/// What a lane lends to a command besides a store.
+pub struct Host<'a> {
+    pub scripts: &'a mut LaneScripts,
+    /// The user that `ExecOptions::user` names, or the error that says why the lane does not know it.
+    pub user: Result<Arc<User>, &'static str>,
+}
+
+/// Runs a command that carries its user.
+#[cold]
+fn call_restricted(
+    store: &mut Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    routed: Option<RoutedKey>,
+    options: &ExecOptions,
+    host: Option<&mut Host<'_>>,
+    out: &mut ReplyBuffer,
+) -> Outcome {
+    let (before, database) = (out.mark(), options.database);
+    let checked = host
+        .ok_or(CommandError::Fixed(USER_GONE))
+        .and_then(|host| Ok((checked_user(host, spec, args, options)?, host)));
+    let (user, host) = match checked {
+        Ok(checked) => checked,
+        Err(error) => return take_back(out, before, &error, options),
+    };
+    let Some(handler) = filtered_handler(spec.merge) else {
+        host.scripts.set_user(Some(user));
+        let ran = run_whole(store, spec, args, routed, options, Some(&mut *host.scripts), out);
+        host.scripts.set_user(None);
+        return ran;
+    };
+    let mut context = Context {
+        store,
+        args,
+        routed,
+        database,
+        limits: options.limits,
+        waiting: Waiting::Never,
+        scripts: None,
+        lookups: None,
+        reply: &mut RespReply::new(out, options.version),
+    };
+    match handler(&mut context, &|key| user.may_see(key, database)) {
+        Ok(()) => Outcome::Fine,
+        Err(error) => take_back(out, before, &error, options),
+    }
+}
+
+/// Returns the user that a command carries, if it may read the keys that the command forms.
+fn checked_user(
+    host: &Host<'_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    options: &ExecOptions,
+) -> Result<Arc<User>, CommandError> {
+    let user = host.user.clone().map_err(CommandError::Fixed)?;
+    check_formed_keys(&user, spec, args.from(0), options.database)?;
+    Ok(user)
+}
 
 /// Calls a command's handler as `merge` says, and writes its reply.
 #[inline(always)]
@@ -72,8 +140,12 @@ pub fn run_part(
     args: Args<'_>,
     routed: Option<RoutedKey>,
     options: &ExecOptions,
+    host: &mut Host<'_>,
     out: &mut ReplyBuffer,
 ) -> Outcome {
+    if options.user.is_some() {
+        return call_restricted(store, spec, args, routed, options, Some(host), out);
+    }
     call(store, (Merge::Single, spec), args, routed, options, None, out)
 }
 
@@ -84,6 +156,7 @@ pub fn run_looking_up(
     spec: &CommandSpec,
     args: Args<'_>,
     options: &ExecOptions,
+    host: Option<&Host<'_>>,
     lookups: &mut Lookups,
     out: &mut ReplyBuffer,
 ) -> Option<Outcome> {
@@ -91,6 +164,13 @@ pub fn run_looking_up(
         unreachable!("only commands on data run on a store");
     };
     let (before, reads) = (out.mark(), store.reads());
+    if options.user.is_some()
+        && let Err(error) = host
+            .ok_or(CommandError::Fixed(USER_GONE))
+            .and_then(|host| checked_user(host, spec, args, options))
+    {
+        return Some(take_back(out, before, &error, options));
+    }
     let mut reply = RespReply::new(out, options.version);
     let mut context = Context {
         store,
@@ -124,6 +204,22 @@ pub fn run_looking_up(
 /// Runs a command whose keys are all in this store.
 #[inline(always)]
 pub fn run_here(
+    store: &mut Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    routed: Option<RoutedKey>,
+    options: &ExecOptions,
+    host: Option<&mut Host<'_>>,
+    out: &mut ReplyBuffer,
+) -> Outcome {
+    if options.user.is_some() {
+        return call_restricted(store, spec, args, routed, options, host, out);
+    }
+    run_whole(store, spec, args, routed, options, host.map(|it| &mut *it.scripts as _), out)
+}
+
+#[inline(always)]
+fn run_whole(
     store: &mut Store,
     spec: &CommandSpec,
     args: Args<'_>,

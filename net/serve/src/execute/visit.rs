@@ -7,11 +7,12 @@ use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::lookups::look_up;
 use ringlane_command::{Args, CommandSpec, HandlerLimits};
-use ringlane_script::LaneScripts;
 use ringlane_store::{Effects, Key, Store, Traces};
 
 use crate::execute::call::Call;
-use crate::execute::run::run_here;
+use crate::execute::counted::Counted;
+use crate::execute::rights::{carried_user, report_denials};
+use crate::execute::run::{Host, run_here};
 use crate::io::clock;
 use crate::io::reply_buffer::{Mark, ReplyBuffer};
 use crate::lane::state::LaneState;
@@ -20,19 +21,6 @@ use crate::message::notes::Writer;
 use crate::message::parcel::Request;
 use crate::message::slots::Returned;
 use crate::offload::offloads::give_back;
-
-/// What to count of a command once it has run.
-#[derive(Clone, Copy)]
-pub enum Counted<'a> {
-    /// Its error and its time, for this request.
-    Whole(&'a Request),
-    /// Its error alone: the time is counted where the command was taken up.
-    Error,
-    /// Its error and its time, but no call: this is a part of a command that is counted where it was taken up.
-    Part,
-    /// Nothing: a script has called the command, and counts its calls itself.
-    Nothing,
-}
 
 /// One command, with the details that the lane's bookkeeping needs.
 #[derive(Clone, Copy)]
@@ -62,11 +50,19 @@ impl LaneState {
         let Call { connection: id, spec, routed, args, .. } = *call;
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
         self.enter(&visit);
+        let user = carried_user(self, self.lane, options.user);
         let connection = self.connections.get(id).expect("looked up by the caller");
         let out = connection.replies.reply_target();
         let from = out.mark();
-        let scripts = Some(&mut self.scripts as _);
-        let ran = run_here(&mut self.store, spec, args, routed, &options, scripts, out);
+        let ran = run_here(
+            &mut self.store,
+            spec,
+            args,
+            routed,
+            &options,
+            Some(&mut Host { scripts: &mut self.scripts, user }),
+            out,
+        );
         match ran {
             Outcome::Fine => {}
             Outcome::Failed => self.stats.failed(spec.id, &out.bytes[from.bytes_before()..]),
@@ -77,6 +73,9 @@ impl LaneState {
         }
         connection.replies.answer_written(from);
         Self::mark_dirty(&mut self.dirty, connection);
+        if options.user.is_some() {
+            report_denials(self, self.lane, Some(id));
+        }
         if self.leave(&visit) && !self.key_watchers.is_held() {
             // Invalidations of its own changes follow its answer, and come before the next.
             self.send_invalidations();
@@ -91,15 +90,19 @@ impl LaneState {
         &mut self,
         visit: &Visit<'_>,
         (out, ticks): (&mut ReplyBuffer, &mut u64),
-        run: impl FnOnce(&mut Store, &mut LaneScripts, &mut ReplyBuffer) -> Outcome,
+        run: impl FnOnce(&mut Store, &mut Host<'_>, &mut ReplyBuffer) -> Outcome,
     ) -> Outcome {
         self.enter(visit);
         let from = out.mark();
-        let ran = run(&mut self.store, &mut self.scripts, out);
+        let user = carried_user(self, visit.from, visit.options.user);
+        let ran = run(&mut self.store, &mut Host { scripts: &mut self.scripts, user }, out);
         let begun = std::mem::replace(ticks, clock::ticks());
         if ran == Outcome::Offload {
             self.leave_unanswered();
             return ran;
+        }
+        if let (Some(_), Counted::Whole(request)) = (visit.options.user, visit.counted) {
+            report_denials(self, visit.from, request.return_to.connection());
         }
         self.count_run(visit, ran, (out, from), ticks.wrapping_sub(begun));
         self.leave(visit);

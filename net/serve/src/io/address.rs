@@ -3,7 +3,9 @@
 use std::fmt;
 use std::net::{AddrParseError, IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlane_access::UserId;
 
 /// An end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,17 +68,48 @@ impl fmt::Display for Address {
     }
 }
 
-/// The client on whose behalf a proxy connection acts. The proxy sets it before each request, and lanes report it as
-/// the connection's address.
+/// The sender of a request that comes through a proxy connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    pub client: SocketAddr,
+    pub user: UserId,
+    /// The proxy has composed the request itself, and its auxiliary commands, such as MULTI, need no permission.
+    pub is_composed: bool,
+}
+
+/// The client on whose behalf a proxy connection acts. Lanes report it as the connection's address, and run commands as
+/// its user.
 #[derive(Clone, Debug, Default)]
-pub struct SpeaksFor(Arc<Mutex<Option<SocketAddr>>>);
+pub struct SpeaksFor(Arc<Mutex<Latest>>);
+
+#[derive(Debug, Default)]
+struct Latest {
+    sender: Option<Sender>,
+    is_new: bool,
+}
 
 impl SpeaksFor {
-    pub fn set(&self, client: SocketAddr) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
+    /// Names the authenticated sender of the next commands. All earlier commands must have been answered.
+    pub fn set(&self, client: SocketAddr, user: UserId, is_composed: bool) {
+        *self.lock() = Latest { sender: Some(Sender { client, user, is_composed }), is_new: true };
     }
 
-    pub(crate) fn client(&self) -> Option<Address> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).map(Address::from)
+    /// The sender that a relay has named at the primary.
+    pub(crate) fn fixed(sender: Sender) -> Self {
+        Self(Arc::new(Mutex::new(Latest { sender: Some(sender), is_new: false })))
+    }
+
+    pub(crate) fn sender(&self) -> Option<Sender> {
+        self.lock().sender
+    }
+
+    /// Returns the sender once after each call of `set`.
+    pub(crate) fn take_new(&self) -> Option<Sender> {
+        let Latest { sender, is_new } = &mut *self.lock();
+        sender.filter(|_| std::mem::take(is_new))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Latest> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,6 +2,7 @@
 //! nothing about commands.
 
 pub mod address;
+pub mod blocked_command;
 pub mod clock;
 pub mod listeners;
 pub mod relayed_session;
@@ -9,4 +10,5 @@ pub mod reply;
 pub mod reply_buffer;
 pub mod ring;
 pub mod session;
+pub mod socket;
 pub mod written;

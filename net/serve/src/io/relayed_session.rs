@@ -1,20 +1,26 @@
 //! This module encodes the session of a connection that is relayed to the primary. It is the first frame on the relay,
 //! and RESP follows it. `docs/cluster-formats.md` describes the format.
 
+use ringlane_access::UserId;
 use ringlane_base::wire::{Malformed, Reader, Wire, write_bytes};
 use ringlane_cluster_copies::Level;
-use ringlane_resp::Version;
+use ringlane_resp::{Version, write_command};
 
-use crate::io::address::Address;
-use crate::io::session::{ReplyMode, Session};
+use crate::io::address::{Address, Sender, SpeaksFor};
+use crate::io::session::{Claim, ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
-/// Ends the frame of a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
+/// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
 const IMPORTS: u8 = 1;
+/// Precedes the client's user. Only under protocol 3.
+const LOGIN: u8 = 2;
+/// The name of the request with which the relay of a proxy names the sender of the next commands. It has no reply.
+const SENDER: &[u8] = b"relay sender";
 const REPLY_MODES: [ReplyMode; 3] = [ReplyMode::On, ReplyMode::Off, ReplyMode::Skip];
 
-/// Returns the frame with everything that the client has declared about itself.
-pub fn frame_of(session: &Session) -> Vec<u8> {
+/// Returns the frame with everything that the client has declared about itself. `login` is its user and the version
+/// of the users, or None under protocol 2.
+pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     let out = &mut vec![FORMAT_VERSION];
     for address in [session.peer, session.local] {
         let text = (!address.is_unix()).then(|| address.to_string());
@@ -33,6 +39,11 @@ pub fn frame_of(session: &Session) -> Vec<u8> {
     }
     if traces.imports {
         out.push(IMPORTS);
+    }
+    if let Some((user, version)) = login {
+        out.push(LOGIN);
+        (user.get(), version).write(out);
+        (session.is_tls, session.relay_secret).write(out);
     }
     let mut frame = Vec::new();
     write_bytes(out, &mut frame);
@@ -69,8 +80,49 @@ pub fn restore(bytes: &[u8], session: &mut Session) -> Result<(), Malformed> {
         *text = <&[u8]>::read(from)?.to_vec();
     }
     session.traces.imports = from.passes(IMPORTS);
-    (session.authenticated, session.is_relayed) = (true, true);
+    let (mut id, mut version) = (UserId::DEFAULT, None);
+    if from.passes(LOGIN) {
+        (id, version) = (read_user(from)?, Some(u64::read(from)?));
+        (session.is_tls, session.relay_secret) = Wire::read(from)?;
+    }
+    session.set_claim(Claim::User { id, version });
+    session.is_relayed = true;
     from.end()
+}
+
+/// Writes the request that names a sender. The secret tells it from the commands of HTTP clients in the same stream.
+pub fn write_sender(secret: u64, sender: Sender, users_version: u64, stream: &mut Vec<u8>) {
+    let out = &mut Vec::new();
+    secret.write(out);
+    (sender.user.get(), users_version).write(out);
+    (sender.is_composed, sender.client.to_string().as_bytes()).write(out);
+    write_command(stream, &[SENDER, out]);
+}
+
+/// Applies such a request. Returns false, and changes nothing, if the words are anything else.
+pub fn restore_sender(words: &[&[u8]], session: &mut Session) -> bool {
+    let (&[SENDER, bytes], Some(secret), true) = (words, session.relay_secret, session.is_relayed)
+    else {
+        return false;
+    };
+    let Ok((sender, version)) = read_sender(&mut Reader::new(bytes), secret) else { return false };
+    session.speaks_for = Some(SpeaksFor::fixed(sender));
+    session.set_claim(Claim::User { id: sender.user, version: Some(version) });
+    true
+}
+
+fn read_sender(from: &mut Reader<'_>, secret: u64) -> Result<(Sender, u64), Malformed> {
+    if u64::read(from)? != secret {
+        return Err(Malformed::Meaningless);
+    }
+    let (user, version) = (read_user(from)?, u64::read(from)?);
+    let (is_composed, client) = <(bool, &[u8])>::read(from)?;
+    let client = String::from_utf8_lossy(client).parse().map_err(|_| Malformed::Meaningless)?;
+    from.end().map(|()| (Sender { client, user, is_composed }, version))
+}
+
+fn read_user(from: &mut Reader<'_>) -> Result<UserId, Malformed> {
+    UserId::new(u64::read(from)?).ok_or(Malformed::Meaningless)
 }
 
 fn one_of<T: Copy>(all: &[T], from: &mut Reader<'_>) -> Result<T, Malformed> {
@@ -83,7 +135,12 @@ pub fn check_round_trip(bytes: &[u8]) {
     let again = |bytes: &[u8]| {
         let mut session =
             Session::new(1, super::session::PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
-        restore(bytes, &mut session).map(|()| frame_of(&session).split_off(4))
+        restore(bytes, &mut session).map(|()| {
+            let Some(&Claim::User { id, version }) = session.claim.as_deref() else {
+                panic!("it names no user")
+            };
+            frame_of(&session, version.map(|version| (id, version))).split_off(4)
+        })
     };
     if let Ok(encoded) = again(bytes) {
         assert_eq!(again(&encoded), Ok(encoded));
@@ -101,10 +158,34 @@ mod tests {
         let mut session = new("[::1]:7".parse().unwrap());
         (session.version, session.requested_level) = (Version::Resp3, Level::Strong);
         (session.reply_mode, session.name) = (ReplyMode::Skip, b"name".to_vec());
-        let (frame, mut restored) = (frame_of(&session), new(Address::LOCAL));
+        let (frame, mut restored) = (frame_of(&session, None), new(Address::LOCAL));
         assert_eq!(restore(&frame[4..], &mut restored), Ok(()));
-        assert_eq!(frame_of(&restored), frame);
+        assert_eq!(frame_of(&restored, None), frame);
         assert!((4..frame.len()).all(|end| restore(&frame[4..end], &mut restored).is_err()));
         assert_eq!(restore(&[2], &mut restored), Err(Malformed::OtherFormatVersion(2)));
+    }
+
+    #[test]
+    fn only_the_relay_of_a_proxy_can_name_a_sender() {
+        let new = || Session::new(1, PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
+        let (mut proxy, mut relayed) = (new(), new());
+        (proxy.is_tls, proxy.relay_secret) = (true, Some(7));
+        restore(&frame_of(&proxy, Some((UserId::DEFAULT, 3)))[4..], &mut relayed).unwrap();
+        assert!(relayed.is_tls && !relayed.is_logged_in());
+        let sender = Sender {
+            client: "10.0.0.1:9".parse().unwrap(),
+            user: UserId::of(b"ada"),
+            is_composed: true,
+        };
+        let send = |secret, session: &mut Session| {
+            let mut stream = Vec::new();
+            write_sender(secret, sender, 4, &mut stream);
+            let argument = stream.splitn(5, |byte| *byte == b'\n').last().unwrap();
+            restore_sender(&[SENDER, argument.strip_suffix(b"\r\n").unwrap()], session)
+        };
+        assert!(!send(7, &mut new()) && !send(7, &mut proxy) && !send(8, &mut relayed));
+        assert_eq!(relayed.awaited_users(), 3);
+        assert!(send(7, &mut relayed));
+        assert_eq!((relayed.awaited_users(), relayed.client()), (4, sender.client.into()));
     }
 }

@@ -198,6 +198,29 @@ impl ReplyBuffer {
         out.extend_from_slice(&self.bytes[from..stretch.to.bytes]);
     }
 
+    /// Returns at most `bytes_max` bytes from `skip` on. They are copied into `scratch` unless they are contiguous.
+    pub fn part<'a>(&'a self, skip: usize, bytes_max: usize, scratch: &'a mut Vec<u8>) -> &'a [u8] {
+        let length = bytes_max.min(self.len() - skip);
+        let (mut skip, mut from) = (skip, 0);
+        let values = self.blobs.iter().map(|(at, blob)| (*at, &blob[..]));
+        scratch.clear();
+        for (to, value) in values.chain([(self.bytes.len(), &[][..])]) {
+            for piece in [&self.bytes[from..to], value] {
+                let rest = piece.get(skip..).unwrap_or_default();
+                skip -= piece.len() - rest.len();
+                if scratch.is_empty() && rest.len() >= length {
+                    return &rest[..length];
+                }
+                scratch.extend_from_slice(&rest[..rest.len().min(length - scratch.len())]);
+            }
+            if scratch.len() == length {
+                break;
+            }
+            from = to;
+        }
+        scratch
+    }
+
     /// The bytes of a stretch, without its large values.
     pub fn plain(&self, stretch: Stretch) -> &[u8] {
         &self.bytes[stretch.from.bytes..stretch.to.bytes]
@@ -333,6 +356,10 @@ mod tests {
         }
         for skip in 0..10 {
             assert_eq!(flat(&buffer, skip), &b"abCDEfgHIj"[skip..], "skip {skip}");
+            for bytes_max in 1..12 {
+                let expected = &b"abCDEfgHIj"[skip..(skip + bytes_max).min(10)];
+                assert_eq!(buffer.part(skip, bytes_max, &mut vec![0]), expected);
+            }
         }
         let mut other = ReplyBuffer::default();
         other.bytes.extend_from_slice(b"x");

@@ -1,15 +1,18 @@
 //! A session holds what a client has declared about itself, and the state that the server keeps for it.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
+use ringlane_access::{DEFAULT_USER, User, UserId};
 use ringlane_base::{Database, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::Reader;
-use ringlane_command::{Access, CommandSpec, Flags, Run, ServeCommand};
+use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 
 use crate::io::address::{Address, SpeaksFor};
+use crate::io::blocked_command::BlockedCommand;
 use crate::io::written::Written;
 
 /// The kind of port that a connection came through, which decides how it is served.
@@ -54,8 +57,17 @@ pub enum ReplyMode {
     Skip,
 }
 
-/// The one user there is.
-pub const USER: &[u8] = b"default";
+/// A login that the lane has not been able to complete yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The client has connected, with this name in its certificate, before the node knew its current users.
+    Connected(Option<Box<[u8]>>),
+    /// Another thread or node has authenticated the client. A node names the version of its users.
+    User { id: UserId, version: Option<u64> },
+    /// The connection is a proxy that has not named a sender yet, or it has lost its rights and is closing.
+    Nobody,
+}
+
 /// Keys that one client may watch at once.
 pub const WATCHED_KEYS_MAX: usize = 1 << 16;
 
@@ -74,7 +86,24 @@ pub struct Session {
     pub local: Address,
     /// Set if the connection is a proxy for other clients.
     pub speaks_for: Option<SpeaksFor>,
+    /// The secret with which the relay of a proxy names senders (`relayed_session`).
+    pub relay_secret: Option<u64>,
+    /// Whether the client has connected with TLS, to this node or to the one that relays it.
+    pub is_tls: bool,
+    /// The host name that the client has asked for in its TLS handshake.
+    pub server_name: Option<Box<str>>,
     pub authenticated: bool,
+    /// None before the client has authenticated, and for the server's own clients. It is current while a command is
+    /// dispatched. See `access::login`.
+    pub user: Option<Arc<User>>,
+    pub claim: Option<Box<Claim>>,
+    /// The client is authenticated and may run everything.
+    pub is_unrestricted: bool,
+    /// The `Logins::epoch` in which the user was last looked up, or 0.
+    pub login_epoch: u64,
+    /// The version of the users at that time.
+    pub users_version: u64,
+    pub blocked_command: Option<Box<BlockedCommand>>,
     /// The client is this server's own import, which may write while others may not.
     pub is_own_import: bool,
     /// Another node relays the client to this one. `relayed_session` lists the fields that came with it.
@@ -131,7 +160,16 @@ impl Session {
             peer,
             local,
             speaks_for: None,
+            relay_secret: None,
+            is_tls: false,
+            server_name: None,
             authenticated: false,
+            user: None,
+            claim: None,
+            is_unrestricted: false,
+            login_epoch: 0,
+            users_version: 0,
+            blocked_command: None,
             is_own_import: false,
             is_relayed: false,
             uses_primary: false,
@@ -164,6 +202,45 @@ impl Session {
 
     /// The address of the client: the one on whose behalf the connection acts, or else the peer.
     pub fn client(&self) -> Address {
-        self.speaks_for.as_ref().and_then(SpeaksFor::client).unwrap_or(self.peer)
+        self.speaks_for
+            .as_ref()
+            .and_then(SpeaksFor::sender)
+            .map_or(self.peer, |it| it.client.into())
+    }
+
+    /// Suspends the session's rights until the lane has settled the claim.
+    pub fn set_claim(&mut self, claim: Claim) {
+        self.authenticated = !matches!(claim, Claim::Connected(_));
+        (self.claim, self.is_unrestricted, self.login_epoch) = (Some(Box::new(claim)), false, 0);
+    }
+
+    /// Whether the client is authenticated and its rights are known.
+    #[inline]
+    pub fn is_logged_in(&self) -> bool {
+        self.authenticated && self.claim.is_none()
+    }
+
+    /// The error for the client's blocked command, if its user may no longer run it.
+    pub fn blocked_refusal(&self) -> Option<&CommandError> {
+        self.blocked_command.as_ref()?.refusal()
+    }
+
+    /// As in Redis, a client without a user counts as `default`.
+    pub fn user_name(&self) -> &[u8] {
+        self.user.as_ref().map_or(DEFAULT_USER, |user| user.name())
+    }
+
+    /// The client's user, unless it may run everything.
+    #[inline]
+    pub fn restricted_user(&self) -> Option<&Arc<User>> {
+        if self.is_unrestricted { None } else { self.user.as_ref() }
+    }
+
+    /// The version of the users that this node needs before it may serve the client.
+    pub fn awaited_users(&self) -> u64 {
+        match self.claim.as_deref() {
+            Some(Claim::User { version, .. }) => version.unwrap_or(0),
+            Some(Claim::Connected(_) | Claim::Nobody) | None => 0,
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! This module manages the lifecycle of connections. It admits them, balances them over the lanes, pauses them when too
 //! much input or output is pending, and closes them when they exceed a limit or are idle.
 
-use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
 use tracing::{debug, warn};
 
+use crate::access::login;
 use crate::admin::reads::default_reader;
 use crate::clients::connection::{Connection, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX};
 use crate::clients::waits::WaitsFor;
@@ -14,6 +14,7 @@ use crate::io::address::Address;
 use crate::io::listeners;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, Session};
+use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 
 /// Connections that a tick looks at for idleness.
@@ -43,9 +44,10 @@ impl LaneState {
         &mut self,
         port_kind: PortKind,
         (peer, local): (Address, Address),
-        socket: &OwnedFd,
+        socket: &mut Socket,
+        certificate_name: Option<&[u8]>,
     ) -> Option<Session> {
-        let open = self.live.requirepass.is_none();
+        let open = login::is_open(self);
         let refusal = if self.shared.clients.load(Ordering::Relaxed) >= self.live.maxclients {
             self.shared.rejected_clients.fetch_add(1, Ordering::Relaxed);
             Some(FULL)
@@ -56,8 +58,7 @@ impl LaneState {
         };
         if let Some(text) = refusal {
             debug!(%peer, "Rejected a connection because of maxclients or protected mode.");
-            // A new socket can always take one line. If the write fails, closing the socket is enough.
-            let _ = rustix::io::write(socket, text.as_bytes());
+            socket.refuse(text);
             return None;
         }
         self.shared.clients.fetch_add(1, Ordering::Relaxed);
@@ -66,7 +67,7 @@ impl LaneState {
         }
         let id = self.shared.next_client_id();
         let mut session = Session::new(id, port_kind, peer, local, self.store.now().steady.0);
-        session.authenticated = open;
+        login::begin(&mut session, certificate_name);
         session.reader = default_reader(&self.live);
         Some(session)
     }

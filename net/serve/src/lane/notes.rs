@@ -4,6 +4,7 @@ use ringlane_base::LaneId;
 
 use crate::caching::adapter::lend;
 use crate::execute::replica_reads::use_keys;
+use crate::execute::rights::log_denials;
 use crate::lane::state::LaneState;
 use crate::message::notes::{Note, cost_of_redirected};
 use crate::pubsub::flow::Publication;
@@ -65,6 +66,7 @@ impl LaneState {
                 }
                 Note::Borrow(key) => lend(self, from, &key),
                 Note::Lent(copy) => self.caching.hot_copies().add(copy),
+                Note::Denied(id, rights) => log_denials(self, Some(id), &rights),
                 Note::Wake => {}
                 Note::RedirectBroken { of } => self.break_redirect(of),
             }

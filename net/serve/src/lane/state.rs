@@ -14,6 +14,8 @@ use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
 use ringlane_settings::{LiveSettings, Settings};
 use ringlane_store::{DATABASES_MAX, Options, Store};
 
+use crate::access::changes::waits::UserWaits;
+use crate::access::logins::Logins;
 use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::gate::Gate;
@@ -52,6 +54,9 @@ use crate::wait::key_watchers::KeyWatchers;
 use crate::wait::marks::Watches;
 
 const NS_PER_MS: u64 = 1_000_000;
+/// Microseconds that one slice of a transaction or script should take.
+pub const SLICE_US: u64 = 150;
+
 /// Microseconds of a batch after which each connection runs one command more at most; the rest of a
 /// pipeline is planned again in the next turn.
 const BATCH_BUDGET_US: u64 = 150;
@@ -96,9 +101,10 @@ pub(crate) struct LaneState {
     pub disk: LaneDisk,
     pub replica_reads: ReplicaReads,
     pub gate: Gate,
+    pub logins: Logins,
     pub settings: Arc<Settings>,
     pub live: Arc<LiveSettings>,
-    live_version: u64,
+    pub live_version: u64,
     pub store: Store,
     pub connections: Connections,
     pub outbox: Outbox,
@@ -111,6 +117,7 @@ pub(crate) struct LaneState {
     pub backer: Option<Backer>,
     /// Work that waits for a disk.
     pub disk_jobs: DiskJobs,
+    pub user_waits: UserWaits,
     pub locks: Locks,
     /// Blocked commands, such as BLPOP.
     pub blocked: crate::wait::queues::Blocked,
@@ -165,7 +172,7 @@ pub(crate) struct LaneState {
     /// Connections to hand to another lane, once quiet.
     pub leaving: Vec<ConnectionId>,
     /// Work on the whole keyspace, done in slices.
-    pub jobs: VecDeque<crate::offload::jobs::Job>,
+    pub jobs: VecDeque<crate::offload::job::Job>,
     /// Questions to all lanes that this lane asks and still has to answer itself, in slices.
     pub own_questions: VecDeque<(u32, Box<crate::message::ask::Question>)>,
     /// SCANs whose next slice is this lane's, by the numbers of their answers.
@@ -252,6 +259,7 @@ impl LaneState {
             owners,
             is_spread: nodes.is_some(),
             gate: Gate::new(if nodes.is_some() { Role::Unknown } else { Role::Unrestricted }),
+            logins: Logins::new(lane),
             stream,
             disk: LaneDisk::default(),
             nodes,
@@ -276,6 +284,7 @@ impl LaneState {
             offloads: Offloads::new(None),
             backer: None,
             disk_jobs: DiskJobs::new(None),
+            user_waits: UserWaits::default(),
             locks,
             blocked: crate::wait::queues::Blocked::default(),
             key_watchers: KeyWatchers::default(),
@@ -334,15 +343,10 @@ impl LaneState {
         self.shared.lanes() == 1 && !self.is_spread
     }
 
-    /// The host to advertise for this server's other ports, which is the address that the client has connected to. It
-    /// is 127.0.0.1 if the client has gone.
-    pub fn advertised_host(&mut self, id: ConnectionId) -> std::net::IpAddr {
-        let unspecified = std::net::IpAddr::from([127, 0, 0, 1]);
-        self.connections.get(id).map_or(unspecified, |it| it.session.local.ip().to_canonical())
-    }
-
     /// Takes over the settings and the layout if they have changed, and the memory that the controller allows.
     pub fn refresh_settings(&mut self) {
+        // This comes first, so that the users below are at least as new as the permission.
+        self.logins.set_may_authenticate(self.shared.may_authenticate());
         let version = self.settings.version();
         let is_spread = self.nodes.is_some() && !self.stream.is_on();
         if version != self.live_version || is_spread != self.is_spread {
@@ -350,7 +354,11 @@ impl LaneState {
             self.store.set_every_slot(self.is_alone());
             self.slot_access.set_alone(self.is_alone());
             self.live_version = version;
-            self.live = self.settings.live();
+            let before = std::mem::replace(&mut self.live, self.settings.live());
+            if !Arc::ptr_eq(&before.users, &self.live.users) {
+                self.logins.note_new_users();
+            }
+            self.gate.set_users_version(self.live.users.version());
             self.limits = limits_of(&self.live);
             self.handler_limits = HandlerLimits {
                 value_bytes_max: self.live.proto_max_bulk_bytes,
@@ -459,6 +467,11 @@ impl LaneState {
         Self::mark_dirty(&mut self.dirty, connection);
     }
 
+    /// Ticks that one slice of a transaction or script should take.
+    pub fn slice_ticks(&self) -> u64 {
+        SLICE_US * self.ticks_per_us
+    }
+
     /// Answers with an error.
     pub fn refuse(&mut self, id: ConnectionId, error: &CommandError) {
         let text = error.to_string();
@@ -521,12 +534,16 @@ impl LaneState {
         if reply.has_blobs() && connection.waits_for_its_reader() {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
         }
-        connection.replies.fill_place(sequence, reply, stretch);
+        let waited = connection.blocked.is_some();
+        if waited && let Some(refusal) = blocked_refusal(connection, reply.plain(stretch)) {
+            connection.replies.fill_place(sequence, &refusal, refusal.whole());
+        } else {
+            connection.replies.fill_place(sequence, reply, stretch);
+        }
         connection.note_answered();
         if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
             self.intake.answered(std::mem::take(&mut connection.forwarded));
         }
-        let waited = connection.blocked.is_some();
         let waits_for_room = !connection.input.is_empty();
         Self::mark_dirty(&mut self.dirty, connection);
         if waited {
@@ -548,6 +565,16 @@ impl LaneState {
         self.run_held_back(id);
         self.mark_ready(id);
     }
+}
+
+/// The reply that replaces UNBLOCKED if a command was unblocked because its user may no longer run it.
+#[cold]
+fn blocked_refusal(connection: &Connection, reply: &[u8]) -> Option<ReplyBuffer> {
+    let error =
+        connection.session.blocked_refusal().filter(|_| reply.starts_with(b"-UNBLOCKED"))?;
+    let mut refusal = ReplyBuffer::default();
+    RespReply::new(&mut refusal, connection.session.version).error_line(error);
+    Some(refusal)
 }
 
 /// The request limits of an authenticated client.

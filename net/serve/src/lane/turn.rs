@@ -21,6 +21,7 @@ pub mod stepped;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -35,7 +36,10 @@ use ringlane_base::LaneId;
 use ringlane_store::Budget;
 use sends::Tried;
 use sources::{Arrival, DeferredInput};
+use tls::TlsWork;
 
+use crate::access::changes::acknowledgement;
+use crate::access::login;
 use crate::admin::config;
 use crate::clients::connection::Phase;
 use crate::clients::dials::Dials;
@@ -46,6 +50,7 @@ use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Completion, ConnectionId, Ring, Token};
 use crate::io::session::{PortKind, Session};
+use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::inbox::Message;
@@ -103,6 +108,7 @@ pub struct Lane {
     push_barrier: PushBarrier,
     batch: Batch,
     tried: Tried,
+    tls: TlsWork,
     relays: Relays,
     dials: Dials,
     link_sends: LinkSends,
@@ -157,6 +163,7 @@ impl Lane {
             push_barrier: PushBarrier::default(),
             batch: Batch::default(),
             tried: Tried::default(),
+            tls: TlsWork::default(),
             relays: Relays::default(),
             dials: Dials::default(),
             link_sends: LinkSends::default(),
@@ -402,7 +409,7 @@ impl Lane {
         if completion.result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
             let socket = unsafe { OwnedFd::from_raw_fd(completion.result) };
-            self.admit(listener_index, socket);
+            self.admit(listener_index, socket.into());
         } else if completion.result != -libc::ECANCELED {
             self.state.stats.accept_errors += 1;
         }
@@ -424,19 +431,20 @@ impl Lane {
     }
 
     /// Takes a new connection, or hands it to the lane that has fewest.
-    fn admit(&mut self, listener_index: u32, socket: OwnedFd) {
+    fn admit(&mut self, listener_index: u32, mut socket: Socket) {
         let listener = &self.listeners.listeners[listener_index as usize];
         self.state.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listener.ends(&socket) else { return };
-        let Some(session) = self.state.open_session(listener.port_kind, ends, &socket) else {
+        let Some(session) = self.state.open_session(listener.port_kind, ends, &mut socket, None)
+        else {
             return;
         };
         self.place_connection(socket, session);
     }
 
     /// Serves a new connection here or, if it is of the main port, on the lane that has fewest.
-    fn place_connection(&mut self, socket: OwnedFd, session: Session) {
+    fn place_connection(&mut self, socket: Socket, session: Session) {
         if session.port_kind == PortKind::Main {
             let to = self.state.lane_with_fewest();
             let line = &self.state.shared.lines[to.index()];
@@ -451,15 +459,17 @@ impl Lane {
     }
 
     /// Serves a connection from now on.
-    fn adopt(&mut self, socket: OwnedFd, session: Session) {
+    fn adopt(&mut self, socket: Socket, session: Session) {
         let descriptor: RawFd = socket.as_raw_fd();
-        let id = self.state.connections.insert(socket, session);
+        let id = self.state.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.connections.fetch_add(1, Ordering::Relaxed);
         let connection = self.state.connections.get(id).expect("just inserted");
         connection.receiving = true;
         self.ring.register_socket(id, descriptor);
         self.state.receive(id, &mut self.ring);
+        self.take_early_input(id);
+        login::refresh(&mut self.state, id);
     }
 
     /// Bytes have arrived, or the peer has shut down its side.
@@ -476,8 +486,14 @@ impl Lane {
         match (completion.result, completion.buffer) {
             (length, Some(buffer)) if length > 0 => {
                 let length = length as usize;
-                connection.session.bytes_in += length as u64;
-                self.state.stats.bytes_in += length as u64;
+                let mut is_misdirected = false;
+                // Encrypted input is counted when it is decrypted.
+                if !connection.is_encrypted() {
+                    is_misdirected = connection.session.bytes_in == 0
+                        && ringlane_tls::is_client_hello(self.ring.received(buffer, length));
+                    connection.session.bytes_in += length as u64;
+                    self.state.stats.bytes_in += length as u64;
+                }
                 self.state.stats.reads += 1;
                 let turn = self.state.stats.turns;
                 connection.input.received_turn = turn;
@@ -485,6 +501,9 @@ impl Lane {
                 let arrival = Arrival { connection: id, buffer, length, turn, has_passed_barrier };
                 self.arrivals.push_back(arrival);
                 self.state.note_received(id, length, completion.more, &mut self.ring);
+                if is_misdirected {
+                    self.refuse_tls_at_plain_port(id);
+                }
             }
             (result, buffer) => {
                 if let Some(buffer) = buffer {
@@ -608,6 +627,9 @@ impl Lane {
             LaneMessage::KeyspaceEvents(value) => {
                 config::on_keyspace_events(&mut self.state, envelope.from, &value);
             }
+            LaneMessage::AwaitUsers { gather, version } => {
+                acknowledgement::on_await(&mut self.state, envelope.from, gather, version);
+            }
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
         }
     }
@@ -635,7 +657,10 @@ impl Lane {
 
     /// Whether there are replies to send, or sends whose outcome the kernel still has to tell.
     fn has_replies(&self) -> bool {
-        !self.state.dirty.is_empty() || self.tried.unsettled || self.tried.is_awaited
+        !self.state.dirty.is_empty()
+            || self.tried.unsettled
+            || self.tried.is_awaited
+            || self.tls.has_queued_sends()
     }
 
     /// Sends replies, one send a connection. Of connections with subscriptions only some have their
@@ -669,6 +694,9 @@ impl Lane {
         // Keeps entries that were added meanwhile; there are none today.
         dirty.append(&mut self.state.dirty);
         self.state.dirty = dirty;
+        if self.tls.has_queued_sends() {
+            self.launch_queued();
+        }
     }
 
     fn send_reply(&mut self, id: ConnectionId) {
@@ -850,6 +878,9 @@ impl Lane {
             line.main_connections.fetch_sub(1, Ordering::Relaxed);
         }
         self.state.shared.clients.fetch_sub(1, Ordering::Relaxed);
+        if connection.awaits_last_save {
+            self.state.shared.disk.status().last_client = connection.socket;
+        }
     }
 
     /// Resumes accepting on listeners that had run out of descriptors.

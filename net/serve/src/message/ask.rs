@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_access::UserId;
 use ringlane_base::Slot;
 
 use crate::io::reply::RespReply;
@@ -53,6 +54,8 @@ pub enum Question {
     LatencyReset(Option<Box<[Event]>>),
     /// Settings or the pause have changed; answered once the lane obeys them.
     Refresh,
+    /// Like `Refresh`, and the lane also applies changed users to its connections.
+    ReviewClients,
     /// Does the lane hold the connection of the client with this id? No client has the id 0.
     FindClient(u64),
     /// Channels of a kind that live on this lane and match, downward from a place in its table.
@@ -74,8 +77,8 @@ pub enum Question {
     },
     /// FUNCTION STATS: the function of the lane that has run longest.
     RunningFunction,
-    /// Keys of a slot, at most so many; none if it is another lane's.
-    SlotKeys(Slot, usize),
+    /// Keys of a slot, at most so many; none if it is another lane's. A restricted user gets only its own.
+    SlotKeys(Slot, usize, Option<UserId>),
 }
 
 /// The answer to a `Question`. Long ones come in slices, each with the question for the next.

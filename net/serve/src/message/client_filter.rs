@@ -1,12 +1,13 @@
 //! This module selects the connections for CLIENT LIST and CLIENT KILL. It supports the filters of Redis and of Valkey,
 //! including their negations (`NOT-ADDR`). It neither closes connections nor writes replies.
 
+use ringlane_access::Users;
 use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, parse};
 
 use crate::io::address::Address;
 use crate::io::reply::quoted;
-use crate::io::session::{Session, USER};
+use crate::io::session::Session;
 
 /// Every letter that Valkey accepts for `flags`, including those that no connection has here.
 const FLAG_LETTERS: &[u8] = b"AbBcdeEiIMNOPrRStTuUx";
@@ -70,8 +71,7 @@ enum Condition {
     Peer(Wanted),
     Local(Wanted),
     Ip(Vec<u8>),
-    /// The user `default` was named, the only one there is.
-    User,
+    User(Vec<u8>),
     Name(Vec<u8>),
     LibraryName(Vec<u8>),
     LibraryVersion(Vec<u8>),
@@ -166,6 +166,18 @@ impl Filter {
         if rest.is_empty() { Ok(()) } else { Err(CommandError::Syntax) }
     }
 
+    /// Refuses a filter that names an unknown user.
+    pub fn check_users(self, users: &Users) -> Result<Self, CommandError> {
+        for (condition, _) in &self.conditions {
+            if let Condition::User(name) = condition
+                && users.get(name).is_none()
+            {
+                return Err(CommandError::Text(format!("ERR No such user '{}'", quoted(name))));
+            }
+        }
+        Ok(self)
+    }
+
     /// Adds a condition; one that was given before is replaced.
     fn add(&mut self, condition: Condition, holds: bool) {
         let kind = std::mem::discriminant(&condition);
@@ -229,11 +241,7 @@ impl Condition {
         } else if named("ip") {
             Self::Ip(value.to_vec())
         } else if named("user") {
-            if value != USER {
-                let user = quoted(value);
-                return Err(CommandError::Text(format!("ERR No such user '{user}'")));
-            }
-            Self::User
+            Self::User(value.to_vec())
         } else if named("name") {
             Self::Name(value.to_vec())
         } else if named("lib-name") {
@@ -278,7 +286,7 @@ impl Condition {
                 let client = session.client();
                 !client.is_unix() && client.ip().to_string().as_bytes() == wanted
             }
-            Self::User => true,
+            Self::User(wanted) => session.user_name() == wanted,
             Self::Name(wanted) => session.name == *wanted,
             Self::LibraryName(wanted) => session.library_name == *wanted,
             Self::LibraryVersion(wanted) => session.library_version == *wanted,
@@ -346,7 +354,8 @@ mod tests {
         let args = Args::new(&args, &[]);
         let asking = Asking { client: 2, databases: 16 };
         let filter =
-            if list { Filter::of_list(args, asking) } else { Filter::of_kill(args, asking) };
+            if list { Filter::of_list(args, asking) } else { Filter::of_kill(args, asking) }
+                .and_then(|it| it.check_users(&Users::default()));
         let filter = filter.map_err(|error| error.to_string())?;
         let flags = |session: &Session| if session.traces.used { "N" } else { "T" }.to_owned();
         let matches =

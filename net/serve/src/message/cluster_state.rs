@@ -10,6 +10,8 @@ use ringlane_cluster_copies::fresh::Board;
 use ringlane_cluster_core::NodeId;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
+use crate::io::clock;
+use crate::message::cluster_users::SharedUsers;
 use crate::message::directory::Directory;
 use crate::message::stream_queues::StreamQueues;
 
@@ -59,6 +61,7 @@ pub struct SharedClusterState {
     resigns: AtomicBool,
     stream_queues: StreamQueues,
     freshness: Arc<Board>,
+    users: SharedUsers,
 }
 
 fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,6 +84,7 @@ impl SharedClusterState {
             resigns: AtomicBool::new(false),
             stream_queues: StreamQueues::new(lanes),
             freshness: Arc::new(Board::new(lanes)),
+            users: SharedUsers::new(lanes),
         }
     }
 
@@ -98,13 +102,22 @@ impl SharedClusterState {
 
     pub fn publish(&self, table: Arc<Published>) {
         let version = table.version;
+        self.users.follow(&table);
+        self.confirm_users(self.writes_until());
         *lock(&self.newest) = Some(Arc::new(Directory::new(table)));
         // The version is stored after the table, so a reader that sees it finds at least this table.
         self.version.store(version, Ordering::Release);
     }
 
     pub fn allow_writes(&self, until: Millis) {
+        self.confirm_users(until);
         self.writes_until.store(until.0, Ordering::Release);
+    }
+
+    fn confirm_users(&self, lease_until: Millis) {
+        if clock::since_boot() < lease_until {
+            self.users.confirm();
+        }
     }
 
     /// The version that every lane has; None if one has had no turn for too long.
@@ -163,6 +176,19 @@ impl SharedClusterState {
     #[inline]
     pub fn stream_queues(&self) -> &StreamQueues {
         &self.stream_queues
+    }
+
+    pub fn users(&self) -> &SharedUsers {
+        &self.users
+    }
+
+    /// Names the nodes that keep the cluster at protocol 2, if there are any.
+    pub fn why_not_upgraded(&self) -> Option<String> {
+        let directory = self.directory().filter(|it| !it.published.old_nodes.is_empty())?;
+        Some(format!(
+            "these nodes run an older version or are unreachable: {}. Upgrade or remove them first",
+            directory.published.old_nodes.join(", ")
+        ))
     }
 
     pub fn freshness(&self) -> &Arc<Board> {

@@ -42,12 +42,12 @@ pub struct Primary {
 
 impl Primary {
     /// Creates a primary without slots.
-    fn new(member: Member, facts: &NodeFacts, unit: Unit) -> Self {
+    fn new(member: Member, facts: &NodeFacts, unit: Unit, is_tls: bool) -> Self {
         let address = &facts.address;
         // New with each start of the node, as its memory is; the same whatever the table says.
         let (port, lane) = match unit {
-            Unit::Lane => (address.port_of(member.lane), u64::from(member.lane.0)),
-            Unit::Node => (address.port, u64::MAX),
+            Unit::Lane => (address.lane_port_for(member.lane, is_tls), u64::from(member.lane.0)),
+            Unit::Node => (address.port_for(is_tls), u64::MAX),
         };
         let id = format!("{:016x}{:08x}{lane:016x}", member.node.0, member.start.0);
         Self { id, host: Some(address.host.clone()), port, epoch: 0, runs: Vec::new() }
@@ -81,7 +81,7 @@ pub struct Primaries {
 }
 
 impl Primaries {
-    fn of(published: &Published, unit: Unit) -> Self {
+    fn of(published: &Published, unit: Unit, is_tls: bool) -> Self {
         let Published { table, me, .. } = published;
         let mut primaries = Self::default();
         let mut found: BTreeMap<(NodeId, LaneId), Primary> = BTreeMap::new();
@@ -105,7 +105,7 @@ impl Primaries {
                 Unit::Lane => member.lane,
                 Unit::Node => LaneId(0),
             };
-            let new = || Primary::new(member, facts, unit);
+            let new = || Primary::new(member, facts, unit, is_tls);
             let primary = found.entry((member.node, lane)).or_insert_with(new);
             let epoch = owner.map_or(0, |_| row.epoch.0);
             primary.epoch = primary.epoch.max(epoch);
@@ -113,7 +113,7 @@ impl Primaries {
         }
         primaries.all = found.into_values().collect();
         if unit == Unit::Lane && table.is_upgraded() {
-            primaries.replicas = replicas_by_node(table);
+            primaries.replicas = replicas_by_node(table, is_tls);
         }
         primaries
     }
@@ -162,7 +162,7 @@ impl Primaries {
     }
 }
 
-fn replicas_by_node(table: &Topology) -> Vec<(Primary, ShardSet)> {
+fn replicas_by_node(table: &Topology, is_tls: bool) -> Vec<(Primary, ShardSet)> {
     let mut nodes: BTreeMap<NodeId, (Primary, ShardSet)> = BTreeMap::new();
     for shard in Shard::all() {
         let (Some(row), Some(primary)) = (table.row_of(shard), table.primary(shard)) else {
@@ -170,7 +170,7 @@ fn replicas_by_node(table: &Topology) -> Vec<(Primary, ShardSet)> {
         };
         for member in row.in_sync().filter(|it| it.node != primary.node && !table.is_gone(*it)) {
             let Some(facts) = table.node(member.node) else { continue };
-            let new = || (Primary::new(member, facts, Unit::Node), ShardSet::default());
+            let new = || (Primary::new(member, facts, Unit::Node, is_tls), ShardSet::default());
             nodes.entry(member.node).or_insert_with(new).1.insert(shard);
         }
     }
@@ -221,8 +221,9 @@ pub struct ReplicaNode {
 #[derive(Debug)]
 pub struct Directory {
     pub published: Arc<Published>,
-    lanes: OnceLock<Arc<Primaries>>,
-    nodes: OnceLock<Arc<Primaries>>,
+    /// Each is kept twice: for plain clients, and for TLS clients.
+    lanes: [OnceLock<Arc<Primaries>>; 2],
+    nodes: [OnceLock<Arc<Primaries>>; 2],
     counts: OnceLock<Counts>,
 }
 
@@ -232,19 +233,22 @@ impl Directory {
         Self { published, lanes, nodes, counts }
     }
 
-    pub fn primaries(&self, unit: Unit) -> Arc<Primaries> {
+    pub fn primaries(&self, unit: Unit, is_tls: bool) -> Arc<Primaries> {
         let kept = match unit {
             Unit::Lane => &self.lanes,
             Unit::Node => &self.nodes,
         };
-        Arc::clone(kept.get_or_init(|| Arc::new(Primaries::of(&self.published, unit))))
+        Arc::clone(
+            kept[usize::from(is_tls)]
+                .get_or_init(|| Arc::new(Primaries::of(&self.published, unit, is_tls))),
+        )
     }
 
     /// A lane of this node, or this node, without its slots. None: the table does not name the node.
-    pub fn myself(&self, unit: Unit, lane: LaneId) -> Option<Primary> {
+    pub fn myself(&self, unit: Unit, lane: LaneId, is_tls: bool) -> Option<Primary> {
         let me = self.published.me;
         let facts = self.published.table.node(me.node)?;
-        Some(Primary::new(Member { node: me.node, start: me.start, lane }, facts, unit))
+        Some(Primary::new(Member { node: me.node, start: me.start, lane }, facts, unit, is_tls))
     }
 
     pub fn counts(&self) -> &Counts {
@@ -290,7 +294,12 @@ impl Directory {
         }
         let replica_node = |(node, in_sync)| {
             let address = &table.node(node)?.address;
-            Some(ReplicaNode { node, host: address.host.clone(), port: address.port, in_sync })
+            Some(ReplicaNode {
+                node,
+                host: address.host.clone(),
+                port: address.main_port(),
+                in_sync,
+            })
         };
         in_sync.into_iter().filter_map(replica_node).collect()
     }

@@ -1,7 +1,6 @@
 //! This is the state that the lanes share with the disk thread: its orders, its progress, and what INFO shows of it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
@@ -14,6 +13,7 @@ use ringlane_disk::Task;
 use ringlane_disk::snapshot::Control;
 use ringlane_settings::LiveSettings;
 
+use crate::io::socket::Socket;
 use crate::message::returns::Ticket;
 
 /// The most tasks of loading that wait for one lane.
@@ -184,7 +184,7 @@ pub struct Status {
     /// The import has begun a full copy and not finished it, so the keys must not replace the last snapshot.
     pub has_partial_copy: bool,
     /// The socket of the client that has sent SHUTDOWN, which learns from its closing that the data is on disk.
-    pub last_client: Option<OwnedFd>,
+    pub last_client: Option<Socket>,
 }
 
 impl Status {

@@ -1,8 +1,10 @@
 //! This module defines the options with which a command runs, on any lane or thread.
 
+use ringlane_access::UserId;
 use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
-use ringlane_command::{HandlerLimits, Waiting};
+use ringlane_command::keys::keyspace::filtered_handler;
+use ringlane_command::{CommandSpec, Flags, HandlerLimits, Waiting};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 use smallvec::SmallVec;
@@ -35,6 +37,8 @@ pub struct ExecOptions {
     pub at_replica: bool,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
+    /// The client's user, if it is restricted and its rights matter while the command runs (`user_for`).
+    pub user: Option<UserId>,
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.
     pub waiting: Waiting,
@@ -50,10 +54,20 @@ impl Default for ExecOptions {
             level: Level::Async,
             at_replica: false,
             mark: None,
+            user: None,
             limits,
             waiting: Waiting::Never,
         }
     }
+}
+
+/// Returns `ExecOptions::user` for a command of a restricted user. Most commands are checked completely by the lane of
+/// their connection. Only those that reach keys which they do not name carry their user.
+pub fn user_for(spec: &CommandSpec, user: UserId) -> Option<UserId> {
+    let lists_keys = filtered_handler(spec.merge).is_some();
+    let forms_keys = spec.formed_keys.is_some();
+    (lists_keys || forms_keys || spec.runs_script() || spec.flags.contains(Flags::JOB))
+        .then_some(user)
 }
 
 /// How a command of a tracking client runs.

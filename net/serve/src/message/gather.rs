@@ -30,7 +30,7 @@ pub enum Kind<L> {
     Replicas(u32),
     /// The same for WAITAOF, in the form that `Await::journals` describes.
     Journals(u32),
-    /// Confirmations of other nodes that they know what the command with this answer has changed.
+    /// Confirmations of other lanes or nodes that they know what the command with this answer has changed.
     Told(ReplyBuffer),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
@@ -115,10 +115,11 @@ impl<L> Gather<L> {
 
     /// Takes a lane's answer, or a slice of it.
     pub fn add_answer(&mut self, part: u32, answer: Answer, last: bool) {
-        let Kind::Answers { answers, .. } = &mut self.kind else {
-            unreachable!("an answer came for a command");
-        };
-        answers[part as usize].push(answer);
+        if let Kind::Answers { answers, .. } = &mut self.kind {
+            answers[part as usize].push(answer);
+        } else {
+            assert!(matches!(self.kind, Kind::Told(_)), "an answer came for a command");
+        }
         self.remaining -= usize::from(last);
     }
 }

@@ -18,6 +18,7 @@ use ringlane_resp::Version;
 use crate::io::address::{Address, SpeaksFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
+use crate::io::socket::Socket;
 use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::returns::{Done, Written};
 use crate::metrics::report::LaneReport;
@@ -52,11 +53,24 @@ pub struct Call {
     pub answer: flume::Sender<ReplyBuffer>,
 }
 
+/// A client that has finished its TLS handshake.
+pub struct TlsClient {
+    pub port_kind: PortKind,
+    pub socket: Socket,
+    /// The peer's address and the local address.
+    pub ends: (Address, Address),
+    /// The user that its certificate names.
+    pub certificate_name: Option<Box<[u8]>>,
+    /// The host name that it has asked for (SNI).
+    pub server_name: Option<Box<str>>,
+}
+
 /// A message to a lane.
 pub enum Message {
     Run(Box<Call>),
     /// A socket to serve as a main-port client, and the client on whose behalf it acts.
     Serve(OwnedFd, Option<SpeaksFor>),
+    Tls(Box<TlsClient>),
     /// A socket of the server's own import.
     Import(OwnedFd),
     /// A lane of another node asks for a connection.
@@ -64,9 +78,9 @@ pub enum Message {
     /// A connection to a lane of another node.
     Linked(Link),
     /// The answer to a request for a connection to this primary, which is None if it has failed.
-    RelayOpened(ringlane_cluster_core::Member, Option<OwnedFd>),
+    RelayOpened(ringlane_cluster_core::Member, Option<Socket>),
     /// A client that another node relays, with its encoded session.
-    Relayed(OwnedFd, Vec<u8>),
+    Relayed(Socket, Vec<u8>),
     /// A helper has run a command of the lane.
     Outcome(Box<Done>),
     Written(Box<Written>),

@@ -1,14 +1,13 @@
 //! This module defines every kind of message that one lane may post to another. Messages own their contents and never
 //! refer to another lane's memory.
 
-use std::os::fd::OwnedFd;
-
 use bytes::Bytes;
 use ringlane_base::{LaneId, Shard};
 use ringlane_command::slow::SlowCommand;
 
 use crate::io::ring::ConnectionId;
 use crate::io::session::Session;
+use crate::io::socket::Socket;
 use crate::message::ask::{Answer, Question};
 use crate::message::notes::Note;
 use crate::message::parcel::{Parcel, ReturnTo};
@@ -17,7 +16,7 @@ use crate::message::waits::{Number, Unblock, WatchId, WatchRequest};
 
 /// A connection that moves to another lane.
 pub struct Migrant {
-    pub socket: OwnedFd,
+    pub socket: Socket,
     pub session: Session,
 }
 
@@ -155,6 +154,11 @@ pub enum LaneMessage {
     News(Bytes),
     /// A client has set `notify-keyspace-events` to this value in the layout `single`.
     KeyspaceEvents(Box<[u8]>),
+    /// It is answered with `Awaited` once the node enforces this version of the users.
+    AwaitUsers {
+        gather: u32,
+        version: u64,
+    },
     /// The answer to this request of the receiver will take its time.
     Late(ReturnTo),
     /// Commands of a connection of the receiver were slow here.

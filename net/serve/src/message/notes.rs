@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
+use ringlane_script::Rights;
 use ringlane_store::{HotCopy, OwnedKey};
 
 use crate::io::ring::ConnectionId;
@@ -109,6 +110,8 @@ pub enum Note {
     },
     /// These keys of the receiver were read at replicas.
     Used(Vec<(Database, Vec<u8>)>),
+    /// Calls of a script of this connection were denied.
+    Denied(ConnectionId, Box<Rights>),
     /// The sender asks for a copy of a hot key.
     Borrow(OwnedKey),
     Lent(Arc<HotCopy>),
@@ -128,6 +131,8 @@ pub type Writer = Option<(LaneId, ConnectionId)>;
 pub struct Changed {
     pub key: Bytes,
     pub writer: Writer,
+    /// None if keys of this name have changed in several databases, or if it does not matter in which.
+    pub database: Option<Database>,
 }
 
 /// Invalidations for the clients of one lane.

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ringlane_access::UserId;
 use ringlane_base::{Database, LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::Epoch;
@@ -35,13 +36,20 @@ pub enum ReturnTo {
     Slice { bulk: u32, part: u32, holds: bool },
 }
 
+impl ReturnTo {
+    /// The connection that gets the reply, unless that is a part of a larger one.
+    pub fn connection(self) -> Option<ConnectionId> {
+        if let Self::Place { connection, .. } = self { Some(connection) } else { None }
+    }
+}
+
 /// One command for another lane, or for later.
 #[derive(Clone, Copy)]
 pub struct Request {
     pub return_to: ReturnTo,
     pub spec: &'static CommandSpec,
     /// The command's name in the letter case that the client used.
-    pub name: &'static [u8],
+    pub name: names::SentName,
     /// Range in `Parcel::args` of the arguments after the name. Empty until the request stands in a
     /// parcel.
     args: (u32, u32),
@@ -55,9 +63,13 @@ pub struct Request {
     pub at_replica: bool,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
+    /// See `ExecOptions::user`.
+    pub user: Option<UserId>,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
 }
+
+const _: () = assert!(size_of::<Request>() <= 96);
 
 impl Request {
     /// A request without arguments; they are added when it is put into a parcel.
@@ -68,7 +80,7 @@ impl Request {
         routed: Option<RoutedKey>,
         options: ExecOptions,
     ) -> Self {
-        let ExecOptions { database, version, traces, level, at_replica, mark, .. } = options;
+        let ExecOptions { database, version, traces, level, at_replica, mark, user, .. } = options;
         let name = names::small(spec);
         Self {
             return_to,
@@ -82,6 +94,7 @@ impl Request {
             level,
             at_replica,
             mark,
+            user,
             epoch: Epoch(0),
         }
     }
@@ -96,7 +109,7 @@ impl Request {
     /// How the request's handler is to run, within the limits of this lane or thread.
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
-        let Self { database, version, traces, level, at_replica, mark, .. } = *self;
+        let Self { database, version, traces, level, at_replica, mark, user, .. } = *self;
         ExecOptions {
             database,
             version,
@@ -104,6 +117,7 @@ impl Request {
             level,
             at_replica,
             mark,
+            user,
             limits,
             waiting: Waiting::Never,
         }
@@ -223,7 +237,7 @@ impl Parcel {
             ArgumentAt::Bytes(start, end) => &self.bytes[start as usize..end as usize],
             ArgumentAt::Blob(index) => &self.blobs[index as usize][..],
         });
-        std::iter::once(request.name).chain(args)
+        std::iter::once(*request.name).chain(args)
     }
 
     /// An argument of a request, counted from the one after its name.

@@ -43,7 +43,22 @@ pub struct Done {
 /// The result of a disk job, or the text of an error.
 pub struct Written {
     pub ticket: Ticket,
-    pub result: Result<(), String>,
+    pub result: Result<Finished, String>,
+}
+
+/// What a job has done. The reply is `count` if there is one, and otherwise OK.
+#[derive(Clone, Copy)]
+pub enum Finished {
+    Written,
+    /// The settings or the users of this server have changed.
+    Changed {
+        count: Option<usize>,
+    },
+    /// The Raft log has a change of users, in this version at the latest.
+    Committed {
+        version: u64,
+        count: Option<usize>,
+    },
 }
 
 /// The place of the reply that waits for such a job.

@@ -11,6 +11,7 @@ use ringlane_store::{Classes, Ledger, MEMORY_FACTORS};
 use crate::io::ring::Waker;
 use crate::message::alerts::SharedAlerts;
 use crate::message::cluster_state::SharedClusterState;
+use crate::message::denials::Denials;
 use crate::message::disk::SharedDisk;
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Inbox, Message};
@@ -127,12 +128,18 @@ pub struct Shared {
     pub way: &'static str,
     pub main_port: u16,
     pub lane_ports: Vec<u16>,
+    /// The same ports for TLS. A port that is not open is 0.
+    pub tls_port: u16,
+    pub tls_lane_ports: Vec<u16>,
+    /// None unless `tls-port` or `http-tls` is set.
+    pub handshakes: Option<ringlane_tls::Handshakes>,
     next_client: AtomicU64,
     /// Connections of all lanes, those on their way to another lane included.
     pub clients: AtomicUsize,
     pub rejected_clients: AtomicU64,
     pub http: Arc<HttpNumbers>,
     pub alerts: SharedAlerts,
+    pub denials: Denials,
     pub disk: SharedDisk,
     pub origins: Vec<OriginQueue>,
     /// The bytes of each class on each lane, as of its last tick. They are kept only while some class has a share.
@@ -190,6 +197,16 @@ pub struct Empty {
 }
 
 impl Shared {
+    /// It is false from the start of a node whose cluster has users until its first lease.
+    pub fn may_authenticate(&self) -> bool {
+        self.cluster_state.as_ref().is_none_or(|it| it.users().may_authenticate())
+    }
+
+    /// The version of the cluster's users that this node found at its start.
+    pub fn users_version_at_start(&self) -> u64 {
+        self.cluster_state.as_ref().map_or(0, |it| it.users().version_at_start())
+    }
+
     /// The shared state of a server that is about to start.
     pub fn new(
         lane_ids: Vec<String>,
@@ -215,12 +232,16 @@ impl Shared {
             permit: Permit::default(),
             way: "",
             main_port,
+            tls_port: 0,
+            tls_lane_ports: vec![0; lane_ports.len()],
+            handshakes: None,
             lane_ports,
             next_client: AtomicU64::new(1),
             clients: AtomicUsize::new(0),
             rejected_clients: AtomicU64::new(0),
             http: Arc::default(),
             alerts: SharedAlerts::default(),
+            denials: Denials::default(),
             origins: Vec::new(),
             trackings: Arc::default(),
             redirects: AtomicUsize::new(0),

@@ -89,6 +89,7 @@ pub fn reset(state: &mut LaneState) {
     state.outbox.reset_counts();
     state.shared.lines[state.lane.index()].inbox.reset();
     if state.lane == LaneId(0) {
+        state.shared.denials.reset_counts();
         state.shared.http.reset();
         state.shared.rejected_clients.store(0, std::sync::atomic::Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! This module keeps command names in the letter case that clients used, for SLOWLOG and MONITOR. A request that
 //! travels between lanes or waits for EXEC carries such a name by reference, without allocating.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use ringlane_command::{CommandSpec, renames, table};
@@ -32,19 +32,22 @@ fn names() -> &'static [Name] {
     })
 }
 
+/// A command's name behind a thin pointer, which keeps requests small.
+pub type SentName = &'static &'static [u8];
+
 /// The name of the command in small letters.
 #[inline]
-pub fn small(spec: &CommandSpec) -> &'static [u8] {
-    names()[usize::from(spec.id)].small
+pub fn small(spec: &CommandSpec) -> SentName {
+    &names()[usize::from(spec.id)].small
 }
 
 /// The name of the command as it was sent.
 #[inline]
-pub fn as_sent(spec: &CommandSpec, sent: &[u8]) -> &'static [u8] {
-    let Name { small, capital } = names()[usize::from(spec.id)];
-    if sent == capital {
+pub fn as_sent(spec: &CommandSpec, sent: &[u8]) -> SentName {
+    let Name { small, capital } = &names()[usize::from(spec.id)];
+    if sent == *capital {
         capital
-    } else if sent == small {
+    } else if sent == *small {
         small
     } else {
         mixed(sent, small)
@@ -52,8 +55,8 @@ pub fn as_sent(spec: &CommandSpec, sent: &[u8]) -> &'static [u8] {
 }
 
 #[cold]
-fn mixed(sent: &[u8], small: &'static [u8]) -> &'static [u8] {
-    static MIXED: Mutex<Option<HashSet<&'static [u8]>>> = Mutex::new(None);
+fn mixed(sent: &[u8], small: SentName) -> SentName {
+    static MIXED: Mutex<Option<HashMap<&[u8], SentName>>> = Mutex::new(None);
     if !sent.eq_ignore_ascii_case(small) {
         return small;
     }
@@ -66,7 +69,8 @@ fn mixed(sent: &[u8], small: &'static [u8]) -> &'static [u8] {
         return small;
     }
     let name: &'static [u8] = Box::leak(sent.into());
-    mixed.insert(name);
+    let name: SentName = Box::leak(Box::new(name));
+    mixed.insert(name, name);
     name
 }
 
@@ -90,9 +94,9 @@ mod tests {
         let get = table::lookup(b"get").expect("a command");
         let list = table::find(b"client|list").expect("a subcommand");
         for (spec, sent) in [(get, "GET"), (get, "get"), (get, "gEt"), (list, "Client")] {
-            assert_eq!(as_sent(spec, sent.as_bytes()), sent.as_bytes());
+            assert_eq!(*as_sent(spec, sent.as_bytes()), sent.as_bytes());
         }
-        assert_eq!(as_sent(get, b"other"), b"get");
-        assert_eq!(small(list), b"client");
+        assert_eq!(*as_sent(get, b"other"), b"get");
+        assert_eq!(*small(list), b"client");
     }
 }

@@ -95,6 +95,7 @@ fn write_row(page: &mut String, section: &Section, metric: &Metric) {
         Source::Greatest(_) => "greatest",
         Source::Lane(_) => "per lane",
         Source::Process(_) => "process",
+        Source::Tls(_) => "with TLS",
         Source::Import(_) => "with `replicaof`",
         Source::Cluster(_) | Source::ReplicaNodes(_) | Source::ReplicaNode(_) => "cluster",
         Source::Always(_) => "",

@@ -55,6 +55,8 @@ pub struct Counters {
     pub hot_copy_hits: u64,
     pub connections_received: u64,
     pub bytes_in: u64,
+    /// Connections that were closed because of a TLS error after their handshake.
+    pub tls_errors: u64,
     pub bytes_out: u64,
     /// Receives that brought bytes, and sends that the kernel has ended.
     pub reads: u64,
@@ -75,8 +77,6 @@ pub struct Counters {
     pub unauthenticated_closed: u64,
     /// Connections closed because a command passed `client-query-buffer-limit`.
     pub query_limit_closed: u64,
-    /// AUTH and HELLO with a wrong name or password.
-    pub wrong_passwords: u64,
     /// Microseconds of upkeep in which keys have expired.
     pub expiring_us: u64,
     /// How long the store has been full with nothing to evict.

@@ -72,6 +72,8 @@ pub(crate) enum Source {
     Cluster(fn(&Counts) -> usize),
     /// A value that is shown only under `replicaof`.
     Import(fn(&ImportStatus) -> Value),
+    /// A value that is shown only if the server has the certificate that it is about.
+    Tls(fn(&Facts<'_>) -> Option<Value>),
     /// A field for each node that holds replicas of this node's primary shards.
     ReplicaNodes(fn(&Facts<'_>, &ReplicaNode) -> Value),
     /// A fixed value: this server has nothing of the kind, but readers look for the field.
@@ -107,6 +109,7 @@ impl Source {
             Self::Process(_)
             | Self::Cluster(_)
             | Self::Import(_)
+            | Self::Tls(_)
             | Self::ReplicaNodes(_)
             | Self::Always(_)
             | Self::Command(_)
@@ -151,9 +154,12 @@ impl Metric {
         matches!(self.source, Source::Import(_))
     }
 
-    /// Whether only a node of a cluster, or a server under `replicaof`, has it.
+    /// Whether only a node of a cluster, or a server with `replicaof` or TLS, has it.
     pub fn is_conditional(&self) -> bool {
-        matches!(self.source, Source::Cluster(_) | Source::Import(_) | Source::ReplicaNodes(_))
+        matches!(
+            self.source,
+            Source::Cluster(_) | Source::Import(_) | Source::Tls(_) | Source::ReplicaNodes(_)
+        )
     }
 }
 
@@ -481,6 +487,7 @@ impl<'a> Facts<'a> {
             }
             (Source::Cluster(_), _) if self.shared.cluster_state.is_none() => Vec::new(),
             (Source::Import(of), _) => self.import().iter().map(of).map(field).collect(),
+            (Source::Tls(of), _) => of(self).into_iter().map(field).collect(),
             (source, _) => vec![field(self.value(at, source, item))],
         }
     }
@@ -493,6 +500,7 @@ impl<'a> Facts<'a> {
         let of_lanes = || self.told.iter().map(|lane| lane.values[at].whole());
         match (source, item) {
             (Source::Process(of), _) => of(self),
+            (Source::Tls(of), _) => of(self).unwrap_or(Value::Whole(0)),
             (Source::Always(text), _) => text.into(),
             (Source::Cluster(of), _) => self.cluster().map_or(0, of).into(),
             (_, Item::Lane(lane)) => lane.values[at].clone(),
@@ -579,6 +587,7 @@ mod tests {
                     Source::Process(_)
                     | Source::Cluster(_)
                     | Source::Import(_)
+                    | Source::Tls(_)
                     | Source::ReplicaNodes(_)
                     | Source::Always(_)
                     | Source::Kibibytes(_) => section.each == Each::Server,

@@ -4,12 +4,14 @@
 //! first slice to the last. In `spread` each pair is written on its own instead, because slots are never locked across
 //! nodes. The module knows commands only by their table rows.
 
+use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, RoutedKey};
 use ringlane_store::{KEY_BYTES_MAX, WriteMode};
 
+use crate::access::check;
 use crate::clients::waits::WaitsFor;
 use crate::execute::batch::OwnedCommand;
 use crate::execute::refusals::CROSS_SLOT;
@@ -24,6 +26,7 @@ use crate::message::lane_message::LaneMessage;
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
+use crate::multi::bulk_check::BulkCheck;
 use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, step_of};
 use crate::multi::locks::WIDE_SLOTS_MIN;
 use crate::multi::order::slots_by_lane;
@@ -67,20 +70,20 @@ impl LaneState {
     /// Readies a bulk command that has its bytes: its first slice is due.
     pub fn start_bulk(&mut self, begun: Begun, command: OwnedCommand) {
         let Begun { connection, sequence, spec, options } = begun;
-        let session = self.connections.get(connection).map(|it| it.session.port_kind);
-        let port_kind = session.unwrap_or(PortKind::Main);
-        let survey = port_kind == PortKind::Lane || spec.overwrites_pairs();
+        let session = self.connections.get(connection).map(|it| &it.session);
+        let port_kind = session.map_or(PortKind::Main, |it| it.port_kind);
+        let user = session.and_then(|it| it.restricted_user()).cloned();
         let keys = (command.args.len() - 1) / step_of(spec);
         let mut reply = ReplyBuffer::default();
         let merged = Merged::begin(spec.merge, keys, options.version, &mut reply);
-        let bulk = Box::new(BulkCommand {
+        let mut bulk = Box::new(BulkCommand {
             connection,
             sequence,
             spec,
             options,
             port_kind,
             command,
-            stage: if survey { Stage::Survey(Box::<SlotSet>::default()) } else { Stage::Running },
+            stage: Stage::Running,
             next: 0,
             writes_through: false,
             slice_keys: SLICE_KEYS_FIRST.get(),
@@ -93,6 +96,10 @@ impl LaneState {
             merged,
             ticks: 0,
         });
+        bulk.stage = user.map_or_else(
+            || bulk.first_stage(),
+            |user| Stage::Check(Box::new(BulkCheck::new(user))),
+        );
         let index = self.bulk_commands.under_way.insert(bulk);
         self.bulk_commands.due.push_back(index);
     }
@@ -109,6 +116,21 @@ impl LaneState {
             return self.end_bulk(index, bulk);
         }
         match std::mem::replace(&mut bulk.stage, Stage::Running) {
+            Stage::Check(mut check) => {
+                let until = begun + SLICE_US * self.ticks_per_us;
+                bulk.stage =
+                    match check.slice(bulk.spec, &bulk.command, bulk.options.database, until) {
+                        None => Stage::Check(check),
+                        Some(Ok(())) => bulk.first_stage(),
+                        Some(Err(denial)) => {
+                            let error =
+                                check::deny(self, bulk.connection, denial, LogContext::TopLevel);
+                            return self.refuse_bulk(index, bulk, &error);
+                        }
+                    };
+                self.bulk_commands.under_way.put(index, bulk);
+                return self.bulk_commands.due.push_back(index);
+            }
             Stage::Survey(set) => return self.survey(index, bulk, set),
             Stage::Locking => unreachable!("it waits for grants"),
             Stage::Running => {}

@@ -16,6 +16,7 @@ use crate::message::exec_options::ExecOptions;
 use crate::message::merge::Merged;
 use crate::message::slots::SlotSet;
 use crate::message::under_way::UnderWay;
+use crate::multi::bulk_check::BulkCheck;
 use crate::multi::slot_acquire::SlotAcquire;
 use crate::threshold::Threshold;
 
@@ -27,6 +28,8 @@ pub(super) const SLICE_BYTES_MAX: Threshold = Threshold::new(256 << 10, 20);
 
 /// How far a bulk command has come.
 pub(super) enum Stage {
+    /// Its keys are being checked for a restricted user.
+    Check(Box<BulkCheck>),
     /// The slots of its keys are being found.
     Survey(Box<SlotSet>),
     /// Lane after lane is asked for the slots.
@@ -68,6 +71,15 @@ pub(super) struct BulkCommand {
 impl BulkCommand {
     fn step(&self) -> usize {
         step_of(self.spec)
+    }
+
+    /// The stage with which a permitted command begins.
+    pub(super) fn first_stage(&self) -> Stage {
+        if self.port_kind == PortKind::Lane || self.spec.overwrites_pairs() {
+            Stage::Survey(Box::default())
+        } else {
+            Stage::Running
+        }
     }
 
     pub(super) fn keys(&self) -> usize {

@@ -334,7 +334,7 @@ impl LaneState {
     /// Sends a lane the changes to its keys, and the slots that it may free.
     pub fn post_release(&mut self, lane: LaneId, release: Release) {
         for key in release.effects.iter().flat_map(|effect| effect.keys()) {
-            self.tracking.notify_prefixes(key.bytes, release.writer);
+            self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
         }
         if lane == self.lane {
             self.on_release(release);
@@ -377,8 +377,8 @@ impl LaneState {
             let visit = Visit { from: self.lane, spec, args, options, counted };
             let from = coordinator.replies.mark();
             let out = (&mut coordinator.replies, &mut clock::ticks());
-            self.visit_store(&visit, out, |store, scripts, out| {
-                run_here(store, spec, args, None, &options, Some(scripts as _), out)
+            self.visit_store(&visit, out, |store, host, out| {
+                run_here(store, spec, args, None, &options, Some(host), out)
             });
             coordinator.stretches.push(Stretch { from, to: coordinator.replies.mark() });
             return Progress::On;

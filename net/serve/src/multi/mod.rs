@@ -4,11 +4,13 @@
 //! bulk commands, which have very many keys (`bulk`).
 
 pub mod bulk;
+mod bulk_check;
 pub mod bulk_commands;
 pub mod coordinator;
 pub mod locks;
 pub mod order;
 pub mod queue;
+pub mod recheck;
 pub mod scan;
 pub mod slot_access;
 pub mod slot_acquire;

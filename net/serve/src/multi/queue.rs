@@ -1,6 +1,9 @@
 //! This module holds the commands that a client has queued since MULTI, and what they imply about where and how the
 //! transaction will run.
 
+use std::sync::Arc;
+
+use ringlane_access::User;
 use ringlane_base::{Database, LaneId, Slot, number};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, parse};
@@ -39,6 +42,8 @@ impl Lanes {
 pub struct Transaction {
     /// The highest level that a class of its keys asks for.
     pub level: Level,
+    /// The client's user at MULTI, if it was restricted.
+    pub checked_for: Option<Arc<User>>,
     pub(super) commands: Box<Parcel>,
     /// Bytes of large values that the parcel shares.
     pub(super) value_bytes: usize,
@@ -72,6 +77,7 @@ impl Transaction {
     pub fn new(database: Database, version: Version, commands: Box<Parcel>) -> Self {
         Self {
             commands,
+            checked_for: None,
             value_bytes: 0,
             spoiled: false,
             level: Level::Async,

@@ -7,8 +7,9 @@
 use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::Level;
-use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run};
+use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 
+use crate::access::{check, login};
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
 use crate::execute::refusals::OF_ONE_SLOT;
@@ -240,7 +241,8 @@ impl LaneState {
         if !self.monitors.any() {
             return;
         }
-        for request in &commands.requests[next..] {
+        // A queued EXEC stands for a command that `recheck` has refused.
+        for request in commands.requests[next..].iter().filter(|it| it.spec.is_queued()) {
             let mut slices = Slices::new();
             commands.slices(request, &mut slices);
             self.show_command(id, request.spec, Args::new(&slices, &commands.blobs));
@@ -548,6 +550,17 @@ impl LaneState {
                     let mut slices = Slices::new();
                     coordinator.commands.slices(request, &mut slices);
                     let args = Args::new(&slices, &coordinator.commands.blobs);
+                    // The user may have changed since EXEC, even through this transaction.
+                    login::refresh(self, id);
+                    let verdict = if matches!(command, ServeCommand::Exec) {
+                        Err(CommandError::Bytes(slices[1].to_vec()))
+                    } else {
+                        check::queued(self, id, (request.spec, &slices), request.database)
+                    };
+                    if let Err(error) = verdict {
+                        self.refuse(id, &error);
+                        continue;
+                    }
                     self.serve(id, request.spec, command, args);
                     let ticks = clock::ticks().wrapping_sub(begun);
                     self.observe(id, request.spec, ticks, &slices);

@@ -250,6 +250,15 @@ impl HeldWork {
 }
 
 impl Held {
+    /// The work, if it comes from a client of this lane.
+    pub fn work_of(&mut self, lane: LaneId) -> Option<&mut Work> {
+        (self.from == lane).then_some(&mut self.work)
+    }
+
+    pub fn into_work(self) -> Work {
+        self.work
+    }
+
     fn new(from: LaneId, work: Work, returned: Option<u64>, now: Millis) -> Self {
         let since = work.held_since().unwrap_or(now);
         Self { from, work, since, returned, is_abandoned: false }

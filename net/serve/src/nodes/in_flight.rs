@@ -12,13 +12,14 @@ use crate::io::ring::ConnectionId;
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use crate::message::notes::{Message, Note};
 use crate::message::outbox::Outbox;
-use crate::message::parcel::ReturnTo;
+use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::waits::{Unblock, WatchId, WatchRequest};
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
 use crate::nodes::notes::PeerNote;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::sent::{RequestId, Sent};
+use crate::nodes::users::carries_user;
 use crate::nodes::wire::{self, Ended, PeerMessage, Word, Words, id_of};
 use crate::nodes::work::Work;
 
@@ -32,6 +33,8 @@ pub enum Received {
     /// A client of the peer's node has published this.
     Publish(Message),
     Note(PeerNote),
+    /// The version of the users that the following requests need.
+    UsersVersion(u64),
     /// Changes to scripts and functions.
     ScriptNews(Vec<u8>),
     /// The client of this request has left.
@@ -58,6 +61,8 @@ pub struct InFlight {
     watches: HashSet<u32>,
     /// The gathers of WAIT commands.
     waits: HashSet<u32>,
+    /// The version of this lane's users.
+    users_version: u64,
 }
 
 impl InFlight {
@@ -66,6 +71,16 @@ impl InFlight {
             && self.transactions.is_empty()
             && self.watches.is_empty()
             && self.waits.is_empty()
+    }
+
+    pub fn set_users_version(&mut self, version: u64) {
+        self.users_version = version;
+    }
+
+    fn name_users_version(&self, commands: &Parcel, out: &mut Vec<u8>) {
+        if self.users_version > 0 && carries_user(commands) {
+            frame_message(&PeerMessage::UsersVersion(self.users_version), out);
+        }
     }
 
     /// Appends the frames of a message to `out`, and records the responses that it asks for. `outbox` takes back empty
@@ -79,6 +94,7 @@ impl InFlight {
     ) {
         match message {
             LaneMessage::Requests(parcel) => {
+                self.name_users_version(&parcel, out);
                 let (number, parcel) = self.requests.add(parcel, now);
                 write_frame(out, |out| wire::write_requests(number, parcel, parcel.left_ms, out));
             }
@@ -88,6 +104,7 @@ impl InFlight {
             }
             LaneMessage::RemoteTransaction(transaction) => {
                 let RemoteTransaction { coordinator, watch, commands, .. } = &*transaction;
+                self.name_users_version(commands, out);
                 write_frame(out, |out| {
                     wire::write_remote_transaction(*coordinator, *watch, commands, out);
                 });
@@ -161,6 +178,10 @@ impl InFlight {
             LaneMessage::Await(wanted) => {
                 self.waits.insert(wanted.gather);
                 PeerMessage::Await(*wanted)
+            }
+            LaneMessage::AwaitUsers { gather, version } => {
+                self.waits.insert(gather);
+                PeerMessage::AwaitUsers { gather, version }
             }
             LaneMessage::Enough { gather } => PeerMessage::Enough { gather },
             LaneMessage::Awaited { gather, replicas } => PeerMessage::Awaited { gather, replicas },
@@ -257,6 +278,9 @@ impl InFlight {
             }
             PeerMessage::Unwatch(id) => LaneMessage::Unwatch(with_peer(from, id)),
             PeerMessage::Await(wanted) => LaneMessage::Await(Box::new(wanted)),
+            PeerMessage::AwaitUsers { gather, version } => {
+                LaneMessage::AwaitUsers { gather, version }
+            }
             PeerMessage::Enough { gather } => LaneMessage::Enough { gather },
             PeerMessage::Awaited { gather, replicas } => {
                 LaneMessage::Awaited { gather: self.waits.take(&gather)?, replicas }
@@ -271,6 +295,7 @@ impl InFlight {
             PeerMessage::RemoteTransactionAbandoned { number } => {
                 return Some(Received::TransactionAbandoned(number));
             }
+            PeerMessage::UsersVersion(version) => return Some(Received::UsersVersion(version)),
             PeerMessage::Note(note) => return Some(Received::Note(note)),
             PeerMessage::Close => return Some(Received::CloseOffer),
             PeerMessage::Closed { agrees } => return Some(Received::CloseResponse { agrees }),

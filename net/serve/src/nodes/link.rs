@@ -1,7 +1,8 @@
 //! This file holds the buffers and the life cycle of each connection to a peer. Each frame starts with its length. The
 //! file does not look inside frames and does no I/O; `lane/turn/links.rs` moves the bytes.
 
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::collections::VecDeque;
+use std::os::fd::{AsRawFd, RawFd};
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
@@ -9,6 +10,7 @@ use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 
 use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
+use crate::io::socket::Socket;
 use crate::message::disk::Position;
 use crate::nodes::held_replies::HeldReplies;
 
@@ -23,12 +25,18 @@ const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// The most bytes in one send, because the lane waits while the kernel copies them.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
+/// The most bytes that a link encrypts for one send, or decrypts before its frames are read.
+const CIPHER_BYTES_MAX: usize = 128 << 10;
+
 /// While a lane has more requests to run, less output than this may wait for so many turns, to share one send.
 const CORK_BYTES_MAX: usize = 32 << 10;
 const CORK_TURNS_MAX: u8 = 4;
 
-/// Buffers that have grown beyond this are not kept.
-const KEEP_BYTES_MAX: usize = 1 << 20;
+/// What each empty buffer keeps of its memory. A node has hundreds of links.
+const KEEP_BYTES_MAX: usize = 64 << 10;
+
+/// Input that has been read is dropped at this size at the latest.
+const READ_BYTES_MAX: usize = 1 << 20;
 
 /// A request link is probed after this much silence, depending on whether the peer owes a response.
 const PROBE_MS_OWED: u64 = 250;
@@ -70,7 +78,9 @@ pub struct Link {
     id: ConnectionId,
     peer: LaneId,
     carries: Carries,
-    socket: OwnedFd,
+    socket: Socket,
+    /// Received bytes that have not been decrypted yet. One turn may receive more than it has time to decrypt.
+    records: VecDeque<u8>,
     /// Received bytes. The first unread frame begins at `start`.
     input: Vec<u8>,
     start: usize,
@@ -91,6 +101,8 @@ pub struct Link {
     is_closing: bool,
     /// Both sides have agreed to close the link.
     is_retired: bool,
+    /// Its frames wait for newer users.
+    is_paused: bool,
     received_at: Millis,
     /// When the first unanswered probe was sent.
     probed_at: Option<Millis>,
@@ -134,6 +146,10 @@ impl Link {
         self.socket.as_raw_fd()
     }
 
+    pub fn is_encrypted(&self) -> bool {
+        self.socket.is_encrypted()
+    }
+
     pub fn begin_receiving(&mut self) {
         self.is_receiving = true;
     }
@@ -150,6 +166,10 @@ impl Link {
             self.is_receiving = true;
             (!more).then_some(Next::Receive(self.socket()))
         }
+    }
+
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Records that both sides have agreed to close the link.
@@ -177,7 +197,31 @@ impl Link {
 
     pub fn take_in(&mut self, bytes: &[u8], now: Millis) {
         (self.received_at, self.probed_at) = (now, None);
-        self.input.extend_from_slice(bytes);
+        if self.is_encrypted() {
+            self.records.extend(bytes);
+        } else {
+            self.input.extend_from_slice(bytes);
+        }
+    }
+
+    /// Decrypts the next part of what has been received, unless enough frames are waiting to be read.
+    ///
+    /// # Errors
+    /// The bytes are not valid TLS, and the link is to be closed.
+    pub fn decrypt(&mut self) -> std::io::Result<()> {
+        if self.records.is_empty()
+            || (self.input.len() - self.start >= CIPHER_BYTES_MAX && self.has_frame())
+        {
+            return Ok(());
+        }
+        let (records, _) = self.records.as_slices();
+        let length = records.len().min(CIPHER_BYTES_MAX);
+        self.socket.take_in(&records[..length], &mut self.input)?;
+        self.records.drain(..length);
+        if self.records.is_empty() {
+            self.records.shrink_to(KEEP_BYTES_MAX);
+        }
+        Ok(())
     }
 
     /// Decides what to do about a request link. `is_owed` means that the peer owes a response.
@@ -201,7 +245,13 @@ impl Link {
     /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies, and no requests are
     /// read while the lane lacks memory.
     pub fn is_readable(&self, lacks_memory: bool) -> bool {
-        self.has_frame() && !self.is_full() && !(lacks_memory && self.carries == Carries::Requests)
+        let waits_for_memory = lacks_memory && self.carries == Carries::Requests;
+        self.has_input() && !self.is_paused && !self.is_full() && !waits_for_memory
+    }
+
+    /// Whether there is a frame to read, or anything to decrypt.
+    fn has_input(&self) -> bool {
+        (!self.is_closing && !self.records.is_empty()) || self.has_frame()
     }
 
     /// Whether the input starts with a complete frame, or with an invalid length.
@@ -220,7 +270,7 @@ impl Link {
             bytes.clear();
             bytes.shrink_to(KEEP_BYTES_MAX);
             self.start = 0;
-        } else if at > KEEP_BYTES_MAX.min(bytes.len() / 2) {
+        } else if at > READ_BYTES_MAX.min(bytes.len() / 2) {
             bytes.drain(..at);
             self.start = 0;
         } else {
@@ -276,17 +326,19 @@ impl Link {
         if self.is_sending || self.is_closing {
             return None;
         }
-        if self.sent_bytes == self.pending_send.len() {
-            self.pending_send.clear();
-            self.pending_send.shrink_to(KEEP_BYTES_MAX);
-            (self.sent_bytes, self.cork_turns) = (0, 0);
+        let bytes_max = if self.is_encrypted() { CIPHER_BYTES_MAX } else { SEND_BYTES_MAX };
+        if self.pending_send.is_empty() {
+            self.cork_turns = 0;
             std::mem::swap(&mut self.pending_send, &mut self.output);
-            self.is_trying = (1..=SEND_BYTES_MAX).contains(&self.pending_send.len());
+            self.is_trying = (1..=bytes_max).contains(&self.pending_send.len());
         }
         let rest = &self.pending_send[self.sent_bytes..];
-        let length = rest.len().min(SEND_BYTES_MAX);
-        self.is_sending = length > 0;
-        self.is_sending.then_some((rest.as_ptr(), length))
+        if rest.is_empty() {
+            return None;
+        }
+        let bytes = self.socket.outgoing(&rest[..rest.len().min(bytes_max)])?;
+        self.is_sending = true;
+        Some((bytes.as_ptr(), bytes.len()))
     }
 
     /// Whether the send that has just begun is to be a `Ring::try_send`.
@@ -296,13 +348,20 @@ impl Link {
 
     /// Completes a tried send, unless it has had a completion.
     pub fn on_settled(&mut self) -> Option<Next> {
-        if self.is_trying { self.on_sent(self.pending_send.len() as i32) } else { None }
+        let whole = self.socket.sending_bytes(self.pending_send.len());
+        if self.is_trying { self.on_sent(whole as i32) } else { None }
     }
 
     /// Takes the result of a send.
     pub fn on_sent(&mut self, result: i32) -> Option<Next> {
         self.is_sending = false;
-        self.sent_bytes += usize::try_from(result).unwrap_or(0);
+        self.sent_bytes += self.socket.on_sent(usize::try_from(result).unwrap_or(0));
+        if self.sent_bytes == self.pending_send.len() {
+            self.sent_bytes = 0;
+            self.pending_send.clear();
+            self.pending_send.shrink_to(KEEP_BYTES_MAX);
+            self.socket.release_beyond(KEEP_BYTES_MAX);
+        }
         let lacked_room = std::mem::take(&mut self.is_trying)
             && matches!(-result, 0 | libc::EAGAIN | libc::EINTR);
         if self.is_closing {
@@ -353,7 +412,7 @@ impl Links {
     pub fn insert(
         &mut self,
         (peer, carries): (LaneId, Carries),
-        socket: OwnedFd,
+        mut socket: Socket,
         now: Millis,
     ) -> ConnectionId {
         let free = self.places.iter().position(|(_, link)| link.is_none());
@@ -364,12 +423,16 @@ impl Links {
         let (generation, link) = &mut self.places[place];
         *generation = (*generation + 1) & GENERATION_MASK;
         let id = ConnectionId { index: LINKS_FROM + place as u32, generation: *generation };
+        // Frames may have arrived with the end of the handshake. An error here recurs with the next bytes.
+        let mut input = Vec::new();
+        let _ = socket.take_in(&[], &mut input);
         *link = Some(Link {
             id,
             peer,
             carries,
             socket,
-            input: Vec::new(),
+            records: VecDeque::new(),
+            input,
             start: 0,
             output: Vec::new(),
             held: HeldReplies::default(),
@@ -381,6 +444,7 @@ impl Links {
             is_receiving: false,
             is_closing: false,
             is_retired: false,
+            is_paused: false,
             received_at: now,
             probed_at: None,
             is_busy: false,
@@ -443,7 +507,7 @@ impl Links {
     pub fn forget_idle(&mut self) {
         self.busy.retain(|place| {
             self.places[*place as usize].1.as_mut().is_some_and(|link| {
-                link.is_busy = link.has_frame() || link.has_output() || link.held.bytes() > 0;
+                link.is_busy = link.has_input() || link.has_output() || link.held.bytes() > 0;
                 link.is_busy
             })
         });
@@ -473,6 +537,8 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use std::os::unix::net::UnixStream;
+
+    use ringlane_cluster_core::interface::Cipher;
 
     use super::*;
 
@@ -504,6 +570,63 @@ mod tests {
         link.take_in(&[255; 4], Millis(2));
         assert!(link.has_frame(), "to be refused");
         assert_eq!(link.take_input().next(), Err(Malformed::TooLong));
+    }
+
+    /// Sends each byte twice.
+    #[derive(Debug, Default)]
+    struct Doubling(Option<u8>);
+
+    impl Cipher for Doubling {
+        fn decrypt(&mut self, received: &[u8], plain: &mut Vec<u8>) -> std::io::Result<()> {
+            for byte in received {
+                match self.0.take() {
+                    None => self.0 = Some(*byte),
+                    Some(first) if first == *byte => plain.push(first),
+                    Some(_) => return Err(std::io::ErrorKind::InvalidData.into()),
+                }
+            }
+            Ok(())
+        }
+
+        fn encrypt(&mut self, plain: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+            out.extend(plain.iter().flat_map(|byte| [*byte; 2]));
+            Ok(())
+        }
+
+        fn memory_bytes(&self) -> usize {
+            0
+        }
+    }
+
+    #[test]
+    fn an_encrypted_frame_survives_short_sends_and_is_decrypted_in_parts() {
+        let mut links = Links::default();
+        let (near, _) = UnixStream::pair().expect("two sockets");
+        let socket = Socket::of_node(near.into(), Some(Box::new(Doubling::default())));
+        let id = links.insert((LaneId(2), Carries::Shards), socket, Millis(0));
+        let link = links.get(id).expect("just made");
+        let frame: Vec<u8> = (0..2 * CIPHER_BYTES_MAX).map(|at| (at % 251) as u8).collect();
+        write_frame(link.output(), |out| out.extend_from_slice(&frame));
+        while let Some((bytes, length)) = link.begin_send() {
+            assert!(length <= 2 * CIPHER_BYTES_MAX);
+            // SAFETY: the bytes stay in place until `on_sent`.
+            let taken = unsafe { std::slice::from_raw_parts(bytes, length.min(9999)) }.to_vec();
+            assert_eq!(link.on_sent(taken.len() as i32), None);
+            link.take_in(&taken, Millis(1));
+        }
+        for _ in 0..5 {
+            assert!(link.is_readable(false) && !link.has_frame());
+            link.decrypt().expect("valid bytes");
+        }
+        let mut frames = link.take_input();
+        assert_eq!(frames.next(), Ok(Some(&frame[..])));
+        link.put_back(frames);
+        let buffers = [&link.input, &link.output, &link.pending_send].map(Vec::capacity);
+        let kept =
+            buffers.iter().sum::<usize>() + link.records.capacity() + link.socket.memory_bytes();
+        assert!(kept < frame.len(), "an idle link keeps {kept} bytes");
+        link.take_in(b"ab", Millis(2));
+        assert!(link.decrypt().is_err());
     }
 
     #[test]

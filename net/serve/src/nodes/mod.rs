@@ -37,6 +37,7 @@
 //! | `unconfirmed.rs` | the same for the output of connections in the layout `single` |
 //! | `replica_waits.rs` | WAIT |
 //! | `scripts.rs` | keeps scripts and functions the same on all nodes |
+//! | `users.rs` | holds requests until this node's users are as new as their sender's |
 //! | `usage.rs` | reports key counts and unreachable nodes to the control plane |
 
 mod adapter;
@@ -65,5 +66,6 @@ mod table;
 mod transport;
 mod unconfirmed;
 mod usage;
+mod users;
 pub mod wire;
 pub mod work;

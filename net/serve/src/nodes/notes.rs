@@ -74,6 +74,7 @@ impl PeerNote {
             | Note::Remember { .. }
             | Note::Redirect { .. }
             | Note::RedirectBroken { .. }
+            | Note::Denied(..)
             | Note::Borrow(_)
             | Note::Lent(_)
             | Note::Wake => return None,
@@ -96,6 +97,8 @@ impl PeerNote {
                 Note::Invalidate(Invalid::Changed(map(keys.0, |(key, writer)| Changed {
                     key: key.0,
                     writer: writer.map(|id| (receiver, id)),
+                    // The layout `spread` has no other database.
+                    database: Some(Database(0)),
                 })))
             }
             Self::InvalidateAll => Note::InvalidateAll(None),

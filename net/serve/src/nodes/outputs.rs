@@ -56,6 +56,8 @@ pub enum Failure {
     Incomplete,
     /// CLIENT UNBLOCK ended it. It has not run.
     Unblocked,
+    /// It carries a user whom other nodes do not know. It has not run there.
+    UsersNotShared,
 }
 
 impl Failure {
@@ -69,6 +71,10 @@ impl Failure {
             ),
             Self::Incomplete => CommandError::Fixed(
                 "UNKNOWN Some shards have not confirmed the command. It is safe to repeat it.",
+            ),
+            Self::UsersNotShared => CommandError::Fixed(
+                "TRYAGAIN A restricted user cannot run this command on other nodes until the cluster shares its users, \
+                 which needs all nodes to be upgraded: see `ringlane cluster status`",
             ),
             Self::Unblocked => UNBLOCKED,
         }

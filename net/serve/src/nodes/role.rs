@@ -20,7 +20,7 @@ pub enum Role {
     Down,
     /// The layout is changing. Transactions that have begun may go on if `can_finish`.
     Changing { can_finish: bool },
-    /// The node does not know its cluster's layout yet.
+    /// The node does not know its cluster's layout yet, or its users may be outdated.
     Unknown,
 }
 
@@ -30,6 +30,10 @@ impl Role {
         let is_serving = is_stream_open && table.has_lease();
         if topology.is_single() && !table.has_lease() {
             return Self::Down;
+        }
+        // Without a lease the node may have missed a change of users, and other nodes do not check what it forwards.
+        if !table.has_lease() && topology.users().version() > 0 {
+            return Self::Unknown;
         }
         if topology.layout().next().is_some() {
             return Self::Changing { can_finish: is_serving || !topology.is_single() };

@@ -33,7 +33,7 @@ impl<'a> Router<'a> {
     /// Records the current epoch in a request that is about to be sent. `args` excludes the command's name.
     #[inline]
     pub fn stamp_request(self, request: &mut Request, args: &[&[u8]]) {
-        let words = |index| if index == 0 { request.name } else { args[index - 1] };
+        let words = |index| if index == 0 { *request.name } else { args[index - 1] };
         let slot = work::slot_of(request, args.len() + 1, words);
         request.epoch = slot.map_or(Epoch(0), |slot| self.table.epoch(slot));
     }

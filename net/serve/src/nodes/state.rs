@@ -23,6 +23,7 @@ use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
 use crate::nodes::unconfirmed::UnconfirmedOutput;
 use crate::nodes::usage::UsageReporter;
+use crate::nodes::users::NewerUsers;
 use crate::nodes::wire::PeerMessage;
 
 /// A lane's state in a cluster. Each part keeps its own fields private, and `adapter` connects the parts.
@@ -38,6 +39,7 @@ pub struct Nodes {
     pub(super) replica_waits: ReplicaWaits,
     pub(super) wait_deadlines: WaitDeadlines,
     pub(super) script_sync: ScriptSync,
+    pub(super) newer_users: NewerUsers,
     pub(super) usage: UsageReporter,
     /// Counts the work that failed with `Failure::Unknown`.
     pub(super) unknown: u64,
@@ -71,6 +73,7 @@ impl Nodes {
             replica_waits: ReplicaWaits::new(lane),
             wait_deadlines: WaitDeadlines::default(),
             script_sync: ScriptSync::default(),
+            newer_users: NewerUsers::default(),
             usage: UsageReporter::default(),
             unknown: 0,
         }
@@ -89,6 +92,19 @@ impl Nodes {
     #[inline]
     pub fn is_upgraded(&self) -> bool {
         self.table.is_upgraded()
+    }
+
+    pub fn newer_users(&self) -> &NewerUsers {
+        &self.newer_users
+    }
+
+    /// Stops or resumes reading a peer's request link.
+    pub(super) fn set_paused(&mut self, peer: LaneId, is_paused: bool) {
+        let place =
+            self.transport.peers().get(peer).and_then(|it| it.demand.link(Carries::Requests));
+        if let Some(link) = place.and_then(|place| self.transport.links_mut().at(place)) {
+            link.set_paused(is_paused);
+        }
     }
 
     /// Whether the node has a lease.

@@ -10,6 +10,7 @@ use ringlane_cluster_core::interface::{self, Carries, Report};
 use ringlane_cluster_core::wire::Malformed;
 
 use crate::io::ring::ConnectionId;
+use crate::io::socket::Socket;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::outbox::Outbox;
 use crate::nodes::demand::{Need, Pair};
@@ -152,6 +153,9 @@ impl Transport {
                 LaneMessage::Await(it) => {
                     outputs.push(Output::Awaited { gather: it.gather, replicas: 0 });
                 }
+                LaneMessage::AwaitUsers { gather, .. } => {
+                    outputs.push(Output::Awaited { gather, replicas: 0 });
+                }
                 LaneMessage::Answers(parcel) => outbox.recycle(parcel),
                 // The others concern the peer's own work, or its links.
                 _ => {}
@@ -268,7 +272,8 @@ impl Transport {
         let peer = self.peers.add(link.peer, now)?;
         outbox.make_room(self.peers.end());
         let replaced = self.link_to(peer, link.carries).map(|link| link.id());
-        Some((self.links.insert((peer, link.carries), link.socket, now), replaced))
+        let socket = Socket::of_node(link.socket, link.cipher);
+        Some((self.links.insert((peer, link.carries), socket, now), replaced))
     }
 
     /// Starts to use a link. Returns its peer and its purpose.
@@ -329,8 +334,17 @@ impl Transport {
 
     /// Returns the links that are to be probed or closed now, each with its peer.
     pub fn due_links(&mut self, table: &Table, now: Millis) -> Vec<(ConnectionId, LaneId, Due)> {
+        let must_encrypt = |peer: Member| {
+            table
+                .topology()
+                .zip(table.me())
+                .is_some_and(|(it, me)| it.must_encrypt(me.node, peer.node))
+        };
         let due = self.links.iter_mut().filter(|link| !link.is_closing()).filter_map(|link| {
             let peer = self.peers.get(link.peer());
+            if !link.is_encrypted() && peer.is_some_and(|it| must_encrypt(it.member)) {
+                return Some((link.id(), link.peer(), Due::End));
+            }
             let due = match link.carries() {
                 Carries::Requests => {
                     let is_owed = peer.is_some_and(|it| it.is_owed() || it.demand.is_closing())
@@ -447,8 +461,13 @@ mod tests {
 
     fn open(transport: &mut Transport, outbox: &mut Outbox) {
         let socket = UnixStream::pair().expect("two sockets").0.into();
-        let link =
-            interface::Link { lane: HERE, peer: member(1), carries: Carries::Requests, socket };
+        let link = interface::Link {
+            lane: HERE,
+            peer: member(1),
+            carries: Carries::Requests,
+            socket,
+            cipher: None,
+        };
         let (id, _) = transport.add_link(link, outbox, NOW).expect("the peer has a number");
         transport.begin_link(id, NOW);
         transport.write_unsent(PEER, outbox, NOW);

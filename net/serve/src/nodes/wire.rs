@@ -2,6 +2,7 @@
 //! because commands have different numbers in different versions. The receiver computes slots and hashes again. A
 //! malformed frame is refused as a whole, and has no effect.
 
+use ringlane_access::UserId;
 use ringlane_base::{HashSeed, KeyHash, SHARD_COUNT, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::wire::{
@@ -14,7 +15,7 @@ use smallvec::SmallVec;
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Mark};
+use crate::message::exec_options::{ExecOptions, Mark, user_for};
 use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
 use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
@@ -35,6 +36,8 @@ const WATCHED_KEYS_MAX: usize = crate::io::session::WATCHED_KEYS_MAX;
 pub enum PeerMessage {
     /// Only under protocol 3.
     Note(PeerNote),
+    /// The requests that follow were checked against this version of the users. Only under protocol 3.
+    UsersVersion(u64),
     /// The reply to this request will be delayed.
     Late(RequestId),
     /// The sender does not own this request's keys. `left_ms` is the remaining timeout of a blocking command.
@@ -92,6 +95,11 @@ pub enum PeerMessage {
     News(Word),
     /// The value of `notify-keyspace-events`. It exists from protocol 3 on.
     KeyspaceEvents(Word),
+    /// It is answered with `Awaited`. Only protocol 3 has it.
+    AwaitUsers {
+        gather: u32,
+        version: u64,
+    },
     /// The client of this request has left. This and the following messages require protocol 3.
     Abandoned(RequestId),
     RemoteTransactionAbandoned {
@@ -181,12 +189,14 @@ choices! {
         14 Awaited { gather, replicas }
         15 News(news)
         32 KeyspaceEvents(value)
+        64 AwaitUsers { gather, version }
         16 Enough { gather }
         17 Abandoned(id)
         18 RemoteTransactionAbandoned { number }
         19 Close
         20 Closed { agrees }
         48 Note(note)
+        65 UsersVersion(version)
     }
 }
 
@@ -256,6 +266,8 @@ fn count(from: &mut Reader<'_>, max: usize) -> Result<usize, Malformed> {
 
 /// Set in the word count of a request whose client imports, because `RequestFlags` is full. Only under protocol 3.
 const IMPORTS: u32 = 1 << 31;
+/// Set there if the ID of the request's user follows. Only under protocol 3.
+const HAS_USER: u32 = 1 << 30;
 
 /// The options that travel with a request.
 #[derive(Clone, Copy)]
@@ -312,7 +324,11 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     }
     request.epoch.write(out);
     let imports = if request.traces.imports { IMPORTS } else { 0 };
-    ((request.arguments() as u32 + 1) | imports).write(out);
+    let has_user = if request.user.is_some() { HAS_USER } else { 0 };
+    ((request.arguments() as u32 + 1) | imports | has_user).write(out);
+    if let Some(user) = request.user {
+        user.get().write(out);
+    }
     // The other node may have other renames. Those of the client's node have been applied.
     let own_name = renames::are_installed().then(|| renames::own_name(request.spec).as_bytes());
     write_bytes(own_name.unwrap_or(request.name), out);
@@ -362,7 +378,11 @@ fn read_request(
     let epoch = Wire::read(from)?;
     let mut words: SmallVec<[&[u8]; 8]> = SmallVec::new();
     let word_count = u32::read(from)?;
-    for _ in 0..word_count & !IMPORTS {
+    let user = match word_count & HAS_USER {
+        0 => None,
+        _ => Some(UserId::new(u64::read(from)?).ok_or(Malformed::Meaningless)?),
+    };
+    for _ in 0..word_count & !(IMPORTS | HAS_USER) {
         words.push(from.bytes(WORD_BYTES_MAX)?);
     }
     let return_to = return_to(id, flags);
@@ -389,8 +409,15 @@ fn read_request(
         updated: flags.has(RequestFlags::UPDATED),
         imports: word_count & IMPORTS != 0,
     };
-    let options =
-        ExecOptions { version, traces, level: flags.level()?, mark, ..ExecOptions::default() };
+    let user = user.and_then(|user| user_for(spec, user));
+    let options = ExecOptions {
+        version,
+        traces,
+        level: flags.level()?,
+        mark,
+        user,
+        ..ExecOptions::default()
+    };
     let mut request = Request::new(return_to, spec, routed, options).named(words[0]);
     request.epoch = epoch;
     parcel.push(request, &words[1..], &[]);
@@ -619,18 +646,22 @@ mod tests {
     #[test]
     fn how_a_request_is_to_run_arrives_with_it() {
         for bits in 0..24u8 {
-            let mut sent = parcel(&[&[b"GET", b"key"]]);
+            let mut sent = parcel(&[&[b"SORT", b"key"]]);
             let request = &mut sent.requests[0];
+            request.user = UserId::new(u64::from(bits % 5));
             request.traces =
                 Traces { used: bits & 1 == 0, updated: bits & 2 != 0, imports: bits % 3 == 0 };
             request.version = if bits & 4 == 0 { Version::Resp2 } else { Version::Resp3 };
             request.level = Level::ALL[usize::from(bits / 8)];
-            let expected = (request.traces, request.version, request.level);
+            let expected = (request.traces, request.version, request.level, request.user);
             let mut frame = Vec::new();
             write_requests(1, &sent, None, &mut frame);
             let Ok(Frame::Requests(received)) = read(&frame, SEED) else { panic!("requests") };
             let received = received.requests[0];
-            assert_eq!((received.traces, received.version, received.level), expected);
+            assert_eq!(
+                (received.traces, received.version, received.level, received.user),
+                expected
+            );
         }
     }
 

@@ -26,9 +26,6 @@ use crate::rule::{self, Rule};
 const CHANGED: CommandError =
     CommandError::Fixed("ERR the script was replaced while its transaction began");
 
-/// Microseconds that one slice of a transaction or script should take.
-pub const SLICE_US: u64 = 150;
-
 /// The outcome of a slice.
 enum Slice {
     /// All commands have been answered.
@@ -89,11 +86,6 @@ impl LaneState {
         let Some(index) = self.offloads.due.pop_front() else { return };
         let offload = self.offloads.under_way.take(index);
         self.run_slice(index, offload);
-    }
-
-    /// Ticks that one slice of a transaction or script should take.
-    pub fn slice_ticks(&self) -> u64 {
-        SLICE_US * self.ticks_per_us
     }
 
     fn go_on_offload(&mut self, index: u32, offload: Box<Offload>, slice: Slice) {
@@ -198,8 +190,8 @@ impl LaneState {
         let visit = Visit::of(*from, request, args, self.handler_limits);
         let ExecOptions { version, limits, .. } = visit.options;
         let mut begun = script.begun_unpaused();
-        self.visit_store(&visit, (replies, &mut begun), |store, scripts, out| {
-            let ran = script.go_on(scripts, (store, limits), version, out);
+        self.visit_store(&visit, (replies, &mut begun), |store, host, out| {
+            let ran = script.go_on(host.scripts, (store, limits), version, out);
             ran.unwrap_or_else(|script| {
                 *paused = Some(script);
                 Outcome::Offload

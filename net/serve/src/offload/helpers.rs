@@ -168,7 +168,8 @@ fn run(scratch: &mut Store, order: Order) -> Done {
     let mut slices = Slices::new();
     commands.slices(request, &mut slices);
     let args = Args::new(&slices, &commands.blobs);
-    let options = request.options(surroundings.limits.unbounded());
+    // A command is offloaded only after its lane has checked its user.
+    let options = ExecOptions { user: None, ..request.options(surroundings.limits.unbounded()) };
     scratch.set_reads(Reads::default());
     scratch.set_traces(options.traces);
     let mut reply = ReplyBuffer::default();
@@ -243,7 +244,7 @@ fn run_command(
         let ran = if answer.is_err() { Outcome::Failed } else { Outcome::Fine };
         return Answered { ran, called: Some(answer), lookups: None };
     } else if let Some(found) = &mut lookups {
-        let ran = run_looking_up(scratch, request.spec, args, &options, found, reply);
+        let ran = run_looking_up(scratch, request.spec, args, &options, None, found, reply);
         let Some(ran) = ran else { return looks_up(lookups) };
         ran
     } else if may_wait {

@@ -1,39 +1,30 @@
 //! This module runs KEYS, which walks over a whole keyspace in slices between other requests.
 
-use ringlane_base::{Database, LaneId};
+use ringlane_base::LaneId;
 use ringlane_command::Args;
 use ringlane_command::keys::keyspace::KeySearch;
-use ringlane_resp::Version;
 
+use crate::execute::rights::user_of_job;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
 use crate::lane::state::LaneState;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::parcel::{Parcel, Request};
+use crate::offload::job::Job;
 
 /// Entries that a slice of a job looks at, some 100 ns each.
 pub const JOB_UNITS: usize = 1000;
 
-/// One walk under way: KEYS over this lane's store.
-pub struct Job {
-    from: LaneId,
-    return_to: ReturnTo,
-    database: Database,
-    version: Version,
-    pattern: Vec<u8>,
-    cursor: u64,
-    found: usize,
-    keys: ReplyBuffer,
-}
-
 impl LaneState {
     /// Begins a walk over this lane's store for a request.
     pub fn start_job(&mut self, from: LaneId, request: &Request, args: Args<'_>) {
+        let user = user_of_job(self, from, request);
         self.jobs.push_back(Job {
             from,
             return_to: request.return_to,
             database: request.database,
             version: request.version,
             pattern: args.get(1).unwrap_or(b"*").to_vec(),
+            user,
             cursor: 0,
             found: 0,
             keys: ReplyBuffer::default(),
@@ -43,12 +34,22 @@ impl LaneState {
     /// Goes on with the walk at the head of the queue for one slice.
     pub fn work_on_jobs(&mut self) {
         let Some(mut job) = self.jobs.pop_front() else { return };
+        let user = match &job.user {
+            Ok(user) => user.as_deref(),
+            Err(error) => {
+                let mut parcel = self.outbox.fresh();
+                parcel.refuse(job.return_to, job.version, error);
+                return self.deliver(job.from, parcel);
+            }
+        };
         let mut reply = RespReply::new(&mut job.keys, job.version);
         let mut found = 0;
         let search = KeySearch { database: job.database, pattern: &job.pattern };
         job.cursor = search.step(&mut self.store, job.cursor, JOB_UNITS, &mut |key| {
-            found += 1;
-            reply.bulk_line(key);
+            if user.is_none_or(|user| user.may_see(key, job.database)) {
+                found += 1;
+                reply.bulk_line(key);
+            }
         });
         job.found += found;
         job.keys.share_end(PIECE_BYTES);

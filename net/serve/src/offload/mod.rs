@@ -7,6 +7,7 @@ pub mod commands;
 pub mod disk;
 pub mod disk_jobs;
 pub mod helpers;
+pub mod job;
 pub mod jobs;
 pub mod offloads;
 pub mod scripts;

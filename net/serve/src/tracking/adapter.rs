@@ -179,7 +179,13 @@ impl LaneState {
     fn invalidate_client(&mut self, id: ConnectionId, invalidation: &Invalidation) {
         let Some(connection) = self.connections.get(id) else { return };
         let Some(client) = connection.tracking.as_deref_mut() else { return };
-        let Some(Push { keys }) = client.accept((self.lane, id), invalidation) else { return };
+        let user = match connection.session.user.as_ref().map(|it| self.live.users.successor(it)) {
+            Some(None) => return, // The user has been deleted, and the connection is about to close.
+            user => user.flatten().map(|user| &**user),
+        };
+        let Some(Push { keys }) = client.accept((self.lane, id), invalidation, user) else {
+            return;
+        };
         match client.redirect() {
             None if connection.session.version == Version::Resp3 => {
                 self.write_invalidation(id, keys.as_deref());
@@ -203,6 +209,12 @@ impl LaneState {
             return false;
         };
         if target.session.version == Version::Resp3 || target.listening.is_some() {
+            // A target that may not learn one of the names has to drop its whole cache instead.
+            let user = target.session.user.as_ref().and_then(|it| self.live.users.successor(it));
+            let may_see = |key: &Bytes| {
+                user.map_or(target.session.is_unrestricted, |user| user.may_see_anywhere(key))
+            };
+            let keys = keys.filter(|keys| keys.iter().all(may_see));
             self.write_invalidation(to, keys);
         }
         true

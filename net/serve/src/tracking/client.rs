@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use indexmap::IndexSet;
+use ringlane_access::User;
 use ringlane_base::LaneId;
 use ringlane_command::spec::Group;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Reply, parse};
@@ -12,7 +13,7 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::message::exec_options::Mark;
-use crate::message::notes::{Note, Sweep, cost_of_redirected};
+use crate::message::notes::{Changed, Note, Sweep, cost_of_redirected};
 use crate::message::outbox::Outbox;
 use crate::pubsub::flow::Flow;
 use crate::tracking::options::{Mode, Options};
@@ -110,10 +111,12 @@ impl Tracking {
 
     /// Returns the part of an invalidation that concerns this client, which is the connection `me`. The client may have
     /// changed its mode since the invalidation was queued. Every lane reports a sweep, but the client gets it once.
+    /// `user` is the client's user.
     pub fn accept(
         &mut self,
         me: (LaneId, ConnectionId),
         invalidation: &Invalidation,
+        user: Option<&User>,
     ) -> Option<Push> {
         let changed = match invalidation {
             Invalidation::Read(changed) if !self.is_broadcast() => changed,
@@ -126,7 +129,18 @@ impl Tracking {
             }
         };
         let wanted = changed.iter().filter(|changed| !self.noloop || changed.writer != Some(me));
-        let keys: Vec<Bytes> = wanted.map(|changed| changed.key.clone()).collect();
+        // In the other modes, the client has read the keys.
+        let user = user.filter(|user| self.is_broadcast() && !user.reads_all_keys());
+        let mut keys = Vec::new();
+        for Changed { key, database, .. } in wanted {
+            match (user, database) {
+                (Some(user), Some(database)) if !user.may_see(key, *database) => {}
+                (Some(user), None) if !user.may_see_anywhere(key) => {}
+                // The key may have changed only in databases that are closed to the user.
+                (Some(_), None) => return Some(Push { keys: None }),
+                (None, _) | (Some(_), Some(_)) => keys.push(key.clone()),
+            }
+        }
         (!keys.is_empty()).then_some(Push { keys: Some(keys) })
     }
 
@@ -231,7 +245,6 @@ pub fn encode_invalidation(version: Version, keys: Option<&[Bytes]>) -> ReplyBuf
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::notes::Changed;
     use crate::pubsub::flow::IN_TRANSIT_BYTES_MAX;
     use crate::pubsub::testing::{bytes, id, notes};
 
@@ -253,8 +266,10 @@ mod tests {
     #[test]
     fn a_sweep_is_accepted_once_and_any_other_flush_always() {
         let mut client = Tracking::default();
-        let accepted = [Some(Sweep(2)), Some(Sweep(2)), None, Some(Sweep(1)), Some(Sweep(3))]
-            .map(|sweep| client.accept((LaneId(0), id(1)), &Invalidation::All(sweep)).is_some());
+        let accepted =
+            [Some(Sweep(2)), Some(Sweep(2)), None, Some(Sweep(1)), Some(Sweep(3))].map(|sweep| {
+                client.accept((LaneId(0), id(1)), &Invalidation::All(sweep), None).is_some()
+            });
         assert_eq!(accepted, [true, false, true, false, true]);
     }
 
@@ -262,10 +277,13 @@ mod tests {
     fn a_noloop_broadcast_client_gets_only_the_prefixed_changes_of_others() {
         let mut client = Tracking { mode: Mode::Broadcast, noloop: true, ..Tracking::default() };
         let me = (LaneId(0), id(1));
-        let changed = [("own", Some(me)), ("other", None)]
-            .map(|(key, writer)| Changed { key: bytes(key), writer });
-        assert_eq!(client.accept(me, &Invalidation::Read(changed.clone().into())), None);
-        let push = client.accept(me, &Invalidation::Prefixed(changed.into()));
+        let changed = [("own", Some(me)), ("other", None)].map(|(key, writer)| Changed {
+            key: bytes(key),
+            writer,
+            database: None,
+        });
+        assert_eq!(client.accept(me, &Invalidation::Read(changed.clone().into()), None), None);
+        let push = client.accept(me, &Invalidation::Prefixed(changed.into()), None);
         assert_eq!(push, Some(Push { keys: Some(vec![bytes("other")]) }));
     }
 

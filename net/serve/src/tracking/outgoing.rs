@@ -5,7 +5,7 @@ use std::mem::take;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::LaneId;
+use ringlane_base::{Database, LaneId};
 use smallvec::SmallVec;
 
 use crate::io::ring::ConnectionId;
@@ -24,10 +24,13 @@ pub struct Outgoing {
     /// Changed keys that clients have read.
     read: Vec<(LaneId, Invalid)>,
     /// Changed keys that match tracked prefixes. They are sent in sorted order.
-    prefixed: Vec<(LaneId, BTreeMap<Bytes, Writer>)>,
+    prefixed: Vec<(LaneId, BTreeMap<Bytes, Source>)>,
     /// The lanes whose clients must flush their caches.
     flushes: Vec<(LaneId, Option<Sweep>)>,
 }
+
+/// The writer and the database of a `Changed`.
+type Source = (Writer, Option<Database>);
 
 impl Outgoing {
     pub fn new(lane: LaneId) -> Self {
@@ -54,6 +57,7 @@ impl Outgoing {
     /// Adds a key for the lanes whose clients track a prefix of it. Returns false if there are too many keys.
     pub fn add_prefixed(
         &mut self,
+        database: Database,
         key: &[u8],
         writer: Writer,
         lanes: impl Iterator<Item = LaneId>,
@@ -67,14 +71,15 @@ impl Outgoing {
             });
             let keys = &mut self.prefixed[at].1;
             if let Some(before) = keys.get_mut(key) {
-                if *before != writer {
-                    *before = None;
-                }
+                *before = (
+                    before.0.filter(|it| Some(*it) == writer),
+                    before.1.filter(|it| *it == database),
+                );
             } else if keys.len() >= INVALIDATIONS_MAX {
                 return false;
             } else {
                 let owned = owned.get_or_insert_with(|| Bytes::copy_from_slice(key));
-                keys.insert(owned.clone(), writer);
+                keys.insert(owned.clone(), (writer, Some(database)));
             }
         }
         true
@@ -115,9 +120,11 @@ impl Outgoing {
             // A peer cannot name the clients of other lanes.
             let is_known =
                 |(of, _): &(LaneId, ConnectionId)| *of == lane || lane.index() < shared.lanes();
-            let keys = keys
-                .into_iter()
-                .map(|(key, writer)| Changed { key, writer: writer.filter(is_known) });
+            let keys = keys.into_iter().map(|(key, (writer, database))| Changed {
+                key,
+                writer: writer.filter(is_known),
+                database,
+            });
             (lane, Invalid::Changed(keys.collect()))
         });
         let mut sent: SmallVec<[LaneId; 8]> = SmallVec::new();
@@ -185,11 +192,12 @@ mod tests {
         let mut outgoing = Outgoing::new(LaneId(0));
         let writer = |index| Some((OTHER, id(index)));
         for (key, index) in [(b"b", 1), (b"a", 1), (b"b", 2), (b"a", 1)] {
-            assert!(outgoing.add_prefixed(key, writer(index), [OTHER].into_iter()));
+            assert!(outgoing.add_prefixed(Database(0), key, writer(index), [OTHER].into_iter()));
         }
         let sent = send(&mut outgoing, 0, &shared(2));
         let [Note::Invalidate(Invalid::Changed(keys))] = &sent[..] else { panic!() };
-        let changed = |key, writer| Changed { key: bytes(key), writer };
+        let changed =
+            |key, writer| Changed { key: bytes(key), writer, database: Some(Database(0)) };
         assert_eq!(*keys, [changed("a", writer(1)), changed("b", None)]);
     }
 

@@ -90,7 +90,7 @@ impl Queue {
         }
         match invalid {
             Invalid::Read { key, by } => {
-                let keys = Rc::new([Changed { key, writer: None }]);
+                let keys = Rc::new([Changed { key, writer: None, database: None }]);
                 self.entries.push(Entry::Invalidate(by, Invalidation::Read(keys)));
             }
             Invalid::Changed(keys) => {
@@ -202,7 +202,7 @@ mod tests {
         let mut queue = Queue::default();
         queue.add_client(id(1), &[bytes("a")]);
         queue.add_client(id(2), &[bytes("c")]);
-        let changed = |key| Changed { key: bytes(key), writer: None };
+        let changed = |key| Changed { key: bytes(key), writer: None, database: None };
         queue.push(Invalid::Changed(vec![changed("a1"), changed("b1")]));
         let expected = Invalidation::Prefixed(Rc::new([changed("a1")]));
         assert_eq!(drain(&mut queue, 9), [Output::Invalidate(id(1), expected)]);

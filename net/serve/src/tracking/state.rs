@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Owners, Shard};
+use ringlane_base::{Database, LaneId, Owners, Shard};
 use ringlane_store::Key;
 
 use crate::io::ring::ConnectionId;
@@ -347,7 +347,7 @@ impl Trackings {
         let writer = self.origin.writer;
         self.notify_readers(key, writer, watch);
         if !self.origin.prefixes_notified {
-            self.notify_prefixes(key.bytes, writer);
+            self.notify_prefixes(key.database, key.bytes, writer);
         }
     }
 
@@ -356,8 +356,8 @@ impl Trackings {
     }
 
     /// Invalidates a key, which may belong to any lane, for the clients that track a prefix of it.
-    pub fn notify_prefixes(&mut self, key: &[u8], writer: Writer) {
-        if !self.outgoing.add_prefixed(key, writer, self.prefixes.lanes_of(key)) {
+    pub fn notify_prefixes(&mut self, database: Database, key: &[u8], writer: Writer) {
+        if !self.outgoing.add_prefixed(database, key, writer, self.prefixes.lanes_of(key)) {
             self.invalidate_all(None);
         }
     }

@@ -9,7 +9,8 @@ use ringlane_store::{OwnedKey, Store};
 
 use crate::clients::connection::Phase;
 use crate::clients::waits::WaitsFor;
-use crate::execute::visit::{Counted, Visit};
+use crate::execute::counted::Counted;
+use crate::execute::visit::Visit;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
@@ -60,6 +61,9 @@ impl LaneState {
         let Some(connection) = self.connections.get(id) else { return };
         if connection.blocked.is_some_and(|(place, _)| place == sequence) {
             connection.blocked = None;
+            if let Some(command) = &mut connection.session.blocked_command {
+                command.end();
+            }
             connection.waits_for.remove(WaitsFor::COMMAND);
             let client = connection.session.id;
             self.blocked.clients.remove(&client);

@@ -122,8 +122,11 @@ fn hello_agrees_on_the_protocol() {
 }
 
 #[test]
-fn the_one_user_is_told_of() {
-    for (password, flags) in [("", "*2|$2|on|$6|nopass"), ("secret", "*1|$2|on")] {
+fn the_default_user_is_described() {
+    let hashed = "*1|$64|2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+    for (password, flags, hashes) in
+        [("", "*3|$2|on|$6|nopass", "*0"), ("secret", "*2|$2|on", hashed)]
+    {
         let server = Running::with(2, &[("requirepass", password)]);
         let mut client = server.client();
         if !password.is_empty() {
@@ -131,8 +134,8 @@ fn the_one_user_is_told_of() {
             expect(&mut client, &[("AUTH secret", "+OK")]);
         }
         let user = format!(
-            "*12|$5|flags|{flags}|$9|passwords|*0|$8|commands|$5|+@all|$4|keys|$2|~*|$8|channels|$2|&*|\
-             $9|selectors|*0"
+            "*14|$5|flags|{flags}|$16|sanitize-payload|$9|passwords|{hashes}|$8|commands|$5|+@all|\
+             $4|keys|$2|~*|$8|channels|$2|&*|$9|databases|$6|alldbs|$9|selectors|*0"
         );
         expect(
             &mut client,
@@ -147,13 +150,15 @@ fn the_one_user_is_told_of() {
                     "ACL cat a b",
                     "-ERR unknown subcommand or wrong number of arguments for 'cat'. Try ACL HELP.",
                 ),
-                ("ACL SETUSER x", "-ERR unknown subcommand 'SETUSER'. Try ACL HELP."),
                 ("ACL", "-ERR wrong number of arguments for 'acl' command"),
             ],
         );
         assert!(client.say("ACL CAT").starts_with("*21\r\n$8\r\nkeyspace\r\n"));
         let line = client.say("ACL LIST");
-        assert!(line.contains("user default on ") && line.ends_with(" ~* &* +@all\r\n"), "{line}");
+        assert!(
+            line.contains("user default on ") && line.ends_with(" ~* &* alldbs +@all\r\n"),
+            "{line}"
+        );
         assert_eq!(line.contains("nopass"), password.is_empty(), "{line}");
     }
 }

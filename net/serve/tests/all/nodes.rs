@@ -54,7 +54,13 @@ impl Cluster {
             1 => (self.server.address.port(), self.server.lane_ports[0]),
             _ => (6379, 7379),
         };
-        let address = Address { host: format!("cache{node}"), port, node_port: 16379, lane_port };
+        let address = Address {
+            host: format!("cache{node}"),
+            port,
+            node_port: 16379,
+            lane_port,
+            ..Address::default()
+        };
         let (start, standing) = (Start(start), Standing::Serves);
         let facts = NodeFacts { start, lanes: LANES, weight: 1, standing, address };
         assert_eq!(self.table.apply(&Entry::Node { node: NodeId(node), facts }), []);

@@ -103,6 +103,7 @@ fn both_formats_define_the_same_and_show_no_secret() {
             timeout_ms: 2000,
             connections: 32,
             value_bytes_max: 16 << 20,
+            ca_file: None,
             kind: http,
         },
         OriginSettings {
@@ -110,6 +111,7 @@ fn both_formats_define_the_same_and_show_no_secret() {
             timeout_ms: 30_000,
             connections: 1024,
             value_bytes_max: 1024,
+            ca_file: None,
             kind: postgres,
         },
     ];
@@ -132,7 +134,7 @@ fn mistakes_in_an_origin_are_named_without_their_values() {
         ("", "url is required"),
         ("url", "url needs a value"),
         ("postgres://u:hunter2@h", "unknown option after the name"),
-        ("url https://h/hunter2", "url needs TLS"),
+        ("url http://h/hunter2 ca-file a", "ca-file needs a url"),
         ("url mysql://u:hunter2@h", "url must begin with"),
         ("url http://u:hunter2@h/", "url cannot contain a user"),
         ("url http://{1}/", "url may have placeholders only"),

@@ -11,7 +11,6 @@ use ringlane_perf::{
     load::{self, Lifetimes, Pace, Plan, Target, Work},
     machine::Saved,
     probe::Probe,
-    protocol::Protocol,
     table::Table,
     zipf::Random,
 };
@@ -133,10 +132,9 @@ fn own_key(cluster: &Cluster) -> Result<String> {
 fn fill(cluster: &Cluster, keys: u64, core: usize) -> Result<()> {
     let plan = Plan {
         target: Target {
-            address: cluster.endpoints()[0],
-            protocol: Protocol::Resp2,
             cluster: true,
             password: Some(PASSWORD.to_owned()),
+            ..Target::new(cluster.endpoints()[0])
         },
         shape: Shape { keys, key_bytes: 16, value_bytes: ValueSizes { min: 100, max: 100 } },
         work: Work::Preload,

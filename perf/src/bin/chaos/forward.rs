@@ -10,7 +10,6 @@ use ringlane_perf::{
     keyspace::{Shape, ValueSizes},
     load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
     machine::Saved,
-    protocol::Protocol,
     signals,
     table::{Table, median},
     zipf::{Popularity, Random},
@@ -108,10 +107,9 @@ pub fn run(setup: Setup, options: &Options) -> Result<()> {
 fn plan(cluster: &Cluster, work: Work) -> Result<Plan> {
     Ok(Plan {
         target: Target {
-            address: cluster.endpoints()[0],
-            protocol: Protocol::Resp2,
             cluster: true,
             password: Some(PASSWORD.to_owned()),
+            ..Target::new(cluster.endpoints()[0])
         },
         shape: Shape { keys: KEYS, key_bytes: 16, value_bytes: ValueSizes { min: 32, max: 32 } },
         work,

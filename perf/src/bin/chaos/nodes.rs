@@ -17,6 +17,7 @@ use ringlane_perf::{
     client::Client,
     cluster::Owners,
     cpu::{Cores, CpuMeter, while_pinned},
+    load::Target,
     signals,
     zipf::Random,
 };
@@ -256,7 +257,8 @@ impl Cluster {
 
     /// The main port of each slot's primary.
     pub fn owners(&self) -> Result<Owners> {
-        Owners::fetch(self.nodes[0].address, Some(PASSWORD), END_MAX)
+        let password = Some(PASSWORD.to_owned());
+        Owners::fetch(&Target { password, ..Target::new(self.nodes[0].address) }, END_MAX)
     }
 
     /// `ringlane cluster`, as a person would use it, about the node with this number.

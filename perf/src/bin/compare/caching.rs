@@ -14,7 +14,7 @@ use ringlane_perf::{
     keyspace::Shape,
     load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
     machine::Saved,
-    protocol::{Protocol, push_command},
+    protocol::push_command,
     servers::{Kind, Server, Setup},
     signals,
     table::{Table, median},
@@ -113,7 +113,7 @@ impl Comparison<'_> {
     fn plan(&self, server: &Server, work: Work) -> Plan {
         let address = server.address;
         Plan {
-            target: Target { address, protocol: Protocol::Resp2, cluster: false, password: None },
+            target: Target::new(address),
             shape: Shape { keys: KEYS, ..self.options.shape() },
             work,
             pace: Pace::Closed,

@@ -1,12 +1,14 @@
 //! `perf/compare` measures Ringlane and other servers in alternating rounds of one run.
 
 mod caching;
+mod figures;
 mod groups;
 mod persistence;
 mod ratios;
 mod replicated;
 mod rows;
 mod scenarios;
+mod security;
 
 use std::{
     collections::BTreeMap,
@@ -71,6 +73,14 @@ struct Options {
     /// Only these measurements of --persistence
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "persistence")]
     measure: Vec<persistence::Measurement>,
+    /// Measure TLS and users, as perf/security does [default: 0.5 seconds, 500000 keys]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "operations", "reads",
+    ])]
+    security: bool,
+    /// Only these parts of --security
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "security")]
+    part: Vec<security::Part>,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5, default_value_if("persistence", "true", "1"))]
     rounds: usize,
@@ -79,12 +89,14 @@ struct Options {
     starts: usize,
     /// Seconds to measure per server, scenario and round
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
+    #[arg(default_value_if("security", "true", "0.5"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
     operations: Option<u64>,
     /// Number of distinct keys
     #[arg(long, default_value_t = 2_000_000, default_value_if("persistence", "true", "10000000"))]
+    #[arg(default_value_if("security", "true", "500000"))]
     keys: u64,
     #[command(flatten)]
     traffic: Traffic,
@@ -223,6 +235,9 @@ fn run() -> Result<()> {
     }
     if options.persistence {
         return persistence::run(&options, &server_cores, &load_cores);
+    }
+    if options.security {
+        return security::run(&options, &server_cores, &load_cores);
     }
     if options.replicated {
         return replicated::run(&options, &server_cores, &load_cores);

@@ -13,7 +13,6 @@ use ringlane_perf::{
     latency::{Latencies, human_us},
     load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
     machine::Saved,
-    protocol::Protocol,
     servers::Kind,
     table::{Table, median},
 };
@@ -27,7 +26,7 @@ const CONNECTIONS: usize = 48;
 const WAITING_CONNECTIONS: usize = 16;
 
 /// The time for replicas to apply the last writes of a round.
-const CATCH_UP: Duration = Duration::from_millis(100);
+pub const CATCH_UP: Duration = Duration::from_millis(100);
 
 /// Where requests are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -134,12 +133,7 @@ impl Comparison<'_> {
     fn plan(&self, group: &Group, route: Route, work: Work, depth: usize) -> Plan {
         let address = group.servers[usize::from(route == Route::Relayed)].address;
         Plan {
-            target: Target {
-                address,
-                protocol: Protocol::Resp2,
-                cluster: route == Route::Owner,
-                password: None,
-            },
+            target: Target { cluster: route == Route::Owner, ..Target::new(address) },
             shape: self.options.shape(),
             work,
             pace: Pace::Closed,

@@ -238,10 +238,8 @@ fn plan(
 ) -> Plan {
     Plan {
         target: Target {
-            address: contender.server.address,
             protocol: contender.server.kind().protocol(),
-            cluster: false,
-            password: None,
+            ..Target::new(contender.server.address)
         },
         shape: options.shape(),
         work,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use ringlane_base::Millis;
 use ringlane_cluster_core::durable::Inventory;
 use ringlane_cluster_core::identity::Identity;
-use ringlane_cluster_core::interface::{Lanes, Link, Published, Report};
+use ringlane_cluster_core::interface::{Cipher, Lanes, Link, Published, Report};
 use ringlane_cluster_core::replication::GroupId;
 use ringlane_cluster_core::{Member, NodeId, Row, RowChange, Shard, Start, Step};
 
@@ -101,7 +101,8 @@ impl Double {
                 | Report::Inventory { .. }
                 | Report::Connect { .. }
                 | Report::Relay { .. }
-                | Report::SetClasses { .. } => None,
+                | Report::SetClasses { .. }
+                | Report::SetUsers(_) => None,
             });
             leads && !matches!(step, Some(Step::Promote(_)))
         };
@@ -121,8 +122,8 @@ impl Double {
         self.state().resigns = true;
     }
 
-    pub fn take_link(&self) -> Option<OwnedFd> {
-        self.state().links.pop().map(|link| link.socket)
+    pub fn take_link(&self) -> Option<Link> {
+        self.state().links.pop()
     }
 
     /// The reports of this node's member of a shard, if it has one.
@@ -234,9 +235,16 @@ impl Lanes for Double {
         ringlane_cluster_core::usage::Usage::default()
     }
 
-    fn relay_opened(&self, _: ringlane_base::LaneId, _: Member, _: Option<std::os::fd::OwnedFd>) {}
+    fn relay_opened(
+        &self,
+        _: ringlane_base::LaneId,
+        _: Member,
+        _: Option<OwnedFd>,
+        _: Option<Box<dyn Cipher>>,
+    ) {
+    }
 
-    fn serve_relayed(&self, _: std::os::fd::OwnedFd, _: Vec<u8>) {}
+    fn serve_relayed(&self, _: OwnedFd, _: Option<Box<dyn Cipher>>, _: Vec<u8>) {}
 
     fn connected(&self, link: Link) {
         self.state().links.push(link);

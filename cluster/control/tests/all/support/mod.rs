@@ -121,7 +121,7 @@ impl Node {
     }
 
     pub fn directory(&self) -> PathBuf {
-        self.options.dir.join(format!("cluster-{}", self.options.address.port))
+        self.options.dir.join(format!("cluster-{}", self.options.address.main_port()))
     }
 }
 
@@ -148,7 +148,7 @@ impl Cluster {
                 host: proxy.ip().to_string(),
                 port: proxy.port() - NODE_PORT_OFFSET,
                 node_port: proxy.port(),
-                lane_port: 0,
+                ..Address::default()
             };
             let options = Options {
                 layout: None,

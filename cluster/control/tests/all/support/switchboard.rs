@@ -12,8 +12,8 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-/// What a node sends before its first answer: its hello, its proof and its verdict.
-const HANDSHAKE_PIECES: usize = 3;
+/// What a node sends before its first answer: its hello, its TLS handshake, its tickets, its proof and its verdict.
+const HANDSHAKE_PIECES: usize = 5;
 
 pub type Cuts = Arc<Mutex<BTreeSet<(usize, usize)>>>;
 

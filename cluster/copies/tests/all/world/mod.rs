@@ -273,7 +273,10 @@ impl World {
                     self.told.entry(shard).or_default().insert((epoch, member), last);
                 }
                 Report::Inventory { .. } => {}
-                Report::Connect { .. } | Report::Relay { .. } | Report::SetClasses { .. } => {
+                Report::Connect { .. }
+                | Report::Relay { .. }
+                | Report::SetClasses { .. }
+                | Report::SetUsers(_) => {
                     panic!("links and classes are the lane's")
                 }
             }

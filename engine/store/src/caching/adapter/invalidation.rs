@@ -1,6 +1,6 @@
 //! This module invalidates tags, keys and patterns, and removes invalidated entries in the background.
 
-use ringlane_base::{Database, Shard, glob};
+use ringlane_base::{Database, Shard};
 
 use crate::caching::rule::{Rule, holds};
 use crate::caching::tags::Usage;
@@ -90,7 +90,8 @@ impl Store {
     /// returns true if the caller will invalidate it later. Returns whether the walk has ended.
     pub fn invalidate_matching(
         &mut self,
-        (database, pattern): (Database, &[u8]),
+        database: Database,
+        matches: impl Fn(&[u8]) -> bool,
         walk: &mut PatternWalk,
         count: usize,
         mut defers: impl FnMut(&Key<'_>) -> bool,
@@ -102,7 +103,7 @@ impl Store {
             && let Some(lease) = self.caching.leases.after(*last).filter(|it| it.token <= *newest)
         {
             (*last, looks) = (lease.token, looks + 1);
-            if lease.key.database == database && glob::matches(pattern, &lease.key.bytes) {
+            if lease.key.database == database && matches(&lease.key.bytes) {
                 let key: OwnedKey = lease.key.clone();
                 self.void_lease_as(&key.as_key(), false);
             }
@@ -111,7 +112,7 @@ impl Store {
             return false;
         }
         walk.cursor = self.scan(database, walk.cursor, count, &mut |key, _| {
-            keys.extend(glob::matches(pattern, key).then(|| key.into()));
+            keys.extend(matches(key).then(|| key.into()));
         });
         for key in keys {
             let key = self.key(database, &key);

@@ -21,7 +21,7 @@ use super::encoding::{owners_of, record_of};
 use super::host::Server;
 use crate::message::disk::{Problem, Snapshot};
 use crate::message::inbox::Message;
-use crate::message::returns::Written;
+use crate::message::returns::{Finished, Written};
 use crate::message::shared::Shared;
 
 /// After a failure, the setting `save` begins no save for this long.
@@ -277,7 +277,7 @@ impl Saving {
         }
         disk.status().saves.end(result.is_ok(), now.steady);
         if let Some((lane, ticket)) = waiter {
-            let result = result.map(drop).map_err(|text| format!("ERR {text}"));
+            let result = result.map(|_| Finished::Written).map_err(|text| format!("ERR {text}"));
             server.shared.send_back(lane, Message::Written(Box::new(Written { ticket, result })));
         }
     }

@@ -15,18 +15,20 @@ use ringlane_store::NOTICES_MAX;
 
 use super::inbox::MESSAGES_A_SLICE;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
+use crate::access::changes::acknowledgement;
+use crate::access::review;
 use crate::admin::client::CONNECTIONS_A_SLICE;
 use crate::admin::mrc::REFERENCES_A_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::disk::adapter as disk;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
+use crate::lane::state::SLICE_US;
 use crate::memory::budget::EVICTION_UNITS;
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
 use crate::message::outbox::MAILBOX_MESSAGES_MAX;
 use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
-use crate::offload::commands::SLICE_US;
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::deliver::DELIVERIES_A_SLICE;
@@ -152,6 +154,9 @@ activities! {
         // The first, since a doorbell calls it by itself: `READ_INBOX`.
         "inbox" within MESSAGES_A_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
+        "user_changes" within CONNECTIONS_A_SLICE "connections", slice |lane| acknowledgement::tick(&mut lane.state);
+        "refused_waits" within 1 "message per refused command",
+            slice |lane| { review::repeat_unblocking(&mut lane.state); false };
         "timeouts" within ENDED_A_SLICE "commands", slice |lane| lane.state.expire_blocked();
         "caching" within CACHING_SLICE_US "microseconds", slice |lane| {
             caching::tick(&mut lane.state);
@@ -177,6 +182,8 @@ activities! {
         "disk_copy" within SLICE_BYTES "bytes",
             due |lane| lane.state.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
             slice |lane| disk::copy_slice(&mut lane.state);
+        "users" within SLICE_US "microseconds",
+            due |lane| lane.state.logins.is_review_due(), slice |lane| { review::slice(&mut lane.state); };
         "unpaused" within SLICE_US "microseconds",
             due |lane| !lane.state.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
         "tracking" within KEYS_A_SLICE "keys",

@@ -8,6 +8,7 @@ mod links;
 mod order;
 mod scripts;
 mod tracking;
+mod users;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -42,6 +42,7 @@ impl Lane {
         if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
             self.end_connections(|it| it.depends_on_primary() || it.upstream.is_some());
         }
+        self.end_plain_relays();
         self.close_retired_relays(now);
         self.review_waits();
     }

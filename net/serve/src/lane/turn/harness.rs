@@ -15,6 +15,7 @@ use ringlane_cluster_core::{
 use ringlane_settings::{Machine, Settings, Sources};
 
 use super::Lane;
+use crate::access::login;
 use crate::io::clock;
 use crate::io::listeners::Listeners;
 use crate::io::ring::{Depth, Ring, Way};
@@ -216,6 +217,7 @@ impl Nodes {
             | Report::Inventory { .. }
             | Report::Connect { .. }
             | Report::Relay { .. }
+            | Report::SetUsers(_)
             | Report::SetClasses { .. } => None,
         });
         let asked: Vec<RowChange> = asked.collect();
@@ -242,7 +244,7 @@ impl Nodes {
         let (one_end, other_end) = UnixStream::pair().expect("descriptors are left");
         for (near, peer, socket) in [(one, other, one_end), (other, one, other_end)] {
             socket.set_nonblocking(true).expect("a socket");
-            let link = Link { lane: near.lane, peer, carries, socket: socket.into() };
+            let link = Link { lane: near.lane, peer, carries, socket: socket.into(), cipher: None };
             self.nodes[near.node.0 as usize - 1].lanes[near.lane.index()].linked(link);
         }
     }
@@ -270,7 +272,7 @@ pub fn connect(
     let shared = &lane.state.shared;
     let address = "127.0.0.1:1".parse().expect("an address");
     let mut session = Session::new(shared.next_client_id(), port_kind, address, address, 0);
-    session.authenticated = true;
+    login::set_user(&mut session, Arc::clone(lane.state.live.users.default_user()));
     alter(&mut session);
     shared.clients.fetch_add(1, Ordering::Relaxed);
     if port_kind == PortKind::Main {

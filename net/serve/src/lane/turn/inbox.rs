@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use ringlane_command::CommandError;
 
 use super::Lane;
+use crate::access::login;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::clients::waits::WaitsFor;
@@ -15,6 +16,7 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
+use crate::io::socket::Socket;
 use crate::io::{clock, listeners};
 use crate::lane::state::LaneState;
 use crate::message::inbox::{Call, Message};
@@ -39,10 +41,13 @@ impl Lane {
                 Message::Run(_)
                 | Message::Serve(..)
                 | Message::Import(_)
+                | Message::Tls(_)
                 | Message::Relayed(..)
                     if self.draining => {}
+                Message::Tls(client) => self.admit_tls(*client),
                 Message::Relayed(socket, session) => self.adopt_relayed(socket, &session),
                 Message::RelayOpened(to, socket) => {
+                    let socket = socket.filter(|it| it.is_encrypted() || !self.requires_tls());
                     self.dials.on_answer(to, socket, clock::since_boot());
                 }
                 Message::Origin(answer) => self.state.caching.on_origin_answer(answer),
@@ -54,11 +59,13 @@ impl Lane {
                 }
                 Message::Run(call) => self.state.begin_call(*call),
                 Message::Serve(socket, speaks_for) => self.serve_socket(socket, |session| {
-                    session.traces.updated = speaks_for.is_some();
-                    session.speaks_for = speaks_for;
+                    if let Some(speaks_for) = speaks_for {
+                        login::as_proxy(session, speaks_for);
+                    }
                 }),
                 Message::Import(socket) => self.serve_socket(socket, |session| {
-                    (session.authenticated, session.is_own_import) = (true, true);
+                    login::as_server(session);
+                    session.is_own_import = true;
                     (session.traces.imports, session.no_evict) = (true, true);
                 }),
             }
@@ -71,7 +78,9 @@ impl Lane {
         self.state.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listeners::take_over(&socket) else { return };
-        let Some(mut session) = self.state.open_session(PortKind::Main, ends, &socket) else {
+        let mut socket = Socket::from(socket);
+        let Some(mut session) = self.state.open_session(PortKind::Main, ends, &mut socket, None)
+        else {
             return;
         };
         prepare(&mut session);
@@ -108,7 +117,7 @@ impl LaneState {
         self.shared.clients.fetch_add(1, Ordering::Relaxed);
         let (id, now) = (self.shared.next_client_id(), self.store.now().steady.0);
         let mut session = Session::new(id, port_kind, caller.peer, caller.peer, now);
-        session.authenticated = true;
+        login::as_server(&mut session);
         session.database = caller.database;
         session.version = caller.version;
         let id = self.connections.insert(None, session);

@@ -5,6 +5,7 @@ use std::os::fd::AsRawFd;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_copies::Replicas;
+use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::{self, Carries};
 use ringlane_cluster_core::wire::Malformed;
 
@@ -29,6 +30,9 @@ pub(super) struct LinkSends {
 impl Lane {
     /// Takes a new connection to a lane of another node.
     pub(super) fn linked(&mut self, link: interface::Link) {
+        if link.cipher.is_none() && self.requires_tls() {
+            return;
+        }
         // Without this option each small frame waits for the previous one's ACK. A socket that refuses it still works.
         let _ = socket2::SockRef::from(&link.socket).set_tcp_nodelay(true);
         let descriptor = link.socket.as_raw_fd();
@@ -39,6 +43,15 @@ impl Lane {
         self.state.begin_link(id);
         self.ring.register_socket(id, descriptor);
         self.ring.receive(id, descriptor, Brings::Usual);
+    }
+
+    /// Whether the shard table forbids plain connections between nodes.
+    pub(super) fn requires_tls(&self) -> bool {
+        self.state
+            .nodes
+            .as_ref()
+            .and_then(|nodes| nodes.topology())
+            .is_some_and(Topology::requires_tls)
     }
 
     /// Handles the completion of a receive on a link.
@@ -104,6 +117,11 @@ impl Lane {
                 continue;
             }
             let (id, peer, carries) = (link.id(), link.peer(), link.carries());
+            if let Err(error) = link.decrypt() {
+                tracing::warn!("Could not decrypt data from a peer node ({error}); reconnecting.");
+                self.lose_link(id);
+                continue;
+            }
             let mut frames = link.take_input();
             let result = self.read_frames(peer, carries, &mut frames);
             if let Some(link) = self.link(id) {
@@ -126,7 +144,14 @@ impl Lane {
     ) -> Result<(), Malformed> {
         for _ in 0..FRAMES_MAX {
             let must_wait = match carries {
-                Carries::Requests => self.state.has_cut_parcel(peer),
+                Carries::Requests => {
+                    self.state.has_cut_parcel(peer)
+                        || self
+                            .state
+                            .nodes
+                            .as_ref()
+                            .is_some_and(|it| it.newer_users().waits_for(peer))
+                }
                 Carries::Shards => self.is_stream_congested() && self.state.store.is_passive(),
             };
             if must_wait {

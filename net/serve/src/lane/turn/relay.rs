@@ -6,19 +6,20 @@
 //! ```
 //! Completions only record what has happened. All sends and receives of upstreams begin in `drive_relays`.
 
-use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
 
 use super::Lane;
+use crate::access;
 use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
 use crate::clients::upstream::Upstream;
 use crate::clients::waits::WaitsFor;
 use crate::io::address::Address;
 use crate::io::ring::{Completion, ConnectionId};
 use crate::io::session::PortKind;
+use crate::io::socket::Socket;
 use crate::io::{clock, listeners, relayed_session};
 use crate::lane::state::LaneState;
 
@@ -34,16 +35,18 @@ pub(super) struct Relays {
     pub(super) due: Vec<ConnectionId>,
     /// They have been waiting for their last replies since these times.
     retiring: Vec<(ConnectionId, Millis)>,
+    /// The cluster required TLS at the last tick, so no plain relay is open.
+    requires_tls: bool,
 }
 
 impl Lane {
     /// Relays a waiting connection from now on. Its input begins with a whole command.
-    pub(super) fn begin_relay(&mut self, id: ConnectionId, socket: OwnedFd, primary: Member) {
+    pub(super) fn begin_relay(&mut self, id: ConnectionId, socket: Socket, primary: Member) {
+        let Some(session) = access::relay::begin(&mut self.state, id) else { return };
         let Some(connection) = self.state.connections.get(id) else { return };
         if let Some(seconds) = self.state.live.tcp_keepalive_seconds {
             listeners::keep_alive(&socket, seconds);
         }
-        let session = relayed_session::frame_of(&connection.session);
         connection.upstream =
             Some(Box::new(Upstream::new(id, socket, primary, session, &mut self.ring)));
         self.state.gate.note_relay_begun();
@@ -51,12 +54,13 @@ impl Lane {
     }
 
     /// Serves a client that another node relays.
-    pub(super) fn adopt_relayed(&mut self, socket: OwnedFd, encoded: &[u8]) {
+    pub(super) fn adopt_relayed(&mut self, mut socket: Socket, encoded: &[u8]) {
         self.state.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok((peer, local)) = listeners::take_over(&socket) else { return };
         // The other node has applied protected mode.
-        let session = self.state.open_session(PortKind::Main, (Address::LOCAL, local), &socket);
+        let session =
+            self.state.open_session(PortKind::Main, (Address::LOCAL, local), &mut socket, None);
         let Some(mut session) = session else { return };
         session.peer = peer;
         let refusal = match relayed_session::restore(encoded, &mut session) {
@@ -65,12 +69,21 @@ impl Lane {
                 "its DB index is out of range. Give all nodes the same number of databases"
                     .to_owned()
             }
+            Ok(()) if self.requires_tls() && !socket.is_encrypted() => {
+                "the cluster requires TLS between nodes".to_owned()
+            }
             Ok(()) => return self.place_connection(socket, session),
         };
         self.state.shared.clients.fetch_sub(1, Ordering::Relaxed);
-        let line = format!("-ERR The primary cannot take over this connection: {refusal}\r\n");
-        // A new socket can always take one line. If the write fails, closing the socket is enough.
-        let _ = rustix::io::write(&socket, line.as_bytes());
+        socket.refuse(&format!("-ERR The primary cannot take over this connection: {refusal}\r\n"));
+    }
+
+    /// Ends the plain relays when the cluster begins to require TLS.
+    pub(super) fn end_plain_relays(&mut self) {
+        let requires_tls = self.requires_tls();
+        if !std::mem::replace(&mut self.relays.requires_tls, requires_tls) && requires_tls {
+            self.end_connections(Connection::has_plain_relay);
+        }
     }
 
     /// Ends a relay once the primary has answered what it was sent.
@@ -115,7 +128,14 @@ impl Lane {
         if has_ended && waiting == 0 {
             upstream.end_forwarding();
         }
-        if upstream.send(&mut connection.input, &mut self.ring) {
+        if waiting > 0 && upstream.wants_input() {
+            let Some(preamble) = access::relay::preamble(&connection.session, &self.state.settings)
+            else {
+                return self.state.close(id);
+            };
+            upstream.load(preamble, &mut connection.input);
+        }
+        if upstream.send(&mut self.ring) {
             self.tried.connections.push(id.upstream());
         }
         self.tried.is_awaited |= upstream.is_trying() && upstream.has_more(&connection.input);
@@ -128,16 +148,14 @@ impl Lane {
     /// Handles the completion of a receive on the upstream of this client.
     pub(super) fn upstream_received(&mut self, id: ConnectionId, completion: Completion) {
         let state = &mut self.state;
-        let mut is_full = true;
+        let (mut is_full, mut is_broken) = (true, false);
         if let Some(buffer) = completion.buffer {
             if let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open)
+                && let Some(upstream) = &mut connection.upstream
             {
                 let length = usize::try_from(completion.result).unwrap_or(0);
-                connection
-                    .replies
-                    .output
-                    .bytes
-                    .extend_from_slice(self.ring.received(buffer, length));
+                let output = &mut connection.replies.output.bytes;
+                is_broken = upstream.take_in(self.ring.received(buffer, length), output).is_err();
                 connection.session.active_ms = state.store.now().steady.0;
                 LaneState::mark_dirty(&mut state.dirty, connection);
                 is_full = !has_room(connection);
@@ -158,7 +176,7 @@ impl Lane {
             -completion.result,
             libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN
         );
-        if completion.result <= 0 && !is_transient {
+        if is_broken || (completion.result <= 0 && !is_transient) {
             state.drain(id);
         }
     }

@@ -2,7 +2,7 @@
 //! waits for space in the socket if bytes are left.
 
 use super::Lane;
-use crate::clients::connection::{Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
+use crate::clients::connection::{Connection, Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::clients::replies::SendState;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -18,16 +18,24 @@ pub(super) struct Tried {
     pub(super) is_awaited: bool,
 }
 
+/// Whether a command, a relay or the end of the connection must learn at once that a send has succeeded.
+#[inline]
+pub(super) fn awaits_send(connection: &Connection) -> bool {
+    !connection.input.is_empty()
+        || connection.phase == Phase::Draining
+        || connection.has_paused_upstream()
+}
+
 impl Lane {
     /// Submits a connection's pending send from its first unsent byte, either as a try or as a send that waits for
     /// space.
     pub(super) fn launch(&mut self, id: ConnectionId, send_state: SendState) {
         let Some(connection) = self.state.connections.get(id) else { return };
+        if connection.is_encrypted() {
+            return self.launch_encrypted(id, send_state);
+        }
         let socket = connection.socket();
-        // The end of a connection waits for success, too, and must learn of it at once.
-        let waits = !connection.input.is_empty()
-            || connection.phase == Phase::Draining
-            || connection.has_paused_upstream();
+        let waits = awaits_send(connection);
         let pending_send = &mut connection.pending_send;
         pending_send.send_state = send_state;
         if pending_send.buffer.has_blobs() {
@@ -73,9 +81,8 @@ impl Lane {
             return;
         };
         if connection.pending_send.send_state == SendState::Tried {
-            let pending_send = &connection.pending_send;
-            let taken =
-                (pending_send.buffer.bytes.len() - pending_send.sent).min(SEND_BYTES_MAX.get());
+            let plain = connection.pending_send.waiting().min(SEND_BYTES_MAX.get());
+            let taken = connection.socket.as_ref().map_or(plain, |it| it.sending_bytes(plain));
             self.completed(id, taken, SendState::Tried);
         }
     }
@@ -96,6 +103,7 @@ impl Lane {
             SendState::Waiting
             | SendState::Completed
             | SendState::Unconfirmed
+            | SendState::Queued
             | SendState::Given => SendState::Tried,
         };
         match result {
@@ -117,6 +125,7 @@ impl Lane {
     /// state `next`.
     fn completed(&mut self, id: ConnectionId, taken: usize, next: SendState) {
         let Some(connection) = self.state.connections.get(id) else { return };
+        let taken = connection.socket.as_mut().map_or(taken, |it| it.on_sent(taken));
         let pending_send = &mut connection.pending_send;
         pending_send.send_state = SendState::Completed;
         pending_send.sent += taken;

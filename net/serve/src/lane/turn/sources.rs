@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::Lane;
+use crate::clients::connection::Connection;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::batch::{InputBytes, Source};
 use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
@@ -54,6 +55,7 @@ impl Lane {
         if !self.push_barrier.is_empty() {
             self.catch_up();
         }
+        self.tls.begin_batch();
         let mut batch = std::mem::take(&mut self.batch);
         while !batch.is_full()
             && batch.sources.len() < usize::from(crate::io::ring::RECEIVE_BUFFERS)
@@ -110,18 +112,29 @@ impl Lane {
             }
             self.state.client_memory.tell(connection);
             let waits = !connection.input.is_empty() || !connection.may_execute();
-            if !waits && !connection.lists.contains(Lists::BATCH) {
-                connection.lists.insert(Lists::BATCH);
-                let bytes = InputBytes::Received { buffer, length };
-                return Some(Source { connection: id, bytes, from: 0, starved: false });
-            }
             if connection.lists.contains(Lists::BATCH) {
                 // Earlier bytes of the connection are in this very batch: these wait for the next.
                 self.arrivals.push_front(arrival);
                 break;
             }
-            connection.input.push(self.ring.received(buffer, length));
-            self.ring.recycle(buffer);
+            if connection.is_encrypted() {
+                if !self.tls.may_decrypt() {
+                    self.arrivals.push_front(arrival);
+                    break;
+                }
+                self.decrypt(id, Some(&arrival));
+                self.ring.recycle(buffer);
+                if !waits && let Some(connection) = self.state.connections.get(id) {
+                    return Some(kept_source(connection));
+                }
+            } else if waits {
+                connection.input.push(self.ring.received(buffer, length));
+                self.ring.recycle(buffer);
+            } else {
+                connection.lists.insert(Lists::BATCH);
+                let bytes = InputBytes::Received { buffer, length };
+                return Some(Source { connection: id, bytes, from: 0, starved: false });
+            }
             self.state.pause_reading_if_full(id, &mut self.ring);
             self.state.count_input(id);
             self.state.hold_back_if_full(id, &mut self.ring);
@@ -151,12 +164,17 @@ impl Lane {
                 }
                 continue;
             }
-            connection.lists.insert(Lists::BATCH);
-            let bytes = InputBytes::Kept(std::mem::take(&mut connection.input.bytes));
-            let from = std::mem::take(&mut connection.input.start);
-            connection.input.seen = 0;
-            return Some(Source { connection: id, bytes, from, starved: false });
+            return Some(kept_source(connection));
         }
         None
     }
+}
+
+/// Lends a connection's buffered input to the batch.
+fn kept_source(connection: &mut Connection) -> Source {
+    connection.lists.insert(Lists::BATCH);
+    let bytes = InputBytes::Kept(std::mem::take(&mut connection.input.bytes));
+    let from = std::mem::take(&mut connection.input.start);
+    connection.input.seen = 0;
+    Source { connection: connection.id, bytes, from, starved: false }
 }

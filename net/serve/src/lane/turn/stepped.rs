@@ -26,6 +26,7 @@ use super::harness::{
     Node, Nodes, Setup, connect, has_under_way, identity, left_behind, member, rests_now,
 };
 use super::*;
+use crate::access::login;
 use crate::message::shared::Shared;
 
 pub use inputs::{change, random};
@@ -213,7 +214,9 @@ impl Bench {
         let port_kind = if client == LANE_CLIENT { PortKind::Lane } else { PortKind::Main };
         let lane = self.nodes.lanes().nth(lane).expect("there are more");
         let stream = connect(lane, port_kind, |session| {
-            session.authenticated = authenticated;
+            if !authenticated {
+                login::begin(session, None);
+            }
             if client % 2 == 1 {
                 session.version = Version::Resp3;
             }

@@ -65,7 +65,7 @@ impl Bench {
         let address = "127.0.0.1:1".parse().expect("an address");
         let number = self.lane.state.shared.next_client_id();
         let mut session = Session::new(number, PortKind::Main, address, address, 0);
-        session.authenticated = true;
+        crate::access::login::as_server(&mut session);
         let shared = &self.lane.state.shared;
         shared.clients.fetch_add(1, Ordering::Relaxed);
         shared.lines[0].main_connections.fetch_add(1, Ordering::Relaxed);

@@ -8,6 +8,7 @@ mod nodes;
 mod persistence;
 mod process;
 mod scraped;
+mod tls;
 mod traffic;
 
 use crate::metrics::table::{Each, Section, Shown};
@@ -20,6 +21,7 @@ pub static SECTIONS: &[Section] = &[
     section("persistence", "Persistence", Shown::Default, Each::Server, persistence::PERSISTENCE),
     section("stats", "Stats", Shown::Default, Each::Server, traffic::STATS),
     section("replication", "Replication", Shown::Default, Each::Server, process::REPLICATION),
+    section("tls", "TLS", Shown::All, Each::Server, tls::TLS),
     section("http", "HTTP", Shown::All, Each::Server, http::HTTP),
     section("alerts", "Alerts", Shown::All, Each::Alert, alerts::ALERTS),
     section("caching", "Caching", Shown::Default, Each::Server, caching::CACHING),

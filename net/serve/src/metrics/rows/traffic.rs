@@ -3,6 +3,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringlane_access::Reason;
+
 use ringlane_command::CommandCounts;
 
 use crate::metrics::table::Source::{
@@ -200,16 +202,22 @@ pub const STATS: &[Metric] = metrics! {
     "instantaneous_eventloop_duration_usec" Gauge Microseconds Greatest(collect::turn_us),
         "Recent average duration of a turn on the slowest lane."
         => "redis_instantaneous_eventloop_duration_usec";
-    "acl_access_denied_auth" Counter Count Sum(|lane| lane.stats.wrong_passwords),
-        "AUTH and HELLO commands with a wrong user name or password."
+    "acl_access_denied_auth" Counter Count Process(|it| it.shared.denials.count(Reason::Auth).into()),
+        "Attempts to authenticate with a wrong user name or password."
         => "redis_acl_access_denied_auth_total";
-    "acl_access_denied_cmd" Counter Count Always("0"), "Always 0: the only user has all permissions."
+    "acl_access_denied_cmd" Counter Count Process(|it| it.shared.denials.count(Reason::Command).into()),
+        "Commands that their user may not run."
         => "redis_acl_access_denied_cmd_total";
-    "acl_access_denied_key" Counter Count Always("0"), "Always 0: the only user has all permissions."
+    "acl_access_denied_key" Counter Count Process(|it| it.shared.denials.count(Reason::Key).into()),
+        "Commands denied because of a key."
         => "redis_acl_access_denied_key_total";
-    "acl_access_denied_channel" Counter Count Always("0"),
-        "Always 0: the only user has all permissions."
+    "acl_access_denied_channel" Counter Count Process(|it| it.shared.denials.count(Reason::Channel).into()),
+        "Commands denied because of a channel."
         => "redis_acl_access_denied_channel_total";
+    "acl_access_denied_tls_cert" Counter Count Process(|it| it.shared.denials.count(Reason::Certificate).into()),
+        "Client certificates that named an unknown or disabled user.";
+    "acl_access_denied_db" Counter Count Process(|it| it.shared.denials.count(Reason::Database).into()),
+        "Commands denied because of a database.";
     "evicted_keys_missed" Counter Count Sum(|lane| lane.store.stats().ghost_hits),
         "Key lookups that missed a recently evicted key.";
     "refused_writes" Counter Count Sum(|lane| lane.store.stats().refused), "Writes refused for lack of memory.";

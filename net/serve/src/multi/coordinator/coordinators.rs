@@ -9,7 +9,7 @@ use ringlane_command::{CommandError, Flags, FormedKeys, Lookups, Run, Wait};
 use ringlane_script::{Needs, OnScratch, PausedScript};
 use ringlane_store::{Detail, Effects, Exported, Store};
 
-use crate::execute::visit::Counted;
+use crate::execute::counted::Counted;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::message::ask::RunningFunction;

@@ -13,7 +13,8 @@ use ringlane_store::{Detail, Listener, NoticeClasses, Options, Store};
 
 use super::lookups::Looked;
 use super::undeclared_keys::clear;
-use crate::execute::run::{run_here, run_looking_up};
+use crate::execute::rights::{carried_user, report_denials};
+use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
@@ -184,6 +185,9 @@ impl LaneState {
         let mut options = request.options(self.handler_limits);
         let from = coordinator.replies.mark();
         let may_wait = coordinator.may_wait();
+        let client_lane = coordinator.client_lane(self.lane);
+        let user = carried_user(self, client_lane, request.user);
+        let mut host = Host { scripts: &mut self.scripts, user };
         let (store, out) = (&mut scratch.store, &mut coordinator.replies);
         store.set_traces(options.traces);
         let spec = request.spec;
@@ -193,7 +197,7 @@ impl LaneState {
                 undeclared_keys.ready = false;
             }
             let within = (store.as_mut(), self.handler_limits);
-            match script.go_on(&mut self.scripts, within, request.version, out) {
+            match script.go_on(host.scripts, within, request.version, out) {
                 Ok(ran) => ran,
                 Err(script) => {
                     scratch.script = Some(script);
@@ -214,7 +218,7 @@ impl LaneState {
             let mut lookups = scratch.lookups.take().unwrap_or_default();
             let most = &mut options.limits.elements_at_once_max;
             *most = most.saturating_mul(LOOKUP_SHARE);
-            match run_looking_up(store, spec, args, &options, &mut lookups, out) {
+            match run_looking_up(store, spec, args, &options, Some(&host), &mut lookups, out) {
                 None => return OnScratch::LooksUp(lookups),
                 Some(Outcome::Offload) => {
                     scratch.lookups = Some(lookups);
@@ -223,14 +227,13 @@ impl LaneState {
                 Some(ran @ (Outcome::Fine | Outcome::Failed)) => ran,
             }
         } else {
-            let scripts = Some(&mut self.scripts as _);
-            run_here(store, spec, args, None, &options, scripts, out)
+            run_here(store, spec, args, None, &options, Some(&mut host), out)
         };
         if ran == Outcome::Offload {
             return OnScratch::Outcome(ran);
         }
-        let (client_lane, counted) =
-            (coordinator.client_lane(self.lane), coordinator.counted(&request));
+        report_denials(self, client_lane, request.return_to.connection());
+        let counted = coordinator.counted(&request);
         let visit = Visit { from: client_lane, spec, args, options, counted };
         let ticks = clock::ticks().wrapping_sub(begun);
         self.count_run(&visit, ran, (&coordinator.replies, from), ticks);

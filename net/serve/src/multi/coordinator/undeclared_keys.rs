@@ -8,12 +8,13 @@ use ringlane_command::{Args, CommandSpec, Merge};
 use ringlane_script::Needs;
 use ringlane_store::{Detail, Exported, Listener, NoticeClasses, Reads, Store};
 
+use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
-use crate::execute::visit::{Counted, Visit};
+use crate::execute::visit::Visit;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Slices};
+use crate::message::exec_options::{ExecOptions, Slices, user_for};
 use crate::message::gather::Recipient;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
@@ -285,7 +286,8 @@ impl LaneState {
             scratch.paused_script().and_then(|script| script.heavy()).expect("it has called");
         let (spec, args) = (call.spec, call.args.clone());
         let options = own.options(self.handler_limits);
-        let options = ExecOptions { database: call.database, mark: None, ..options };
+        let user = options.user.and_then(|user| user_for(spec, user));
+        let options = ExecOptions { database: call.database, mark: None, user, ..options };
         let mut words: Slices<'_> = args.iter().map(|arg| &arg[..]).collect();
         if spec.merge == Merge::Cursor {
             // Behind the cursor, since of several COUNTs the last one holds.
@@ -305,8 +307,8 @@ impl LaneState {
             let mut reply = ReplyBuffer::default();
             let counted = Counted::Nothing;
             let visit = Visit { from: self.lane, spec, args: words, options, counted };
-            self.visit_store(&visit, (&mut reply, &mut 0), |store, _, out| {
-                run_here(store, spec, words, None, &options, None, out)
+            self.visit_store(&visit, (&mut reply, &mut 0), |store, host, out| {
+                run_here(store, spec, words, None, &options, Some(host), out)
             });
             scratch.answer_call(&reply, reply.whole());
             return true;

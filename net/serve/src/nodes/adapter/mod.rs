@@ -13,7 +13,7 @@ mod routing;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::interface::{Carries, Report};
-use ringlane_command::{Flags, Reply};
+use ringlane_command::{CommandError, Flags, Reply};
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
@@ -82,23 +82,7 @@ impl LaneState {
         }
         let is_job = matches!(&work, Work::Spread(it) if it.spec.flags.contains(Flags::JOB));
         let error = if is_job { Failure::Incomplete.error() } else { failure.error() };
-        self.stats.note_error(error.to_string().as_bytes());
-        match work {
-            Work::Request(mut parcel) => {
-                let Request { return_to, version, .. } = parcel.requests[0];
-                parcel.refuse(return_to, version, &error);
-                parcel.clear_requests();
-                self.on_answers(parcel);
-            }
-            Work::RemoteTransaction(transaction) => {
-                self.fail_remote_transaction(&transaction, &error);
-            }
-            Work::Spread(spread) => {
-                let mut reply = ReplyBuffer::default();
-                RespReply::new(&mut reply, spread.options.version).error_line(&error);
-                self.fill(spread.to, &reply, reply.whole());
-            }
-        }
+        refuse_work(self, work, &error);
     }
 
     /// Records the lane at which a request waits from now on, if it is its client's blocking command.
@@ -109,6 +93,26 @@ impl LaneState {
             && *place == sequence
         {
             *at = lane;
+        }
+    }
+}
+
+fn refuse_work(state: &mut LaneState, work: Work, error: &CommandError) {
+    state.stats.note_error(error.to_string().as_bytes());
+    match work {
+        Work::Request(mut parcel) => {
+            let Request { return_to, version, .. } = parcel.requests[0];
+            parcel.refuse(return_to, version, error);
+            parcel.clear_requests();
+            state.on_answers(parcel);
+        }
+        Work::RemoteTransaction(transaction) => {
+            state.fail_remote_transaction(&transaction, error);
+        }
+        Work::Spread(spread) => {
+            let mut reply = ReplyBuffer::default();
+            RespReply::new(&mut reply, spread.options.version).error_line(error);
+            state.fill(spread.to, &reply, reply.whole());
         }
     }
 }

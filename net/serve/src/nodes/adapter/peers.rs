@@ -14,6 +14,7 @@ use crate::lane::state::LaneState;
 use crate::message::lane_message::LaneMessage;
 use crate::nodes::in_flight::{Received, is_of_peer};
 use crate::nodes::outputs::Failure;
+use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
 use crate::wait::queues::Departed;
@@ -31,8 +32,17 @@ impl LaneState {
         for peer in waiting {
             let Some(nodes) = &mut self.nodes else { return };
             let is_upgraded = nodes.is_upgraded();
+            let version = self.live.users.version();
+            if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
+                peer.in_flight.set_users_version(version);
+            }
+            // The users have no version until the Raft log holds them.
+            let has_own_users = !is_upgraded
+                || (version == 0 && self.live.users.iter().any(|user| !user.is_unrestricted()));
+            let withheld =
+                if has_own_users { users::withhold(peer, &mut self.outbox) } else { Vec::new() };
             let outputs = nodes.transport.flush(peer, is_upgraded, &mut self.outbox, nodes.now);
-            self.apply_outputs(outputs);
+            self.apply_outputs(withheld.into_iter().chain(outputs));
         }
     }
 
@@ -67,6 +77,11 @@ impl LaneState {
             Received::Message(message) => return Ok(Some(message)),
             Received::Note(note) => {
                 return Ok(Some(LaneMessage::Notes(vec![note.into_note(self.lane)])));
+            }
+            Received::UsersVersion(version) => {
+                if nodes.newer_users.on_version((from, version), self.live.users.version(), now) {
+                    nodes.set_paused(from, true);
+                }
             }
             Received::Publish(message) => self.publish_of_other_node(message),
             Received::ScriptNews(news) => {
@@ -203,6 +218,7 @@ impl LaneState {
         let Some(nodes) = &mut self.nodes else { return };
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());
+        nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
         self.tracking.on_peer_lost(peer);
         let owners = Arc::clone(&self.owners);

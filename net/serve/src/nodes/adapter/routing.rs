@@ -6,14 +6,15 @@ use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_copies::disk::Found;
 use ringlane_cluster_core::Epoch;
 use ringlane_cluster_core::interface::Published;
-use ringlane_command::{Args, CommandError};
+use ringlane_command::{Args, CommandError, Flags};
 use ringlane_store::{Classes, Store};
 
+use crate::access::check;
 use crate::clients::connection::Phase;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::gather::{Kind, Spread};
+use crate::message::gather::{Kind, Recipient, Spread};
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::Unblock;
@@ -59,6 +60,11 @@ impl LaneState {
             }
             self.adopt_table(table);
         }
+        if let Some(nodes) = self.nodes.as_mut().filter(|it| !it.newer_users.is_empty()) {
+            for peer in nodes.newer_users.release(self.live.users.version(), nodes.now) {
+                nodes.set_paused(peer, false);
+            }
+        }
         if resigns && let Some(nodes) = &mut self.nodes {
             nodes.replication.resign(&mut self.store, nodes.now);
             self.apply_replication();
@@ -70,6 +76,8 @@ impl LaneState {
     }
 
     fn adopt_table(&mut self, new: Arc<Published>) {
+        // The users of a table reach the settings before it is published.
+        self.refresh_settings();
         let Some(nodes) = &mut self.nodes else { return };
         warn_of_inactive_classes(&new, &self.live.classes);
         let changed = nodes.table.shards_with_new_primary(&new);
@@ -333,7 +341,11 @@ impl LaneState {
 
     fn route_held(&mut self) {
         let Some(due) = self.nodes.as_mut().and_then(|nodes| nodes.held.take_due()) else { return };
-        for held in due {
+        for mut held in due {
+            if let Err(error) = check_again(self, &mut held) {
+                super::refuse_work(self, held.into_work(), &error);
+                continue;
+            }
             let Some(nodes) = &mut self.nodes else { return };
             let has_client_left = |work: &Work| {
                 let client = work.client(&mut self.gathers, |it| self.coordinators.client_of(it));
@@ -388,12 +400,39 @@ impl LaneState {
     }
 }
 
+/// Checks held work of this lane's clients against their users, who may have changed meanwhile.
+fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), CommandError> {
+    match held.work_of(state.lane) {
+        Some(Work::Request(parcel)) => check::held(state, parcel),
+        Some(Work::RemoteTransaction(transaction)) => check::held(state, &mut transaction.commands),
+        Some(Work::Spread(spread)) => {
+            let Recipient::Place { connection, sequence, .. } = spread.to else { return Ok(()) };
+            // CLASS WAIT is the server's own, and follows a change that has been made.
+            if spread.spec.flags.contains(Flags::ADMIN) {
+                return Ok(());
+            }
+            let request = Request::new(
+                ReturnTo::Place { connection, sequence },
+                spread.spec,
+                None,
+                spread.options,
+            );
+            let words: Vec<&[u8]> = spread.args.iter().map(Vec::as_slice).collect();
+            let mut parcel = Parcel::of_one(request, Args::new(&words, &[]));
+            check::held(state, &mut parcel)?;
+            spread.options.user = parcel.requests[0].user;
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
 /// Tells the store what it needs of a table for the metadata of keys.
 fn adopt_write_policy(table: &Table, store: &mut Store) {
     store.set_legacy(!table.is_upgraded());
     store.set_epochs(|shard| table.shard_epoch(shard).0);
     if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
-        store.set_node_name(&format!("{}:{}", node.address.host, node.address.port));
+        store.set_node_name(&format!("{}:{}", node.address.host, node.address.main_port()));
     }
 }
 

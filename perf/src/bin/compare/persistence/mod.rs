@@ -1,7 +1,6 @@
 //! This module measures saving, loading, the journal and REPLICAOF against Valkey. Valkey writes one RDB file, from
 //! which each server starts. The servers run one after the other, so that they do not compete for the disk.
 
-mod figures;
 mod watch;
 
 use std::{
@@ -17,14 +16,13 @@ use ringlane_perf::{
     latency::Latencies,
     load::{self, Lifetimes, Limit, Outcome, Pace, Plan, Target, Work},
     machine::Saved,
-    protocol::Protocol,
     servers::{Kind, Server, Setup},
     zipf::Popularity,
 };
 use tempfile::TempDir;
 
 use crate::Options;
-use figures::{Figure, Figures, Side};
+use crate::figures::{Figure, Figures, Side};
 use watch::Watch;
 
 const RDB: &str = "dump.rdb";
@@ -129,7 +127,7 @@ impl Comparison<'_> {
         self.seed += 1;
         let address = server.address;
         let plan = Plan {
-            target: Target { address, protocol: Protocol::Resp2, cluster: false, password: None },
+            target: Target::new(address),
             shape: self.options.shape(),
             work,
             pace: Pace::Closed,

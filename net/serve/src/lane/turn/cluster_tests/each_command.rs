@@ -312,7 +312,8 @@ fn commands_about_the_server_answer() {
         for spec in table::all_with_subcommands() {
             if !matches!(spec.run, Run::Serve(it) if !ENDS.contains(&it))
                 || matches!(spec.name, "client|pause" | "hotkeys|start" | "replicaof" | "slaveof")
-                // These nodes have no Raft leader to change classes.
+                // These nodes have no Raft leader to change classes or users.
+                || matches!(spec.name, "acl|deluser" | "acl|setuser")
                 || spec.flags.contains(Flags::NEEDS_UPGRADE)
             {
                 continue;

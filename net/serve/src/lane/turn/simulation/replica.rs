@@ -57,6 +57,7 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
             traces,
             level,
             at_replica: false,
+            user: None,
             mark,
             limits,
         };

@@ -49,6 +49,21 @@ const SETTINGS_OF_SCENES: [&str; 31] = [
     "INVALIDATE CLASS lists",
 ];
 
+/// Commands that restrict, restore and delete the users of clients, whatever those are doing.
+const USERS: [&str; 11] = [
+    "ACL SETUSER ada on >secret ~s* ~l* ~w* ~{t}* &1 +@all",
+    "ACL SETUSER ada on >secret ~* &* +@all",
+    "ACL SETUSER ada resetkeys resetchannels (+@read %R~*)",
+    "ACL SETUSER default resetkeys ~*1 resetchannels",
+    "ACL SETUSER default -@write -select",
+    "ACL SETUSER default ~* &* +@all",
+    "ACL DELUSER ada",
+    "AUTH ada secret",
+    "AUTH ada secret",
+    "HELLO 3 AUTH ada secret",
+    "CLIENT KILL USER ada",
+];
+
 /// What happens to two nodes.
 const EVENTS: [&str; 6] = ["cut", "link", "link", "move s1", "move {t}l", "move e1"];
 
@@ -96,6 +111,10 @@ pub fn random(seed: u64) -> Vec<u8> {
             input.extend(words::pick(&mut words.random, &EVENTS).as_bytes());
             continue;
         }
+        if seed.is_multiple_of(5) && slots >> 6 != TWO_NODES && words.random.u8(..4) == 0 {
+            input.extend(line_about_users(&mut words.random));
+            continue;
+        }
         input.extend(line(&mut words));
     }
     input
@@ -115,6 +134,7 @@ pub fn change(input: &[u8], seed: u64) -> Vec<u8> {
             3 => lines.insert(at, lines[other].clone()),
             // The same at another time, by another client, or sent in another way.
             4 if !lines[at].is_empty() => lines[at][0] = mark(&mut words.random),
+            5 => lines.insert(at + 1, line_about_users(&mut words.random)),
             _ => lines.insert(at + 1, line(&mut words)),
         }
     }
@@ -126,6 +146,10 @@ fn mark(random: &mut Rng) -> u8 {
     let how = if random.u8(..12) == 0 { random.u8(2..4) } else { 0 };
     let moves = if random.bool() { 3 } else { random.u8(4..8) };
     random.u8(..4) | how << 2 | moves << 4
+}
+
+fn line_about_users(random: &mut Rng) -> Vec<u8> {
+    [&[mark(random)], words::pick(random, &USERS).as_bytes()].concat()
 }
 
 fn line(words: &mut Words) -> Vec<u8> {

@@ -86,7 +86,13 @@ impl Neighbour {
                 stream.set_nonblocking(true).expect("a socket");
             }
             let (lane, peer) = (ringlane_base::LaneId(lane as u16), member(1, 0));
-            it.linked(Link { lane, peer, carries: Carries::Requests, socket: near.into() });
+            it.linked(Link {
+                lane,
+                peer,
+                carries: Carries::Requests,
+                socket: near.into(),
+                cipher: None,
+            });
             self.ends.push(End { stream: far, said: Vec::new() });
         }
     }

@@ -108,7 +108,7 @@ impl Cluster {
                     Report::SetClasses { based_on, classes } => {
                         self.apply(&Entry::Classes(ClassesChange::new(based_on, classes).unwrap()));
                     }
-                    Report::Inventory { .. } => {}
+                    Report::Inventory { .. } | Report::SetUsers(_) => {}
                     Report::Relay { .. } => unreachable!("the layout is not `single`"),
                 }
             }

@@ -1,0 +1,127 @@
+//! Defines why users cannot be changed, in the words of Valkey. No error holds a password or its hash.
+
+use std::fmt;
+
+use ringlane_command::parse;
+use ringlane_command::spec::REDACTED;
+
+use crate::SHOWN_BYTES_MAX;
+
+/// Why a change is refused. No user has changed. It is displayed as one line, without an error code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AclError(pub(crate) String);
+
+impl fmt::Display for AclError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for AclError {}
+
+impl From<Cause> for AclError {
+    fn from(cause: Cause) -> Self {
+        Self(cause.to_string())
+    }
+}
+
+/// What is wrong with a rule or a user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    Syntax,
+    UnmatchedParenthesis,
+    UnknownName,
+    FirstArgumentOfSubcommand,
+    AfterAllKeys,
+    AfterAllChannels,
+    NoSuchPassword,
+    MalformedHash,
+    DatabaseOutOfRange,
+    SpaceInName,
+    IdTaken,
+    /// What there is too much of, and its limit.
+    TooMany(&'static str, usize),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match self {
+            Self::Syntax => "Syntax error",
+            Self::UnmatchedParenthesis => "Unmatched parenthesis in selector definition",
+            Self::UnknownName => "Unknown command or category name in ACL",
+            Self::FirstArgumentOfSubcommand => {
+                "Allowing first-arg of a subcommand is not supported"
+            }
+            Self::AfterAllKeys => {
+                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
+                 effect. Try 'resetkeys' to start with an empty list of patterns"
+            }
+            Self::AfterAllChannels => {
+                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+                 effect. Try 'resetchannels' to start with an empty list of channels"
+            }
+            Self::NoSuchPassword => {
+                "The password you are trying to remove from the user does not exist"
+            }
+            Self::MalformedHash => {
+                "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+            }
+            Self::DatabaseOutOfRange => "The provided database ID is out of range",
+            Self::SpaceInName => "Usernames can't contain spaces or null characters",
+            Self::IdTaken => {
+                "The username has the same hash as another one; choose a different name"
+            }
+            Self::TooMany(what, limit) => {
+                return write!(formatter, "Too many {what}: the limit is {limit}");
+            }
+        };
+        formatter.write_str(text)
+    }
+}
+
+pub fn check_limit(count: usize, limit: usize, what: &'static str) -> Result<(), Cause> {
+    if count <= limit { Ok(()) } else { Err(Cause::TooMany(what, limit)) }
+}
+
+/// A cause with the rule that it is about. Commands, settings and ACL files each word it in their own way.
+#[derive(Debug)]
+pub struct RuleError {
+    pub cause: Cause,
+    /// None if it is about the user as a whole.
+    pub rule: Option<String>,
+}
+
+impl RuleError {
+    /// Quotes the rule up to the first word that may be a password or a hash.
+    pub fn new(cause: Cause, rule: &[u8]) -> Self {
+        let begins_word =
+            |at: usize| at == 0 || rule[at - 1] <= b' ' || b"(\"'".contains(&rule[at - 1]);
+        let rule = match (0..rule.len()).find(|&at| b"><#!".contains(&rule[at]) && begins_word(at))
+        {
+            Some(at) => shown(&[&rule[..=at], REDACTED].concat()),
+            None => shown(rule),
+        };
+        Self { cause, rule: Some(rule) }
+    }
+
+    /// `place` is what the error calls a rule.
+    pub fn in_place(self, place: &str) -> AclError {
+        match self.rule {
+            Some(rule) if self.cause == Cause::UnmatchedParenthesis => {
+                AclError(format!("Unmatched parenthesis in acl selector starting at '{rule}'."))
+            }
+            Some(rule) => AclError(format!("Error in {place} '{rule}': {}", self.cause)),
+            None => self.cause.into(),
+        }
+    }
+}
+
+impl From<Cause> for RuleError {
+    fn from(cause: Cause) -> Self {
+        Self { cause, rule: None }
+    }
+}
+
+pub fn shown(text: &[u8]) -> String {
+    parse::printable(text, SHOWN_BYTES_MAX)
+}

@@ -1,0 +1,13 @@
+//! This module applies ACL users to connections, and changes them. The rules themselves are in `engine/access`, and the
+//! current table is in the settings.
+
+pub mod changes;
+pub mod check;
+pub mod credentials;
+pub mod for_threads;
+pub mod log;
+pub mod login;
+pub mod logins;
+pub mod misspelt;
+pub mod relay;
+pub mod review;

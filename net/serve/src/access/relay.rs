@@ -1,0 +1,64 @@
+//! This module tells the primary who a relayed client is, so that the primary can check its commands. A primary of
+//! protocol 2 checks nothing, so only an unrestricted `default` is relayed until the cluster is upgraded.
+
+use std::hash::{BuildHasher, RandomState};
+
+use ringlane_access::{User, UserId};
+use ringlane_command::CommandError;
+use ringlane_settings::Settings;
+
+use crate::access::login;
+use crate::io::address::{Sender, SpeaksFor};
+use crate::io::relayed_session::{frame_of, write_sender};
+use crate::io::ring::ConnectionId;
+use crate::io::session::Session;
+use crate::lane::state::LaneState;
+
+const NOT_UPGRADED: CommandError = CommandError::Fixed(
+    "NOPERM Until all nodes are upgraded, a replica relays only an unrestricted default user to the primary",
+);
+
+/// Returns the bytes that open a client's relay. None means that it may not be relayed, and its connection is closing.
+pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
+    login::refresh(state, id);
+    let session = &mut state.connections.get(id)?.session;
+    let Some(user) = session.user.clone().filter(|_| session.is_logged_in()) else {
+        state.drain(id);
+        return None;
+    };
+    if !state.nodes.as_ref().is_some_and(|nodes| nodes.is_upgraded()) {
+        if needs_no_check(&user) {
+            return Some(frame_of(session, None));
+        }
+        state.refuse(id, &NOT_UPGRADED);
+        state.drain(id);
+        return None;
+    }
+    let version = state.live.users.version().max(user.created_version());
+    let sender = session.speaks_for.as_ref().and_then(SpeaksFor::sender);
+    // The keys of this hash come from the operating system, so no client can predict it.
+    session.relay_secret = sender.map(|_| RandomState::new().hash_one(session.id));
+    let mut bytes = frame_of(session, Some((user.id(), version)));
+    if let Some((sender, secret)) = sender.zip(session.relay_secret) {
+        write_sender(secret, Sender { user: user.id(), ..sender }, version, &mut bytes);
+    }
+    Some(bytes)
+}
+
+/// Returns the bytes that must precede a relayed client's next input, or None if that input may not be forwarded.
+pub fn preamble(session: &Session, settings: &Settings) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if let Some(sender) = session.speaks_for.as_ref().and_then(SpeaksFor::take_new) {
+        let users = &settings.live().users;
+        if let Some(secret) = session.relay_secret {
+            write_sender(secret, sender, users.version(), &mut bytes);
+        } else if !needs_no_check(users.by_id(sender.user)?) {
+            return None;
+        }
+    }
+    Some(bytes)
+}
+
+fn needs_no_check(user: &User) -> bool {
+    user.id() == UserId::DEFAULT && user.is_unrestricted()
+}

@@ -1,0 +1,119 @@
+//! After the users have changed, a lane reviews its connections in slices. It closes those of deleted users, and
+//! subscribers and monitors that have lost their right. It ends blocked commands that are no longer permitted.
+
+use ringlane_access::{LogContext, User};
+use ringlane_command::table;
+
+use crate::access::{check, login};
+use crate::clients::connection::{Connection, Phase};
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::notes::Kind;
+use crate::message::waits::Unblock;
+use crate::pubsub::subscriptions::Subscriptions;
+
+/// Subscriptions that are checked between two looks at the clock.
+const SUBSCRIPTIONS_A_STEP: usize = 16;
+
+/// Reviews connections for the time of one slice. Returns true if some are left.
+pub fn slice(state: &mut LaneState) -> bool {
+    let begun = clock::ticks();
+    while let Some(place) = state.logins.next_place(state.connections.places()) {
+        let id = state.connections.at(place).filter(|it| needs_review(it)).map(|it| it.id);
+        if id.is_none_or(|id| step(state, id)) {
+            state.logins.finish_place();
+        }
+        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+            break;
+        }
+    }
+    state.logins.is_review_due()
+}
+
+/// Unblocks refused commands again on each tick. The first request misses one that is parked or between two nodes.
+pub fn repeat_unblocking(state: &mut LaneState) {
+    for id in std::mem::take(&mut state.logins.unblocking) {
+        if state.connections.get(id).is_some_and(|it| it.session.blocked_refusal().is_some()) {
+            unblock(state, id);
+        }
+    }
+}
+
+/// The primary reviews relayed clients, and an idle proxy acts for nobody.
+fn needs_review(connection: &Connection) -> bool {
+    let is_idle_proxy = connection.session.speaks_for.is_some()
+        && !connection.is_bound()
+        && connection.blocked.is_none();
+    connection.phase != Phase::Closing && connection.upstream.is_none() && !is_idle_proxy
+}
+
+/// Returns false if the connection has further subscriptions to check.
+fn step(state: &mut LaneState, id: ConnectionId) -> bool {
+    login::refresh(state, id);
+    let Some(connection) = state.connections.get(id) else { return true };
+    let session = &connection.session;
+    let Some(user) = session.restricted_user().filter(|_| session.is_logged_in()) else {
+        return true;
+    };
+    let may_monitor = || {
+        table::find(b"monitor")
+            .is_some_and(|spec| user.check(spec, &[b"monitor"], session.database).is_ok())
+    };
+    let (mut is_permitted, mut left) = (!connection.monitor || may_monitor(), 0);
+    if let Some(subscriptions) = &connection.listening {
+        // Going downwards misses none, because a subscription that is removed moves later ones down.
+        let end = state.logins.subscriptions_left.unwrap_or(usize::MAX);
+        let end =
+            end.min(KINDS.iter().map(|kind| subscriptions.of(*kind).len()).max().unwrap_or(0));
+        left = end.saturating_sub(SUBSCRIPTIONS_A_STEP);
+        is_permitted &= (left..end).all(|position| may_keep(user, subscriptions, position));
+    }
+    if !is_permitted {
+        login::revoke(state, id);
+    } else if left > 0 {
+        state.logins.subscriptions_left = Some(left);
+        return false;
+    } else {
+        review_blocked(state, id);
+    }
+    true
+}
+
+const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
+
+/// Whether the user may keep the subscription of each kind at this position.
+fn may_keep(user: &User, subscriptions: &Subscriptions, position: usize) -> bool {
+    KINDS.into_iter().all(|kind| {
+        let name = subscriptions.of(kind).get_index(position);
+        name.is_none_or(|name| user.may_use_channel(name, kind == Kind::Pattern))
+    })
+}
+
+fn review_blocked(state: &mut LaneState, id: ConnectionId) {
+    let Some(connection) = state.connections.get(id).filter(|it| it.blocked.is_some()) else {
+        return;
+    };
+    let session = &connection.session;
+    let Some((spec, words)) = session.blocked_command.as_ref().and_then(|it| it.waiting()) else {
+        return;
+    };
+    let Err(denial) =
+        check::by_rules(session, (spec, &words), session.database, state.store.classes())
+    else {
+        return;
+    };
+    let error = check::deny(state, id, denial, LogContext::TopLevel);
+    if let Some(command) =
+        state.connections.get(id).and_then(|it| it.session.blocked_command.as_mut())
+    {
+        command.refuse(error);
+    }
+    unblock(state, id);
+}
+
+fn unblock(state: &mut LaneState, id: ConnectionId) {
+    if state.unblock_connection(id, Unblock::Error) {
+        state.logins.unblocking.push(id);
+    }
+}

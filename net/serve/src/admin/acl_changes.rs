@@ -1,0 +1,100 @@
+//! This module implements the subcommands of ACL that change users or use the ACL file.
+
+use ringlane_base::Millis;
+use ringlane_command::{Args, CommandError, table};
+
+use crate::access::changes::change::Change;
+use crate::access::changes::{acknowledgement, proposal};
+use crate::execute::served::{Served, Step};
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::returns::Finished;
+use crate::offload::disk_jobs::DiskJob;
+
+/// The limit for the arguments of one change, in which each argument counts for one byte more than its length.
+const ARGUMENT_BYTES_MAX: usize = 256 << 10;
+/// A change with more bytes of arguments and existing rules is compiled off the lane.
+const ON_LANE_BYTES_MAX: usize = 2 << 10;
+
+/// `ACL SETUSER username [rule ...]`
+pub fn set_user(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
+    let bytes =
+        argument_bytes(args)? + state.live.users.get(&args[2]).map_or(0, |user| user.rules().len());
+    let change = Change::Set { name: args[2].to_vec(), rules: owned(args.from(3)) };
+    commit(state, id, "acl|setuser", change, bytes)
+}
+
+/// `ACL DELUSER username [username ...]`
+pub fn delete_users(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
+    let bytes = argument_bytes(args)?;
+    commit(state, id, "acl|deluser", Change::Delete(owned(args.from(2))), bytes)
+}
+
+/// `ACL LOAD`
+pub fn load(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
+    let deadline = deadline(state);
+    let job = DiskJob::on_users(move |shared, settings| {
+        let declared = settings.read_acl_file().map_err(|reason| format!("ERR {reason}"))?;
+        proposal::commit(&Change::Load(declared), deadline, shared, settings)
+    });
+    offload(state, id, "acl|load", job)
+}
+
+/// `ACL SAVE`
+pub fn save(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
+    let job = DiskJob::on_users(|_, settings| {
+        settings
+            .write_acl_file()
+            .map(|()| Finished::Written)
+            .map_err(|reason| format!("ERR {reason}"))
+    });
+    offload(state, id, "acl|save", job)
+}
+
+/// The time until which a change that begins now may wait for the Raft log.
+pub fn deadline(state: &LaneState) -> Millis {
+    clock::since_boot().plus(state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
+}
+
+/// Leaves the rest of a command to another thread.
+pub fn offload(state: &mut LaneState, id: ConnectionId, command: &str, job: DiskJob) -> Served {
+    let spec = table::find(command.as_bytes()).expect("its row has led here");
+    state.send_disk_job(id, spec, job).map(|()| Step::Done)
+}
+
+fn commit(
+    state: &mut LaneState,
+    id: ConnectionId,
+    command: &str,
+    change: Change,
+    bytes: usize,
+) -> Served {
+    let deadline = deadline(state);
+    // The commands of a transaction do not wait for each other, so a change must queue behind earlier ones.
+    if state.nodes.is_some() || bytes > ON_LANE_BYTES_MAX || state.disk_jobs.has_job_of(id) {
+        let job = DiskJob::on_users(move |shared, settings| {
+            proposal::commit(&change, deadline, shared, settings)
+        });
+        return offload(state, id, command, job);
+    }
+    let finished = proposal::commit(&change, deadline, &state.shared, &state.settings)
+        .map_err(CommandError::Text)?;
+    let to = state.reserve(id, true);
+    acknowledgement::begin(state, to, finished);
+    Ok(Step::Done)
+}
+
+fn argument_bytes(args: Args<'_>) -> Result<usize, CommandError> {
+    let bytes = args.from(2).iter().map(|word| word.len() + 1).sum();
+    if bytes > ARGUMENT_BYTES_MAX {
+        return Err(CommandError::Text(format!(
+            "ERR The arguments of an ACL command may take at most {ARGUMENT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(bytes)
+}
+
+fn owned(words: &[&[u8]]) -> Vec<Vec<u8>> {
+    words.iter().map(|word| word.to_vec()).collect()
+}

@@ -1,0 +1,81 @@
+//! This module finds the user that a command carries, on the lane where it runs, and logs the denied calls of scripts.
+
+use std::sync::Arc;
+
+use ringlane_access::{LogContext, LogEvent, User, UserId};
+use ringlane_base::LaneId;
+use ringlane_command::CommandError;
+use ringlane_script::Rights;
+
+use crate::access::{log, login};
+use crate::execute::run::USER_GONE;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::notes::Note;
+use crate::message::parcel::Request;
+
+const USERS_BEHIND: &str =
+    "TRYAGAIN The node that owns the keys has not received the current users yet";
+
+/// Returns `Host::user` for a command from the lane `from`.
+#[inline]
+pub fn carried_user(
+    state: &LaneState,
+    from: LaneId,
+    id: Option<UserId>,
+) -> Result<Arc<User>, &'static str> {
+    id.map_or(Err(USER_GONE), |id| find_user(state, from, id))
+}
+
+/// Returns the restricted user of a request that runs in slices. It keeps these rights until it ends.
+pub fn user_of_job(
+    state: &LaneState,
+    from: LaneId,
+    request: &Request,
+) -> Result<Option<Arc<User>>, CommandError> {
+    request.user.map(|id| find_user(state, from, id).map_err(CommandError::Fixed)).transpose()
+}
+
+#[inline(never)]
+fn find_user(state: &LaneState, from: LaneId, id: UserId) -> Result<Arc<User>, &'static str> {
+    if state.nodes.as_ref().is_some_and(|nodes| nodes.newer_users().has_waited_in_vain(from)) {
+        return Err(USERS_BEHIND);
+    }
+    // The client's lane may have seen a change that this lane has not adopted yet.
+    let newer = (state.settings.version() != state.live_version).then(|| state.settings.live());
+    let user = newer.as_ref().unwrap_or(&state.live).users.by_id(id).ok_or(USER_GONE)?;
+    // Each node has its own `default` until the Raft log holds that user, and the sender's is restricted.
+    if id == UserId::DEFAULT && user.is_unrestricted() && from.index() >= state.shared.lanes() {
+        return Err(USERS_BEHIND);
+    }
+    Ok(Arc::clone(user))
+}
+
+/// Whether a client may see texts that can contain any key or value.
+pub fn reads_all_keys(state: &mut LaneState, id: ConnectionId) -> bool {
+    state.connections.get(id).is_some_and(|it| {
+        it.session.is_unrestricted || it.session.user.as_ref().is_some_and(|it| it.reads_all_keys())
+    })
+}
+
+/// Has the denied calls of the script that has just ended logged before its reply. The lane of its connection does
+/// that, because it can describe the client. A script from another node is logged here.
+pub fn report_denials(state: &mut LaneState, from: LaneId, connection: Option<ConnectionId>) {
+    let Some(rights) = state.scripts.take_denied() else { return };
+    match connection.filter(|_| from.index() < state.shared.lanes()) {
+        Some(id) if from != state.lane => state.outbox.post_note(from, Note::Denied(id, rights)),
+        id => log_denials(state, id, &rights),
+    }
+}
+
+pub fn log_denials(state: &mut LaneState, id: Option<ConnectionId>, rights: &Rights) {
+    let (context, name) = (LogContext::Script, rights.user().name());
+    for denial in rights.denials().iter().cloned() {
+        if let Some(id) = id {
+            login::log_denial(state, id, denial, context, name);
+        } else {
+            let client_info = [b"user=", name].concat();
+            log::record(state, LogEvent { denial, context, username: name.to_vec(), client_info });
+        }
+    }
+}

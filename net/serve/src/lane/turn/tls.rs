@@ -1,0 +1,189 @@
+//! This file admits TLS clients, decrypts their input and encrypts their output, within the time of a turn. The same
+//! code serves clients that another node relays over TLS.
+//!
+//! Input is decrypted when its batch is planned. Until then it stays in the ring's buffers, where the push barrier and
+//! the memory credit hold it back like plain input. No complete record stays inside the cipher, because no completion
+//! would report it.
+
+use std::collections::VecDeque;
+
+use ringlane_command::CommandError;
+use tracing::debug;
+
+use super::Lane;
+use super::sends::awaits_send;
+use super::sources::Arrival;
+use crate::clients::connection::Phase;
+use crate::clients::replies::SendState;
+use crate::io::ring::ConnectionId;
+use crate::io::socket::Socket;
+use crate::message::inbox::TlsClient;
+
+/// A batch decrypts no further input after this many bytes.
+const BATCH_DECRYPTED_BYTES_MAX: usize = 128 << 10;
+/// The most output that is encrypted for one send.
+const SEND_ENCRYPTED_BYTES_MAX: usize = 64 << 10;
+/// Output from this size on is queued for encryption. Less is encrypted at once, which costs less than sending it.
+const QUEUED_BYTES_MIN: usize = 4 << 10;
+/// A turn encrypts no further queued output after this many bytes.
+const TURN_ENCRYPTED_BYTES_MAX: usize = 256 << 10;
+
+const NOT_TLS: CommandError = CommandError::Fixed("ERR This port does not speak TLS");
+
+/// The state that a lane keeps for all its encrypted connections.
+#[derive(Default)]
+pub(super) struct TlsWork {
+    /// Holds plaintext during one call of the cipher.
+    scratch: Vec<u8>,
+    /// The bytes that the current batch has decrypted.
+    decrypted_bytes: usize,
+    /// The connections in the state `SendState::Queued`.
+    queued: VecDeque<ConnectionId>,
+}
+
+impl TlsWork {
+    pub(super) fn begin_batch(&mut self) {
+        self.decrypted_bytes = 0;
+    }
+
+    pub(super) fn may_decrypt(&self) -> bool {
+        self.decrypted_bytes < BATCH_DECRYPTED_BYTES_MAX
+    }
+
+    pub(super) fn has_queued_sends(&self) -> bool {
+        !self.queued.is_empty()
+    }
+}
+
+impl Lane {
+    /// Serves a client that has finished its handshake.
+    pub(super) fn admit_tls(&mut self, client: TlsClient) {
+        let TlsClient { port_kind, mut socket, ends, certificate_name, server_name } = client;
+        self.state.stats.connections_received += 1;
+        let session =
+            self.state.open_session(port_kind, ends, &mut socket, certificate_name.as_deref());
+        if let Some(mut session) = session {
+            (session.is_tls, session.server_name) = (true, server_name);
+            self.place_connection(socket, session);
+        }
+    }
+
+    /// Takes the input that arrived together with the end of the handshake, and counts the cipher's memory.
+    pub(super) fn take_early_input(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.state.connections.get(id).filter(|it| it.is_encrypted()) {
+            self.state.client_memory.count(connection);
+            self.decrypt(id, None);
+            self.state.count_input(id);
+            self.state.mark_ready(id);
+        }
+    }
+
+    /// Decrypts into the input of a connection that is not part of the current batch.
+    #[inline(never)]
+    pub(super) fn decrypt(&mut self, id: ConnectionId, arrival: Option<&Arrival>) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        let is_open = connection.phase == Phase::Open;
+        let Some(tls) = connection.tls().filter(|_| is_open) else { return };
+        let received = arrival.map_or(&[][..], |it| self.ring.received(it.buffer, it.length));
+        let plaintext = &mut self.tls.scratch;
+        plaintext.clear();
+        let is_closed = match tls.decrypt(received, plaintext) {
+            Ok(is_closed) => is_closed,
+            Err(error) => {
+                debug!(peer = %connection.session.client(), %error, "Closed a connection after a TLS error.");
+                self.state.stats.tls_errors += 1;
+                self.state.note_client_left(id);
+                return self.state.close(id);
+            }
+        };
+        self.tls.decrypted_bytes += received.len().max(plaintext.len());
+        if plaintext.is_empty() {
+            // The cipher keeps the incomplete record.
+            self.state.client_memory.count(connection);
+        } else {
+            connection.input.push(plaintext);
+            connection.session.bytes_in += plaintext.len() as u64;
+            self.state.stats.bytes_in += plaintext.len() as u64;
+        }
+        if is_closed || connection.input.ended {
+            self.state.resume.push(id);
+        }
+        // `close_notify` has the same effect as shutting down the sending side of the socket.
+        if is_closed && !std::mem::replace(&mut connection.input.ended, true) {
+            if connection.receiving {
+                self.ring.cancel_receive(id);
+            }
+            self.state.note_client_left(id);
+        }
+    }
+
+    /// Does what `launch` does, for an encrypted connection.
+    #[inline(never)]
+    pub(super) fn launch_encrypted(&mut self, id: ConnectionId, send_state: SendState) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        if connection.pending_send.waiting() >= QUEUED_BYTES_MIN
+            && connection.tls().is_some_and(|tls| tls.unsent().is_empty())
+        {
+            connection.pending_send.send_state = SendState::Queued;
+            return self.tls.queued.push_back(id);
+        }
+        self.send_records(id, send_state);
+    }
+
+    /// Encrypts and sends one part of each queued output, up to the limit of a turn.
+    #[inline(never)]
+    pub(super) fn launch_queued(&mut self) {
+        let mut bytes = 0;
+        while bytes < TURN_ENCRYPTED_BYTES_MAX
+            && let Some(id) = self.tls.queued.pop_front()
+        {
+            if let Some(connection) =
+                self.state.connections.get(id).filter(|it| it.phase != Phase::Closing)
+            {
+                bytes += connection.pending_send.waiting().min(SEND_ENCRYPTED_BYTES_MAX);
+                self.send_records(id, SendState::Tried);
+            }
+            if let Some(connection) = self.state.connections.get(id) {
+                self.state.client_memory.count(connection);
+            }
+        }
+    }
+
+    /// Submits the records that a short send has left, or else encrypts and submits the next part of the output.
+    fn send_records(&mut self, id: ConnectionId, send_state: SendState) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        let (socket, waits) = (connection.socket(), awaits_send(connection));
+        let Some(tls) = connection.socket.as_mut().and_then(Socket::tls) else { return };
+        let pending = &mut connection.pending_send;
+        if tls.unsent().is_empty() {
+            let part =
+                pending.buffer.part(pending.sent, SEND_ENCRYPTED_BYTES_MAX, &mut self.tls.scratch);
+            if !tls.encrypt(part) {
+                self.state.stats.tls_errors += 1;
+                return self.state.close(id);
+            }
+        }
+        pending.send_state = send_state;
+        let records = tls.unsent();
+        if send_state == SendState::Tried {
+            self.tried.connections.push(id);
+            // A large value is released at once, and a download by SYNC goes on with its next part.
+            self.tried.is_awaited |=
+                waits || pending.waiting() > SEND_ENCRYPTED_BYTES_MAX || pending.buffer.has_blobs();
+            // SAFETY: the records do not change until the send has completed, and a connection is dropped only then.
+            unsafe { self.ring.try_send(id, socket, records.as_ptr(), records.len()) };
+        } else {
+            // SAFETY: as above.
+            unsafe { self.ring.send(id, socket, records.as_ptr(), records.len()) };
+        }
+    }
+
+    /// Closes a client that has begun a TLS handshake at a plain port. Otherwise each side could wait for the other.
+    #[cold]
+    pub(super) fn refuse_tls_at_plain_port(&mut self, id: ConnectionId) {
+        let Some(connection) = self.state.connections.get(id) else { return };
+        ringlane_tls::log_tls_at_plain_port(&connection.session.client());
+        self.state.reply(id, |reply| reply.error_line(&NOT_TLS));
+        self.state.drain(id);
+    }
+}

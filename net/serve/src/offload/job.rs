@@ -1,0 +1,25 @@
+//! This module holds the state of one KEYS command between its slices.
+
+use std::sync::Arc;
+
+use ringlane_access::User;
+use ringlane_base::{Database, LaneId};
+use ringlane_command::CommandError;
+use ringlane_resp::Version;
+
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::message::parcel::ReturnTo;
+
+/// One walk under way: KEYS over this lane's store.
+pub struct Job {
+    pub(super) from: LaneId,
+    pub(super) return_to: ReturnTo,
+    pub(super) database: Database,
+    pub(super) version: Version,
+    pub(super) pattern: Vec<u8>,
+    /// The user, if it is restricted. An error is answered in the first slice, because no job ends as it begins.
+    pub(super) user: Result<Option<Arc<User>>, CommandError>,
+    pub(super) cursor: u64,
+    pub(super) found: usize,
+    pub(super) keys: ReplyBuffer,
+}

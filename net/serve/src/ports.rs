@@ -1,0 +1,203 @@
+//! This module opens the main port and the lane ports, with and without TLS. Lanes accept on the plain ports
+//! themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use ringlane_base::LaneId;
+use ringlane_settings::StartSettings;
+use ringlane_tls::{Accepted, Cipher, Listening, Service};
+use tracing::{debug, info};
+
+use crate::io::listeners::Listener;
+use crate::io::session::PortKind;
+use crate::io::socket::Socket;
+use crate::lanes::Lanes;
+use crate::message::inbox::{Message, TlsClient};
+use crate::message::shared::Shared;
+use crate::server::{PORTS, StartError};
+
+/// How often the system is asked for lane ports when other processes take them first.
+const LANE_PORTS_TRIES_MAX: usize = 32;
+
+/// The listeners of either the plain ports or the TLS ports. Each port has one for every address, or none if it is off.
+pub struct Ports {
+    main: Vec<Listener>,
+    lanes: Vec<Vec<Listener>>,
+}
+
+/// What the settings say about either the plain ports or the TLS ports.
+struct Wanted<'a> {
+    start: &'a StartSettings,
+    /// None if these ports are off.
+    port: Option<u16>,
+    port_setting: &'static str,
+    /// None if the system chooses the lane ports.
+    base: Option<u16>,
+    base_setting: &'static str,
+    is_base_given: bool,
+}
+
+impl Ports {
+    /// Opens the plain ports and the TLS ports.
+    pub fn open(start: &StartSettings) -> Result<(Self, Self), StartError> {
+        let plain = Wanted {
+            start,
+            port: start.has_plain_ports.then_some(start.port),
+            port_setting: "port",
+            base: start.lane_port_base,
+            base_setting: "lane-port-base",
+            is_base_given: start.lane_ports_are_given,
+        };
+        let tls = Wanted {
+            start,
+            port: start.tls_port,
+            port_setting: "tls-port",
+            base: start.tls_lane_port_base,
+            base_setting: "tls-lane-port-base",
+            is_base_given: start.tls_lane_ports_are_given,
+        };
+        // Both main ports come first, because lane ports can give way to them.
+        let (plain_main, tls_main) = (plain.open_main_port()?, tls.open_main_port()?);
+        Ok((plain.add_lane_ports(plain_main)?, tls.add_lane_ports(tls_main)?))
+    }
+
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.main.iter().map(address_of).collect()
+    }
+
+    pub fn main_port(&self) -> u16 {
+        port_of(&self.main).unwrap_or(0)
+    }
+
+    pub fn lane_ports(&self) -> Vec<u16> {
+        self.lanes.iter().map(|listeners| port_of(listeners).unwrap_or(0)).collect()
+    }
+
+    /// Returns the listeners of the main port and of one lane's port.
+    pub fn listeners_of(&self, lane: usize) -> impl Iterator<Item = &Listener> {
+        self.main.iter().chain(&self.lanes[lane])
+    }
+
+    /// Makes the handshake threads accept on these ports until the result is dropped.
+    pub fn accept_tls(&self, shared: &Arc<Shared>) -> Result<Vec<Listening>, StartError> {
+        let Some(handshakes) = &shared.handshakes else { return Ok(Vec::new()) };
+        let lanes = (0..).map(|lane| Some(LaneId(lane))).zip(&self.lanes);
+        let mut all = Vec::new();
+        for (lane, listeners) in lanes.chain([(None, &self.main)]) {
+            for listener in listeners {
+                // The shared state owns the threads.
+                let shared = Arc::downgrade(shared);
+                let deliver = move |accepted| pass_to_lane(&shared, lane, accepted);
+                let listen = |socket: socket2::Socket| {
+                    handshakes.listen(socket.into(), Service::Resp, deliver)
+                };
+                let (port_kind, address) = (listener.port_kind, address_of(listener));
+                let failed =
+                    |source| StartError::Listen { setting: "tls-port", port_kind, address, source };
+                all.push(listener.socket.try_clone().and_then(listen).map_err(failed)?);
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl Wanted<'_> {
+    fn open_main_port(&self) -> Result<Vec<Listener>, StartError> {
+        let mut listeners = Vec::new();
+        let Some(port) = self.port else { return Ok(listeners) };
+        let lanes = self.start.lanes;
+        if let Some(base) = self.base.filter(|base| usize::from(*base) + lanes > PORTS) {
+            return Err(StartError::LanePorts { setting: self.base_setting, base, lanes });
+        }
+        for bind in &self.start.bind {
+            // With port 0 the first address chooses, the others follow.
+            let address = SocketAddr::new(bind.address, port_of(&listeners).unwrap_or(port));
+            match self.listen(PortKind::Main, address) {
+                Ok(listener) => listeners.push(listener),
+                Err(error) if bind.optional => {
+                    debug!(%address, %error, "Skipped an optional bind address.");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(listeners)
+    }
+
+    fn add_lane_ports(&self, main: Vec<Listener>) -> Result<Ports, StartError> {
+        let mut lanes = self.open_lane_ports(&main, self.base);
+        for _ in 0..LANE_PORTS_TRIES_MAX {
+            match &lanes {
+                // The user did not choose these ports, and another server may have its main port among them.
+                Err(StartError::Listen { address, source, .. })
+                    if source.kind() == io::ErrorKind::AddrInUse && !self.is_base_given =>
+                {
+                    info!("{address} is in use: the system chooses the lane ports instead");
+                    lanes = self.open_lane_ports(&main, None);
+                }
+                Ok(_) | Err(_) => break,
+            }
+        }
+        Ok(Ports { main, lanes: lanes? })
+    }
+
+    /// Opens a port for every lane at every address of the main port. With a base, the ports are consecutive from it.
+    fn open_lane_ports(
+        &self,
+        main: &[Listener],
+        base: Option<u16>,
+    ) -> Result<Vec<Vec<Listener>>, StartError> {
+        let mut lanes: Vec<Vec<Listener>> = Vec::new();
+        for lane in 0..self.start.lanes {
+            // In a cluster the ports must be consecutive, because the shard table names only the first.
+            let first = lanes.first().and_then(|listeners| port_of(listeners));
+            let base = base.or(first.filter(|_| self.start.cluster.is_some()));
+            let wanted = base.map_or(0, |base| base.saturating_add(lane as u16));
+            let mut listeners = Vec::new();
+            for main in main {
+                let address =
+                    SocketAddr::new(main.address.ip(), port_of(&listeners).unwrap_or(wanted));
+                listeners.push(self.listen(PortKind::Lane, address)?);
+            }
+            lanes.push(listeners);
+        }
+        Ok(lanes)
+    }
+
+    fn listen(&self, port_kind: PortKind, address: SocketAddr) -> Result<Listener, StartError> {
+        let setting = match port_kind {
+            PortKind::Main => self.port_setting,
+            PortKind::Lane => self.base_setting,
+        };
+        Listener::open(port_kind, address, self.start.tcp_backlog)
+            .map_err(|source| StartError::Listen { setting, port_kind, address, source })
+    }
+}
+
+/// Passes a client to the lane whose port it has reached. For the main port, `lane` is None.
+fn pass_to_lane(shared: &Weak<Shared>, lane: Option<LaneId>, accepted: Accepted) {
+    let (Some(shared), Ok(local)) = (shared.upgrade(), accepted.socket.local_addr()) else {
+        return;
+    };
+    let client = TlsClient {
+        port_kind: lane.map_or(PortKind::Main, |_| PortKind::Lane),
+        socket: Socket::of_client(accepted.socket.into(), Cipher::new(accepted.connection)),
+        ends: (accepted.peer.into(), local.into()),
+        certificate_name: accepted.certificate_name,
+        server_name: accepted.server_name,
+    };
+    let lanes = Lanes::new(shared);
+    // If the lane's inbox is full, the connection closes.
+    let _ = lanes
+        .shared()
+        .post(lane.unwrap_or_else(|| lanes.emptiest()), Message::Tls(Box::new(client)));
+}
+
+fn port_of(listeners: &[Listener]) -> Option<u16> {
+    listeners.first().map(|listener| listener.address.port())
+}
+
+fn address_of(listener: &Listener) -> SocketAddr {
+    SocketAddr::new(listener.address.ip(), listener.address.port())
+}

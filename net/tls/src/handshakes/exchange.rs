@@ -1,0 +1,243 @@
+//! This module does the server's side of one handshake. Its caller bounds the time.
+
+use std::fmt;
+use std::io::{self, ErrorKind, Read};
+use std::net::{self, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::UnixTime;
+use rustls::server::{AcceptedAlert, Acceptor};
+use rustls::{ServerConfig, ServerConnection};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+use super::admission::Permit;
+use crate::{Certificates, Service, explain};
+
+/// The first byte of a handshake record.
+const HANDSHAKE_RECORD: u8 = 22;
+
+const RESP_REFUSAL: &[u8] = b"-ERR this port requires TLS; connect with rediss:// or --tls\r\n";
+const HTTP_REFUSAL: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
+    This port requires TLS. Connect with https://.\n";
+
+pub type TlsStream = tokio_rustls::server::TlsStream<TcpStream>;
+
+/// Whether the first bytes of a connection begin a TLS handshake.
+pub fn is_client_hello(bytes: &[u8]) -> bool {
+    matches!(bytes, [HANDSHAKE_RECORD, 3, ..])
+}
+
+/// A connection whose handshake is complete.
+#[derive(Debug)]
+pub struct Accepted {
+    /// The socket is non-blocking, and has `TCP_NODELAY`.
+    pub socket: net::TcpStream,
+    pub peer: SocketAddr,
+    /// This has nothing left to send, but may hold the client's first request. Pass it to `Cipher::new`.
+    pub connection: ServerConnection,
+    /// The name in the client's certificate, according to `tls-auth-clients-user`.
+    pub certificate_name: Option<Box<[u8]>>,
+    /// The host name that the client asked for (SNI).
+    pub server_name: Option<Box<str>>,
+    config: Arc<ServerConfig>,
+}
+
+impl Accepted {
+    /// Registers the socket with the caller's runtime. This never waits.
+    pub async fn into_stream(self) -> io::Result<TlsStream> {
+        let Self { socket, connection, config, .. } = self;
+        // tokio-rustls has no other way to adopt an established connection.
+        TlsAcceptor::from(config)
+            .accept_with(TcpStream::from_std(socket)?, |new| *new = connection)
+            .await
+    }
+}
+
+/// Why a handshake has ended without a connection.
+pub enum Failure {
+    /// The client closed the connection without sending anything, as a load balancer's health check does.
+    Probe,
+    Plain,
+    Tls(rustls::Error),
+    Io(io::Error),
+    TooLong(usize),
+    TimedOut(Duration),
+    Evicted,
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Probe => formatter.write_str("it sent nothing"),
+            Self::Plain => {
+                formatter.write_str("a plain client connected without TLS to the TLS port")
+            }
+            Self::Tls(error) => formatter.write_str(&explain(error)),
+            Self::Io(error) => error.fmt(formatter),
+            Self::TooLong(bytes) => write!(formatter, "it did not finish within {bytes} bytes"),
+            Self::TimedOut(time) => {
+                write!(formatter, "it did not finish within {} s", time.as_secs())
+            }
+            Self::Evicted => {
+                formatter.write_str("too many handshakes are open, and it was silent longest")
+            }
+        }
+    }
+}
+
+/// The result of a handshake, without its socket.
+pub struct Session {
+    connection: ServerConnection,
+    config: Arc<ServerConfig>,
+    certificate_name: Option<Box<[u8]>>,
+}
+
+pub struct Exchange<'a> {
+    socket: TcpStream,
+    permit: &'a Permit,
+    first_byte: Option<u8>,
+    received_bytes: usize,
+    received_bytes_max: usize,
+    /// After a failure, this tells the client the cause.
+    unsent: Vec<u8>,
+}
+
+impl<'a> Exchange<'a> {
+    /// The socket must be non-blocking.
+    pub fn new(
+        socket: net::TcpStream,
+        permit: &'a Permit,
+        received_bytes_max: usize,
+    ) -> io::Result<Self> {
+        socket.set_nodelay(true)?;
+        let socket = TcpStream::from_std(socket)?;
+        Ok(Self {
+            socket,
+            permit,
+            first_byte: None,
+            received_bytes: 0,
+            received_bytes_max,
+            unsent: Vec::new(),
+        })
+    }
+
+    pub async fn run(
+        &mut self,
+        certificates: &Certificates,
+        service: Service,
+    ) -> Result<Session, Failure> {
+        let hello = self.receive_hello(service).await?;
+        let loaded = certificates.current();
+        let config = loaded.server_config(service, hello.client_hello().named_groups());
+        let mut connection =
+            hello.into_connection(Arc::clone(&config)).map_err(|error| self.alert(error))?;
+        loop {
+            let outcome = connection.process_new_packets();
+            while connection.wants_write() {
+                connection.write_tls(&mut self.unsent)?;
+            }
+            outcome.map_err(Failure::Tls)?;
+            self.send().await?;
+            if !connection.is_handshaking() {
+                let certificate_name =
+                    loaded.identify(&connection, UnixTime::now()).map_err(Failure::Tls)?;
+                return Ok(Session { connection, config, certificate_name });
+            }
+            self.receive(|socket| connection.read_tls(socket)).await?;
+        }
+    }
+
+    pub fn finish(self, session: Session, peer: SocketAddr) -> io::Result<Accepted> {
+        let Session { connection, config, certificate_name } = session;
+        let (socket, server_name) =
+            (self.socket.into_std()?, connection.server_name().map(Box::from));
+        Ok(Accepted { socket, peer, connection, certificate_name, server_name, config })
+    }
+
+    /// Sends the cause of a failure, and waits for the client to close. Closing a socket with unread bytes would
+    /// reset the connection, and the client would report only that.
+    pub async fn refuse(&mut self) -> io::Result<()> {
+        if !self.unsent.is_empty() {
+            self.send().await?;
+            self.socket.shutdown().await?;
+            while self.receive(|socket| socket.read(&mut [0; 4096])).await.is_ok() {}
+        }
+        Ok(())
+    }
+
+    async fn receive_hello(
+        &mut self,
+        service: Service,
+    ) -> Result<rustls::server::Accepted, Failure> {
+        let mut acceptor = Acceptor::default();
+        loop {
+            self.receive(|socket| acceptor.read_tls(socket)).await?;
+            if self.first_byte != Some(HANDSHAKE_RECORD) {
+                self.unsent.extend_from_slice(match service {
+                    Service::Resp => RESP_REFUSAL,
+                    Service::Http => HTTP_REFUSAL,
+                });
+                return Err(Failure::Plain);
+            }
+            if let Some(hello) = acceptor.accept().map_err(|error| self.alert(error))? {
+                return Ok(hello);
+            }
+        }
+    }
+
+    fn alert(&mut self, (error, mut alert): (rustls::Error, AcceptedAlert)) -> Failure {
+        alert.write_all(&mut self.unsent).map_or_else(Failure::Io, |()| Failure::Tls(error))
+    }
+
+    async fn send(&mut self) -> io::Result<()> {
+        self.socket.write_all(&std::mem::take(&mut self.unsent)).await
+    }
+
+    /// Waits until `read` has got some bytes from the socket.
+    async fn receive(
+        &mut self,
+        mut read: impl FnMut(&mut dyn Read) -> io::Result<usize>,
+    ) -> Result<(), Failure> {
+        if self.received_bytes == self.received_bytes_max {
+            return Err(Failure::TooLong(self.received_bytes_max));
+        }
+        loop {
+            self.socket.readable().await?;
+            match read(self) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Ok(0) | Err(_) if self.first_byte.is_none() => return Err(Failure::Probe),
+                Ok(0) => {
+                    return Err(io::Error::other(
+                        "it closed the connection, and may not trust our certificate",
+                    )
+                    .into());
+                }
+                Ok(_) => {
+                    self.permit.renew();
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+impl Read for Exchange<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let room = buffer.len().min(self.received_bytes_max - self.received_bytes);
+        let length = self.socket.try_read(&mut buffer[..room])?;
+        self.received_bytes += length;
+        self.first_byte = self.first_byte.or(buffer[..length].first().copied());
+        Ok(length)
+    }
+}
