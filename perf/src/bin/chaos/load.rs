@@ -359,8 +359,14 @@ pub fn final_read(
         }
         let called_at = clock.now();
         client.send(&request)?;
-        for &key in keys {
-            let value = value_in(key, &client.read().context("reading what is left")?)?;
+        let replies: Vec<_> = keys.iter().map(|_| client.read()).collect();
+        for (&key, mut reply) in keys.iter().zip(replies) {
+            // After a join, a shard may get a new primary while a strong read waits for the replicas.
+            let error = reply.as_ref().err().and_then(|it| it.downcast_ref::<ErrorReply>());
+            if error.is_some_and(|it| it.0.starts_with("UNKNOWN")) {
+                reply = client.command(&format!("GET {key}"));
+            }
+            let value = value_in(key, &reply.context("reading what is left")?)?;
             let answered_at = Some(clock.now());
             let operation = Operation { called_at, answered_at, value, writes: false };
             history.seen.push(Seen { client: LAST_LOOK, key, operation });
