@@ -27,6 +27,9 @@ use super::harness::{
 };
 use super::*;
 use crate::access::login;
+use crate::message::disk::Snapshot;
+use crate::message::inbox::Message;
+use crate::message::returns::Written;
 use crate::message::shared::Shared;
 
 pub use inputs::{change, random};
@@ -321,6 +324,7 @@ impl Bench {
         let rests_min = if self.is_cluster() { 2 } else { 1 };
         let (mut rests, mut ticks, mut since) = (0, 0, Instant::now());
         for _ in 0..ROUNDS_MAX {
+            self.nodes.lanes().for_each(|lane| refuse_saves(lane));
             self.nodes.lanes().for_each(step);
             self.listen();
             if !self.nodes.lanes().all(rests_now) {
@@ -362,6 +366,18 @@ impl Bench {
             assert_eq!(left_behind(lane), None);
         }
         self.heard
+    }
+}
+
+/// Stands in for the disk thread, for which SAVE and SYNC would otherwise wait forever.
+fn refuse_saves(lane: &Lane) {
+    let shared = &lane.state.shared;
+    let snapshots = std::mem::take(&mut shared.disk.status().snapshots);
+    for snapshot in snapshots {
+        if let Snapshot::File(Some((lane, ticket))) = snapshot {
+            let written = Written { ticket, result: Err("ERR There is no disk".to_owned()) };
+            shared.send_back(lane, Message::Written(Box::new(written)));
+        }
     }
 }
 
