@@ -45,6 +45,8 @@ const LINES_MAX: usize = 400;
 const ROUNDS_MAX: usize = 200_000;
 /// How long helper threads may take.
 const HELPERS_MAX: Duration = Duration::from_secs(10);
+/// How long the end of an input waits for leases to expire.
+const LEASES_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Bytes that each lane may take where the setup says that memory is short.
 const SHORT_BUDGET: usize = 2 << 20;
 /// The bytes that `%7` stands for, seven times.
@@ -362,6 +364,13 @@ impl Bench {
         self.come_to_rest();
         self.clients = [const { None }; CLIENTS];
         self.come_to_rest();
+        // A client that waits for a lease may have closed only its sending side, so it stays until the lease ends.
+        let left_at = Instant::now();
+        while self.nodes.lanes().any(|lane| left_behind(lane).is_some())
+            && left_at.elapsed() < LEASES_WAIT_MAX
+        {
+            self.come_to_rest();
+        }
         for lane in self.nodes.lanes() {
             assert_eq!(left_behind(lane), None);
         }
