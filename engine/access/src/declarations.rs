@@ -89,12 +89,17 @@ impl Declarations {
                 shown(name)
             ));
         }
-        // Other rules are not quoted, because they may be the rest of a password that contains a space.
-        self.declare(name, rules, pubsub).map_err(|RuleError { cause, rule }| match rule {
-            Some(rule) if cause == Cause::UnknownName => {
-                format!("{path}:{number}: Error in applying operation '{rule}': {cause}")
+        // Other rules are named by position, because they may be the rest of a password that contains a space.
+        self.declare(name, rules, pubsub).map_err(|RuleError { cause, number: position, rule }| {
+            match (rule, position) {
+                (Some(rule), _) if cause == Cause::UnknownName => {
+                    format!("{path}:{number}: Error in applying operation '{rule}': {cause}")
+                }
+                (_, Some(position)) => {
+                    format!("{path}:{number}: Error in the rule at position {position}: {cause}")
+                }
+                (_, None) => format!("{path}:{number}: {cause}"),
             }
-            Some(_) | None => format!("{path}:{number}: {cause}"),
         })
     }
 

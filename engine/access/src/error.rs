@@ -87,13 +87,21 @@ pub fn check_limit(count: usize, limit: usize, what: &'static str) -> Result<(),
 #[derive(Debug)]
 pub struct RuleError {
     pub cause: Cause,
-    /// None if it is about the user as a whole.
+    /// The position of the rule, counted from 1. None if it is about the user as a whole.
+    pub number: Option<usize>,
+    /// The rule, if it can be shown.
     pub rule: Option<String>,
 }
 
 impl RuleError {
-    /// Quotes the rule up to the first word that may be a password or a hash.
-    pub fn new(cause: Cause, rule: &[u8]) -> Self {
+    /// Quotes the rule up to the first word that may be a password or a hash. An unknown word is not quoted at all,
+    /// because it may be a password without its `>`.
+    pub fn new(cause: Cause, number: usize, rule: &[u8]) -> Self {
+        let is_known = cause != Cause::Syntax
+            || matches!(
+                rule,
+                [b'+' | b'-' | b'~' | b'%' | b'&' | b'(', ..] | [b'd', b'b', b'=', ..]
+            );
         let begins_word =
             |at: usize| at == 0 || rule[at - 1] <= b' ' || b"(\"'".contains(&rule[at - 1]);
         let rule = match (0..rule.len()).find(|&at| b"><#!".contains(&rule[at]) && begins_word(at))
@@ -101,24 +109,27 @@ impl RuleError {
             Some(at) => shown(&[&rule[..=at], REDACTED].concat()),
             None => shown(rule),
         };
-        Self { cause, rule: Some(rule) }
+        Self { cause, number: Some(number), rule: is_known.then_some(rule) }
     }
 
     /// `place` is what the error calls a rule.
     pub fn in_place(self, place: &str) -> AclError {
-        match self.rule {
-            Some(rule) if self.cause == Cause::UnmatchedParenthesis => {
+        match (self.rule, self.number) {
+            (Some(rule), _) if self.cause == Cause::UnmatchedParenthesis => {
                 AclError(format!("Unmatched parenthesis in acl selector starting at '{rule}'."))
             }
-            Some(rule) => AclError(format!("Error in {place} '{rule}': {}", self.cause)),
-            None => self.cause.into(),
+            (Some(rule), _) => AclError(format!("Error in {place} '{rule}': {}", self.cause)),
+            (None, Some(number)) => {
+                AclError(format!("Error in {place} at position {number}: {}", self.cause))
+            }
+            (None, None) => self.cause.into(),
         }
     }
 }
 
 impl From<Cause> for RuleError {
     fn from(cause: Cause) -> Self {
-        Self { cause, rule: None }
+        Self { cause, number: None, rule: None }
     }
 }
 

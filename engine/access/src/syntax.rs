@@ -31,7 +31,8 @@ pub fn rules(words: &[impl AsRef<[u8]>]) -> Result<Vec<Vec<u8>>, RuleError> {
         } else {
             Some(0)
         };
-        let last = last.ok_or_else(|| RuleError::new(Cause::UnmatchedParenthesis, first))?;
+        let last = last
+            .ok_or_else(|| RuleError::new(Cause::UnmatchedParenthesis, rules.len() + 1, first))?;
         rules.push(rest[..=last].join(&b' '));
         rest = &rest[last + 1..];
     }

@@ -173,8 +173,8 @@ impl User {
         words: &[impl AsRef<[u8]>],
         source: Source,
     ) -> Result<Self, RuleError> {
-        for rule in syntax::rules(words)? {
-            self.apply(&rule, source).map_err(|cause| RuleError::new(cause, &rule))?;
+        for (number, rule) in (1..).zip(syntax::rules(words)?) {
+            self.apply(&rule, source).map_err(|cause| RuleError::new(cause, number, &rule))?;
         }
         Ok(self.completed()?)
     }

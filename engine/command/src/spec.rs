@@ -319,6 +319,8 @@ pub enum Secrets {
     OfInnerCommand,
     /// The two arguments of AUTH, and everything from an unknown option on, which may be a misspelt AUTH.
     OfHello,
+    /// Every URL, since it may hold a password.
+    Urls,
     /// So many behind any of these words, which are separated by spaces.
     Behind(&'static str, usize),
 }
@@ -433,6 +435,7 @@ impl CommandSpec {
                 index > 2 && table::lookup(args[2]).is_none_or(may_have_secrets)
             }
             Secrets::OfHello => is_secret_of_hello(args, index),
+            Secrets::Urls => args[index].windows(3).any(|it| it == b"://"),
             Secrets::Behind(words, count) => {
                 let before = index.saturating_sub(count).max(1)..index;
                 before.into_iter().any(|at| words.split(' ').any(|word| parse::is(args[at], word)))

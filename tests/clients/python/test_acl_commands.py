@@ -54,7 +54,7 @@ ACL SAVE
 MULTI
 ACL SETUSER brief on
 ACL GETUSER brief
-ACL SETUSER brief nope
+ACL SETUSER brief %nope
 ACL DELUSER brief
 ACL USERS
 ACL SAVE
@@ -105,6 +105,22 @@ def test_replies_and_the_log_are_those_of_valkey(tmp_path, protocol):
 def server():
     with Server("--user", "a", "on", ">b c", "--user", "d on >e", lanes=4) as server:
         yield server
+
+
+@pytest.mark.parametrize(
+    ("line", "named"),
+    [
+        ("ACL SETUSER z on hunter2", "modifier at position 2"),
+        ("CLASS SET users user: origin postgres://app:hunter2@db/app", "defined in the settings file"),
+        ("CLASS SET users user: https://app:hunter2@api/users", "defined in the settings file"),
+    ],
+)
+def test_a_misplaced_password_is_not_shown(line, named):
+    with Server(slowlog_log_slower_than=0) as server, Session(server.port) as admin:
+        error = admin(line)
+        log = str(admin("SLOWLOG GET"))
+        assert named in error and "(redacted)" in log
+        assert "hunter2" not in error + log + server.logged()
 
 
 def test_users_come_from_the_command_line(server):

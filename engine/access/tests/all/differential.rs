@@ -117,16 +117,20 @@ fn random_rules_make_the_same_users() {
             );
             call(valkey, "ACL DELUSER u", &[]);
             for _ in 0..250 {
-                let line = random_rules(&mut generator.random, shared);
+                let rules = random_rules(&mut generator.random, shared);
+                let line = rules.join(" ");
                 let ours = users.with_rules(b"u", &words(&line), pubsub);
                 let reply = ours
                     .as_ref()
                     .map_or_else(|error| Value::Error(format!("ERR {error}")), |_| ok());
-                assert_eq!(
-                    reply,
-                    call(valkey, "ACL SETUSER u", &words(&line)),
-                    "seed {seed}: {line}"
-                );
+                let mut expected = call(valkey, "ACL SETUSER u", &words(&line));
+                // Valkey quotes an unknown word, which may be a password.
+                if let (Value::Error(text), Some(index)) =
+                    (&mut expected, rules.iter().position(|it| it == "x"))
+                {
+                    *text = text.replace("'x'", &format!("at position {}", index + 1));
+                }
+                assert_eq!(reply, expected, "seed {seed}: {line}");
                 users = ours.unwrap_or(users);
                 let list = array(users.iter().map(|user| bulk(user.line())));
                 assert_eq!(list, call(valkey, "ACL LIST", &[]), "seed {seed}: {line}");
@@ -151,7 +155,7 @@ fn random_rules_make_the_same_users() {
     });
 }
 
-fn random_rules(random: &mut Rng, shared: &[&CommandSpec]) -> String {
+fn random_rules(random: &mut Rng, shared: &[&CommandSpec]) -> Vec<String> {
     let pick = |random: &mut Rng, list: &str| {
         random.choice(list.split(' ').collect::<Vec<_>>()).unwrap().to_owned()
     };
@@ -165,7 +169,7 @@ fn random_rules(random: &mut Rng, shared: &[&CommandSpec]) -> String {
         })
         .collect();
     rules.extend((random.u8(..50) == 0).then(|| "(+get ~a".to_owned()));
-    rules.join(" ")
+    rules
 }
 
 fn compare_check(valkey: &mut Client, user: &User, spec: &CommandSpec, generator: &mut Words) {

@@ -115,6 +115,7 @@ fn rules_that_could_not_be_read_back_are_refused() {
 #[test]
 fn errors_and_debug_output_hold_no_password() {
     for rule in [
+        "secret",
         "<secret",
         "#secret",
         "!secret",
@@ -137,15 +138,16 @@ fn errors_and_debug_output_hold_no_password() {
 }
 
 #[test]
-fn errors_in_a_file_name_their_lines() {
+fn errors_in_a_file_name_their_lines_and_rules() {
     assert_eq!(
         load(
             &Users::default(),
-            "# comment\nuser\nuser a +x\nuser b y\n user c\r\nuser c\n\nuser d (+get"
+            "# comment\nuser\nuser a +x\nuser b on y\n user c\r\nuser c\n\nuser d (+get"
         )
         .unwrap_err(),
         "f:2 should start with user keyword followed by the username. f:3: Error in applying operation '+x': Unknown \
-         command or category name in ACL. f:4: Syntax error. WARNING: Duplicate user 'c' found on line 6. f:8: \
+         command or category name in ACL. f:4: Error in the rule at position 2: Syntax error. WARNING: Duplicate user \
+         'c' found on line 6. f:8: Error in the rule at position 1: \
          Unmatched parenthesis in selector definition. WARNING: ACL errors detected, no change to the previously \
          active ACL rules was performed"
     );

@@ -73,7 +73,7 @@ commands! { CLASS;
     "class|set" AtLeast(4) Neither None Single => Serve(On::Class),
         "name prefix [option value [option value ...]]"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE] [] [] []
-        Server "1.0.0" "O(N) in all keys, for a new class" "Creates a class, or replaces its options.";
+        Server "1.0.0" "O(N) in all keys, for a new class" "Creates a class, or replaces its options.", hides Urls;
     "class|stats" AtLeast(2) Neither None Single => Serve(On::Class),
         "[name]"
         [NOSCRIPT NO_MULTI] [] [] []

@@ -135,6 +135,7 @@ fn secrets_are_found() {
         "ACL DRYRUN $user $AUTH $password",
         "CONFIG SET maxmemory 1 Cluster-Password $a requirepass $b",
         "CONFIG SET tls-key-file-pass $a tls-client-key-file-pass $b",
+        "CLASS SET users user: ttl 1m origin $postgres://user:password@host",
         "WITH ASYNC AUTH $password",
         "WITH ASYNC ACL $SETUSER $user $password",
         "WITH ASYNC SET key value",

@@ -98,6 +98,10 @@ impl Class {
         let (tag, prefix) = (format!("{CLASS_TAG_PREFIX}{name}"), (*prefix).to_owned());
         let mut class = Self { tag, prefix, absent_ttl_ms: ABSENT_TTL_MS, ..Self::default() };
         for pair in options.chunks(2) {
+            // The errors below quote their input, and a URL may hold a password.
+            if !pair[0].eq_ignore_ascii_case("tags") && pair.iter().any(|it| it.contains("://")) {
+                return Err("a class option takes a name, not a URL: origins and regions are defined in the settings file".to_owned());
+            }
             let Some(option) = CLASS_OPTIONS.iter().find(|it| it.eq_ignore_ascii_case(pair[0]))
             else {
                 return Err(format!(
