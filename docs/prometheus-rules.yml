@@ -99,6 +99,14 @@ groups:
         annotations:
           summary: "Some nodes have no in-sync replica, and are probably down."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneZones
+        expr: ringlane_cluster_shards_in_one_zone >= 1
+        for: 300s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some shards have all their in-sync replicas in one zone, and would be lost with it."
+          description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglanePersistence
         expr: ringlane_persistence_problems >= 1
         for: 0s
@@ -114,4 +122,52 @@ groups:
           severity: warning
         annotations:
           summary: "A TLS certificate expires soon or has expired; the value is the seconds left."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionLinks
+        expr: ringlane_region_links_down >= 1
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Links to other regions are down; REGION STATUS gives the cause."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionLag
+        expr: ringlane_region_lag_seconds >= 30
+        for: 60s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes of another region arrive late; the value is the lag in seconds."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionConflicts
+        expr: increase(ringlane_region_conflicts_total[5m]) >= 1000
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Regions often write the same keys at the same time, and only one of these writes is kept."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionResets
+        expr: increase(ringlane_region_resets_total[5m]) >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Another region has reset shards here, which lost keys."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionTombstones
+        expr: ringlane_region_tombstone_fill_ratio >= 0.5
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tombstones are filling their room; once it is full, regions that lag are reset."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneRegionClock
+        expr: ringlane_region_clock_offset_seconds >= 1
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of another region differs from this server's; the value is in seconds."
           description: "{{ $labels.instance }}: {{ $value }}"

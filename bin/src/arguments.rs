@@ -14,6 +14,9 @@ use crate::cluster::command::Asking;
 use crate::import::{Import, arguments as import};
 use crate::manual::Manual;
 use crate::ping::Ping;
+use crate::plan::{Planning, arguments as plan};
+use crate::region::arguments as region;
+use crate::region::command::Region;
 use crate::top::arguments as top;
 use crate::top::command::Top;
 use crate::warm::arguments as warm;
@@ -24,14 +27,16 @@ const CONFIG: &str = "config";
 const FILE: &str = "file";
 const IMPORT: &str = "import";
 const CLUSTER: &str = "cluster";
+const REGION: &str = "region";
 const PING: &str = "ping";
+const PLAN: &str = "plan";
 const TOP: &str = "top";
 const WARM: &str = "warm";
 const CHECK: &str = "check";
 const MANUAL: &str = "manual";
 const DIRECTORY: &str = "directory";
 /// Subcommands that take no settings.
-const COMMANDS: [&str; 6] = [IMPORT, CLUSTER, TOP, WARM, CHECK, MANUAL];
+const COMMANDS: [&str; 8] = [IMPORT, CLUSTER, REGION, TOP, WARM, CHECK, PLAN, MANUAL];
 
 const AFTER_HELP: &str = "\
 Every option is also an environment variable (RINGLANE_MAXMEMORY_POLICY for --maxmemory-policy) and \
@@ -50,8 +55,10 @@ Examples:
   ringlane --join cache1,cache2,cache3 --requirepass \"$PASSWORD\"   form a cluster; run this on each host
   ringlane cluster status                         show the health of the cluster
   ringlane top                                    show live statistics
+  ringlane region status                          show the links to other regions
   ringlane ping --ready                           check that the server is ready for clients
   ringlane check dump.rdb                         verify a snapshot and show what it holds
+  ringlane plan --data 200gb --value-size 1kb --requests 500k   estimate the nodes that a workload needs
   ringlane warm keys.txt                          load the listed keys from their origins
   ringlane import --from redis://old-host:6379    copy the keys of a running Redis or Valkey to this server";
 
@@ -65,10 +72,14 @@ pub enum Request {
     Ask(Asking),
     /// Show what a server is doing.
     Top(Top),
+    /// Manage the links to other regions.
+    Region(Region),
     /// Load keys from their origins.
     Warm(Warm),
     /// Verify an RDB file or a journal.
     Check(Check),
+    /// Estimate the size of a cluster.
+    Plan(Box<Planning>),
     /// Write the pages of the manual.
     Write(Box<Manual>),
     /// Check the health of the server that has these settings.
@@ -251,8 +262,10 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
         };
     Ok(match matches.subcommand() {
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
+        Some((REGION, matches)) => Request::Region(region::read(matches)?),
         Some((TOP, matches)) => Request::Top(top::read(matches)?),
         Some((WARM, matches)) => Request::Warm(warm::read(matches)?),
+        Some((PLAN, matches)) => Request::Plan(Box::new(plan::read(matches)?)),
         Some((CHECK, matches)) => Request::Check(Check::read(matches)),
         Some((MANUAL, matches)) => {
             let directory = matches.get_one::<PathBuf>(DIRECTORY).expect("it is required").clone();
@@ -291,9 +304,11 @@ fn command() -> Command {
     command = command
         .subcommand(import::command(IMPORT))
         .subcommand(cluster::command(CLUSTER))
+        .subcommand(region::command(REGION))
         .subcommand(top::command(TOP))
         .subcommand(warm::command(WARM))
         .subcommand(Check::command(CHECK))
+        .subcommand(plan::command(PLAN))
         .subcommand(Ping::command(PING))
         .subcommand(manual_command());
     for group in Group::ALL {
@@ -400,7 +415,9 @@ mod tests {
             Ok(Request::Write(manual)) => manual.directory.display().to_string(),
             Ok(Request::Import(import)) => import.from,
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
+            Ok(Request::Region(region)) => format!("{:?}", region.action),
             Ok(Request::Top(top)) => format!("{top:?}"),
+            Ok(Request::Plan(planning)) => format!("{planning:?}"),
             Ok(Request::Check(check)) => format!("{check:?}"),
             Ok(Request::Warm(warm)) => format!("{} {:?}", warm.server.endpoint, warm.file),
             Err(line) => format!("! {line}"),

@@ -95,6 +95,7 @@ pub fn serve(
 fn load(server: &mut Server, settings: &Arc<Settings>) -> Result<bool, String> {
     let (start, lanes, _extension) = (settings.start(), server.lanes(), systemd::extend_timeout());
     let is_serving = server.load(&|path| import::load_log(path, &lanes))?;
+    ringlane_region::start(settings, lanes.clone());
     if is_serving && start.cluster.is_none() {
         import::replica::start(settings, lanes)?;
     }

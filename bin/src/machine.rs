@@ -10,9 +10,15 @@ use ringlane_settings::Machine;
 pub fn probe(root: &Path) -> Machine {
     let cores = allowed_cores();
     let groups = Groups::of(root);
-    let cpus = groups.cpu_quota().unwrap_or(cores.len()).clamp(1, cores.len());
+    // A lane that has less than a CPU is put to sleep for the rest of each period, so parts of CPUs get no lane.
+    let cpus = (usable_cores(root) as usize).max(1);
     let memory_bytes = groups.memory_limit().into_iter().chain(host_memory(root)).min();
     Machine { cores, cpus, memory_bytes: memory_bytes.unwrap_or(MEMORY_UNKNOWN) }
+}
+
+/// The cores that the affinity mask and the CPU quota leave to this process.
+pub fn usable_cores(root: &Path) -> f64 {
+    Groups::of(root).cpu_quota().unwrap_or(f64::INFINITY).min(allowed_cores().len() as f64)
 }
 
 /// The memory that is assumed if `/proc` is unreadable. It is small enough to be safe on a small host.
@@ -70,20 +76,19 @@ impl Groups {
         groups
     }
 
-    /// Whole CPUs that the tightest quota gives, at least 1: a lane that has less than a CPU is
-    /// put to sleep for the rest of each period, so parts of CPUs get no lane of their own.
-    fn cpu_quota(&self) -> Option<usize> {
+    /// The CPUs that the tightest quota gives.
+    fn cpu_quota(&self) -> Option<f64> {
         let unified = self.unified.iter().filter_map(|directory| {
             let text = fs::read_to_string(directory.join("cpu.max")).ok()?;
             let (quota, period) = text.trim().split_once(' ')?;
-            whole_cpus(quota, period)
+            quota_cpus(quota, period)
         });
         let first = self.cpu.iter().filter_map(|directory| {
             let quota = fs::read_to_string(directory.join("cpu.cfs_quota_us")).ok()?;
             let period = fs::read_to_string(directory.join("cpu.cfs_period_us")).ok()?;
-            whole_cpus(&quota, &period)
+            quota_cpus(&quota, &period)
         });
-        unified.chain(first).min()
+        unified.chain(first).reduce(f64::min)
     }
 
     /// The tightest limit in bytes.
@@ -103,10 +108,10 @@ impl Groups {
 }
 
 /// None: no quota (`max` in v2, -1 in v1).
-fn whole_cpus(quota: &str, period: &str) -> Option<usize> {
+fn quota_cpus(quota: &str, period: &str) -> Option<f64> {
     let quota: u64 = quota.trim().parse().ok()?;
     let period: u64 = period.trim().parse().ok().filter(|period| *period > 0)?;
-    usize::try_from((quota / period).max(1)).ok()
+    Some(quota as f64 / period as f64)
 }
 
 /// The directory of group `path` and those of its ancestors, as far as this process can see them.
@@ -170,7 +175,7 @@ mod tests {
             Self(root)
         }
 
-        fn limits(&self) -> (Option<usize>, Option<u64>) {
+        fn limits(&self) -> (Option<f64>, Option<u64>) {
             let groups = Groups::of(&self.0);
             (groups.cpu_quota(), groups.memory_limit())
         }
@@ -195,7 +200,7 @@ mod tests {
             ("sys/fs/cgroup/shop/cache/cpu.max", "max 100000\n"),
             ("sys/fs/cgroup/shop/cache/memory.max", "max\n"),
         ]);
-        assert_eq!(host.limits(), (Some(3), Some(4 << 30)));
+        assert_eq!(host.limits(), (Some(3.5), Some(4 << 30)));
     }
 
     #[test]
@@ -220,7 +225,7 @@ mod tests {
             ("proc/self/mountinfo", UNIFIED),
             ("sys/fs/cgroup/cpu.max", "50000 100000\n"),
         ]);
-        assert_eq!(host.limits(), (Some(1), None));
+        assert_eq!((usable_cores(&host.0), probe(&host.0).cpus), (0.5, 1));
     }
 
     #[test]
@@ -236,7 +241,7 @@ mod tests {
             ("sys/fs/cgroup/memory/outer/memory.limit_in_bytes", "1000000\n"),
             ("sys/fs/cgroup/memory/outer/inner/memory.limit_in_bytes", "2000000\n"),
         ]);
-        assert_eq!(host.limits(), (Some(2), Some(1_000_000)));
+        assert_eq!(host.limits(), (Some(2.0), Some(1_000_000)));
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod background;
 mod boot;
 mod check;
 mod cluster;
+mod columns;
 mod ending;
 mod import;
 mod limits;
@@ -19,6 +20,8 @@ mod machine;
 mod manual;
 mod mapped;
 mod ping;
+mod plan;
+mod region;
 mod reload;
 mod remote;
 mod sentinel;
@@ -62,6 +65,14 @@ fn run() -> Result<(), String> {
         }
         Request::Top(top) => {
             print!("{}", top.run()?);
+            return Ok(());
+        }
+        Request::Region(region) => {
+            print!("{}", region.run()?);
+            return Ok(());
+        }
+        Request::Plan(planning) => {
+            print!("{}", planning.run()?);
             return Ok(());
         }
         Request::Warm(warm) => return warm.run(),

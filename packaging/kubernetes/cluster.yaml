@@ -61,6 +61,12 @@ spec:
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
+        # If all your hosts have zones, DoNotSchedule guarantees that new pods keep the zones even.
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: ringlane}
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -81,6 +87,11 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # Kubernetes copies this label from the pod's host since version 1.35. Without it, the node has no zone.
+            - name: RINGLANE_AVAILABILITY_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            # Further pods join through these three.
             - name: RINGLANE_JOIN
               value: ringlane-0.ringlane-nodes,ringlane-1.ringlane-nodes,ringlane-2.ringlane-nodes
             # Choose `single` if your programs expect one Redis server, with transactions and scripts over any keys.

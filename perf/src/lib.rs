@@ -19,6 +19,7 @@ pub mod machine;
 pub mod probe;
 pub mod signals;
 
+pub mod groups;
 pub mod load;
 pub mod servers;
 

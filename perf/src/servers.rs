@@ -328,6 +328,12 @@ impl Server {
         bail!("the server still runs {DISK_PATIENCE:?} after SHUTDOWN:\n{}", self.log_tail())
     }
 
+    pub fn kill(&mut self) {
+        // An error means that it has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
     /// The last lines that the server logged.
     pub fn log_tail(&self) -> String {
         const LINES: usize = 15;
@@ -366,8 +372,7 @@ impl Drop for Server {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.kill();
     }
 }
 

@@ -41,6 +41,9 @@ stage_simulation() {
         pass "$simulation_seeds simulated clusters from seed $from" || code=1
     "$target/$profile/ringlane-cluster-sim" --operations --seeds $((simulation_seeds / 10)) --from "$from" &&
         pass "$((simulation_seeds / 10)) simulated operations from seed $from" || code=1
+    "$target/$profile/ringlane-cluster-sim" --regions --seeds "$simulation_seeds" --from "$from" &&
+        pass "$simulation_seeds simulations of three regions from seed $from" || code=1
+    TEST_NODES=100 RINGLANE_SEEDS=$((simulation_seeds / 50)) rust_tests "${workspace[@]}" --test seeds -- zones_fail many_nodes || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --test recovery -- random_faults || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- journal::tests::crashes || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
@@ -65,7 +68,15 @@ stage_restarts() {
     install_redis_py_suite && from_npm tests/clients/node || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
-        with_python_clients tests/clients/python -m long --ignore=test_{cluster_recovery,moving_in}.py
+        with_python_clients tests/clients/python -m long --ignore=test_{cluster_recovery,moving_in,scaling,zones,copies}.py \
+            --ignore-glob='test_regions*'
+}
+
+# The long tests of zones, scaling and regions, with real processes.
+stage_regions() {
+    need ip:iproute2
+    TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-300} with_python_clients tests/clients/python -m long \
+        test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links}.py
 }
 
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.

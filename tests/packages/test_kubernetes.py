@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import pathlib
 import re
 import shutil
@@ -29,6 +30,19 @@ def test_an_example_is_valid(file: pathlib.Path) -> None:
         kubernetes_validate.validate(document, "1.31", strict=True)
 
 
+def test_the_autoscaler_fits_the_cluster() -> None:
+    file = DIRECTORY / "autoscaler.yaml"
+    autoscaler, pods = documents(file)[0]["spec"], documents(DIRECTORY / "cluster.yaml")[-1]
+    assert autoscaler["scaleTargetRef"].items() <= (pods | pods["metadata"]).items()
+    assert autoscaler["minReplicas"] == pods["spec"]["replicas"]
+    assert autoscaler["metrics"][0]["external"]["metric"]["name"] in (ROOT / "docs/metrics.md").read_text()
+    (policy,) = autoscaler["behavior"]["scaleDown"]["policies"]
+    assert policy["periodSeconds"] > pods["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
+    (patch,) = re.findall(r"kubectl patch .* '(.*)'", file.read_text())
+    pods["spec"] |= json.loads(patch)["spec"]
+    kubernetes_validate.validate(pods, "1.31", strict=True)
+
+
 def environment(container: dict[str, Any], pod: str) -> dict[str, str]:
     """The variables of a container, with what they refer to."""
     found: dict[str, str] = {}
@@ -40,7 +54,11 @@ def environment(container: dict[str, Any], pod: str) -> dict[str, str]:
             case {"secretKeyRef": _}:
                 value = "secret"
             case {"fieldRef": {"fieldPath": field}}:
-                value = {"metadata.name": pod, "metadata.namespace": "default"}[field]
+                value = {
+                    "metadata.name": pod,
+                    "metadata.namespace": "default",
+                    "metadata.labels['topology.kubernetes.io/zone']": f"zone-of-{pod}",
+                }[field]
         found[variable["name"]] = value
     return found
 
@@ -123,9 +141,9 @@ def test_the_pods_of_the_cluster_find_each_other(
             assert podman.succeeds(one, *alive)
         for number in range(20):
             assert redis(PODS[number % 3], "set", f"app:{number}", str(number)) == "OK"
-        assert "not encrypted" not in podman(
-            "exec", running[PODS[0]], "ringlane", "cluster", "status", "--wait"
-        )
+        status = podman("exec", running[PODS[0]], "ringlane", "cluster", "status", "--wait")
+        assert "not encrypted" not in status
+        assert all(f"zone-of-{pod}" in status for pod in PODS)
         # As a rolling update does, the last pod first.
         for pod in reversed(PODS):
             podman.stop(running[pod])

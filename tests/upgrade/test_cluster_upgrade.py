@@ -45,6 +45,8 @@ NEW_COMMANDS = [
     "LOCK KEY 1000",
     "LOCK.RENEW KEY 1 1000",
     "UNLOCK KEY 1",
+    "REGION STATUS",
+    "REGION REMOVE eu",
 ]
 
 
@@ -154,6 +156,30 @@ def test_tls_and_users_reach_the_cluster_with_the_last_upgraded_node(released, c
     with connect(first) as client:
         client.config_set("node-tls", "no")
     until(lambda: cluster_command(first, "status", binary=released).returncode == 0)
+
+
+def test_zones_and_copies_wait_for_the_last_upgraded_node(released, cluster):
+    if cluster.start_all(released).get("protocol", 2) > 2:
+        pytest.skip("this release speaks the newest protocol")
+    first, *_, last = cluster.ports
+    with connect(first) as client:
+        fill(client)
+        stored = content(client)
+    for port, zone in zip(cluster.ports, "abc", strict=True):
+        cluster.stop(port)
+        cluster.start(port, availability_zone="early", copies=2)
+        with connect(port) as client:
+            client.config_set("availability-zone", zone)
+            assert client.info("server")["availability_zone"] == zone
+            status = cluster.wait_until_replicated(port)
+            if port != last:
+                assert [(node["zone"], node["copies"]) for node in status["nodes"]] == [(None, 1024)] * 3
+                with pytest.raises(redis.ResponseError, match=f":{last}"):
+                    client.config_set("copies", 5)
+    until(lambda: sum(node["copies"] for node in cluster.status()["nodes"]) == 2 * 1024)
+    assert cluster.wait_until_replicated(first)["survives-zone-loss"]
+    with connect(first) as client:
+        assert content(client) == stored
 
 
 def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):

@@ -3,7 +3,11 @@
 
 use std::fmt::Write;
 
-use ringlane_cluster_control::{Health, Layout, NodeStatus, ShardsStatus, StandingStatus, Status};
+use ringlane_cluster_control::{
+    Copies, Health, Layout, NodeStatus, ShardsStatus, StandingStatus, Status,
+};
+
+use crate::columns;
 
 const NO_LEADER: &str = "this node cannot reach a Raft leader and serves no keys. Either it is cut off, or a \
                          majority of the voters is down.";
@@ -49,11 +53,13 @@ fn warnings(status: &Status) -> Vec<String> {
     let only_voter = status.only_voter().map(|NodeStatus { address, .. }| {
         format!("{address} is the only voter. If it goes down, the cluster stops serving.")
     });
-    let all = last_replicas.chain(only_voter).chain(status.warnings.iter().cloned());
+    let all = last_replicas
+        .chain(only_voter)
+        .chain(status.zone_risks.iter().chain(&status.warnings).cloned());
     all.map(|warning| format!("! {warning}")).collect()
 }
 
-/// Returns the cluster's id, its layout, its capacity, its plain links, and the nodes that its upgrade waits for.
+/// Returns the cluster's id, its layout, copies, zones and capacity, its plain links, and the nodes that its upgrade waits for.
 fn notes(status: &Status) -> Vec<String> {
     let id = status.cluster.iter().map(|id| format!("The cluster's id is {id}."));
     let capacity = status.capacity.iter().map(|capacity| {
@@ -68,7 +74,13 @@ fn notes(status: &Status) -> Vec<String> {
         let nodes = status.plain_nodes.join(", ");
         format!("The links of these nodes are not encrypted, because of node-tls no or an older version: {nodes}.")
     });
-    id.chain(layout_note(status)).chain(capacity).chain(plain).chain(upgrade).collect()
+    id.chain(layout_note(status))
+        .chain(copies_note(status))
+        .chain(zone_note(status))
+        .chain(capacity)
+        .chain(plain)
+        .chain(upgrade)
+        .collect()
 }
 
 /// Returns the name of the layout, once the cluster has one. Nodes of protocol 2 have only `spread` and do not name it.
@@ -91,6 +103,29 @@ fn layout_note(status: &Status) -> Option<String> {
         }
         (None, None) => format!("The layout is {layout}."),
     })
+}
+
+fn copies_note(status: &Status) -> Option<String> {
+    let copies = status.copies.filter(|copies| *copies != Copies::DEFAULT.count())?;
+    let serving = status.nodes.iter().filter(|node| node.standing == StandingStatus::Serves);
+    let effect = if copies == 1 {
+        ", so no other node has the keys of a node that fails"
+    } else if serving.count() < copies {
+        ", but the cluster has fewer nodes"
+    } else {
+        ""
+    };
+    Some(format!("The setting copies is {copies}{effect}."))
+}
+
+fn zone_note(status: &Status) -> Option<String> {
+    let names: Vec<&str> = status.zones.iter().map(|zone| zone.name.as_str()).collect();
+    let verdict = if status.survives_zone_loss? {
+        "survive the loss of any one zone"
+    } else {
+        "not survive the loss of a zone"
+    };
+    Some(format!("The cluster would {verdict} ({}).", names.join(", ")))
 }
 
 fn shard_count(count: usize) -> String {
@@ -201,7 +236,7 @@ fn problems(status: &Status) -> Vec<String> {
     leader.into_iter().chain(nodes).chain(links).chain(shards).collect()
 }
 
-const HEADER: [&str; 10] = [
+const HEADER: [&str; 11] = [
     "node",
     "address",
     "state",
@@ -212,9 +247,10 @@ const HEADER: [&str; 10] = [
     "replicas",
     "keys",
     "memory",
+    "zone",
 ];
 
-/// The columns from this one on hold numbers and are right-aligned.
+/// The columns from this one on are right-aligned.
 const NUMBERS_FROM: usize = 4;
 
 /// Returns a table with a row for each node, except removed nodes that hold nothing.
@@ -247,21 +283,16 @@ fn table(status: &Status) -> String {
                 0 => size(it.resident),
                 limit => format!("{}/{}", size(it.resident), size(limit)),
             }),
+            node.zone.as_deref().unwrap_or("-").to_owned(),
         ]
     };
     let mut rows = vec![HEADER.map(str::to_owned)];
     rows.extend(status.nodes.iter().filter(is_listed).map(row));
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..HEADER.len()).map(width).collect();
-    let mut table = String::new();
-    for row in &rows {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
-            if column < NUMBERS_FROM { format!("{cell:width$}") } else { format!("{cell:>width$}") }
-        });
-        let line: Vec<String> = cells.collect();
-        writeln!(table, "{}", line.join("  ").trim_end()).expect("writing to a String cannot fail");
+    if status.zones.is_empty() {
+        let without_zone: Vec<_> = rows.into_iter().map(|[cells @ .., _]| cells).collect();
+        return columns::aligned(&without_zone, NUMBERS_FROM);
     }
-    table
+    columns::aligned(&rows, NUMBERS_FROM)
 }
 
 fn state(status: &Status, node: &NodeStatus) -> &'static str {

@@ -2,16 +2,20 @@
 //! users, and the hash seed of a new cluster.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ringlane_cluster_control::capacity::gauge::Goal;
 use ringlane_cluster_control::{
-    ClusterUsers, FailureTimeout, Layout, LiveOptions, Setting, Timeouts, TlsPolicy,
-    USERS_BYTES_MAX, UsersChange,
+    ClusterUsers, Copies, FailureTimeout, Layout, LiveOptions, ScalingOptions, Setting,
+    SharedSettings, TlsPolicy, USERS_BYTES_MAX, UsersChange, Zone,
 };
-use ringlane_settings::{Id, LiveSettings, ROWS, Secret, Settings};
+use ringlane_settings::{Catalog, Id, LiveSettings, ROWS, Secret, Settings};
 use ringlane_store::Classes;
 use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
+
+use crate::machine;
 
 #[derive(Debug)]
 pub struct NodeSettings {
@@ -20,8 +24,9 @@ pub struct NodeSettings {
     last: Option<Mutex<Vec<Secret>>>,
     /// The classes that the node was started with. The cluster's replace them in `settings`.
     classes: Classes,
-    encoded_classes: Option<Arc<[u8]>>,
+    encoded_catalog: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
+    cores: f64,
 }
 
 impl NodeSettings {
@@ -31,7 +36,9 @@ impl NodeSettings {
         let is_open = settings.start().bind.iter().any(|it| !it.address.is_loopback());
         let last = is_open.then(|| Mutex::new(passwords(&settings.live())));
         let classes = settings.live().classes.clone();
-        let encoded_classes = (!classes.all().is_empty()).then(|| classes.encode().into());
+        let catalog =
+            Catalog { classes: classes.clone(), regions: settings.configured_regions().clone() };
+        let encoded_catalog = (catalog != Catalog::default()).then(|| catalog.encode().into());
         let too_large = || {
             format!(
                 "the users of a cluster may take at most {USERS_BYTES_MAX} bytes: remove some users or rules"
@@ -40,7 +47,8 @@ impl NodeSettings {
         let users = settings
             .configured_users()
             .map(|users| UsersChange::of_all(0, users).ok_or_else(too_large));
-        Ok(Self { settings, last, classes, encoded_classes, users: users.transpose()? })
+        let cores = machine::usable_cores(Path::new("/"));
+        Ok(Self { settings, last, classes, encoded_catalog, users: users.transpose()?, cores })
     }
 }
 
@@ -66,29 +74,57 @@ impl LiveOptions for NodeSettings {
         TlsPolicy { declines: !live.node_tls, checks_certificates: live.tls_cluster, credentials }
     }
 
-    fn timeouts(&self) -> Timeouts {
+    fn shared_settings(&self) -> SharedSettings {
         let live = self.settings.live();
         let failure = FailureTimeout::from_ms(live.failure_timeout_ms);
-        Timeouts {
+        SharedSettings {
             failure: failure.expect("the setting has the same range"),
             forget_after_seconds: live.forget_after_seconds,
+            copies: Copies::new(live.copies.into()).expect("the setting has the same choices"),
         }
     }
 
+    fn zone(&self) -> Zone {
+        Zone::new(&self.settings.live().availability_zone)
+    }
+
+    fn scaling(&self) -> Option<ScalingOptions> {
+        let live = self.settings.live();
+        let hit_ratio = f64::from(live.scale_hit_percent) / 100.0;
+        let goal = Goal { hit_ratio, window_seconds: live.scale_window_seconds.into() };
+        Some(ScalingOptions { goal, cores: self.cores })
+    }
+
     fn configured_classes(&self) -> Option<Arc<[u8]>> {
-        self.encoded_classes.clone()
+        self.encoded_catalog.clone()
     }
 
     fn differing_classes(&self, cluster: &[u8]) -> Vec<String> {
         if self.classes.all().is_empty() {
             return Vec::new();
         }
-        let (own, cluster) = (&self.classes, Classes::decode(cluster).unwrap_or_default());
+        let (own, cluster) = (&self.classes, Catalog::decode(cluster).unwrap_or_default().classes);
         let names: BTreeSet<String> =
             own.all().iter().chain(cluster.all()).map(|class| class.name().to_owned()).collect();
         names
             .into_iter()
             .filter(|name| own.named(name.as_bytes()) != cluster.named(name.as_bytes()))
+            .collect()
+    }
+
+    fn differing_regions(&self, cluster: &[u8]) -> Vec<String> {
+        let (own, cluster) = (
+            self.settings.configured_regions(),
+            Catalog::decode(cluster).unwrap_or_default().regions,
+        );
+        let Some(recorded) = cluster.name() else { return Vec::new() };
+        let links =
+            own.links().iter().filter(|it| !cluster.links().contains(it)).map(|it| &*it.name);
+        own.name()
+            .filter(|name| *name != recorded)
+            .into_iter()
+            .chain(links)
+            .map(str::to_owned)
             .collect()
     }
 
@@ -116,6 +152,7 @@ impl LiveOptions for NodeSettings {
         let (id, value) = match setting {
             Setting::FailureTimeout(timeout) => (Id::FailureTimeout, timeout.lease_ms()),
             Setting::ForgetAfter(seconds) => (Id::ForgetAfter, u64::from(seconds)),
+            Setting::Copies(copies) => (Id::Copies, copies.count() as u64),
         };
         if let Err(error) = self.settings.set(&[(ROWS[id as usize].name, &value.to_string())]) {
             tracing::warn!(%error, "cannot apply a cluster-wide setting to this node's configuration");
@@ -201,10 +238,13 @@ mod tests {
 
     #[test]
     fn the_table_of_settings_agrees_with_the_cluster() {
-        assert_eq!(NodeSettings::new(settings(&[])).unwrap().timeouts(), Timeouts::default());
+        assert_eq!(
+            NodeSettings::new(settings(&[])).unwrap().shared_settings(),
+            SharedSettings::default()
+        );
         for limit in [FailureTimeout::MIN, FailureTimeout::MAX] {
             let settings = settings(&[("failure-timeout", &limit.lease_ms().to_string())]);
-            assert_eq!(NodeSettings::new(settings).unwrap().timeouts().failure, limit);
+            assert_eq!(NodeSettings::new(settings).unwrap().shared_settings().failure, limit);
         }
     }
 }

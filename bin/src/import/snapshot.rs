@@ -88,6 +88,7 @@ impl<R: BufRead> Snapshot<R> {
                 | Item::Library(_)
                 | Item::Classes(_)
                 | Item::Clock(_)
+                | Item::Regions(_)
                 | Item::Aux { .. }
                 | Item::Module { .. } => {}
             }

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 23] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -31,6 +31,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
             "disk",
             "cluster-core",
             "cluster-copies",
+            "cluster-regions",
             "access",
             "tls",
         ],
@@ -38,9 +39,11 @@ const ALLOWED: [(&str, &[&str]); 23] = [
     ("net/origin", &["store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),
+    ("net/region", &["base", "cluster-regions", "resp", "serve", "settings", "tls"]),
+    ("cluster/regions", &["base", "store"]),
     ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
     ("cluster/control", &["base", "cluster-core", "tls"]),
-    ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies"]),
+    ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies", "cluster-regions"]),
     (
         "bin",
         &[
@@ -52,6 +55,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
             "serve",
             "http",
             "origin",
+            "region",
             "command",
             "disk",
             "cluster-control",
@@ -71,6 +75,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
             "resp",
             "cluster-core",
             "cluster-copies",
+            "cluster-regions",
             "access",
         ],
     ),
@@ -78,7 +83,7 @@ const ALLOWED: [(&str, &[&str]); 23] = [
 ];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
-const PURE: [&str; 9] = [
+const PURE: [&str; 10] = [
     "engine/access",
     "engine/journal",
     "engine/base",
@@ -88,6 +93,7 @@ const PURE: [&str; 9] = [
     "net/resp",
     "cluster/core",
     "cluster/copies",
+    "cluster/regions",
 ];
 const IMPURE: [&str; 10] = [
     "std::net",
@@ -252,14 +258,14 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 16] = [
-    "io", "metrics", "message", "access", "disk", "caching", "nodes", "execute", "pubsub",
-    "tracking", "wait", "offload", "multi", "clients", "memory", "lane",
+const STATE_MODULES: [&str; 17] = [
+    "io", "metrics", "message", "access", "disk", "caching", "nodes", "regions", "execute",
+    "pubsub", "tracking", "wait", "offload", "multi", "clients", "memory", "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 14] = [
-    "access", "nodes", "execute", "metrics", "memory", "multi", "offload", "wait", "pubsub",
-    "tracking", "caching", "disk", "admin", "lane",
+const WORK_MODULES: [&str; 15] = [
+    "access", "nodes", "execute", "metrics", "memory", "regions", "multi", "offload", "wait",
+    "pubsub", "tracking", "caching", "disk", "admin", "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.

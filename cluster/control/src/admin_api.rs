@@ -100,6 +100,24 @@ pub struct Status {
     pub requires_tls: bool,
     /// The addresses of the nodes that do not offer TLS. The plain links are those to and from these nodes.
     pub plain_nodes: Vec<String>,
+    /// The setting `copies`.
+    pub copies: Option<usize>,
+    pub zones: Vec<ZoneStatus>,
+    /// Whether the cluster would keep its keys and its majority if any one zone failed now. `None` if no node has a
+    /// zone, or the Raft leader did not answer.
+    pub survives_zone_loss: Option<bool>,
+    /// Why it would not, a sentence each.
+    pub zone_risks: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ZoneStatus {
+    pub name: String,
+    pub nodes: usize,
+    pub voters: usize,
+    /// The shards of which no running node outside this zone has an in-sync replica.
+    pub alone: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,6 +164,7 @@ pub struct NodeStatus {
     pub node: String,
     /// The address of its main port.
     pub address: String,
+    pub zone: Option<String>,
     pub standing: StandingStatus,
     /// Whether it has a lease, or `None` if the answering node is not the Raft leader.
     pub lives: Option<bool>,
@@ -235,11 +254,13 @@ impl Status {
             && self.irreplaceable().next().is_none()
     }
 
-    /// The nodes that hold the only replica of some shard, in a cluster of several nodes.
+    /// The nodes that hold the only replica of some shard, in a cluster of several nodes. With `copies 1` that is
+    /// normal for a running node, which hands its shards over when it is stopped.
     pub fn irreplaceable(&self) -> impl Iterator<Item = &NodeStatus> {
         let stay = |node: &&NodeStatus| node.standing != StandingStatus::Removed;
         let are_several = self.nodes.iter().filter(stay).count() > 1;
-        self.nodes.iter().filter(move |node| are_several && node.alone > 0)
+        let is_normal = |node: &NodeStatus| self.copies == Some(1) && node.lives == Some(true);
+        self.nodes.iter().filter(move |node| are_several && node.alone > 0 && !is_normal(node))
     }
 
     /// The only voter, if other nodes are running too. The cluster stops serving without it.

@@ -48,15 +48,17 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use admin_api::{
     CapacityStatus, Health, MemoryStatus, NodeStatus, Question, Reply, ShardsStatus,
-    StandingStatus, Status, ask, ask_with,
+    StandingStatus, Status, ZoneStatus, ask, ask_with,
 };
 pub use disk::{DiskError, directory};
-pub use live::{LiveOptions, PlainOptions, Timeouts, TlsPolicy};
+pub use live::{LiveOptions, PlainOptions, ScalingOptions, SharedSettings, TlsPolicy};
 pub use ringlane_cluster_core::Layout;
+pub use ringlane_cluster_core::capacity;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
-pub use ringlane_cluster_core::settings::{FailureTimeout, Setting};
+pub use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting};
 pub use ringlane_cluster_core::topology::Address;
 pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
+pub use ringlane_cluster_core::zones::Zone;
 pub use start_facts::find_start_facts;
 pub use transport::StartFacts;
 #[doc(hidden)]

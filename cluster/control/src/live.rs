@@ -4,27 +4,38 @@ use std::fmt::{self, Debug};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_cluster_core::Layout;
-use ringlane_cluster_core::settings::{FORGET_AFTER_SECONDS, FailureTimeout, Setting};
+use ringlane_cluster_core::capacity::gauge::Goal;
+use ringlane_cluster_core::settings::{Copies, FORGET_AFTER_SECONDS, FailureTimeout, Setting};
 use ringlane_cluster_core::users::{ClusterUsers, UsersChange};
+use ringlane_cluster_core::zones::Zone;
 use ringlane_tls::node::Credentials;
 
 /// The settings that apply to the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timeouts {
+pub struct SharedSettings {
     pub failure: FailureTimeout,
     /// 0 means never.
     pub forget_after_seconds: u32,
+    pub copies: Copies,
 }
 
-impl Default for Timeouts {
+impl Default for SharedSettings {
     fn default() -> Self {
-        Self { failure: FailureTimeout::DEFAULT, forget_after_seconds: FORGET_AFTER_SECONDS }
+        Self {
+            failure: FailureTimeout::DEFAULT,
+            forget_after_seconds: FORGET_AFTER_SECONDS,
+            copies: Copies::DEFAULT,
+        }
     }
 }
 
-impl Timeouts {
-    pub(crate) fn each(self) -> [Setting; 2] {
-        [Setting::FailureTimeout(self.failure), Setting::ForgetAfter(self.forget_after_seconds)]
+impl SharedSettings {
+    pub(crate) fn each(self) -> [Setting; 3] {
+        [
+            Setting::FailureTimeout(self.failure),
+            Setting::ForgetAfter(self.forget_after_seconds),
+            Setting::Copies(self.copies),
+        ]
     }
 }
 
@@ -45,6 +56,14 @@ impl TlsPolicy {
     }
 }
 
+/// What the gauge `cluster_nodes_wanted` needs to know besides the load.
+#[derive(Clone, Copy, Debug)]
+pub struct ScalingOptions {
+    pub goal: Goal,
+    /// The cores that the process may use. A CPU quota can make this a fraction.
+    pub cores: f64,
+}
+
 pub trait LiveOptions: Debug + Send + Sync {
     /// The passwords of the node port, at least one. The node accepts any of them and calls with each in turn. With
     /// an empty one, nodes talk on one machine only.
@@ -52,7 +71,16 @@ pub trait LiveOptions: Debug + Send + Sync {
 
     fn tls(&self) -> TlsPolicy;
 
-    fn timeouts(&self) -> Timeouts;
+    /// With None, the node reports no load.
+    fn scaling(&self) -> Option<ScalingOptions> {
+        None
+    }
+
+    fn shared_settings(&self) -> SharedSettings;
+
+    fn zone(&self) -> Zone {
+        Zone::default()
+    }
 
     /// Adopts a cluster-wide value, so that the node shows the value that is in effect.
     fn adopt(&self, setting: Setting);
@@ -60,11 +88,16 @@ pub trait LiveOptions: Debug + Send + Sync {
     /// Does the same for the layout.
     fn adopt_layout(&self, _: Layout) {}
 
-    /// The encoded cache classes that this node was started with, if there were any.
+    /// The encoded cache classes and regions that this node was started with, if there were any.
     fn configured_classes(&self) -> Option<Arc<[u8]>>;
 
     /// The names of the classes in which the configured ones, if there are any, differ from these encoded ones.
     fn differing_classes(&self, _: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The same for the name of the region and its links, which are encoded together with the classes.
+    fn differing_regions(&self, _: &[u8]) -> Vec<String> {
         Vec::new()
     }
 
@@ -85,7 +118,7 @@ pub trait LiveOptions: Debug + Send + Sync {
 /// Options that are kept in memory, for a caller that has no settings of its own.
 pub struct PlainOptions {
     password: String,
-    timeouts: Mutex<Timeouts>,
+    shared_settings: Mutex<SharedSettings>,
     classes: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
     tls: TlsPolicy,
@@ -95,7 +128,7 @@ impl PlainOptions {
     pub fn new(password: &str) -> Self {
         Self {
             password: password.to_owned(),
-            timeouts: Mutex::default(),
+            shared_settings: Mutex::default(),
             classes: None,
             users: None,
             tls: TlsPolicy::default(),
@@ -117,8 +150,8 @@ impl PlainOptions {
         Self { tls, ..self }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Timeouts> {
-        self.timeouts.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, SharedSettings> {
+        self.shared_settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +166,7 @@ impl LiveOptions for PlainOptions {
         vec![self.password.clone()]
     }
 
-    fn timeouts(&self) -> Timeouts {
+    fn shared_settings(&self) -> SharedSettings {
         *self.lock()
     }
 
@@ -153,6 +186,7 @@ impl LiveOptions for PlainOptions {
         match setting {
             Setting::FailureTimeout(timeout) => self.lock().failure = timeout,
             Setting::ForgetAfter(seconds) => self.lock().forget_after_seconds = seconds,
+            Setting::Copies(copies) => self.lock().copies = copies,
         }
     }
 }

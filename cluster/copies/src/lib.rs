@@ -475,9 +475,10 @@ impl Replicas {
     ) -> bool {
         self.records.output(Some(shard), &output);
         match output {
-            Output::Serve => {
+            Output::Serve { has_every_write } => {
                 self.ending.retain(|ending| *ending != shard);
                 store.set_role(shard, Role::Own);
+                settle_incarnation(store, shard, has_every_write);
                 self.serves.insert(shard);
                 outputs.changed = true;
             }
@@ -568,11 +569,21 @@ impl Replicas {
     }
 }
 
+/// Runs at each promotion. Other regions may have writes that this primary lacks, and it gets those back only if it
+/// writes under a new incarnation.
+fn settle_incarnation(store: &mut Store, shard: Shard, has_every_write: bool) {
+    if has_every_write {
+        store.continue_incarnation(shard);
+    } else {
+        store.end_incarnation(shard);
+    }
+}
+
 /// Whether an output concerns the shard's data rather than a message.
 fn changes_store(output: &Output<Group>) -> bool {
     match output {
         Output::Send { .. } | Output::Ask(_) | Output::Tell { .. } | Output::Report(_) => false,
-        Output::Serve
+        Output::Serve { .. }
         | Output::Rest
         | Output::Apply { .. }
         | Output::Empty { .. }

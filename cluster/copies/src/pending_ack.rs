@@ -17,7 +17,7 @@ pub enum Level {
     /// The primary has the write.
     #[default]
     Async,
-    /// A majority of the in-sync replicas has the write, and at least two.
+    /// A majority of the in-sync replicas has the write, and at least two unless `copies` is 1.
     Quorum,
     /// All in-sync replicas have the write, and a read returns the newest value.
     Strong,
@@ -56,9 +56,9 @@ pub enum Kept {
 }
 
 impl Replicas {
-    /// Whether the shard has another in-sync replica, which `quorum` and `strong` require.
-    pub fn has_others(&self, shard: Shard) -> bool {
-        self.replica(shard).is_some_and(Replica::has_others)
+    /// Whether the shard has as many in-sync replicas as `quorum` and `strong` require.
+    pub fn has_enough_in_sync(&self, shard: Shard) -> bool {
+        self.replica(shard).is_some_and(Replica::has_enough_in_sync)
     }
 
     /// Starts waiting for what a command has just written or read. Returns `None` if this lane is not the primary.

@@ -1,8 +1,10 @@
-//! Defines where a node is reached. Protocol 2 knows nothing of TLS, so that part of an address is encoded separately.
+//! Defines where a node is reached. Protocol 2 knows nothing of TLS and zones, so those parts of an address are encoded
+//! separately.
 
 use ringlane_base::LaneId;
 
 use crate::wire::{Malformed, Reader, Wire, fields, write_text};
+use crate::zones::Zone;
 
 /// Bytes of a host's name or address.
 pub const HOST_BYTES_MAX: usize = 255;
@@ -22,9 +24,11 @@ pub struct Address {
     pub tls_lane_port: u16,
     /// Whether the node offers TLS at its node port. `None` until it has said so, which needs protocol 3.
     pub node_tls: Option<bool>,
+    /// No node has a zone while the cluster speaks protocol 2.
+    pub zone: Zone,
 }
 
-/// The part of an address that protocol 2 lacks.
+/// The part of an address that concerns TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct TlsPart {
     port: u16,
@@ -65,7 +69,7 @@ impl Address {
     }
 
     /// The address as protocol 2 can express it. The TLS ports stand in if there are no plain ones.
-    pub(crate) fn without_tls(&self) -> Self {
+    pub(crate) fn for_protocol_2(&self) -> Self {
         let (port, lane_port) = self.ports_for(false);
         Self {
             host: self.host.clone(),
@@ -91,7 +95,7 @@ impl Address {
 
 fields! { TlsPart { port, lane_port, node_tls } }
 
-/// This is the encoding of protocol 2, which leaves out the `TlsPart`.
+/// This is the encoding of protocol 2, which leaves out the `TlsPart` and the zone.
 impl Wire<'_> for Address {
     fn write(&self, out: &mut Vec<u8>) {
         write_text(&self.host, out);

@@ -10,12 +10,12 @@ use crate::lane_assignment::{self, Place};
 use crate::layout::{STREAM_LANE, STREAM_ROW};
 use crate::lease::Grants;
 use crate::ring::{self, Host};
-use crate::row::{Assignment, IN_SYNC_MIN, Row, Step};
+use crate::row::{Assignment, Row, Step};
 use crate::rules::{Rule, holds};
+use crate::settings::Copies;
 use crate::topology::{RowChange, Standing, Topology};
-
-/// The number of replicas of each shard, if there are that many nodes.
-pub const REPLICAS: usize = 3;
+use crate::zone_limits::ZoneLimits;
+use crate::zones;
 
 /// After a node has been without a lease for this long, its replicas are rebuilt on other nodes.
 pub const REPLACE_MS: u64 = 10_000;
@@ -30,6 +30,8 @@ pub struct Obstacles {
     /// How many replicas fit on each node that cannot evict.
     pub replicas_max: BTreeMap<NodeId, usize>,
     pub broken_links: BTreeSet<(NodeId, NodeId)>,
+    /// A node that is down may return with its shards, so they are not abandoned.
+    pub has_journals: bool,
 }
 
 impl Obstacles {
@@ -48,6 +50,7 @@ pub struct Planner {
     wanted: Vec<Vec<Place>>,
     /// The `LayoutState::since` of the rows that `wanted` was computed for.
     since: Version,
+    copies: Copies,
     takes_max: usize,
     recovery: Recovery,
     /// The `Recovery::arrivals` that `wanted` was computed for.
@@ -70,9 +73,9 @@ struct Count {
 impl Planner {
     /// A planner whose limits are in proportion to a table of so many shards. Simulations have few.
     pub fn for_shards(shards: usize) -> Self {
-        let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(REPLICAS);
+        let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(Copies::DEFAULT.count());
         let (hosts, wanted, since, recovery, arrivals) = Default::default();
-        Self { hosts, wanted, since, takes_max, recovery, arrivals }
+        Self { hosts, wanted, since, copies: Copies::DEFAULT, takes_max, recovery, arrivals }
     }
 
     pub(crate) fn recovery(&self) -> &Recovery {
@@ -96,6 +99,7 @@ impl Planner {
         hosts.retain(|host| !recovery.is_overdue(host.node));
         let lanes = |host: &Host| (*host, table.node(host.node).map_or(1, |facts| facts.lanes));
         let is_current = self.since == table.layout().since()
+            && self.copies == table.copies()
             && self.arrivals == recovery.arrivals()
             && hosts.iter().map(lanes).eq(self.hosts.iter().copied());
         if table.is_single() {
@@ -104,11 +108,11 @@ impl Planner {
         } else if !is_current || !holds(Rule::KeepPlacement) {
             let now: Vec<Vec<NodeId>> =
                 table.rows().map(|row| holders(row, table, recovery)).collect();
-            self.wanted =
-                lane_assignment::assignment(table, &ring::place(&now, &hosts, REPLICAS), recovery);
+            let nodes = ring::place(&now, &hosts, table.copies().count());
+            self.wanted = lane_assignment::assignment(table, &nodes, recovery);
         }
         (self.hosts, self.since) = (hosts.iter().map(lanes).collect(), table.layout().since());
-        self.arrivals = recovery.arrivals();
+        (self.arrivals, self.copies) = (recovery.arrivals(), table.copies());
         self.steps(table, grants, obstacles)
     }
 
@@ -131,6 +135,7 @@ impl Planner {
                 count.syncing += usize::from(!assignment.in_sync && has_source(row));
             }
         }
+        let lost_zone = lost_one_of_two_zones(table, grants);
         let mut changes = Vec::new();
         // Only so many replicas sync at a time, so the shards that are closest to being lost come first.
         let mut rows: Vec<_> = table.rows().zip(&self.wanted).collect();
@@ -150,7 +155,8 @@ impl Planner {
                 },
                 be_primary: &|node| grants.may_be_primary(node) == Some(true),
             };
-            let shard = Placing { shard, row, wanted, table, may, recovery: &self.recovery };
+            let shard =
+                Placing { shard, row, wanted, table, may, recovery: &self.recovery, lost_zone };
             let step = shard.step(&self.hosts, grants, obstacles);
             let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_)))
             else {
@@ -171,6 +177,23 @@ pub(crate) fn is_replaced(node: NodeId, grants: &Grants) -> bool {
     grants.dead_ms(node).is_some_and(|dead_ms| dead_ms >= REPLACE_MS)
 }
 
+/// Whether the silence of a node is its own fault. Just after a time without a majority, all nodes look long dead.
+pub(crate) fn trusts_deaths(grants: &Grants) -> bool {
+    grants.granting_ms() >= REPLACE_MS || !holds(Rule::AbandonWithMajority)
+}
+
+/// In a cluster of two zones, the one whose nodes are all dead while the other runs.
+fn lost_one_of_two_zones<'a>(table: &'a Topology, grants: &Grants) -> Option<&'a str> {
+    let zones = table.zones();
+    let is_dead = |zone: &&str| {
+        let serving = table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves);
+        let mut its = serving.filter(|(_, facts)| facts.address.zone.name() == Some(zone));
+        its.all(|(node, _)| grants.dead_ms(node).is_some())
+    };
+    let could_renew = grants.granting_ms() >= table.failure_timeout().lease_ms();
+    (zones.len() == 2 && could_renew).then(|| zones.into_iter().find(is_dead)).flatten()
+}
+
 /// Whether a node is neither shutting down nor known to be dead.
 fn stays_up(node: NodeId, grants: &Grants) -> bool {
     !grants.resigns(node) && grants.dead_ms(node).is_none()
@@ -178,18 +201,23 @@ fn stays_up(node: NodeId, grants: &Grants) -> bool {
 
 /// The nodes that should hold replicas.
 ///
-/// A single node that shuts down keeps its place, because it is probably restarting and every shard has two replicas
-/// elsewhere. If another node is down or shutting down as well, that no longer holds, and the replicas of both move to
-/// the nodes that stay. A node waits for that before it exits (`Topology::can_spare`).
+/// A node that shuts down is probably restarting, and keeps its place while every shard has enough replicas elsewhere,
+/// in number and in zones. Otherwise the replicas of all nodes that are down or shutting down move to the nodes that
+/// stay. A node waits for that before it exits (`Topology::can_spare`).
 fn hosts(table: &Topology, grants: &Grants) -> Vec<Host> {
+    let (copies, zones) = (table.copies(), Vec::from_iter(table.zones()));
+    let zone_of = |node| {
+        zones.binary_search(&table.zone_of(node)?).ok().filter(|_| holds(Rule::ReplicasAcrossZones))
+    };
     let all: Vec<Host> = table
         .nodes()
         .filter(|(node, facts)| facts.standing == Standing::Serves && !is_replaced(*node, grants))
-        .map(|(node, facts)| Host { node, weight: facts.weight })
+        .map(|(node, facts)| Host { node, weight: facts.weight, zone: zone_of(node) })
         .collect();
     let staying: Vec<Host> = all.iter().copied().filter(|it| stays_up(it.node, grants)).collect();
+    let spare = ZoneLimits::new(&all, copies.count()).spare_replicas();
     let is_scaling_down = all.iter().any(|host| grants.resigns(host.node))
-        && all.len() - staying.len() > REPLICAS - IN_SYNC_MIN
+        && all.len() - staying.len() > spare.unwrap_or(copies.count() - copies.in_sync_min())
         && holds(Rule::StoppingNodesHoldNothing);
     if is_scaling_down && !staying.is_empty() { staying } else { all }
 }
@@ -210,7 +238,8 @@ enum Claim {
 }
 
 /// Chooses the members of the layout `single`, with the primary first. Members keep their roles for as long as they are
-/// hosts, because a new primary closes connections and a new replica copies everything. The largest spare fills a gap.
+/// hosts and the zones allow it, because a new primary closes connections and a new replica copies everything. The
+/// largest spare fills a gap.
 fn place_single(
     row: &Row,
     table: &Topology,
@@ -219,7 +248,7 @@ fn place_single(
     obstacles: &Obstacles,
     recovery: &Recovery,
 ) -> Vec<Place> {
-    let rank = |&Host { node, weight }: &Host| {
+    let rank = |&Host { node, weight, .. }: &Host| {
         let is_its = |it: &&Assignment| it.member.node == node && !table.is_gone(it.member);
         let fits = !obstacles.replicas_max.contains_key(&node);
         let claim = match row.assignments.iter().find(is_its) {
@@ -243,8 +272,10 @@ fn place_single(
             node,
         ))
     };
-    let ranked: BTreeSet<_> = hosts.iter().filter_map(rank).collect();
-    ranked.into_iter().take(REPLICAS).map(|(.., node)| (node, STREAM_LANE)).collect()
+    let ranked: BTreeMap<_, Host> = hosts.iter().filter_map(|it| Some((rank(it)?, *it))).collect();
+    let ranked: Vec<Host> = ranked.into_values().collect();
+    let chosen = ZoneLimits::new(&ranked, table.copies().count()).choose(0..ranked.len());
+    chosen.into_iter().map(|at| (ranked[at].node, STREAM_LANE)).collect()
 }
 
 /// The nodes that hold the shard and are not leaving it, with the primary first, and then those that have found it.
@@ -284,6 +315,8 @@ struct Placing<'a> {
     table: &'a Topology,
     may: May<'a>,
     recovery: &'a Recovery,
+    /// See `lost_one_of_two_zones`.
+    lost_zone: Option<&'a str>,
 }
 
 impl Placing<'_> {
@@ -294,6 +327,13 @@ impl Placing<'_> {
             table.is_gone(member)
                 || !(holds(Rule::EmptyWhenAllGone) || grants.has_lease(member.node))
         });
+        let first_ready = || {
+            let mut ready = wanted.iter().filter(|(node, _)| (may.begin)(*node));
+            ready.find_map(|place| self.member(*place))
+        };
+        if !obstacles.has_journals && self.is_abandoned(grants) {
+            return first_ready().map(Step::Abandon);
+        }
         if table.is_orphaned(row) {
             match self.recovery.verdict((self.shard, row), wanted) {
                 Verdict::WaitFor(_) => return None,
@@ -302,8 +342,10 @@ impl Placing<'_> {
             }
         }
         if is_lost {
-            let mut ready = wanted.iter().filter(|(node, _)| (may.begin)(*node));
-            return ready.find_map(|place| self.member(*place)).map(Step::Begin);
+            return first_ready().map(Step::Begin);
+        }
+        if let Some(step) = self.release_from_lost_zone().or_else(|| self.keep_wanted(grants)) {
+            return Some(step);
         }
         if let Some(place) = self.new_replica(hosts) {
             return self.member(place).map(Step::Add);
@@ -325,7 +367,33 @@ impl Placing<'_> {
         if let Some(best) = best.filter(|best| broken(best) < broken(&primary)) {
             return (row.preferred != Some(best)).then_some(Step::Prefer(best));
         }
-        self.finish_move(primary, |member| best.is_none_or(|it| broken(member) <= broken(&it)))
+        self.finish_move(primary, grants, |member| {
+            best.is_none_or(|it| broken(member) <= broken(&it))
+        })
+    }
+
+    /// With one copy, a shard does not wait for a node that stays down.
+    fn is_abandoned(&self, grants: &Grants) -> bool {
+        let Self { row, table, .. } = self;
+        let is_replaced = |member: Member| is_replaced(member.node, grants);
+        table.copies() == Copies::ONE
+            && trusts_deaths(grants)
+            && row.in_sync().any(is_replaced)
+            && row.in_sync().all(|member| is_replaced(member) || table.is_gone(member))
+    }
+
+    /// Writes need not wait for a pinned replica if no running node could take its place.
+    fn release_from_lost_zone(&self) -> Option<Step> {
+        let (Self { row, table, .. }, zone) = (self, self.lost_zone?);
+        let mut lost = row.in_sync().filter(|it| table.zone_of(it.node) == Some(zone));
+        lost.find(|it| zones::is_pinned(table, row, *it)).map(Step::Leave)
+    }
+
+    /// A leaving replica that is wanted again could not become the primary, and might never be dropped.
+    fn keep_wanted(&self, grants: &Grants) -> Option<Step> {
+        let mut wanted = self.wanted.iter().filter_map(|(node, _)| self.assignment_of(*node));
+        let leaving = wanted.find(|it| it.leaves && grants.has_lease(it.member.node))?;
+        self.table.is_upgraded().then_some(Step::Stay(leaving.member))
     }
 
     fn member(&self, (node, lane): Place) -> Option<Member> {
@@ -341,7 +409,8 @@ impl Placing<'_> {
         })
     }
 
-    /// Where the next replica goes: to a wanted node, or to any other if it does not fit there.
+    /// Where the next replica goes: to a wanted node, or if it does not fit there, to any other in the zone that has
+    /// the fewest.
     fn new_replica(&self, hosts: &[(Host, u16)]) -> Option<Place> {
         let Self { may, .. } = self;
         let can_take =
@@ -356,12 +425,23 @@ impl Placing<'_> {
         if !missing.any(|(node, _)| !(may.fit)(*node)) || holding() >= self.wanted.len() {
             return None;
         }
-        let (host, lanes) = hosts.iter().find(|(host, _)| can_take(host.node))?;
+        let in_zone_of = |node| {
+            let zone = self.table.zone_of(node)?;
+            let members = self.row.assignments.iter().map(|it| it.member.node);
+            Some(members.filter(|it| self.table.zone_of(*it) == Some(zone)).count())
+        };
+        let able = hosts.iter().filter(|(host, _)| can_take(host.node));
+        let (host, lanes) = able.min_by_key(|(host, _)| in_zone_of(host.node))?;
         Some((host.node, ringlane_base::owners::lane_in_runs(self.shard, *lanes)))
     }
 
     /// Once all wanted replicas are in sync, moves the primary and then drops the replicas that are left over.
-    fn finish_move(&self, primary: Member, is_reached: impl Fn(&Member) -> bool) -> Option<Step> {
+    fn finish_move(
+        &self,
+        primary: Member,
+        grants: &Grants,
+        is_reached: impl Fn(&Member) -> bool,
+    ) -> Option<Step> {
         let Self { row, table, may, .. } = self;
         let in_sync =
             |(node, _): &Place| self.assignment_of(*node).filter(|assignment| assignment.in_sync);
@@ -378,10 +458,22 @@ impl Placing<'_> {
         if !is_primary && row.preferred != Some(first) {
             return Some(Step::Prefer(first));
         }
+        // A placement in one zone may rest on nodes that only seem dead.
+        let is_certain = || {
+            trusts_deaths(grants)
+                || table.nodes().all(|(node, facts)| {
+                    facts.standing != Standing::Serves || grants.has_lease(node)
+                })
+        };
+        let all_stay =
+            || row.assignments.iter().all(|it| !it.leaves || !wanted.contains(&it.member));
+        let may_leave =
+            |member| !zones::is_pinned(table, row, member) || (all_stay() && is_certain());
         let surplus = |assignment: &&Assignment| {
             !assignment.leaves
                 && !wanted.contains(&assignment.member)
                 && !table.is_gone(assignment.member)
+                && may_leave(assignment.member)
         };
         row.assignments.iter().find(surplus).map(|assignment| Step::Leave(assignment.member))
     }
@@ -594,6 +686,34 @@ mod tests {
             }
             let (most, mean) = (*primaries.values().max().unwrap(), 64.0 / node as f64);
             assert!(most as f64 <= mean + 1.0, "{node} nodes: {most} against {mean}");
+        }
+    }
+
+    #[test]
+    fn cpu_time_of_a_placement() {
+        const RUNS: u32 = 10;
+        let cpu_time = || {
+            let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+            std::time::Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
+        };
+        for (nodes, lanes, zones) in [(100, 8, 1), (100, 8, 3), (1000, 1, 1), (1000, 1, 3)] {
+            let (mut table, mut grants) = (Topology::default(), Grants::default());
+            for (event, joining) in [("start", 1..nodes), ("join", nodes..nodes + 1)] {
+                for node in joining {
+                    start(&mut table, &mut grants, node, 1, false);
+                    let mut facts =
+                        NodeFacts { lanes, ..table.node(NodeId(node)).unwrap().clone() };
+                    facts.address.zone = zones::Zone::new(&(node % zones).to_string());
+                    table.apply(&Entry::Node { node: NodeId(node), facts });
+                }
+                let began = cpu_time();
+                (0..RUNS).for_each(|_| assert_ne!(plan(&table, &grants), []));
+                println!(
+                    "{nodes} nodes of {lanes} lanes in {zones} zones, {event}: {:?}",
+                    cpu_time().saturating_sub(began) / RUNS
+                );
+                settle(&mut table, &grants);
+            }
         }
     }
 

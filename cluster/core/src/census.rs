@@ -3,9 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::balance::REPLICAS;
 use crate::ids::{Member, NodeId};
-use crate::row::{Assignment, IN_SYNC_MIN, Row};
+use crate::row::{Assignment, Row};
 use crate::topology::{Standing, Topology};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +40,7 @@ pub struct Holdings {
     pub takes: usize,
     /// The replicas that it keeps only until other nodes have them.
     pub gives: usize,
-    /// Those of `gives` that cannot go, because no node can take them and a shard keeps at least two replicas.
+    /// Those of `gives` that cannot go, because no node can take them and too few would be left.
     pub keeps: usize,
     /// The shards of which no other running node has an in-sync replica.
     pub alone: usize,
@@ -62,7 +61,7 @@ impl Census {
         let mut census = Self::default();
         census.nodes.extend(table.nodes().map(|(node, _)| (node, Holdings::default())));
         let serving = table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves).count();
-        let wanted = REPLICAS.min(serving).max(1);
+        let wanted = table.copies().count().min(serving).max(1);
         for (shard, row) in table.shards() {
             let counts = |member: &Member| !table.is_gone(*member) && is_there(member.node);
             let in_sync = row.in_sync().filter(counts).count();
@@ -123,6 +122,6 @@ fn is_kept(table: &Topology, row: &Row, assignment: &Assignment) -> bool {
     let comes = |other: &Assignment| !other.in_sync && !other.leaves;
     assignment.leaves
         && assignment.in_sync
-        && others().filter(|other| other.in_sync).count() < IN_SYNC_MIN
+        && others().filter(|other| other.in_sync).count() < table.copies().in_sync_min()
         && !others().any(comes)
 }

@@ -23,6 +23,7 @@ use crate::topology::{Entry, NodeFacts, RowChange, Standing, TlsPart, Topology};
 use crate::usage::{Usage, Usages};
 use crate::users::UsersChange;
 use crate::wire::choices;
+use crate::zones::Zone;
 
 /// A primary's request is sent to the same leader again after this time at the earliest.
 const ASK_AGAIN_MS: u64 = 300;
@@ -55,8 +56,9 @@ pub enum ControlMessage {
     /// What this start of the node can contribute to a recovery, or `None` while it loads its journal.
     Inventory(Start, Option<Box<Inventory>>),
     SetUsers(UsersChange),
-    /// `Here`, with the part of the address that protocol 2 lacks.
+    /// `Here`, with the TLS part of the address, from a node without a zone.
     HereWithTls(NodeFacts, TlsPart),
+    HereInZone(NodeFacts, TlsPart, Zone),
 }
 
 #[derive(Clone, Debug)]
@@ -187,6 +189,11 @@ impl Control {
     /// Sets whether this node announces that it offers TLS to other nodes.
     pub fn offer_tls(&mut self, offers: bool) {
         self.facts.address.node_tls = Some(offers);
+    }
+
+    /// Sets the zone that this node announces.
+    pub fn set_zone(&mut self, zone: Zone) {
+        self.facts.address.zone = zone;
     }
 
     /// Whether this node is the Raft leader, and a running node has yet to announce its TLS ports and its offer.
@@ -387,6 +394,7 @@ impl Control {
             }
             ControlMessage::Lease(..)
             | ControlMessage::HereWithTls(..)
+            | ControlMessage::HereInZone(..)
             | ControlMessage::Set(_)
             | ControlMessage::Usage(_)
             | ControlMessage::Inventory(..) => self.table.is_upgraded(),
@@ -433,7 +441,12 @@ impl Control {
                 out.extend(self.node_entry(from, facts, None).map(ControlOutput::Propose));
             }
             (ControlMessage::HereWithTls(facts, tls), Some(_)) => {
-                out.extend(self.node_entry(from, facts, Some(tls)).map(ControlOutput::Propose));
+                let entry = self.node_entry(from, facts, Some((tls, Zone::default())));
+                out.extend(entry.map(ControlOutput::Propose));
+            }
+            (ControlMessage::HereInZone(facts, tls, zone), Some(_)) => {
+                let entry = self.node_entry(from, facts, Some((tls, zone)));
+                out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::Ask(change), Some(leadership)) => leadership.note_request(change),
             (ControlMessage::Set(setting), Some(_)) => {
@@ -474,13 +487,14 @@ impl Control {
         &self,
         node: NodeId,
         mut facts: NodeFacts,
-        tls: Option<TlsPart>,
+        rest: Option<(TlsPart, Zone)>,
     ) -> Option<Entry> {
         let known = self.table.node(node);
-        // A restarted node speaks protocol 2 until it has replayed the log, and keeps its TLS ports meanwhile.
-        let tls =
-            tls.or(known.map(|it| it.address.tls_part())).filter(|_| self.table.is_upgraded());
-        facts.address.set_tls_part(tls.unwrap_or_default());
+        // A restarted node speaks protocol 2 until it has replayed the log, and keeps its TLS ports and zone meanwhile.
+        let rest = rest.or(known.map(|it| (it.address.tls_part(), it.address.zone.clone())));
+        let (tls, zone) = rest.filter(|_| self.table.is_upgraded()).unwrap_or_default();
+        facts.address.set_tls_part(tls);
+        facts.address.zone = zone;
         // A late message must not undo an operator's decision.
         let facts = self.table.with_decisions(node, &facts);
         (known != Some(&facts)).then_some(Entry::Node { node, facts })
@@ -490,7 +504,7 @@ impl Control {
     fn announce(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
         let mut facts = self.facts.clone();
         if !self.table.is_upgraded() {
-            facts.address = facts.address.without_tls();
+            facts.address = facts.address.for_protocol_2();
         }
         let is_repeated = self.announced.as_ref().is_some_and(|(announced, at)| {
             *announced == facts && now >= *at && now.since(*at) < AGAIN_MS
@@ -501,8 +515,10 @@ impl Control {
             return;
         }
         self.announced = Some((facts.clone(), now));
-        let tls = facts.address.tls_part();
-        let message = if self.table.is_upgraded() {
+        let (tls, zone) = (facts.address.tls_part(), facts.address.zone.clone());
+        let message = if zone.name().is_some() {
+            ControlMessage::HereInZone(facts, tls, zone)
+        } else if self.table.is_upgraded() {
             ControlMessage::HereWithTls(facts, tls)
         } else {
             ControlMessage::Here(facts)
@@ -560,6 +576,7 @@ impl Control {
             || (self.first_users.is_some() && self.table.users().version() == 0)
             || (self.awaits_tls_ports && self.misses_tls_facts());
         let Some(leadership) = &mut self.leadership else { return };
+        leadership.note_own_journal(self.is_loading || self.inventories.has_journal());
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));
@@ -585,5 +602,6 @@ choices! {
         9 Inventory(start, inventory)
         10 SetUsers(change)
         11 HereWithTls(facts, tls)
+        12 HereInZone(facts, tls, zone)
     }
 }

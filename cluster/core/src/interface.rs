@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis};
 
+use crate::capacity::load::Load;
 use crate::durable::Inventory;
 use crate::identity::Identity;
 use crate::ids::{Epoch, Member, Shard};
@@ -137,6 +138,18 @@ pub trait Lanes: Send + Sync {
 
     /// The node's memory and links, for the Raft leader.
     fn usage(&self) -> Usage;
+
+    /// The node's memory, and its work since it started.
+    fn load(&self) -> Load {
+        Load::default()
+    }
+
+    /// The gauge `cluster_nodes_wanted` as it was last set, or 0.
+    fn nodes_wanted(&self) -> u16 {
+        0
+    }
+
+    fn set_nodes_wanted(&self, _: u16) {}
 
     /// Whether the node is shutting down.
     fn resigns(&self) -> bool;

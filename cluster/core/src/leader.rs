@@ -34,6 +34,7 @@ const AWAITED_MS_MAX: u64 = 2000;
 /// How long the other nodes may take to reach a node that is back, and to report that.
 const STALE_REPORT_MS: u64 = 2000;
 
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
     grants: Grants,
@@ -49,6 +50,7 @@ pub struct Leader {
     proposed_classes: Throttle,
     proposed_users: Throttle,
     usages: Usages,
+    has_own_journal: bool,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
     asked: BTreeMap<Shard, RowChange>,
@@ -76,6 +78,7 @@ struct Circumstances {
     /// For each node: whether it has a lease, is dead, is being replaced, and may have primaries.
     nodes: Vec<(bool, bool, bool, Option<bool>)>,
     obstacles: Obstacles,
+    trusts_deaths: bool,
 }
 
 impl Leader {
@@ -106,6 +109,10 @@ impl Leader {
         if self.planner.recovery_mut().note(node, start, inventory) {
             self.idle_with = None;
         }
+    }
+
+    pub fn note_own_journal(&mut self, has_journal: bool) {
+        self.has_own_journal = has_journal;
     }
 
     /// Whether the last plan found nothing to change.
@@ -272,7 +279,11 @@ impl Leader {
             Some((node, self.usages.replicas_max(node).filter(|it| *it < table.rows().count())?))
         });
         let runs = |node| self.grants.has_lease(node) && !self.grants.is_late(node);
-        Obstacles { replicas_max: fitting.collect(), broken_links: self.usages.broken_links(runs) }
+        Obstacles {
+            replicas_max: fitting.collect(),
+            broken_links: self.usages.broken_links(runs),
+            has_journals: self.has_own_journal || self.recovery().knows_of_journal(),
+        }
     }
 
     /// All that should change now.
@@ -305,8 +316,11 @@ impl Leader {
             let (is_dead, is_replaced) = (grants.dead_ms(node), balance::is_replaced(node, grants));
             (grants.has_lease(node), is_dead.is_some(), is_replaced, grants.may_be_primary(node))
         });
-        let circumstances =
-            Circumstances { nodes: nodes.collect(), obstacles: self.obstacles(table) };
+        let circumstances = Circumstances {
+            nodes: nodes.collect(),
+            obstacles: self.obstacles(table),
+            trusts_deaths: balance::trusts_deaths(grants),
+        };
         if self.asked.is_empty() && self.idle_with.as_ref() == Some(&circumstances) {
             return None;
         }
@@ -396,7 +410,8 @@ impl Leader {
             !(self.grants.resigns(node) || balance::is_replaced(node, &self.grants))
                 || !holds(Rule::StoppingNodesLoseVotes)
         };
-        let wanted = voters::wanted(present, &nodes, me, lives, stays);
+        let zone_of = |node| table.zone_of(node).filter(|_| holds(Rule::VotersAcrossZones));
+        let wanted = voters::wanted(present, &nodes, me, lives, stays, zone_of);
         self.has_all_voters = wanted.is_none() && present.iter().copied().all(lives);
         wanted
     }

@@ -140,6 +140,8 @@ pub struct Grants {
     longest: FailureTimeout,
     /// It has not read all entries of earlier leaders, so `longest` may be too short.
     is_behind: bool,
+    /// The first and the last of the latest confirmations that were less than a lease apart, in `ran_ms`.
+    confirmed_ms: Option<(u64, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -168,6 +170,13 @@ impl Grants {
     /// For how long this leader has run, not counting pauses.
     pub fn ran_ms(&self) -> u64 {
         self.ran_ms
+    }
+
+    /// For how long this leader has had a majority without a break, so that any node could have got a lease.
+    pub fn granting_ms(&self) -> u64 {
+        let unbroken =
+            self.confirmed_ms.filter(|(_, last)| self.ran_ms - last < self.timeout.lease_ms());
+        unbroken.map_or(0, |(first, _)| self.ran_ms - first)
     }
 
     pub fn tick(&mut self, now: Millis) {
@@ -208,6 +217,7 @@ impl Grants {
             self.began_ms = None;
         }
         if let Some(last) = last {
+            self.confirmed_ms = Some((self.ran_ms - self.granting_ms(), self.ran_ms));
             let later = self.waiting.split_off(&(Round(round.0 + 1), NodeId(0)));
             for ((_, node), (question, came_ms)) in std::mem::replace(&mut self.waiting, later) {
                 answers.extend(self.grant(node, question, came_ms, last).map(|it| (node, it)));

@@ -10,10 +10,12 @@
 //! | `settings.rs`, `upgrade.rs` | the settings of the whole cluster, and when its protocol is raised |
 //! | `layout.rs`, `layout_driver.rs` | the layouts `spread` and `single`, and the steps from one to the other |
 //! | `address.rs` | a node's host and ports |
+//! | `zones.rs` | availability zones, and what the loss of one would cost |
 //! | `classes.rs`, `users.rs`, `throttle.rs` | changes of the cache classes and the ACL users |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
-//! | `ring.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
+//! | `capacity/` | how many nodes a load needs, and the gauge `cluster_nodes_wanted` |
+//! | `ring.rs`, `zone_limits.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
 //! | `replication/` | one replica of a shard: replication, full syncs, and which writes are safe |
 //! | `rules.rs` | the named safety rules, which the simulator can disable |
 //! | `lane/` | all replicas of one lane, and the health of its links |
@@ -36,6 +38,7 @@ mod address;
 pub mod balance;
 pub mod batch;
 pub mod bootstrap;
+pub mod capacity;
 pub mod census;
 pub mod classes;
 pub mod control;
@@ -66,6 +69,8 @@ pub mod usage;
 pub mod users;
 pub mod voters;
 pub mod wire;
+mod zone_limits;
+pub mod zones;
 
 pub use ids::{Epoch, Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 pub use layout::Layout;

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use crate::ids::NodeId;
+use crate::zone_limits::ZoneLimits;
 
 /// Virtual nodes for each unit of weight; the lightest node weighs one.
 const POINTS_PER_WEIGHT: u64 = 160;
@@ -18,10 +19,12 @@ const WEIGHT_UNITS_MAX: u64 = 16;
 pub struct Host {
     pub node: NodeId,
     pub weight: u64,
+    /// The number of its zone, if it has one.
+    pub zone: Option<usize>,
 }
 
 /// Where each shard's replicas should be, with the primary first, given where they are now. A shard gets `replicas` of
-/// them, or one on each host if there are fewer hosts.
+/// them, or one on each host if there are fewer hosts. Zones take precedence over weights.
 pub fn place(now: &[Vec<NodeId>], hosts: &[Host], replicas: usize) -> Vec<Vec<NodeId>> {
     let mut hosts: Vec<Host> = hosts.to_vec();
     hosts.sort_by_key(|host| host.node);
@@ -31,8 +34,10 @@ pub fn place(now: &[Vec<NodeId>], hosts: &[Host], replicas: usize) -> Vec<Vec<No
         return vec![Vec::new(); now.len()];
     }
     let number = |node: &NodeId| hosts.binary_search_by_key(node, |host| host.node).ok();
-    let held = now.iter().map(|nodes| nodes.iter().filter_map(number).collect()).collect();
-    let mut plan = Plan { ranks: ranks(&hosts, now.len()), held, replicas, hosts: hosts.len() };
+    let limits = ZoneLimits::new(&hosts, replicas);
+    let held = now.iter().map(|nodes| limits.choose(nodes.iter().filter_map(number))).collect();
+    let mut plan =
+        Plan { ranks: ranks(&hosts, now.len()), held, replicas, hosts: hosts.len(), limits };
     plan.fill();
     plan.even_out_replicas(&hosts);
     plan.even_out_primaries(&hosts);
@@ -50,14 +55,20 @@ pub(crate) fn choose_primaries(held: Vec<Vec<usize>>, quotas: &[usize]) -> Vec<V
     for holders in &held {
         counts[holders[0]] += 1;
     }
-    let mut plan = Plan { ranks: vec![vec![0; hosts]; held.len()], held, replicas: 0, hosts };
+    let mut plan = Plan {
+        ranks: vec![vec![0; hosts]; held.len()],
+        held,
+        replicas: 0,
+        hosts,
+        limits: ZoneLimits::default(),
+    };
     plan.even_out(What::Primaries, counts, quotas);
     plan.held
 }
 
 /// Divides the sum of `have` equally, but gives no host more than its cap.
 pub(crate) fn equal_quotas(caps: &[usize], have: &[usize]) -> Vec<usize> {
-    let equals = vec![Host { node: NodeId(0), weight: 1 }; have.len()];
+    let equals = vec![Host { node: NodeId(0), weight: 1, zone: None }; have.len()];
     quotas(have.iter().sum(), &equals, caps, have)
 }
 
@@ -69,22 +80,19 @@ struct Plan {
     held: Vec<Vec<usize>>,
     replicas: usize,
     hosts: usize,
+    limits: ZoneLimits,
 }
 
 impl Plan {
     /// Gives each shard as many holders as it should have, the next on the ring first.
     fn fill(&mut self) {
         let mut room = vec![0; self.hosts];
-        for held in &mut self.held {
-            held.truncate(self.replicas);
-            for &host in held.iter() {
-                room[host] += 1;
-            }
-        }
+        self.held.iter().flatten().for_each(|&host| room[host] += 1);
         let fair = (self.held.len() * self.replicas).div_ceil(self.hosts);
         for (held, ranks) in self.held.iter_mut().zip(&self.ranks) {
             while held.len() < self.replicas {
-                let free = (0..self.hosts).filter(|host| !held.contains(host));
+                let admits = self.limits.beside(held, None);
+                let free = (0..self.hosts).filter(|host| !held.contains(host) && admits(*host));
                 let next = free.min_by_key(|&host| (room[host] >= fair, ranks[host]));
                 let Some(next) = next else { break };
                 held.push(next);
@@ -97,7 +105,11 @@ impl Plan {
         let mut counts = vec![0; self.hosts];
         self.held.iter().flatten().for_each(|&host| counts[host] += 1);
         let shards = self.held.len();
-        let quotas = quotas(shards * self.replicas, hosts, &vec![shards; self.hosts], &counts);
+        let quotas = if self.limits.restricts() {
+            self.limits.quotas(shards, hosts, &counts)
+        } else {
+            quotas(shards * self.replicas, hosts, &vec![shards; self.hosts], &counts)
+        };
         self.even_out(What::Replicas, counts, &quotas);
     }
 
@@ -117,7 +129,7 @@ impl Plan {
     fn even_out(&mut self, what: What, mut counts: Vec<usize>, quotas: &[usize]) {
         let mut ways = Ways::new(self.hosts);
         for held in &self.held {
-            what.ways(held, self.hosts, |giver, taker| *ways.of(giver, taker) += 1);
+            what.ways(held, self.hosts, &self.limits, |giver, taker| *ways.of(giver, taker) += 1);
         }
         loop {
             // Try the hosts below their quota first, because most paths have a single step.
@@ -160,10 +172,11 @@ impl Plan {
             order.extend(0..self.held.len());
             order.sort_by_key(|&shard| self.ranks[shard][taker]);
         }
-        let fits = |&&shard: &&usize| what.fits(&self.held[shard], giver, taker);
+        let fits = |&&shard: &&usize| what.fits(&self.held[shard], &self.limits, giver, taker);
+        // The later steps of a shortest path leave its earlier ones possible.
         let next = *order.iter().find(fits).expect("a way is a shard that fits");
         let held = &mut self.held[next];
-        what.ways(held, self.hosts, |giver, taker| *ways.of(giver, taker) -= 1);
+        what.ways(held, self.hosts, &self.limits, |giver, taker| *ways.of(giver, taker) -= 1);
         let assignment_of = |host: usize| held.iter().position(|holder| *holder == host);
         match what {
             What::Replicas => {
@@ -175,33 +188,45 @@ impl Plan {
                 held.swap(0, assignment);
             }
         }
-        what.ways(held, self.hosts, |giver, taker| *ways.of(giver, taker) += 1);
+        what.ways(held, self.hosts, &self.limits, |giver, taker| *ways.of(giver, taker) += 1);
     }
 }
 
 /// What is evened out.
 #[derive(Clone, Copy)]
 enum What {
-    /// A replica moves to a host that has none of that shard.
+    /// A replica moves to a host that has none of that shard, if the zones allow it.
     Replicas,
     /// The primary role moves to another holder of the shard.
     Primaries,
 }
 
 impl What {
-    fn fits(self, held: &[usize], giver: usize, taker: usize) -> bool {
+    fn fits(self, held: &[usize], limits: &ZoneLimits, giver: usize, taker: usize) -> bool {
         match self {
-            Self::Replicas => held.contains(&giver) && !held.contains(&taker),
+            Self::Replicas => {
+                held.contains(&giver)
+                    && !held.contains(&taker)
+                    && limits.beside(held, Some(giver))(taker)
+            }
             Self::Primaries => held[0] == giver && held[1..].contains(&taker),
         }
     }
 
     /// Calls `each` for every giver and taker between which this shard could move.
-    fn ways(self, held: &[usize], hosts: usize, mut each: impl FnMut(usize, usize)) {
+    fn ways(
+        self,
+        held: &[usize],
+        hosts: usize,
+        limits: &ZoneLimits,
+        mut each: impl FnMut(usize, usize),
+    ) {
         match self {
             Self::Replicas => {
-                for taker in (0..hosts).filter(|taker| !held.contains(taker)) {
-                    for &giver in held {
+                for &giver in held {
+                    let admits = limits.beside(held, Some(giver));
+                    for taker in (0..hosts).filter(|taker| admits(*taker) && !held.contains(taker))
+                    {
                         each(giver, taker);
                     }
                 }
@@ -313,13 +338,17 @@ fn mix(number: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::ids::SHARD_COUNT;
 
     const REPLICAS: usize = 3;
 
     fn hosts(count: u64, weight: impl Fn(u64) -> u64) -> Vec<Host> {
-        (0..count).map(|node| Host { node: NodeId(mix(node)), weight: weight(node) }).collect()
+        (0..count)
+            .map(|node| Host { node: NodeId(mix(node)), weight: weight(node), zone: None })
+            .collect()
     }
 
     /// How many replicas and how many primaries each host has.
@@ -379,6 +408,63 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// A host for each letter, which is its zone. A dash stands for none.
+    fn in_zones(zones: &str) -> Vec<Host> {
+        let hosts = hosts(zones.len() as u64, |_| 1).into_iter().zip(zones.bytes());
+        hosts
+            .map(|(host, zone)| Host { zone: (zone != b'-').then_some(zone.into()), ..host })
+            .collect()
+    }
+
+    #[test]
+    fn zones_take_precedence_and_their_nodes_are_even() {
+        for (zones, replicas, expected) in [
+            ("aabbcc", 3, &[60; 6][..]),
+            ("aaabbc", 3, &[40, 40, 40, 60, 60, 120]),
+            ("aaaab", 3, &[60, 60, 60, 60, 120]),
+            ("aaaabc", 2, &[30, 30, 30, 30, 60, 60]),
+            ("aaaabc", 5, &[90, 90, 90, 90, 120, 120]),
+            ("aaabbbcd", 5, &[60, 60, 60, 60, 60, 60, 120, 120]),
+            ("aaab", 1, &[30; 4]),
+            ("abc---", 3, &[60; 6]),
+            ("aaaaa-", 3, &[60; 6]),
+        ] {
+            let hosts = in_zones(zones);
+            let held = place(&vec![Vec::new(); 120], &hosts, replicas);
+            let holds: Vec<usize> = counts(&held, &hosts).iter().map(|it| it.0).collect();
+            assert_eq!(holds, expected, "{replicas} in {zones}");
+        }
+    }
+
+    #[test]
+    fn every_shard_is_in_as_many_zones_as_possible_after_any_change() {
+        let (mut random, mut held) = (fastrand::Rng::with_seed(0), vec![Vec::new(); 24]);
+        for _ in 0..500 {
+            let (mut hosts, zones) = (hosts(random.u64(1..12), |_| 1), random.usize(1..7));
+            for host in &mut hosts {
+                (host.weight, host.zone) = (random.u64(1..4), Some(random.usize(..zones)));
+            }
+            let replicas = [1, 2, 3, 5][random.usize(..4)].min(hosts.len());
+            held = place(&held, &hosts, replicas);
+            let all: BTreeSet<_> = hosts.iter().map(|it| it.zone).collect();
+            for nodes in &held {
+                let holders = hosts.iter().filter(|it| nodes.contains(&it.node));
+                let zones: BTreeSet<_> = holders.clone().map(|it| it.zone).collect();
+                assert_eq!((holders.count(), zones.len()), (replicas, replicas.min(all.len())));
+            }
+            if replicas > 1 && all.len() > 1 {
+                assert_eq!(moved(&held, &place(&held, &hosts, replicas)), 0, "{hosts:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_that_joins_one_of_three_zones_takes_only_from_that_zone() {
+        let hosts = in_zones("aabbcca");
+        let before = place(&vec![Vec::new(); 120], &hosts[..6], REPLICAS);
+        assert_eq!(moved(&before, &place(&before, &hosts, REPLICAS)), 40);
     }
 
     #[test]

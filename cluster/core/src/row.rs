@@ -8,13 +8,11 @@
 
 use crate::ids::{Epoch, Member, Version};
 use crate::rules::{Rule, holds};
+use crate::settings::Copies;
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list};
 
 /// The maximum size of a row: the current replicas, their replacements, and the assignments of dead starts.
 pub const ASSIGNMENTS_MAX: usize = 16;
-
-/// The number of replicas that must remain in sync when one is dropped.
-pub const IN_SYNC_MIN: usize = 2;
 
 /// A replica assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +41,23 @@ pub struct Row {
     pub assignments: Vec<Assignment>,
     /// This is encoded with the layout, because the rows of protocol 2 do not have it.
     pub seal: Seal,
+}
+
+/// What the rest of the table says about a row. It can change while the row's version stays the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RowContext {
+    /// The members that are certainly dead.
+    pub gone: Vec<Member>,
+    /// See `zones::is_pinned`.
+    pub pinned: Vec<Member>,
+    pub copies: Copies,
+}
+
+impl RowContext {
+    /// Whether a primary without in-sync replicas meets `quorum` and `strong`.
+    pub fn is_one_enough(&self) -> bool {
+        self.copies == Copies::ONE || !holds(Rule::AloneOnlyWithOneCopy)
+    }
 }
 
 /// A row's part in a change of the layout.
@@ -82,6 +97,10 @@ pub enum Step {
     DropAll,
     /// No in-sync member is left, so the shard continues with the replica of this member as its primary.
     Revive(Member),
+    /// With `copies 1`, gives up the data of nodes that are down, and otherwise acts like `Begin`.
+    Abandon(Member),
+    /// Undoes `Leave` for a replica that is still in sync.
+    Stay(Member),
 }
 
 /// Why a change was refused. No member's role in the row has changed.
@@ -114,10 +133,15 @@ impl Row {
             .map(|assignment| assignment.member)
     }
 
-    /// Makes the change, or refuses it. `gone` says which members are certainly dead.
-    pub fn step(&mut self, step: Step, gone: &dyn Fn(Member) -> bool) -> Result<(), Refusal> {
+    /// Makes the change, or refuses it. `gone` says which members are certainly dead, also outside the row.
+    pub fn step(
+        &mut self,
+        step: Step,
+        context: &RowContext,
+        gone: &dyn Fn(Member) -> bool,
+    ) -> Result<(), Refusal> {
         let version = self.version.next();
-        let result = self.change(step, version, gone);
+        let result = self.change(step, version, context, gone);
         // A primary keeps its request open until the version changes, so a refusal must change the version too.
         let asked = matches!(
             step,
@@ -136,10 +160,15 @@ impl Row {
         &mut self,
         step: Step,
         version: Version,
+        context: &RowContext,
         gone: &dyn Fn(Member) -> bool,
     ) -> Result<(), Refusal> {
         match step {
             Step::Begin(member) => self.begin(member, version, gone)?,
+            Step::Abandon(member) if context.copies == Copies::ONE => {
+                self.begin(member, version, &|it| it != member || gone(it))?;
+            }
+            Step::Abandon(_) => return Err(Refusal::Stale),
             Step::Revive(member) => self.revive(member, version, gone)?,
             Step::Add(member) => self.add(member, version, gone)?,
             Step::InSync(member) => {
@@ -152,10 +181,15 @@ impl Row {
                     return Err(Refusal::Already);
                 }
             }
-            Step::Drop(member) => self.drop(member, gone)?,
+            Step::Drop(member) => self.drop(member, context)?,
             Step::Leave(member) => {
                 let assignment = self.assignment_mut(member)?;
                 if std::mem::replace(&mut assignment.leaves, true) && assignment.in_sync {
+                    return Err(Refusal::Already);
+                }
+            }
+            Step::Stay(member) => {
+                if !std::mem::take(&mut self.assignment_mut(member)?.leaves) {
                     return Err(Refusal::Already);
                 }
             }
@@ -165,7 +199,7 @@ impl Row {
                     return Err(Refusal::Already);
                 }
             }
-            Step::Fence => self.fence(gone)?,
+            Step::Fence => self.fence(context)?,
             Step::Seal if self.seal == Seal::Wanted => {}
             Step::Seal => return Err(Refusal::NotThere),
             Step::DropAll => {
@@ -261,7 +295,8 @@ impl Row {
         Ok(())
     }
 
-    fn drop(&mut self, member: Member, gone: &dyn Fn(Member) -> bool) -> Result<(), Refusal> {
+    fn drop(&mut self, member: Member, context: &RowContext) -> Result<(), Refusal> {
+        let gone = |member| context.gone.contains(&member);
         if self.primary == Some(member) {
             return Err(Refusal::NotThere);
         }
@@ -270,20 +305,22 @@ impl Row {
         if !assignment.in_sync {
             return Err(Refusal::Already);
         }
-        if left < IN_SYNC_MIN && !gone(member) && holds(Rule::KeepTwo) {
+        if left < context.copies.in_sync_min() && !gone(member) && holds(Rule::KeepTwo) {
             return Err(Refusal::TooFewLeft);
         }
         assignment.in_sync = false;
         Ok(())
     }
 
-    fn fence(&mut self, gone: &dyn Fn(Member) -> bool) -> Result<(), Refusal> {
+    fn fence(&mut self, context: &RowContext) -> Result<(), Refusal> {
+        let gone = |member| context.gone.contains(&member);
         let Some(primary) = self.primary else { return Err(Refusal::Already) };
         let others = self.in_sync().filter(|member| *member != primary && !gone(*member)).count();
         if others == 0 {
             return Err(Refusal::TooFewLeft);
         }
-        if others >= IN_SYNC_MIN || gone(primary) {
+        let is_spare = others >= context.copies.in_sync_min() && !context.pinned.contains(&primary);
+        if is_spare || gone(primary) {
             self.assignment_mut(primary)?.in_sync = false;
         }
         (self.primary, self.epoch) = (None, self.epoch.next());
@@ -342,6 +379,8 @@ choices! {
         8 Seal
         9 DropAll
         10 Revive(member)
+        11 Abandon(member)
+        12 Stay(member)
     }
     Seal { 0 Open 1 Wanted 2 Done }
 }

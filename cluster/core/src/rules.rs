@@ -129,6 +129,16 @@ pub enum Rule {
     AnswerUnderLease,
     /// In the layout `single`, the answer waits for every number that was drawn before the question.
     AnswerInOrder,
+    /// The replicas of a shard are placed in as many zones as possible.
+    ReplicasAcrossZones,
+    /// So are the voters.
+    VotersAcrossZones,
+    /// The last in-sync replica outside a zone stays in sync until the Raft leader releases it.
+    KeepTwoZones,
+    /// A primary meets `quorum` and `strong` by itself only with `copies 1`.
+    AloneOnlyWithOneCopy,
+    /// The shards of a dead node are abandoned only after a time in which it could have had a lease.
+    AbandonWithMajority,
 }
 
 impl Rule {
@@ -165,6 +175,15 @@ impl Rule {
         Self::KeepPlacement,
         Self::EvictForReplicas,
         Self::PlaceWhereItFits,
+    ];
+
+    /// The rules of zones and of the setting `copies`, which have a simulation of their own.
+    pub const OF_ZONES: [Self; 5] = [
+        Self::ReplicasAcrossZones,
+        Self::VotersAcrossZones,
+        Self::KeepTwoZones,
+        Self::AloneOnlyWithOneCopy,
+        Self::AbandonWithMajority,
     ];
 
     /// The rules of reads from replicas, which have a simulation of their own.

@@ -2,7 +2,7 @@
 //! raises the cluster's protocol to 3.
 
 use crate::row::Refusal;
-use crate::wire::{Malformed, Reader, Wire, choices, fields};
+use crate::wire::{Malformed, Reader, Wire, choices};
 
 /// The protocol of the first release. Every version speaks it.
 pub const PROTOCOL_OLDEST: u16 = 2;
@@ -63,12 +63,54 @@ impl Wire<'_> for FailureTimeout {
     }
 }
 
+/// The number of replicas that each shard should have, including its primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Copies(u8);
+
+impl Copies {
+    pub const ONE: Self = Self(1);
+    /// Also the only value of protocol 2.
+    pub const DEFAULT: Self = Self(3);
+    pub const ALL: [Self; 4] = [Self::ONE, Self(2), Self::DEFAULT, Self(5)];
+
+    /// Returns None for a number that is not in `ALL`.
+    pub fn new(count: u64) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| u64::from(it.0) == count)
+    }
+
+    pub const fn count(self) -> usize {
+        self.0 as usize
+    }
+
+    /// The replicas that `quorum` and `strong` require, and that must remain in sync when one is dropped.
+    pub fn in_sync_min(self) -> usize {
+        self.count().min(2)
+    }
+}
+
+impl Default for Copies {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
+impl Wire<'_> for Copies {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Self::new(u8::read(from)?.into()).ok_or(Malformed::Meaningless)
+    }
+}
+
 /// A value that an operator gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
     FailureTimeout(FailureTimeout),
     /// In seconds; 0 means never.
     ForgetAfter(u32),
+    Copies(Copies),
 }
 
 /// An entry of the Raft log that changes the settings.
@@ -96,6 +138,8 @@ pub struct Settings {
     /// None until an operator sets it.
     failure_timeout: Option<FailureTimeout>,
     forget_after_seconds: Option<u32>,
+    /// The table encodes this separately, because its older formats lack it.
+    pub(crate) copies: Option<Copies>,
     /// The longest lease that a node may still have. It stays above a lowered timeout for a while.
     longest_lease: FailureTimeout,
 }
@@ -113,6 +157,7 @@ impl Settings {
                 version: 0,
                 failure_timeout: None,
                 forget_after_seconds: None,
+                copies: None,
                 longest_lease: FailureTimeout::DEFAULT,
             });
             return Ok(());
@@ -129,6 +174,7 @@ impl Settings {
             SettingsChange::Set(Setting::ForgetAfter(seconds)) => {
                 settings.forget_after_seconds = Some(seconds);
             }
+            SettingsChange::Set(Setting::Copies(copies)) => settings.copies = Some(copies),
             SettingsChange::LongLeasesEnded { version } if version != settings.version => {
                 return Err(Refusal::Stale);
             }
@@ -161,16 +207,36 @@ impl Settings {
         match kind {
             Setting::FailureTimeout(_) => self.failure_timeout.map(Setting::FailureTimeout),
             Setting::ForgetAfter(_) => self.forget_after_seconds.map(Setting::ForgetAfter),
+            Setting::Copies(_) => self.copies.map(Setting::Copies),
         }
     }
 }
 
-fields! {
-    Settings { protocol, hash_seed, version, failure_timeout, forget_after_seconds, longest_lease }
+impl Wire<'_> for Settings {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.protocol.write(out);
+        self.hash_seed.write(out);
+        self.version.write(out);
+        self.failure_timeout.write(out);
+        self.forget_after_seconds.write(out);
+        self.longest_lease.write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            protocol: Wire::read(from)?,
+            hash_seed: Wire::read(from)?,
+            version: Wire::read(from)?,
+            failure_timeout: Wire::read(from)?,
+            forget_after_seconds: Wire::read(from)?,
+            longest_lease: Wire::read(from)?,
+            copies: None,
+        })
+    }
 }
 
 choices! {
-    Setting { 0 FailureTimeout(timeout) 1 ForgetAfter(seconds) }
+    Setting { 0 FailureTimeout(timeout) 1 ForgetAfter(seconds) 2 Copies(copies) }
     SettingsChange { 0 Upgrade { protocol, hash_seed } 1 Set(setting) 2 LongLeasesEnded { version } }
 }
 

@@ -2,7 +2,7 @@
 //! the Raft log in order gives every node the same table. An entry that is refused changes nothing, and returns the
 //! reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::Slot;
 
@@ -10,17 +10,15 @@ pub use crate::address::{Address, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
-use crate::row::{IN_SYNC_MIN, Refusal, Row, Step};
+use crate::row::{Refusal, Row, RowContext, Step};
 use crate::rules::{Rule, holds};
-use crate::settings::{FailureTimeout, Settings, SettingsChange};
+use crate::settings::{Copies, FailureTimeout, Setting, Settings, SettingsChange};
 use crate::users::{ClusterUsers, UsersChange};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list, write_short_length};
+use crate::zones;
 
 /// The maximum number of nodes, including removed ones that a row still names.
 pub const NODES_MAX: usize = 1000;
-
-/// The replicas of each shard that must remain when a node shuts down gracefully.
-const REPLICAS_LEFT: usize = 2;
 
 /// The format version that entries and tables begin with. Those with settings have the second one, which nodes of
 /// protocol 2 cannot read.
@@ -32,6 +30,8 @@ const FORMAT_VERSION_WITH_LAYOUT: u8 = 3;
 const FORMAT_VERSION_WITH_CLASSES: u8 = 4;
 /// The format version of entries and tables that hold users or anything about TLS.
 const FORMAT_VERSION_WITH_ACCESS: u8 = 5;
+/// The format version of entries and tables that hold a zone or the setting `copies`.
+const FORMAT_VERSION_WITH_ZONES: u8 = 6;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,6 +201,24 @@ impl Topology {
         self.settings().map_or(FailureTimeout::DEFAULT, Settings::longest_lease)
     }
 
+    pub fn copies(&self) -> Copies {
+        self.given_copies().unwrap_or_default()
+    }
+
+    fn given_copies(&self) -> Option<Copies> {
+        self.settings()?.copies
+    }
+
+    pub fn zone_of(&self, node: NodeId) -> Option<&str> {
+        self.node(node)?.address.zone.name()
+    }
+
+    /// The zones of the nodes that are neither drained nor removed.
+    pub fn zones(&self) -> BTreeSet<&str> {
+        let serving = self.nodes.values().filter(|facts| facts.standing == Standing::Serves);
+        serving.filter_map(|facts| facts.address.zone.name()).collect()
+    }
+
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeFacts)> {
         self.nodes.iter().map(|(node, facts)| (*node, facts))
     }
@@ -261,6 +279,15 @@ impl Topology {
         is_gone(&self.nodes, member)
     }
 
+    pub fn context_of(&self, row: &Row) -> RowContext {
+        let members = row.assignments.iter().map(|assignment| assignment.member);
+        RowContext {
+            gone: members.filter(|member| self.is_gone(*member)).collect(),
+            pinned: row.in_sync().filter(|member| zones::is_pinned(self, row, *member)).collect(),
+            copies: self.copies(),
+        }
+    }
+
     /// Whether a row had in-sync members and all are certainly dead, so that only journals can have its data. Protocol 2
     /// has no such state, because those shards begin empty at once.
     pub fn is_orphaned(&self, row: &Row) -> bool {
@@ -270,14 +297,15 @@ impl Topology {
     }
 
     /// Whether a node can stop without losing data or stalling writes. For each of its shards, the primary must be
-    /// elsewhere, there must be `REPLICAS_LEFT` replicas elsewhere (or one on each serving node if those are fewer),
+    /// elsewhere, there must be `in_sync_min` replicas elsewhere (or one on each serving node if those are fewer),
     /// and its own replica must be out of sync unless it is still needed. A shard that no other node can take does not
     /// hold it up.
     pub fn can_spare(&self, node: NodeId) -> bool {
         let takes = |(other, facts): &(NodeId, &NodeFacts)| {
             *other != node && facts.standing == Standing::Serves
         };
-        let replicas = self.nodes().filter(takes).count().min(REPLICAS_LEFT);
+        let in_sync_min = self.copies().in_sync_min();
+        let replicas = self.nodes().filter(takes).count().min(in_sync_min);
         let is_safe = |row: &Row| {
             let others = row.assignments.iter().filter(|assignment| {
                 assignment.in_sync
@@ -286,7 +314,7 @@ impl Topology {
             });
             let elsewhere = others.clone().count();
             let is_waited_for =
-                elsewhere >= IN_SYNC_MIN && row.in_sync().any(|member| member.node == node);
+                elsewhere >= in_sync_min && row.in_sync().any(|member| member.node == node);
             let is_relieved = row.primary.is_some_and(|primary| primary.node != node)
                 && elsewhere >= replicas
                 && !is_waited_for;
@@ -388,8 +416,9 @@ impl Topology {
     }
 
     fn apply_row(&mut self, change: &RowChange) -> Result<(), Refusal> {
+        let context = self.context_of(self.row(change.shard).ok_or(Refusal::NotThere)?);
         let Self { nodes, rows, .. } = self;
-        let row = rows.get_mut(change.shard.index()).ok_or(Refusal::NotThere)?;
+        let row = &mut rows[change.shard.index()];
         // Without the rule, a change for an older version is accepted too.
         let fits = row.version == change.version
             || (!holds(Rule::CompareVersions) && row.version > change.version);
@@ -397,9 +426,9 @@ impl Topology {
             return Err(Refusal::Stale);
         }
         let epoch = row.epoch;
-        row.step(change.step, &|member| is_gone(nodes, member))?;
+        row.step(change.step, &context, &|member| is_gone(nodes, member))?;
         // No assignment outlives the data that it was made for, so that old data is never journaled as new.
-        if matches!(change.step, Step::Begin(_)) && self.settings.is_some() {
+        if matches!(change.step, Step::Begin(_) | Step::Abandon(_)) && self.settings.is_some() {
             row.assignments.retain(|assignment| assignment.in_sync);
             row.preferred = None;
         }
@@ -416,8 +445,11 @@ impl Topology {
     /// The oldest format that can hold this table.
     fn format_version(&self) -> u8 {
         let has_tls = self.requires_tls || self.nodes.values().any(|it| it.address.has_tls_part());
+        let has_zones = self.nodes.values().any(|it| it.address.zone.name().is_some());
         if !self.is_upgraded() {
             FORMAT_VERSION
+        } else if has_zones || self.given_copies().is_some() {
+            FORMAT_VERSION_WITH_ZONES
         } else if has_tls || self.users != ClusterUsers::default() {
             FORMAT_VERSION_WITH_ACCESS
         } else if self.classes.is_some() {
@@ -454,6 +486,10 @@ impl Topology {
         } else if let Some(classes) = &self.classes {
             classes.write(&mut out);
         }
+        if format_version >= FORMAT_VERSION_WITH_ZONES {
+            self.given_copies().write(&mut out);
+            self.nodes.values().for_each(|facts| facts.address.zone.write(&mut out));
+        }
         out
     }
 
@@ -461,7 +497,7 @@ impl Topology {
         let (format_version, mut from) = opened(bytes)?;
         let mut nodes: Vec<(NodeId, NodeFacts)> = from.list(NODES_MAX)?;
         let mut rows: Vec<Row> = from.list(SHARD_COUNT)?;
-        let settings = (format_version >= FORMAT_VERSION_WITH_SETTINGS)
+        let mut settings: Option<Settings> = (format_version >= FORMAT_VERSION_WITH_SETTINGS)
             .then(|| Wire::read(&mut from))
             .transpose()?;
         let mut layout = LayoutState::new(rows.len());
@@ -488,6 +524,14 @@ impl Topology {
         } else if format_version == FORMAT_VERSION_WITH_CLASSES {
             classes = Some(Wire::read(&mut from)?);
         }
+        if format_version >= FORMAT_VERSION_WITH_ZONES
+            && let Some(settings) = &mut settings
+        {
+            settings.copies = Wire::read(&mut from)?;
+            for (_, facts) in &mut nodes {
+                facts.address.zone = Wire::read(&mut from)?;
+            }
+        }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
@@ -511,22 +555,41 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_ACCESS => Ok((format_version, from)),
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_ZONES => Ok((format_version, from)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }
 
 impl Entry {
+    /// The oldest format that can hold this entry.
+    fn format_version(&self) -> u8 {
+        match self {
+            Self::Node { facts, .. } if facts.address.zone.name().is_some() => {
+                FORMAT_VERSION_WITH_ZONES
+            }
+            Self::Node { facts, .. } if facts.address.has_tls_part() => FORMAT_VERSION_WITH_ACCESS,
+            Self::Node { .. } | Self::Rows(_) => FORMAT_VERSION,
+            Self::Settings(SettingsChange::Set(Setting::Copies(_))) => FORMAT_VERSION_WITH_ZONES,
+            Self::Settings(_) => FORMAT_VERSION_WITH_SETTINGS,
+            Self::Layout(_) => FORMAT_VERSION_WITH_LAYOUT,
+            Self::Classes(_) => FORMAT_VERSION_WITH_CLASSES,
+            Self::Users(_) | Self::RequireTls(_) => FORMAT_VERSION_WITH_ACCESS,
+        }
+    }
+
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT_VERSION];
+        let format_version = self.format_version();
+        let mut out = vec![format_version];
         match self {
             Self::Node { node, facts } => {
                 0u8.write(&mut out);
                 node.write(&mut out);
                 facts.write(&mut out);
-                if facts.address.has_tls_part() {
-                    out[0] = FORMAT_VERSION_WITH_ACCESS;
+                if format_version >= FORMAT_VERSION_WITH_ACCESS {
                     facts.address.tls_part().write(&mut out);
+                }
+                if format_version >= FORMAT_VERSION_WITH_ZONES {
+                    facts.address.zone.write(&mut out);
                 }
             }
             Self::Rows(changes) => {
@@ -534,23 +597,23 @@ impl Entry {
                 write_list(changes, &mut out);
             }
             Self::Settings(change) => {
-                out = vec![FORMAT_VERSION_WITH_SETTINGS, 2];
+                2u8.write(&mut out);
                 change.write(&mut out);
             }
             Self::Layout(change) => {
-                out = vec![FORMAT_VERSION_WITH_LAYOUT, 3];
+                3u8.write(&mut out);
                 change.write(&mut out);
             }
             Self::Classes(change) => {
-                out = vec![FORMAT_VERSION_WITH_CLASSES, 4];
+                4u8.write(&mut out);
                 change.write(&mut out);
             }
             Self::Users(change) => {
-                out = vec![FORMAT_VERSION_WITH_ACCESS, 5];
+                5u8.write(&mut out);
                 change.write(&mut out);
             }
             Self::RequireTls(is_required) => {
-                out = vec![FORMAT_VERSION_WITH_ACCESS, 6];
+                6u8.write(&mut out);
                 is_required.write(&mut out);
             }
         }
@@ -559,28 +622,27 @@ impl Entry {
 
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Malformed> {
         let (format_version, mut from) = opened(bytes)?;
-        let entry = match (format_version, u8::read(&mut from)?) {
-            (FORMAT_VERSION, 0) => {
-                Self::Node { node: Wire::read(&mut from)?, facts: Wire::read(&mut from)? }
-            }
-            (FORMAT_VERSION, 1) => Self::Rows(from.list(SHARD_COUNT)?),
-            (FORMAT_VERSION_WITH_SETTINGS, 2) => Self::Settings(Wire::read(&mut from)?),
-            (FORMAT_VERSION_WITH_LAYOUT, 3) => Self::Layout(Wire::read(&mut from)?),
-            (FORMAT_VERSION_WITH_CLASSES, 4) => Self::Classes(Wire::read(&mut from)?),
-            (FORMAT_VERSION_WITH_ACCESS, 0) => {
+        let entry = match u8::read(&mut from)? {
+            0 => {
                 let (node, mut facts): (NodeId, NodeFacts) = Wire::read(&mut from)?;
-                facts.address.set_tls_part(Wire::read(&mut from)?);
-                if !facts.address.has_tls_part() {
-                    return Err(Malformed::Meaningless);
+                if format_version >= FORMAT_VERSION_WITH_ACCESS {
+                    facts.address.set_tls_part(Wire::read(&mut from)?);
+                }
+                if format_version >= FORMAT_VERSION_WITH_ZONES {
+                    facts.address.zone = Wire::read(&mut from)?;
                 }
                 Self::Node { node, facts }
             }
-            (FORMAT_VERSION_WITH_ACCESS, 5) => Self::Users(Wire::read(&mut from)?),
-            (FORMAT_VERSION_WITH_ACCESS, 6) => Self::RequireTls(Wire::read(&mut from)?),
+            1 => Self::Rows(from.list(SHARD_COUNT)?),
+            2 => Self::Settings(Wire::read(&mut from)?),
+            3 => Self::Layout(Wire::read(&mut from)?),
+            4 => Self::Classes(Wire::read(&mut from)?),
+            5 => Self::Users(Wire::read(&mut from)?),
+            6 => Self::RequireTls(Wire::read(&mut from)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;
-        Ok(entry)
+        (entry.format_version() == format_version).then_some(entry).ok_or(Malformed::Meaningless)
     }
 }
 

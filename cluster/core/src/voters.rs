@@ -1,6 +1,6 @@
 //! Chooses the Raft voters: one in a cluster of one or two nodes, three in one of three or four, and five in a larger
 //! one. The set changes in one step at a time. A dead voter is replaced by a live node if there is one, and otherwise
-//! stays.
+//! stays. Voters are spread over the zones, and only three vote if one zone would otherwise have a majority.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +24,13 @@ pub fn count(nodes: usize) -> usize {
 /// `nodes` are all that serve. A Raft leader that is not among them stays a voter until it has a successor. A node for
 /// which `stays` is false is shutting down or long dead. It does not count towards the number of voters, which never
 /// falls below `VOTERS_KEPT` for this reason. If nearly all nodes shut down, the voters stay as they are.
-pub fn wanted(
+pub fn wanted<'a>(
     now: &BTreeSet<NodeId>,
     nodes: &BTreeSet<NodeId>,
     leader: NodeId,
     lives: impl Fn(NodeId) -> bool,
     stays: impl Fn(NodeId) -> bool,
+    zone_of: impl Fn(NodeId) -> Option<&'a str>,
 ) -> Option<BTreeSet<NodeId>> {
     let staying = nodes.iter().filter(|node| stays(**node)).count();
     // If not even a majority of three stays, the whole cluster is stopping. It then keeps all its voters, so that any
@@ -37,13 +38,31 @@ pub fn wanted(
     let goes_on = 2 * staying > VOTERS_KEPT;
     let count =
         count(if goes_on { staying.max(nodes.len().min(VOTERS_KEPT)) } else { nodes.len() });
-    // Nodes that are alive and stay come first, and among them the leader and the present voters. A dead voter is kept
-    // if no node can replace it.
-    let rank =
-        |node: &NodeId| (!lives(*node), !stays(*node), !now.contains(node), *node != leader, *node);
-    let mut order: Vec<NodeId> = nodes.iter().copied().collect();
-    order.sort_by_key(rank);
-    let mut wanted: BTreeSet<NodeId> = order.into_iter().take(count).collect();
+    let in_zone_of = |node: NodeId, voters: &[NodeId]| {
+        zone_of(node).map(|zone| voters.iter().filter(|it| zone_of(**it) == Some(zone)).count())
+    };
+    let mut chosen = Vec::new();
+    for _ in 0..count {
+        // Nodes that are alive and stay come first. Among them, the leader is followed by the nodes of the zones with
+        // the fewest voters, and then the present voters. A dead voter is kept if no node can replace it.
+        let rank = |node: &NodeId| {
+            // A node without a zone ranks between the first and the second voter of a zone.
+            let crowding = in_zone_of(*node, &chosen).map_or(1, |voters| 2 * voters);
+            (!lives(*node), !stays(*node), *node != leader, crowding, !now.contains(node), *node)
+        };
+        chosen.extend(nodes.iter().copied().filter(|it| !chosen.contains(it)).min_by_key(rank));
+    }
+    let survive_any_zone = |voters: &[NodeId]| {
+        voters.iter().all(|it| in_zone_of(*it, voters).is_some_and(|lost| 2 * lost < voters.len()))
+    };
+    let have_zones = chosen.iter().all(|it| zone_of(*it).is_some());
+    if have_zones
+        && !survive_any_zone(&chosen)
+        && chosen.get(..VOTERS_KEPT).is_some_and(survive_any_zone)
+    {
+        chosen.truncate(VOTERS_KEPT);
+    }
+    let mut wanted = BTreeSet::from_iter(chosen);
     wanted.insert(leader);
     (wanted != *now && wanted.iter().all(|node| lives(*node))).then_some(wanted)
 }
@@ -71,8 +90,32 @@ mod tests {
             let lives = |node: NodeId| !dead.contains(&node.0);
             // The last of them is the leader.
             let leader = NodeId(now[now.len() - 1]);
-            let found = wanted(&set(now), &set(nodes), leader, lives, |_| true);
+            let found = wanted(&set(now), &set(nodes), leader, lives, |_| true, |_| None);
             assert_eq!(found, next.map(set), "{now:?} of {nodes:?} without {dead:?}");
+        }
+    }
+
+    #[test]
+    fn voters_are_spread_over_the_zones_and_then_stay() {
+        for (zones, expected) in [
+            ("aabc", "abc"),
+            ("aaabbbccc", "aabbc"),
+            ("aaaabc", "abc"),
+            ("aaaabbc", "aabbc"),
+            ("aaaabcd", "aabcd"),
+            ("aaaabb", "aaabb"),
+            ("aaaaaa", "aaaaa"),
+            ("a-bc", "abc"),
+            ("-----ab", "---ab"),
+        ] {
+            let letter = |node: NodeId| &zones[node.0 as usize..][..1];
+            let zone_of = |node| Some(letter(node)).filter(|it| *it != "-");
+            let all = (0..zones.len() as u64).map(NodeId).collect();
+            let next =
+                |now: &BTreeSet<NodeId>| wanted(now, &all, NodeId(0), |_| true, |_| true, zone_of);
+            let voters = next(&(0..3).map(NodeId).collect()).unwrap();
+            assert_eq!(voters.iter().copied().map(letter).collect::<String>(), expected);
+            assert_eq!(next(&voters), None, "{zones}");
         }
     }
 
@@ -97,7 +140,7 @@ mod tests {
             let lives = |node: NodeId| !dead.contains(&node.0);
             let stays = |node: NodeId| !leaving.contains(&node.0);
             let all = (1..=nodes).map(NodeId).collect();
-            let found = wanted(&set(now), &all, NodeId(1), lives, stays);
+            let found = wanted(&set(now), &all, NodeId(1), lives, stays, |_| None);
             assert_eq!(found, next.map(set), "{now:?} of {nodes} nodes, {leaving:?} leave");
         }
     }

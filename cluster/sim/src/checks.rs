@@ -53,6 +53,11 @@ impl Checks {
         self.primaries.len()
     }
 
+    /// How many writes were acknowledged above the level `async`.
+    pub fn acknowledged_writes(&self) -> usize {
+        self.acknowledged.values().map(Vec::len).sum()
+    }
+
     /// How often a node was told to copy a shard.
     pub fn replicas_added(&self) -> usize {
         self.replicas_added
@@ -102,7 +107,7 @@ impl Checks {
             let loses = |table: &Topology| {
                 let living =
                     |row: &Row| row.in_sync().filter(|member| !table.is_gone(*member)).count();
-                living(before) > 1 && living(row) < 2
+                living(before) > 1 && living(row) < table.copies().in_sync_min()
             };
             if loses(&known) && loses(table) {
                 return Err(format!(

@@ -32,7 +32,8 @@ impl World {
             12 => self.resign(node, lasts),
             14.. => {
                 let ms = [1000, 2500, 7000][self.rng.usize(..3)];
-                self.set_timeout(FailureTimeout::from_ms(ms).expect("it is within the range"));
+                let timeout = FailureTimeout::from_ms(ms).expect("it is within the range");
+                self.set(Setting::FailureTimeout(timeout));
             }
             _ if self.plan.clocks_are_good => {}
             _ if self.rng.bool() => self.nodes[node].clock.jump(lasts),
@@ -41,10 +42,9 @@ impl World {
         self.trace_event(|| format!("fault {fault} of node {node} for {} ms", lasts / MS));
     }
 
-    fn set_timeout(&mut self, timeout: FailureTimeout) {
+    pub(crate) fn set(&mut self, setting: Setting) {
         if let Some(leader) = self.log.leader() {
-            let change = SettingsChange::Set(Setting::FailureTimeout(timeout));
-            self.log.propose(leader, Entry::Settings(change));
+            self.log.propose(leader, Entry::Settings(SettingsChange::Set(setting)));
         }
     }
 
@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    fn cut(&mut self, node: usize, lasts: u64) {
+    pub(crate) fn cut(&mut self, node: usize, lasts: u64) {
         let all = 0..self.nodes.len();
         let there: Vec<bool> = all.clone().map(|_| self.rng.bool()).collect();
         let (kind, other) = (self.rng.u8(..4), self.rng.usize(all.clone()));

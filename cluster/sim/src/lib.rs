@@ -1,4 +1,4 @@
-//! Simulates a cluster of 2 to 9 nodes in one thread. It runs the server's own protocol code (`cluster/core`,
+//! Simulates a cluster in one thread. It runs the server's own protocol code (`cluster/core`,
 //! `cluster/replicas`) and store over a network, disks and clocks that fail. A seed always gives the same run.
 //!
 //! | file | owns |
@@ -6,6 +6,8 @@
 //! | `world.rs` | the events, the network, and the routing of requests |
 //! | `plan.rs`, `faults.rs` | the size of a run and its faults |
 //! | `operations.rs` | runs with many shards, in which nodes join, leave or fill up |
+//! | `zones.rs` | runs in which zones fail and `copies` changes |
+//! | `large.rs` | a run with 100 nodes and all shards |
 //! | `access.rs` | runs in which users and `node-tls` change |
 //! | `bootstrap.rs`, `elections.rs` | the bootstrap and Raft elections |
 //! | `node.rs`, `clock.rs`, `memory.rs` | a node, its clock and its memory limit |
@@ -15,13 +17,17 @@
 //! | `stream/` | a separate simulation of the stream of the layout `single`, with several lanes on each node |
 //! | `recovery/` | a separate simulation of nodes with journals, in both layouts |
 //! | `reads/` | a separate simulation of reads from replicas, in both layouts |
+//! | `regions/` | a separate simulation of three linked regions |
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod access;
+pub mod large;
 pub mod linear;
 pub mod reads;
 pub mod recovery;
+pub mod regions;
 pub mod stream;
+pub mod zones;
 
 mod bootstrap;
 mod checks;
@@ -69,7 +75,7 @@ pub struct Report {
 
 /// Runs a seed, without one of the rules if one is named. The error says what went wrong.
 pub fn run(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, String> {
-    run_without(without, || World::new(seed, None, trace).and_then(World::run))
+    run_without(without, || World::new(seed, None, trace)?.run())
 }
 
 /// The same for a seed's operation on a cluster with many shards.
@@ -80,7 +86,7 @@ pub fn operate(seed: u64, without: Option<Rule>, trace: bool) -> Result<Report, 
 }
 
 impl World {
-    fn run(mut self) -> Result<Report, String> {
+    fn run(&mut self) -> Result<Report, String> {
         self.run_until(FAULT_TIME)?;
         self.heal();
         while !self.is_whole() {
@@ -100,7 +106,7 @@ impl World {
     }
 
     /// Lets the clients read everything once more, and checks what they have seen.
-    fn finish(mut self, healed_ms: u64) -> Result<Report, String> {
+    fn finish(&mut self, healed_ms: u64) -> Result<Report, String> {
         self.ends = true;
         self.run_until(self.at + ANSWER_MAX)?;
         for register in
@@ -127,7 +133,7 @@ impl World {
 
     /// Whether each shard has a primary and is fully replicated.
     fn is_whole(&self) -> bool {
-        let replicas = self.nodes.len().min(ringlane_cluster_core::balance::REPLICAS);
+        let replicas = self.nodes.len().min(self.log.table().copies().count());
         let table = self.log.table();
         table.rows().all(|(_, row)| {
             let living = row.in_sync().filter(|member| !table.is_gone(*member)).count();

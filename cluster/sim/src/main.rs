@@ -2,11 +2,12 @@
 
 use std::process::ExitCode;
 
-use ringlane_cluster_sim::{Report, Rule, operate, run};
+use ringlane_cluster_sim::{Report, Rule, operate, regions, run};
 
 const USAGE: &str =
-    "usage: ringlane-cluster-sim [--from SEED] [--seeds COUNT] [--operations] [--trace] [--without RULE]
+    "usage: ringlane-cluster-sim [--from SEED] [--seeds COUNT] [--operations | --regions] [--trace] [--without RULE]
 Runs simulated clusters with faults, or with --operations large ones that grow, shrink and fill up.
+With --regions, it runs three linked regions with all their rules.
 It prints the first seed that fails. Replay that seed with --from SEED --seeds 1 --trace.";
 
 struct Arguments {
@@ -14,12 +15,19 @@ struct Arguments {
     seeds: u64,
     trace: bool,
     operations: bool,
+    regions: bool,
     without: Option<Rule>,
 }
 
 fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
-    let mut arguments =
-        Arguments { from: 0, seeds: 1000, trace: false, operations: false, without: None };
+    let mut arguments = Arguments {
+        from: 0,
+        seeds: 1000,
+        trace: false,
+        operations: false,
+        regions: false,
+        without: None,
+    };
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
         let number = |text: String| text.parse().map_err(|_| format!("{text} is not a number"));
@@ -28,6 +36,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--seeds" => arguments.seeds = number(value()?)?,
             "--trace" => arguments.trace = true,
             "--operations" => arguments.operations = true,
+            "--regions" => arguments.regions = true,
             "--without" => {
                 let name = value()?;
                 let rule = Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
@@ -40,6 +49,28 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
+fn run_regions(arguments: &Arguments) -> ExitCode {
+    let (mut resets, mut late) = (0, 0);
+    for seed in arguments.from..arguments.from.saturating_add(arguments.seeds) {
+        match regions::run(seed, None, arguments.trace) {
+            Ok(report) => {
+                resets += report.status.counts.resets;
+                late += u64::from(report.needed_routine_scan);
+            }
+            Err(fault) => {
+                println!("seed {seed}: {fault}");
+                println!("again: ringlane-cluster-sim --regions --from {seed} --seeds 1 --trace");
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    println!(
+        "{} seeds: {resets} resets, {late} runs converged only by a routine scan",
+        arguments.seeds
+    );
+    ExitCode::SUCCESS
+}
+
 fn main() -> ExitCode {
     let arguments = match parse(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
@@ -48,6 +79,9 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    if arguments.regions {
+        return run_regions(&arguments);
+    }
     let mut sum = Report::default();
     let (run, kind): (fn(_, _, _) -> _, _) =
         if arguments.operations { (operate, " --operations") } else { (run, "") };

@@ -146,7 +146,10 @@ impl Node {
             lanes: 1,
             weight: plan.weights[at],
             standing: Standing::Serves,
-            address: Address::default(),
+            address: Address {
+                zone: plan.zones.get(at).cloned().unwrap_or_default(),
+                ..Address::default()
+            },
         };
         let me = Member { node: identity.node, start: identity.start, lane: LaneId(0) };
         let table = Topology::with_shards(usize::from(plan.shards));
@@ -353,7 +356,7 @@ impl Node {
         };
         let Some(replica) = self.replicas.replica_mut(shard) else { return answer(Reply::NotHere) };
         let (Some(epoch), true) =
-            (replica.primary_epoch(), level == Level::Async || replica.has_others())
+            (replica.primary_epoch(), level == Level::Async || replica.has_enough_in_sync())
         else {
             return answer(Reply::NotHere);
         };

@@ -46,12 +46,12 @@ impl World {
         self.finish(healed_ms)
     }
 
-    fn running(&self) -> Vec<usize> {
+    pub(crate) fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].up).collect()
     }
 
     /// Whether `ringlane cluster status --wait` would succeed.
-    fn is_reported_settled(&self) -> bool {
+    pub(crate) fn is_reported_settled(&self) -> bool {
         let leader = self.log.leader().and_then(|leader| self.find(leader));
         let Some(control) = leader.filter(|at| self.runs(*at)).map(|at| &self.nodes[at].control)
         else {
@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Lets the cluster notice that something has changed, and then settle.
-    fn recover(&mut self, after: &str, longest: u64) -> Result<(), String> {
+    pub(crate) fn recover(&mut self, after: &str, longest: u64) -> Result<(), String> {
         self.run_until(self.at + 4 * SECOND)?;
         self.settle(after, longest)
     }

@@ -1,5 +1,6 @@
 //! Derives the parameters of a run from its seed: its size and the faults that may occur.
 
+use ringlane_cluster_core::zones::Zone;
 use ringlane_store::Policy;
 
 use crate::clock::{MS, SECOND};
@@ -22,6 +23,8 @@ pub struct Plan {
     pub spare: usize,
     /// The weight of each node. Where stores are limited, it is in megabytes of memory.
     pub weights: Vec<u64>,
+    /// The zones of the first nodes.
+    pub zones: Vec<Zone>,
     /// The eviction policy, where stores are limited.
     pub policy: Option<Policy>,
     /// Whether the cluster is raised to protocol 3.
@@ -57,6 +60,7 @@ impl Plan {
             listed: nodes,
             spare: 0,
             weights: vec![1; nodes],
+            zones: Vec::new(),
             policy: None,
             upgrades: rng.u8(..4) > 0,
             // A slice holds one register, so that a full sync takes many slices.
@@ -90,6 +94,7 @@ impl Plan {
             listed: 3,
             spare,
             weights: (0..nodes + spare).map(|_| rng.u64(3..=5)).collect(),
+            zones: Vec::new(),
             policy,
             upgrades: true,
             slice_bytes: 8 << 10,
@@ -104,6 +109,18 @@ impl Plan {
             overtaken: 0,
             quorum: false,
             clocks_are_good: true,
+        }
+    }
+
+    /// A run without faults of its own, with a node for each of these zones. The last one starts later.
+    pub fn in_zones(zones: Vec<Zone>, shards: u16, rng: &mut fastrand::Rng) -> Self {
+        let nodes = zones.len();
+        Self {
+            nodes,
+            weights: vec![1; nodes],
+            zones,
+            shards,
+            ..Self::for_operation(Operation::Join, rng)
         }
     }
 }

@@ -78,6 +78,10 @@ pub struct World {
     pub(crate) log: Log,
     /// The directed pairs of nodes between which nothing passes.
     pub(crate) cuts: BTreeSet<(usize, usize)>,
+    /// No replication passes between these nodes and the others, while leases and the Raft log do.
+    pub(crate) replication_cut: Vec<usize>,
+    /// How many messages the control planes have sent, not counting those of Raft.
+    pub(crate) control_messages: u64,
     links: BTreeMap<(usize, usize), Link>,
     pub(crate) clients: Vec<Client>,
     pub(crate) book: Book,
@@ -98,6 +102,18 @@ impl World {
             Some(operation) => Plan::for_operation(operation, &mut rng),
             None => Plan::draw(&mut rng),
         };
+        let mut world = Self::with_plan(plan, rng, trace)?;
+        if operation.is_none() {
+            world.schedule(8 * SECOND, Event::Fault);
+        }
+        Ok(world)
+    }
+
+    pub(crate) fn with_plan(
+        plan: Plan,
+        mut rng: fastrand::Rng,
+        trace: bool,
+    ) -> Result<Self, String> {
         let names = Names::new(plan.shards);
         let mut nodes: Vec<Node> = (0..plan.nodes)
             .map(|at| {
@@ -130,6 +146,8 @@ impl World {
             nodes,
             log,
             cuts: BTreeSet::new(),
+            replication_cut: Vec::new(),
+            control_messages: 0,
             links: BTreeMap::new(),
             clients,
             book: Book::default(),
@@ -146,9 +164,6 @@ impl World {
             world.schedule(SECOND, Event::Client(client));
         }
         world.schedule(0, Event::Log);
-        if operation.is_none() {
-            world.schedule(8 * SECOND, Event::Fault);
-        }
         Ok(world)
     }
 
@@ -339,6 +354,11 @@ impl World {
 
     /// Protocol messages may be lost, duplicated and reordered.
     fn send(&mut self, from: usize, to: usize, packet: Packet) {
+        if matches!(packet, Packet::Control { .. }) {
+            self.control_messages += 1;
+        } else if self.replication_cut.contains(&from) != self.replication_cut.contains(&to) {
+            return;
+        }
         if !self.heals && self.rng.u8(..100) < self.plan.loss {
             return;
         }

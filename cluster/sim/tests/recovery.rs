@@ -24,6 +24,12 @@ fn recoveries_keep_their_promises_under_random_faults() {
 }
 
 #[test]
+fn zones_and_copies_change_under_random_faults() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(SEEDS, |it| it.parse().unwrap()).div_ceil(4);
+    assert!(revived_rows(Scenario::Reconfiguration, seeds) > 0);
+}
+
+#[test]
 fn restarts_and_shutdowns_end_as_documented() {
     for scenario in Scenario::SCRIPTED {
         revived_rows(scenario, SCRIPTED_SEEDS);

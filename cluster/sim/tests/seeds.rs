@@ -3,7 +3,8 @@
 
 use std::panic::catch_unwind;
 
-use ringlane_cluster_sim::{Rule, access, operate, reads, run, stream};
+use ringlane_cluster_sim::zones::{self, Scenario};
+use ringlane_cluster_sim::{Rule, access, large, operate, reads, run, stream};
 
 const SEEDS: u64 = 1000;
 /// Each operation eleven times, and so each eviction policy once.
@@ -67,6 +68,46 @@ fn each_rule_that_is_left_out_is_missed() {
     };
     let unnoticed: Vec<Rule> = Rule::ALL.into_iter().filter(|rule| !caught(*rule)).collect();
     assert_eq!(unnoticed, []);
+}
+
+const ZONE_SEEDS: u64 = 12;
+
+#[test]
+fn zones_fail_and_copies_change_without_a_lost_write() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(ZONE_SEEDS, |it| it.parse().unwrap());
+    let runs = (0..seeds).flat_map(|seed| Scenario::ALL.map(|it| zones::run(it, seed, None)));
+    let failed: Vec<_> = runs.filter(|it| !matches!(it, Ok(50..))).take(5).collect();
+    assert_eq!(failed, []);
+}
+
+#[test]
+fn each_rule_of_zones_that_is_left_out_is_missed() {
+    let symptoms = [
+        (Scenario::LossDuringMoves, "lacks"),
+        (Scenario::Loss, "does not serve"),
+        (Scenario::LossDuringMoves, "lacks"),
+        (Scenario::OneCopy, "one of several copies"),
+        (Scenario::OneCopy, "lacks"),
+    ];
+    assert_eq!(symptoms.len(), Rule::OF_ZONES.len());
+    for (rule, (scenario, symptom)) in Rule::OF_ZONES.into_iter().zip(symptoms) {
+        let shows =
+            |seed| zones::run(scenario, seed, Some(rule)).is_err_and(|it| it.contains(symptom));
+        assert!((0..100).any(shows), "{rule:?}");
+    }
+}
+
+#[test]
+fn many_nodes_survive_the_loss_of_a_zone() {
+    let nodes = std::env::var("TEST_NODES").map_or(12, |it| it.parse().unwrap());
+    let phases = large::run(nodes, 0).unwrap();
+    println!("{phases:#?}");
+    let [_, join, idle, node, zone, _] = phases;
+    assert_eq!(
+        (join.replicas_copied, join.served_ms, idle.log_entries),
+        (1024 / nodes.div_ceil(3), 0, 0)
+    );
+    assert!(node.served_ms < 8000 && zone.served_ms < 8000);
 }
 
 const STREAM_SEEDS: u64 = 300;

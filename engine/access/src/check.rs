@@ -112,6 +112,15 @@ impl User {
         })
     }
 
+    /// The glob patterns of the keys for which `may_invalidate` holds.
+    pub fn invalidatable_keys(&self, database: Database) -> Vec<Vec<u8>> {
+        self.selectors_in(database)
+            .filter(|selector| selector.commands.allows(&INVALIDATE_MATCH, None))
+            .flat_map(|selector| selector.keys.granting(Rights::WRITE))
+            .map(<[u8]>::to_vec)
+            .collect()
+    }
+
     /// Whether one selector allows both the command and reading all keys, which BY and GET of SORT need.
     pub fn may_read_formed_keys(
         &self,

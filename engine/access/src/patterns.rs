@@ -115,6 +115,12 @@ impl Patterns {
             })
     }
 
+    /// The patterns that grant what is needed.
+    pub fn granting(&self, needed: Rights) -> impl Iterator<Item = &[u8]> {
+        let listed = self.list.iter().filter(move |pattern| pattern.rights.includes(needed));
+        listed.map(|pattern| &*pattern.text).chain(self.is_all.then_some(&b"*"[..]))
+    }
+
     /// The rules, where `sign` is `~` or `&`.
     pub fn describe(&self, sign: u8) -> Vec<u8> {
         if self.is_all {

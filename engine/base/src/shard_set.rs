@@ -1,6 +1,10 @@
 //! This module defines a set of shards that is cheap enough to use in every command: 128 bytes and no allocation.
 
+use std::array;
+use std::ops::{BitAnd, BitOr, Sub};
+
 use crate::shard::{SHARD_COUNT, Shard};
+use crate::wire::{Malformed, Reader, Wire};
 
 const WORDS: usize = SHARD_COUNT / 64;
 const _: () = assert!(SHARD_COUNT.is_multiple_of(64));
@@ -27,6 +31,10 @@ impl ShardSet {
 
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
     /// Takes in all of the other, which is empty afterwards.
@@ -58,6 +66,56 @@ impl ShardSet {
 impl Extend<Shard> for ShardSet {
     fn extend<I: IntoIterator<Item = Shard>>(&mut self, shards: I) {
         shards.into_iter().for_each(|shard| self.insert(shard));
+    }
+}
+
+impl FromIterator<Shard> for ShardSet {
+    fn from_iter<I: IntoIterator<Item = Shard>>(shards: I) -> Self {
+        let mut set = Self::default();
+        set.extend(shards);
+        set
+    }
+}
+
+impl BitAnd for ShardSet {
+    type Output = Self;
+
+    #[inline]
+    fn bitand(self, other: Self) -> Self {
+        Self(array::from_fn(|at| self.0[at] & other.0[at]))
+    }
+}
+
+impl BitOr for ShardSet {
+    type Output = Self;
+
+    #[inline]
+    fn bitor(self, other: Self) -> Self {
+        Self(array::from_fn(|at| self.0[at] | other.0[at]))
+    }
+}
+
+impl Sub for ShardSet {
+    type Output = Self;
+
+    #[inline]
+    fn sub(self, other: Self) -> Self {
+        Self(array::from_fn(|at| self.0[at] & !other.0[at]))
+    }
+}
+
+/// A set has one bit for each shard, the lowest first.
+impl Wire<'_> for ShardSet {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend(self.0.iter().flat_map(|word| word.to_le_bytes()));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut set = Self::default();
+        for word in &mut set.0 {
+            *word = u64::read(from)?;
+        }
+        Ok(set)
     }
 }
 

@@ -111,6 +111,7 @@ pub enum ServeCommand {
     Quit,
     ReadOnly,
     ReadWrite,
+    Region,
     ReplConf,
     ReplicaOf,
     Reset,
@@ -206,6 +207,16 @@ bitflags! {
         const JOB = 1 << 38;
         /// Only `COMMAND` reports this mark of Redis.
         const NO_ASYNC_LOADING = 1 << 39;
+        /// A write that may change a key of a class with `regions sum`. It leaves an integer or nothing, or checks that.
+        const KEEPS_INTEGERS = 1 << 44;
+        /// It sets each key to the next argument.
+        const SETS_NEXT = 1 << 45;
+        /// It sets its key to the last argument.
+        const SETS_LAST = 1 << 46;
+        /// The primary of its key answers it when there are changes for another region, while later commands go on.
+        const LONG_POLL = 1 << 40;
+        /// A job in which each lane only reports its links to other regions. The reply is the sum of these reports.
+        const REPORTS_LINKS = 1 << 48;
     }
 }
 

@@ -13,6 +13,7 @@
 //! | `metadata`, `caching` | versions, tags, leases, classes, outboxes and hot copies |
 //! | `maintenance` | background work, done in bounded steps |
 //! | `replication` | the effect log, replay on replicas, full sync and shard roles |
+//! | `regions` | dots, version vectors and tombstones, and the states that regions exchange |
 //! | `loading` | loading a file, also with less memory or other lanes than its writer had |
 //! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
 //!
@@ -33,6 +34,7 @@ mod notices;
 mod operations;
 mod options;
 mod pace;
+pub mod regions;
 mod replication;
 mod stats;
 mod store;
@@ -54,7 +56,7 @@ pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event, WritePolicy};
 pub use caching::tags::Usage;
-pub use curve::{Curve, MEMORY_FACTORS, PRESENT};
+pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use databases::DATABASES_MAX;
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
@@ -87,6 +89,7 @@ pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
 pub use stats::{Reads, Stats};
 pub use store::Store;
+pub use table::entry::string_entry_bytes;
 pub use types::{
     Body, BodyView, Collection, CollectionType, Edit, End, PACKED_BYTES_MAX, PackLimits,
 };

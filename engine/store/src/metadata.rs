@@ -14,6 +14,15 @@ pub const TAG_BYTES_MAX: usize = 256;
 /// The tag of a class is this prefix and the name of the class.
 pub const CLASS_TAG_PREFIX: &str = "class:";
 
+/// Keys of classes with `regions invalidate` store their tags behind this byte, which no tag contains. They thus have their
+/// own records, and other regions can invalidate them without touching the local keys that have the same tags.
+pub(crate) const UNVERSIONED_PREFIX: &[u8] = b" ";
+
+/// A stored tag as clients know it.
+pub(crate) fn plain_tag(stored: &[u8]) -> &[u8] {
+    &stored[stored.iter().take_while(|byte| UNVERSIONED_PREFIX.contains(byte)).count()..]
+}
+
 /// Whether these bytes may be the name of a tag.
 pub fn is_valid_tag(name: &[u8]) -> bool {
     (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.iter().any(|byte| b" ,".contains(byte))
@@ -48,9 +57,10 @@ impl Stamp {
     }
 
     /// Returns a greater stamp that is no older than the wall clock.
-    pub(crate) fn next(self, wall: Millis, epoch: u8) -> Self {
+    pub(crate) fn next(self, wall: Millis, epoch: u8, region: u8) -> Self {
         let count = ((self.0 >> COUNTER_SHIFT) + 1).min(STAMP_MAX >> COUNTER_SHIFT);
-        Self((count << COUNTER_SHIFT).max(Self::at(wall).0) | u64::from(epoch & 15) << EPOCH_SHIFT)
+        let origin = u64::from(epoch & 15) << EPOCH_SHIFT | u64::from(region & 15);
+        Self((count << COUNTER_SHIFT).max(Self::at(wall).0) | origin)
     }
 }
 
@@ -60,8 +70,15 @@ impl fmt::Display for Stamp {
     }
 }
 
+/// The random id of one unbroken history of a shard in one region. A failover or a restart begins a new one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Incarnation(pub u32);
+
+/// This bit beside the marks says that an incarnation follows, both in an entry and in encoded attributes.
+pub(crate) const HAS_INCARNATION: u8 = 1 << 5;
+
 bitflags! {
-    /// The two lowest bits belong to the layout of an entry, and the three highest are free.
+    /// The two lowest bits and `HAS_INCARNATION` belong to the layout of an entry, and the two highest are free.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Marks: u8 {
         /// The key is never evicted.
@@ -75,16 +92,6 @@ bitflags! {
     }
 }
 
-impl Wire<'_> for Marks {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.bits().write(out);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Self::from_bits(u8::read(from)?).ok_or(Malformed::Meaningless)
-    }
-}
-
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     pub marks: Marks,
@@ -92,11 +99,34 @@ pub struct Attributes {
     pub created: Option<Millis>,
     /// A read extends the expiry to at least this many milliseconds.
     pub sliding_ms: Option<u32>,
+    /// The incarnation that wrote the value, if that is copied between regions.
+    pub incarnation: Option<Incarnation>,
+}
+
+impl Wire<'_> for Attributes {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.marks.bits() | self.incarnation.map_or(0, |_| HAS_INCARNATION));
+        self.created.write(out);
+        self.sliding_ms.write(out);
+        if let Some(incarnation) = self.incarnation {
+            incarnation.write(out);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let bits = u8::read(from)?;
+        Ok(Self {
+            marks: Marks::from_bits(bits & !HAS_INCARNATION).ok_or(Malformed::Meaningless)?,
+            created: Wire::read(from)?,
+            sliding_ms: Wire::read(from)?,
+            incarnation: (bits & HAS_INCARNATION != 0).then(|| Wire::read(from)).transpose()?,
+        })
+    }
 }
 
 fields! {
     Stamp { 0 }
-    Attributes { marks, created, sliding_ms }
+    Incarnation { 0 }
 }
 
 /// The metadata of a key, in a form that is valid in any store.
@@ -115,7 +145,7 @@ impl Metadata {
 
     /// The tags other than that of the class.
     pub fn tags(&self) -> impl Iterator<Item = &[u8]> {
-        split_tags(&self.tags).skip(usize::from(self.class().is_some()))
+        split_tags(&self.tags).skip(usize::from(self.class().is_some())).map(plain_tag)
     }
 
     pub fn created(&self) -> Option<Millis> {

@@ -19,6 +19,8 @@ use crate::metadata::Intent;
 use crate::notices::{NoticeClasses, Notices};
 use crate::pace::Sharing;
 use crate::pace::state::Dials;
+use crate::regions::rule::{Rule, holds};
+use crate::regions::state::Regions;
 use crate::replication::groups::Groups;
 use crate::replication::log::Log;
 use crate::replication::shards::{Counted, Shards};
@@ -90,6 +92,7 @@ pub struct Store {
     /// `replaying`.
     pub(crate) is_replaying: bool,
     pub(crate) caching: Caching,
+    pub(crate) regions: Regions,
 }
 
 // SAFETY: the only part that is not `Send` is the shared ownership of the slab, and all its owners
@@ -178,6 +181,7 @@ impl Store {
             import_mode: false,
             is_replaying: false,
             caching: Caching::default(),
+            regions: Regions::new(&options.slots, options.hash_seed),
             slab,
         }
     }
@@ -243,6 +247,14 @@ impl Store {
         self.set_pinned(self.slot_index(slot), false);
     }
 
+    /// Runs `work` as if these slots were pinned too. It must not pin or unpin any itself.
+    pub fn with_pinned(&mut self, slots: impl Iterator<Item = Slot>, work: impl FnOnce(&mut Self)) {
+        let before = self.pinned.clone();
+        slots.for_each(|slot| self.set_pinned(self.slot_index(slot), true));
+        work(self);
+        self.pinned = before;
+    }
+
     pub(crate) fn set_pinned(&mut self, slot_index: usize, pinned: bool) {
         let (word, bit) = (&mut self.pinned[slot_index / 64], 1 << (slot_index % 64));
         *word = if pinned { *word | bit } else { *word & !bit };
@@ -274,7 +286,7 @@ impl Store {
 
     /// The key's entry and its place, be its time past or not. Nearly always it is the first whose tag matches.
     #[inline(always)]
-    fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
+    pub(crate) fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
         let physical = self.databases.physical(key.database);
         let (slot, hash) = (self.slot_index(key.slot), Hashing::placed(key.hash, physical));
         let (piece, segment) = self.slots[slot].plain(hash);
@@ -541,13 +553,12 @@ impl Store {
         room: Room,
     ) -> Result<Written, OutOfMemory> {
         let (expiry, trailer) = self.plan(key, found, expiry, intent);
-        self.write_entry(
-            key,
-            found,
-            payload,
-            (expiry.map_or(Expiry::Never, Expiry::At), Some(&trailer)),
-            room,
-        )
+        let expiry = expiry.map_or(Expiry::Never, Expiry::At);
+        // A write that fails is not published.
+        let planned = self.regions.planned.take();
+        let written = self.write_entry(key, found, payload, (expiry, Some(&trailer)), room)?;
+        self.regions.planned = planned;
+        Ok(written)
     }
 
     /// Writes a string over another in its cell, if nothing else about the key changes; whether it did.
@@ -563,21 +574,37 @@ impl Store {
         let header = Entry::of(&self.slab, handle).header();
         if header.has_trailer() | self.caching.affects_writes() | self.traces.updated {
             if !self.keeps_trailer(key, found) {
-                return false;
+                return self.caching.has_regions()
+                    && self.write_value_and_dot(key, found, payload, expiry);
             }
             handle = handle_at(&mut self.slots, found);
         }
-        let expiry_stays = match expiry {
-            Expiry::Keep => header.has_expiry() == header.in_wheel(),
-            Expiry::Never => !header.has_expiry(),
-            Expiry::At(_) => false,
-        };
         let used = |clock| self.eviction.used(clock, &mut self.rng);
-        expiry_stays && entry::overwrite_string(&self.slab, handle, payload, used)
+        keeps_expiry(header, expiry) && entry::overwrite_string(&self.slab, handle, payload, used)
+    }
+
+    /// The same for a key that travels to other regions.
+    #[inline(never)]
+    fn write_value_and_dot(
+        &mut self,
+        key: &Key<'_>,
+        found: Found,
+        payload: &Payload<'_>,
+        expiry: Expiry,
+    ) -> bool {
+        let Some(class) = self.class_that_keeps_layout(key, found) else { return false };
+        let handle = handle_at(&mut self.slots, found);
+        let used = |clock| self.eviction.used(clock, &mut self.rng);
+        let is_written = keeps_expiry(Entry::of(&self.slab, handle).header(), expiry)
+            && entry::overwrite_string(&self.slab, handle, payload, used);
+        if is_written {
+            self.plan_in_place(key, class, found);
+        }
+        is_written
     }
 
     /// `write_over` of any value with any times.
-    fn write_entry(
+    pub(crate) fn write_entry(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -823,6 +850,7 @@ impl Store {
     /// Removes the entry and records that. The table's layout stays the same, so a scan can continue.
     pub(crate) fn take_found(&mut self, found: Found, cause: Removal) {
         self.note_removal(found, cause);
+        self.note_region_removal(found, cause);
         self.forget(found);
         let table = &mut self.slots[found.slot()].segment_mut(found.piece()).table;
         let Ok(occupied) = table.get_bucket_entry(found.bucket()) else {
@@ -870,13 +898,14 @@ impl Store {
         let physical = header.physical();
         match (old, expiry) {
             (_, Some(at)) if at.is_due(self.now) && !self.traces.imports => {
-                self.remove_found(found, Removal::Deleted);
+                self.delete_found(key, found, Removal::Deleted);
                 self.note_written(key);
                 return true;
             }
             (None, None) => return true,
             _ if header.has_extras() && !self.is_replaying => {
                 self.set_expiry_with_extras(key, found, expiry);
+                self.publish_expiry(key, (old, expiry));
                 self.sample_write(key);
                 return true;
             }
@@ -906,6 +935,7 @@ impl Store {
         if self.log.is_read() {
             self.log.record(&Effect::Expire { key: (*key).into(), expiry });
         }
+        self.publish_expiry(key, (old, expiry));
         true
     }
 
@@ -923,13 +953,17 @@ impl Store {
         let Some(found) = (if is_by_client { self.find_live(key) } else { self.find(key) }) else {
             if is_by_client {
                 self.note_absent(key);
+                if holds(Rule::AbsentDeleteLeavesTombstone) {
+                    self.publish_deletion(key);
+                }
             }
             return false;
         };
-        self.remove_found(found, cause);
         if is_by_client {
+            self.delete_found(key, found, cause);
             self.note_written(key);
         } else {
+            self.remove_found(found, cause);
             self.sample_write(key);
         }
         true
@@ -972,7 +1006,18 @@ impl Store {
     pub fn reset_stats(&mut self) {
         self.restart_counted();
         self.caching.reset_counts();
+        self.regions.reset_counts();
         self.stats = Stats::default();
+    }
+}
+
+/// Whether a write leaves the expiry of an entry, and its timer, as they are.
+#[inline(always)]
+fn keeps_expiry(header: Header, expiry: Expiry) -> bool {
+    match expiry {
+        Expiry::Keep => header.has_expiry() == header.in_wheel(),
+        Expiry::Never => !header.has_expiry(),
+        Expiry::At(_) => false,
     }
 }
 

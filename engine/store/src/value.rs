@@ -197,6 +197,15 @@ impl Value<'_> {
         }
     }
 
+    /// The integer that a string is or spells.
+    pub fn integer(&self) -> Option<i64> {
+        match self {
+            Self::Integer(integer) => Some(*integer),
+            Self::Text(text) => ringlane_base::number::parse_integer(text),
+            Self::Blob(_) | Self::Collection(_) => None,
+        }
+    }
+
     /// Length in bytes as text; None: it is no string.
     #[inline]
     pub fn text_len(&self) -> Option<usize> {

@@ -17,8 +17,8 @@ const COLOURS = 8
 const CELL = 10
 
 /** @typedef {{ resident: number, maxmemory: number, 'primary-keys': number, 'replica-keys': number }} Memory */
-/** @typedef {{ node: string, address: string, standing: string, lives: boolean | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
-/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, capacity?: { bytes: number, 'limited-by': string } | null }} Status */
+/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
+/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
 /** @param {NodeStatus} node */
@@ -69,6 +69,15 @@ function lastReplicas ({ address, alone, lives }) {
     : `${address} has the only replica of ${count(alone)} shards: stopping it now loses them.`
 }
 
+/** The number of copies, and whether the cluster would survive the loss of a zone. @param {Status} status */
+function redundancy ({ copies, 'survives-zone-loss': survives }) {
+  return [
+    copies && `The setting copies is ${copies}.`,
+    survives === true && 'The cluster would survive the loss of any one zone.',
+    survives === false && 'The cluster would not survive the loss of a zone.'
+  ].filter(Boolean).join(' ')
+}
+
 /** The node id of each shard's primary, or null if it has none. @param {any[]} ranges of CLUSTER SLOTS */
 function primaries (ranges) {
   /** @type {(string | null)[]} */
@@ -86,6 +95,7 @@ export class Cluster {
     const number = (title, of, isMinor) => ({ title, isMinor, isNumber: true, order: of, show: (/** @type {Row} */ row) => count(of(row)) })
     this.sentence = element('p', { class: 'sentence' })
     this.layout = element('p', { class: 'hint' })
+    this.redundancy = element('p', { class: 'hint' })
     this.capacity = element('p', { class: 'hint' })
     this.warnings = element('ul', { class: 'warnings' })
     this.table = new Table('Nodes', [
@@ -98,12 +108,13 @@ export class Cluster {
       { title: 'Lag', isNumber: true, show: row => row.behind },
       { title: 'Raft', isMinor: true, show: row => row.isRaftLeader ? 'leader' : row.votes ? 'voter' : 'learner' },
       { title: 'Weight', isMinor: true, isNumber: true, order: row => row.weight, show: row => row.weight >= 1 << 20 ? bytes(row.weight) : count(row.weight) },
-      number('Lanes', row => row.lanes, true)
+      number('Lanes', row => row.lanes, true),
+      { title: 'Zone', isMinor: true, show: row => row.zone ?? '', order: row => row.zone ?? '' }
     ], { rowsMax: NODES_MAX, empty: 'No nodes are known yet.' })
     this.map = shape('svg', { class: 'shards', role: 'img' })
     this.here = element('p', { class: 'hint' }, 'Each cell is a shard of 16 slots, in the colour of its primary\'s node.')
     this.map.addEventListener('pointermove', event => this.point(event))
-    const nodes = new Panel('Nodes', { hint: 'Lag: changes on this server that the replicas on another node still lack' }, this.table.node, this.layout, this.capacity)
+    const nodes = new Panel('Nodes', { hint: 'Lag: changes on this server that the replicas on another node still lack' }, this.table.node, this.layout, this.redundancy, this.capacity)
     const shards = new Panel('Primaries of the shards', {}, this.map, this.here)
     this.parts = element('div', { hidden: true }, this.warnings, nodes.node, shards.node)
     this.node = element('div', { class: 'view' }, this.sentence, this.parts)
@@ -137,11 +148,13 @@ export class Cluster {
     const isWhole = status.health ? status.health === 'OK' : status.cluster && status.shards.whole === status.shards.total
     for (const line of [this.line, this.sentence]) line.classList.toggle('bad', !isWhole)
     const alone = this.rows.filter(({ alone, standing }) => alone > 0 && standing !== 'removed' && status.nodes.length > 1)
+      .filter(({ lives }) => status.copies !== 1 || !lives)
       .map(lastReplicas)
     const { capacity, layout } = status
     write(this.layout, layout ? `The layout is ${layout}.` : '')
+    write(this.redundancy, redundancy(status))
     write(this.capacity, capacity ? `The cluster holds up to ${bytes(capacity.bytes)} of data; the memory of ${capacity['limited-by']} limits it.` : '')
-    this.warnings.replaceChildren(...[...alone, ...status.troubles].map(text => element('li', {}, text)))
+    this.warnings.replaceChildren(...[...alone, ...status['zone-risks'] ?? [], ...status.troubles].map(text => element('li', {}, text)))
     this.table.update(this.rows)
     this.primaries = primaries(ranges)
     this.draw()

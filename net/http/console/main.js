@@ -17,6 +17,7 @@ import { Lanes } from './lanes.js'
 import { Overview } from './overview.js'
 import { askForPassword } from './password.js'
 import { Prefixes } from './prefixes.js'
+import { Regions } from './regions.js'
 import { Failure, Refusal, ask, denial } from './server.js'
 import { Settings } from './settings.js'
 import { listen } from './shortcuts.js'
@@ -35,7 +36,7 @@ const openKey = key => {
 }
 const overview = new Overview({
   cluster: cluster.line,
-  main: [new Lanes(), new Slow(8)],
+  main: [new Regions(), new Lanes(), new Slow(8)],
   aside: [new Curve(), new Prefixes(), new HotKeys(openKey)]
 })
 
@@ -113,8 +114,8 @@ async function look () {
   document.body.classList.remove('away')
   const uptime = info.number('uptime_in_seconds')
   write(byId('server'), isInfoDenied ? location.host : `${location.host}, version ${info.text('ringlane_version')}, up ${span(uptime)}`)
-  // Only a node that looks for its cluster, or has one, may be unready.
-  links[1].hidden = !(info.number('cluster_nodes') > 0) && readiness() === READY
+  // A server that is not ready looks for its cluster, unless it waits for other regions.
+  links[1].hidden = !(info.number('cluster_nodes') > 0) && (readiness() === READY || info.number('region_links') > 0)
   show()
 }
 

@@ -52,5 +52,6 @@ mod state;
 mod unread;
 mod watched;
 
+pub use cache::region_status_json;
 pub use cluster::ClusterStatus;
 pub use listen::{Http, HttpListeners, StartError};

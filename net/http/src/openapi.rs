@@ -32,7 +32,7 @@ pub struct Problem {
     paths(
         cache::get, cache::put, cache::delete, cache::increment, cache::read, cache::write, cache::batch, cache::throttle,
         cache::invalidate, cache::lock, cache::renew_lock, cache::unlock,
-        cache::list_classes, cache::get_class, cache::put_class, cache::delete_class, cache::list_origins,
+        cache::list_classes, cache::get_class, cache::put_class, cache::delete_class, cache::list_origins, cache::region_status,
         cluster::status, health::health, health::ready, observe::metrics::page, observe::page, observe::alerts
     ),
     components(schemas(Problem, cache::OptionValue)),

@@ -23,7 +23,7 @@ pub struct Problem {
 }
 
 /// Maps the error code of a command to an HTTP status. Any other error is a 400.
-const STATUS_OF_CODES: [(&str, StatusCode); 19] = [
+const STATUS_OF_CODES: [(&str, StatusCode); 20] = [
     ("NOAUTH", StatusCode::UNAUTHORIZED),
     ("WRONGPASS", StatusCode::UNAUTHORIZED),
     ("NOPERM", StatusCode::FORBIDDEN),
@@ -32,6 +32,7 @@ const STATUS_OF_CODES: [(&str, StatusCode); 19] = [
     ("BUSYKEY", StatusCode::CONFLICT),
     ("BUSYGROUP", StatusCode::CONFLICT),
     ("READONLY", StatusCode::FORBIDDEN),
+    ("WRONGREGION", StatusCode::MISDIRECTED_REQUEST),
     ("ORIGIN", StatusCode::BAD_GATEWAY),
     ("UNKNOWN", StatusCode::GATEWAY_TIMEOUT),
     ("NOREPLICAS", StatusCode::CONFLICT),

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError};
 
 use ringlane_base::{LaneId, Millis, Slot};
 use ringlane_cluster_core::Member;
+use ringlane_cluster_core::capacity::load::{Load, Work};
 use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
@@ -28,7 +29,10 @@ use crate::message::disk::{ImportLink, ImportStatus};
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Asked, Call, Caller, Message};
 use crate::message::origins::{OriginAnswer, OriginJob};
+use crate::message::region_sessions::RegionSession;
+use crate::message::region_status::SharedRegionStatus;
 use crate::message::shared::{Running, Shared};
+use crate::metrics::process::CpuTime;
 use crate::metrics::report::LaneReport;
 use crate::metrics::table::Facts;
 
@@ -165,6 +169,16 @@ impl Lanes {
         if let Some(cluster_state) = &self.0.cluster_state {
             cluster_state.end_by(Arc::new(end));
         }
+    }
+
+    /// The sessions for which the lanes need connections to other regions.
+    pub fn region_sessions(&self) -> flume::Receiver<RegionSession> {
+        self.0.region_sessions.receiver()
+    }
+
+    /// What the lanes report about the links to other regions.
+    pub fn region_status(&self) -> &SharedRegionStatus {
+        &self.0.region_status
     }
 
     /// Where the thread for HTTP counts what it does.
@@ -338,6 +352,30 @@ impl interface::Lanes for Lanes {
             other_database_keys,
         };
         Usage { memory, unreached }
+    }
+
+    fn load(&self) -> Load {
+        let LaneUsage { primary_bytes, unevictable_bytes, work, .. } =
+            self.0.cluster_state.as_ref().map(SharedClusterState::usage).unwrap_or_default();
+        let outlook = self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner).outlook();
+        let (cpu, seconds) = (CpuTime::of_process(), clock::since_boot().0 as f64 / 1000.0);
+        Load {
+            work: Work { seconds, cpu_seconds: cpu.user + cpu.system, ..work },
+            data: outlook.data as u64,
+            data_max: outlook.data_max as u64,
+            primary_bytes,
+            unevictable_bytes,
+        }
+    }
+
+    fn nodes_wanted(&self) -> u16 {
+        self.0.cluster_state.as_ref().map_or(0, SharedClusterState::nodes_wanted)
+    }
+
+    fn set_nodes_wanted(&self, nodes: u16) {
+        if let Some(cluster_state) = &self.0.cluster_state {
+            cluster_state.set_nodes_wanted(nodes);
+        }
     }
 
     fn relay_opened(

@@ -11,6 +11,7 @@
 //! | `offload/` | work that must not hold a lane: heavy commands, long scripts, disk jobs |
 //! | `wait/` | clients that wait for keys: BLPOP, WATCH |
 //! | `nodes/` | routing and replication between the nodes of a cluster |
+//! | `regions/` | sending to and receiving from other regions |
 //! | `memory/` | `maxmemory` |
 //! | `metrics/` | the table of metrics, and the counters behind INFO, SLOWLOG and LATENCY |
 //! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
@@ -39,6 +40,7 @@ mod nodes;
 mod offload;
 mod ports;
 mod pubsub;
+mod regions;
 mod rule;
 mod server;
 mod threshold;
@@ -58,6 +60,8 @@ pub use message::disk::{ImportLink, ImportStatus};
 pub use message::http_numbers::HttpNumbers;
 pub use message::inbox::Caller;
 pub use message::origins::{OriginAction, OriginAnswer, OriginJob};
+pub use message::region_sessions::RegionSession;
+pub use message::region_status::SharedRegionStatus;
 pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;

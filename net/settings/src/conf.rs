@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use ringlane_store::Policy;
 
 use crate::definitions;
-use crate::file::{Entry, NOT_UTF8, decoded};
+use crate::file::{Entry, NOT_UTF8, Part, decoded};
 use crate::kind::{Kind, Value};
+use crate::regions;
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError, apply};
 use crate::table::{Id, Machine, ROWS, Row, When, all_rows, row_named};
@@ -260,6 +261,7 @@ pub(crate) fn rewritten(
     path: &str,
     text: &[u8],
     values: &Values,
+    part: Part,
     machine: &Machine,
 ) -> Result<Vec<u8>, SourceError> {
     let end: &[u8] = if text.windows(2).any(|pair| pair == b"\r\n") { b"\r\n" } else { b"\n" };
@@ -269,8 +271,13 @@ pub(crate) fn rewritten(
         written.pop();
     }
     let users = WantedUsers::of(values);
-    written.retain(|line| !users.outdates_line(line));
-    for row in changed(path, &written.join(end), values, machine)? {
+    written.retain(|line| part != Part::All || !users.outdates_line(line));
+    // The first setting in a file brings the defaults of Redis with it, which must then be overridden.
+    let is_empty = entries(path, text)?.is_empty();
+    let is_presumed = |row: &Row| is_empty && presumed(path).iter().any(|it| it.name == row.name);
+    for row in
+        changed(path, &written.join(end), values, machine)?.into_iter().filter(|row| part.has(row))
+    {
         let names_it = |line: &Vec<u8>| {
             words_of_line(line).is_ok_and(|words| {
                 words
@@ -288,12 +295,20 @@ pub(crate) fn rewritten(
         });
         written.splice(first..=first, said(&name, row, values.of_row(row)));
     }
-    let mut defined = definitions::conf::rewrite(path, &mut written, &values.definitions.classes)?;
-    for words in users.missing(&entries(path, &written.join(end))?)? {
-        defined.push(format!("{USER} {}", definitions::line_of(&words)).into_bytes());
+    let mut defined = regions::rewrite::conf(path, &mut written, &values.definitions.regions)?;
+    if part == Part::All {
+        defined.extend(definitions::conf::rewrite(
+            path,
+            &mut written,
+            &values.definitions.classes,
+        )?);
+        for words in users.missing(&entries(path, &written.join(end))?)? {
+            defined.push(format!("{USER} {}", definitions::line_of(&words)).into_bytes());
+        }
     }
     // These settings have no line, or a later `include` overrides their line.
     let mut missing = changed(path, &written.join(end), values, machine)?;
+    missing.retain(|row| part.has(row) || is_presumed(row));
     if missing.is_empty() && defined.is_empty() && entries(path, &written.join(end))?.is_empty() {
         // A file that has lost its last line no longer implies the defaults of Redis.
         missing.extend(presumed(path).iter().filter_map(|entry| row_named(&entry.name)));
@@ -472,7 +487,8 @@ mod tests {
         apply(presumed("r.conf").into(), &mut values, &machine()).expect("valid");
         apply(entries("r.conf", text.as_bytes()).expect("valid"), &mut values, &machine())
             .expect("valid");
-        let same = rewritten("r.conf", text.as_bytes(), &values, &machine()).expect("valid");
+        let same =
+            rewritten("r.conf", text.as_bytes(), &values, Part::All, &machine()).expect("valid");
         assert_eq!(String::from_utf8(same).expect("text"), text);
 
         for (name, text) in [
@@ -483,7 +499,8 @@ mod tests {
         ] {
             values.put(row_named(name).expect("known"), text, &machine()).expect("valid");
         }
-        let after = rewritten("r.conf", text.as_bytes(), &values, &machine()).expect("valid");
+        let after =
+            rewritten("r.conf", text.as_bytes(), &values, Part::All, &machine()).expect("valid");
         let after = String::from_utf8(after).expect("text");
         let expected = format!(
             "# all\r\nmaxmemory 50%\r\n\r\nsave 900 1\r\nsave 300 10\r\n# why\r\ntimeout 9\r\n\
@@ -493,7 +510,8 @@ mod tests {
              client-output-buffer-limit pubsub 33554432 8388608 60\r\n"
         );
         assert_eq!(after, expected);
-        let again = rewritten("r.conf", after.as_bytes(), &values, &machine()).expect("valid");
+        let again =
+            rewritten("r.conf", after.as_bytes(), &values, Part::All, &machine()).expect("valid");
         assert_eq!(String::from_utf8(again).expect("text"), expected);
     }
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
-use crate::table::Machine;
+use crate::table::{Id, Machine, Row, When};
 use crate::users::rewrite::WantedUsers;
 use crate::{conf, toml};
 
@@ -66,11 +66,32 @@ pub(crate) fn entries(path: &str, bytes: &[u8], is_first: bool) -> Result<Vec<En
     }
 }
 
+/// What is written to the file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    All,
+    /// Only the region's name and links.
+    Regions,
+}
+
+impl Part {
+    pub(crate) fn has(self, row: &Row) -> bool {
+        row.when != When::Load && (self == Self::All || row.is(Id::Region))
+    }
+}
+
 /// Brings the file up to `values`, in its own format.
-pub(crate) fn rewrite(path: &Path, values: &Values, machine: &Machine) -> Result<(), RewriteError> {
+pub(crate) fn rewrite(
+    path: &Path,
+    values: &Values,
+    part: Part,
+    machine: &Machine,
+) -> Result<(), RewriteError> {
     let failed = |error: &dyn fmt::Display| RewriteError::Failed(error.to_string());
-    values.definitions.check().map_err(RewriteError::Failed)?;
-    WantedUsers::of(values).check().map_err(RewriteError::Failed)?;
+    if part == Part::All {
+        values.definitions.check().map_err(RewriteError::Failed)?;
+        WantedUsers::of(values).check().map_err(RewriteError::Failed)?;
+    }
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -81,10 +102,10 @@ pub(crate) fn rewrite(path: &Path, values: &Values, machine: &Machine) -> Result
     let written = match format_of(&name, &text) {
         Format::Toml => {
             let text = utf8(&name, &text).map_err(|error| failed(&error))?;
-            toml::rewritten(text, values, machine)?.into_bytes()
+            toml::rewritten(text, values, part, machine)?.into_bytes()
         }
         Format::Redis => {
-            conf::rewritten(&name, &text, values, machine).map_err(|error| failed(&error))?
+            conf::rewritten(&name, &text, values, part, machine).map_err(|error| failed(&error))?
         }
     };
     write_in_place(path, &written, Visibility::Unchanged).map_err(|error| failed(&error))

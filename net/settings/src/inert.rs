@@ -203,7 +203,6 @@ inert! {
     "shutdown-on-sigterm" Live Words, "default", "The signal always starts a graceful shutdown, which saves if `save` is set";
     "ignore-warnings" Live Words, "", "No warning keeps the server from starting";
     "extended-redis-compatibility" Live Flag, "no", "HELLO and INFO are always compatible with Redis clients";
-    "availability-zone" Live Text, "", "Availability zones are not reported to clients";
     "key-memory-histograms" Start Flag, "no", "INFO has no section `keysizes`";
     "slowlog-entry-max-argc" Live Integer { min: 2, max: i64::MAX }, "32", "The slow log shows 32 arguments";
     "slowlog-entry-max-string-len" Live Integer { min: 1, max: i64::MAX }, "128", "The slow log shows 128 bytes of an argument";

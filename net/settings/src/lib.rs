@@ -8,6 +8,7 @@
 //!                 └──────▶ Arc<LiveSettings> + version: what a lane reads in its turns
 //! ```
 
+mod catalog;
 mod conf;
 mod definitions;
 mod file;
@@ -17,6 +18,7 @@ mod live;
 mod origin;
 mod persistence;
 mod reference;
+mod regions;
 mod renames;
 mod settings;
 mod sources;
@@ -27,6 +29,7 @@ mod units;
 mod users;
 mod web_address;
 
+pub use catalog::Catalog;
 pub use conf::{INCLUDE, words};
 pub use file::RewriteError;
 pub use inert::INERT;
@@ -38,6 +41,8 @@ pub use live::{
 pub use origin::{ORIGINS_MAX, OriginKind, OriginSettings};
 pub use persistence::{DamagedFiles, Fsync, RdbFlavour};
 pub use reference::reference;
+pub use regions::definition::RegionCredentials;
+pub use regions::{REGIONS_MAX, RegionAddress, RegionLink, Regions};
 pub use renames::{Rename, RenameRules};
 pub use settings::{SetError, Settings};
 pub use sources::{Origin, SourceError, Sources, VARIABLE_PREFIX, nearest, variable};

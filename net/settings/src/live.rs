@@ -12,6 +12,7 @@ use ringlane_tls::TlsOptions;
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
 use crate::origin::OriginSettings;
 use crate::persistence::{self, DamagedFiles, Fsync, RdbFlavour};
+use crate::regions::Regions;
 use crate::renames::RenameRules;
 use crate::settings::Values;
 use crate::table::{Id, Machine};
@@ -20,7 +21,7 @@ use crate::web_address::WebAddress;
 
 /// A password. It is compared in constant time and never printed.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct Secret(pub(crate) String);
 
 impl Secret {
     /// `requirepass`, if there is one.
@@ -121,6 +122,11 @@ pub struct LiveSettings {
     pub failure_timeout_ms: u32,
     /// 0 means never.
     pub forget_after_seconds: u32,
+    pub scale_hit_percent: u8,
+    pub scale_window_seconds: u32,
+    pub copies: u8,
+    /// Empty if the node has no zone.
+    pub availability_zone: String,
     pub protected_mode: bool,
     /// Microseconds. None: nothing is logged.
     pub slowlog_log_slower_than_us: Option<u64>,
@@ -154,6 +160,9 @@ pub struct LiveSettings {
     pub keep_last_updated: bool,
     /// The classes in force.
     pub classes: Classes,
+    /// The region's name and links in force. In a cluster they are those of the Raft log.
+    pub regions: Regions,
+    pub region_ready_timeout_seconds: u64,
     /// The limit for undelivered writes. With None, it follows from `maxmemory`.
     pub outbox_bytes_max: Option<u64>,
     /// Whether lanes keep copies of the hot keys of other lanes.
@@ -398,9 +407,16 @@ pub struct AlertSettings {
     pub hangs: u64,
     pub shards: u64,
     pub copies: u64,
+    pub zones: u64,
     pub nodes: u64,
     pub persistence: u64,
     pub certificate_days: u64,
+    pub region_links: u64,
+    pub region_lag_ms: u64,
+    pub region_conflicts: u64,
+    pub region_resets: u64,
+    pub region_tombstones_percent: u64,
+    pub region_clock_ms: u64,
     /// The webhook for alerts. Without one, alerts are only logged.
     pub webhook: Option<WebAddress>,
 }
@@ -419,9 +435,16 @@ impl AlertSettings {
             hangs: number(Id::AlertHangs),
             shards: number(Id::AlertShards),
             copies: number(Id::AlertCopies),
+            zones: number(Id::AlertZones),
             nodes: number(Id::AlertNodes),
             persistence: number(Id::AlertPersistence),
             certificate_days: number(Id::AlertCertificate),
+            region_links: number(Id::AlertRegionLinks),
+            region_lag_ms: number(Id::AlertRegionLag),
+            region_conflicts: number(Id::AlertRegionConflicts),
+            region_resets: number(Id::AlertRegionResets),
+            region_tombstones_percent: number(Id::AlertRegionTombstones),
+            region_clock_ms: number(Id::AlertRegionClock),
             webhook: WebAddress::parse(values.text(Id::AlertWebhook)),
         }
     }
@@ -508,6 +531,10 @@ impl LiveSettings {
                 .collect(),
             failure_timeout_ms: values.integer(Id::FailureTimeout) as u32,
             forget_after_seconds: values.integer(Id::ForgetAfter) as u32,
+            scale_hit_percent: values.integer(Id::ScaleHitRatio) as u8,
+            scale_window_seconds: values.integer(Id::ScaleWindow) as u32,
+            copies: values.choice(Id::Copies).parse().expect("every choice is a number"),
+            availability_zone: values.text(Id::AvailabilityZone).to_owned(),
             protected_mode: values.flag(Id::ProtectedMode),
             slowlog_log_slower_than_us: u64::try_from(values.integer(Id::SlowlogLogSlowerThan))
                 .ok(),
@@ -542,6 +569,8 @@ impl LiveSettings {
             databases: values.integer(Id::Databases) as u8,
             keep_last_updated: values.flag(Id::KeepLastUpdated),
             classes: values.definitions.classes.clone(),
+            regions: values.definitions.regions.clone(),
+            region_ready_timeout_seconds: values.integer(Id::RegionReadyTimeout) as u64,
             outbox_bytes_max: Some(values.bytes(Id::OutboxMax)).filter(|bytes| *bytes > 0),
             hot_copies: values.flag(Id::HotCopies),
             pack_limits: pack_limits(values),

@@ -21,7 +21,7 @@ current. A setting takes its value from these sources, each of which overrides t
 5. the command line: `--maxmemory 1gb`.
 
 `CONFIG SET` changes a *live* setting while the server runs. In a cluster it changes only the node that receives it,
-except for `failure-timeout` and `forget-after`, and for `requirepass` once an ACL command has changed `default`.
+except for `copies`, `region`, `failure-timeout` and `forget-after`, and for `requirepass` once an ACL command has changed `default`.
 `CONFIG REWRITE` writes the current values to the configuration file,
 and keeps its format and comments. Sizes use Redis's units: `1k` is 1000 bytes and `1kb` is 1024, and likewise for `m`
 and `g`.
@@ -67,6 +67,26 @@ origin api url http://localhost:8080/users/{key} header "Authorization: Bearer T
 Changing an origin takes a restart. `CONFIG REWRITE` writes the current classes and leaves the origins as they are. It
 fails without changing the file if a class needs an origin or a `store` statement that this server lacks, or if an
 included file defines a class that has been deleted.
+
+## Links to other regions
+
+A link is defined in the same way. All options are optional: without `address`, the definition only gives the credentials
+for a link that `REGION ADD` makes, and the others default to `region-user`, `region-password` and `region-ca-cert-file`.
+A definition with this region's own name is ignored, so that all regions can use the same file.
+
+```toml
+[regions.eu]
+address = "rediss://cache.eu.example:6379"
+user = "link"
+password = "PASSWORD"
+ca-cert-file = "eu-ca.pem"
+```
+
+In Redis's format, it is `regions eu address rediss://cache.eu.example:6379 user link password PASSWORD`.
+
+On a standalone server, `REGION ADD` and `REGION REMOVE` write the region's name and the addresses to the file, and leave
+the rest of it as it is. A cluster takes the addresses from a file only together with its first name, and keeps them in
+its Raft log from then on. Credentials are never shared between nodes. See [regions.md](regions.md).
 "#;
 
 const INERT_HEAD: &str = "

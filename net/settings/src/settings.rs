@@ -10,11 +10,14 @@ use ringlane_base::glob;
 use ringlane_store::{Classes, NoticeClasses};
 use ringlane_tls::Certificates;
 
+use crate::catalog::Catalog;
 use crate::definitions::Definitions;
-use crate::file::{self, RewriteError};
+use crate::file::{self, Part, RewriteError};
 use crate::kind::{BufferLimits, Invalid, Value};
 use crate::live::{Bound, LiveSettings, StartSettings};
 use crate::persistence::REPLICA_IN_CLUSTER;
+use crate::regions::Regions;
+use crate::regions::definition::RegionCredentials;
 use crate::sources::{Differing, SourceError, Sources};
 use crate::table::{Id, Machine, ROWS, Row, When, all_rows, is_unlisted, names_of, row_named};
 use crate::tls;
@@ -156,6 +159,7 @@ pub struct Settings {
     /// Where REWRITE writes; None: started without a file.
     path: Option<PathBuf>,
     differing: Differing,
+    configured_regions: Regions,
     values: Mutex<Values>,
     rewriting: Mutex<()>,
     certificates: Option<Arc<Certificates>>,
@@ -195,11 +199,17 @@ impl Settings {
     pub fn load_for_client(machine: Machine, sources: &Sources) -> Result<Self, SourceError> {
         let mut values = Values::defaults(&machine);
         let differing = sources.apply(&mut values, &machine)?;
+        let configured_regions = values.definitions.regions.clone();
+        if values.is_in_cluster() {
+            // They apply only once the Raft log has them.
+            values.definitions.regions = Regions::default();
+        }
         let live = RwLock::new(Arc::new(LiveSettings::of(&values)));
         Ok(Self {
             machine,
             path: sources.path.clone(),
             differing,
+            configured_regions,
             values: Mutex::new(values),
             rewriting: Mutex::default(),
             certificates: None,
@@ -279,6 +289,9 @@ impl Settings {
             }
             seen.push(row.position);
             changed.put(row, text, &self.machine).map_err(|Invalid(reason)| refused(reason))?;
+            if row.is(Id::Region) {
+                changed.definitions.regions.set_name(text).map_err(refused)?;
+            }
         }
         if changed.text(Id::Requirepass) != values.text(Id::Requirepass) {
             changed.users = values.users.with_requirepass(&changed);
@@ -305,13 +318,35 @@ impl Settings {
         &self,
         change: impl FnOnce(&Classes) -> Result<Classes, String>,
     ) -> Result<(), String> {
+        self.update_catalog(|it| Ok(Catalog { classes: change(&it.classes)?, ..it.clone() }))
+    }
+
+    /// Like `update_classes`, for the classes and the regions together.
+    pub fn update_catalog(
+        &self,
+        change: impl FnOnce(&Catalog) -> Result<Catalog, String>,
+    ) -> Result<(), String> {
         let mut values = lock(&self.values);
-        let classes = change(&values.definitions.classes)?;
-        if classes != values.definitions.classes {
-            values.definitions.classes = classes;
+        let Definitions { classes, regions, .. } = &mut values.definitions;
+        let before = Catalog { classes: classes.clone(), regions: regions.clone() };
+        let after = change(&before)?;
+        if after != before {
+            (*classes, *regions) = (after.classes, after.regions);
+            if let Some(name) = regions.name().map(str::to_owned) {
+                values.rows[Id::Region as usize] = Value::Text(name);
+            }
             self.publish(values);
         }
         Ok(())
+    }
+
+    /// The name and the links that this server was started with.
+    pub fn configured_regions(&self) -> &Regions {
+        &self.configured_regions
+    }
+
+    pub fn region_credentials(&self, region: &str) -> RegionCredentials {
+        RegionCredentials::of(region, &self.values())
     }
 
     /// Makes changed values visible to readers, releases the lock, and calls the listeners.
@@ -328,6 +363,15 @@ impl Settings {
 
     /// `CONFIG REWRITE`: writes the current values to the file, and keeps its comments and order.
     pub fn rewrite(&self) -> Result<(), RewriteError> {
+        self.rewrite_part(Part::All)
+    }
+
+    /// Writes the region's name and links to the file, and nothing else.
+    pub fn rewrite_regions(&self) -> Result<(), RewriteError> {
+        self.rewrite_part(Part::Regions)
+    }
+
+    fn rewrite_part(&self, part: Part) -> Result<(), RewriteError> {
         let path = self.path.as_deref().ok_or(RewriteError::NoFile)?;
         let _one_at_a_time = lock(&self.rewriting);
         // The values are cloned, so that other threads do not wait for the disk.
@@ -336,7 +380,7 @@ impl Settings {
             // An ACL command has removed the password, and the next start must not restore it.
             values.rows[Id::Requirepass as usize] = Value::Text(String::new());
         }
-        file::rewrite(path, &values, &self.machine)
+        file::rewrite(path, &values, part, &self.machine)
     }
 
     /// What holds now, as one consistent set.

@@ -253,7 +253,8 @@ pub(crate) fn apply(
 }
 
 fn refusal(row: &Row, value: String, origin: Origin, Invalid(reason): Invalid) -> SourceError {
-    let secrets = [Id::User, Id::Requirepass, Id::ClusterPassword, Id::Primaryauth];
+    let secrets =
+        [Id::User, Id::Requirepass, Id::ClusterPassword, Id::Primaryauth, Id::RegionPassword];
     if secrets.into_iter().any(|id| row.is(id)) {
         return SourceError::Definition {
             origin,

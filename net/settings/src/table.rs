@@ -53,6 +53,7 @@ pub enum Group {
     Http,
     Lanes,
     Cluster,
+    Regions,
     Memory,
     Types,
     Limits,
@@ -70,11 +71,12 @@ pub enum Group {
 
 impl Group {
     /// Those of settings that have an effect.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Network,
         Self::Http,
         Self::Lanes,
         Self::Cluster,
+        Self::Regions,
         Self::Memory,
         Self::Types,
         Self::Limits,
@@ -94,6 +96,7 @@ impl Group {
             Self::Http => "HTTP",
             Self::Lanes => "Lanes",
             Self::Cluster => "Cluster",
+            Self::Regions => "Regions",
             Self::Memory => "Memory",
             Self::Types => "Encoding of collections",
             Self::Limits => "Limits",
@@ -267,6 +270,10 @@ settings! {
         "Sets the name or address at which other nodes and clients reach this node. If it is empty, the node announces the local address from which it reaches the other nodes";
     NodeWeight "node-weight" Cluster Start Integer { min: 0, max: i64::MAX }, Fixed("0"),
         "Sets this node's share of the shards, relative to the weights of the other nodes. 0 uses `maxmemory` as the weight";
+    AvailabilityZone "availability-zone" Cluster Live Text, Fixed(""),
+        "Names this node's zone, which is a group of nodes that may fail together. A cluster spreads the replicas of each shard and its voters over the zones, and clients can prefer replicas in their own. The first 255 bytes count";
+    Copies "copies" Cluster Live Choice(|| vec!["1", "2", "3", "5"]), Fixed("3"),
+        "Sets the number of replicas of each shard, including its primary. With 1, the keys of a node that fails are lost. Like `failure-timeout`, it applies to the whole cluster";
     ClusterPassword "cluster-password" Cluster Live Passwords, Fixed(""),
         "Sets the password of the node port, which other nodes and `ringlane cluster` must give. If it is empty, `requirepass` is used. To rotate it, give two passwords: the node accepts either, and tries them in order when it connects to other nodes";
     FailureTimeout "failure-timeout" Cluster Live Integer { min: 1000, max: 60_000 }, Fixed("2500"),
@@ -275,8 +282,23 @@ settings! {
         "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
     ReadsMaxLag "reads-max-lag" Cluster Live Integer { min: 1, max: READS_LAG_MS_MAX }, Fixed("1000"),
         "Sets how many milliseconds a replica may lag and still answer a read, for connections that give no `MAXLAG`";
+    ScaleHitRatio "scale-hit-ratio" Cluster Live Integer { min: 1, max: 100 }, Fixed("95"),
+        "Sets the hit ratio, as a percentage, for which the gauge `cluster_nodes_wanted` sizes the cluster's memory. With 100, the gauge never falls so far that keys must be evicted. The Raft leader's value applies, so give all nodes the same one";
+    ScaleWindow "scale-window" Cluster Live Integer { min: 1, max: 86_400 }, Fixed("60"),
+        "Sets the seconds over which the load is averaged for each update of `cluster_nodes_wanted`. The Raft leader's value applies";
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
+
+    Region "region" Regions Live Text, Fixed(""),
+        "Names the region that this server or cluster forms, so that it can be linked with others. It can change only while there is no link. CONFIG SET at any node changes it for the whole cluster. A value given at startup applies only if the cluster has none yet";
+    RegionUser "region-user" Regions Live Text, Fixed(""),
+        "Sets the ACL user as which this server logs in to other regions. If it is empty, the user is `default`";
+    RegionPassword "region-password" Regions Live Text, Fixed(""),
+        "Sets the password with which this server logs in to other regions";
+    RegionCaCertFile "region-ca-cert-file" Regions Live Text, Fixed(""),
+        "Sets the PEM file with the certificate authorities against which other regions are verified. If it is empty, those of the system are used";
+    RegionReadyTimeout "region-ready-timeout" Regions Live Integer { min: 1, max: SECONDS_MAX }, Fixed("30"),
+        "Sets the seconds after which a new region reports that it is ready if it cannot sync with the others. A sync in progress has no time limit";
 
     Maxmemory "maxmemory" Memory Live MemoryOrPercent,
         OfMachine { value: |machine| machine.share(MEMORY_SHARE).to_string(), words: "80% of the memory of the host or the control group" },
@@ -436,12 +458,26 @@ settings! {
         "Raises an alert when this many shards have no primary. 0 disables the alert";
     AlertCopies "alert-copies" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many shards are under-replicated. 0 disables the alert";
+    AlertZones "alert-zones" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many shards have all their in-sync replicas in one of several zones. 0 disables the alert";
     AlertNodes "alert-nodes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
     AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when persistence has this many problems, such as a failed save, a journal that cannot be written or a damaged file. 0 disables the alert";
     AlertCertificate "alert-certificate-days" Alerts Live Integer { min: 0, max: 3650 }, Fixed("14"),
         "Raises an alert when a TLS certificate of this server expires within this many days. 0 disables the alert";
+    AlertRegionLinks "alert-region-links" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many links to other regions are down. 0 disables the alert";
+    AlertRegionLag "alert-region-lag" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("30000"),
+        "Raises an alert when this region lags behind another by this many milliseconds. 0 disables the alert";
+    AlertRegionConflicts "alert-region-conflicts" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1000"),
+        "Raises an alert when this many values from other regions met a concurrent write within five minutes. 0 disables the alert";
+    AlertRegionResets "alert-region-resets" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when other regions have reset this many shards within five minutes. 0 disables the alert";
+    AlertRegionTombstones "alert-region-tombstones" Alerts Live Integer { min: 0, max: 100 }, Fixed("50"),
+        "Raises an alert when the tombstones of a lane fill this percentage of their room. 0 disables the alert";
+    AlertRegionClock "alert-region-clock" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1000"),
+        "Raises an alert when the clock of another region differs from this server's by this many milliseconds. 0 disables the alert";
     AlertWebhook "alert-webhook" Alerts Live WebPage, Fixed(""),
         "Sets the URL, as http://host:port/path or with https://, that is notified in Alertmanager's format when an alert fires or resolves. If it is empty, no notification is sent";
 

@@ -4,11 +4,12 @@
 use toml_edit::{Document, DocumentMut, Item};
 
 use crate::definitions;
-use crate::file::{Entry, RewriteError};
+use crate::file::{Entry, Part, RewriteError};
 use crate::kind::{Kind, Value};
+use crate::regions;
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
-use crate::table::{Machine, When, all_rows, names_of, row_named};
+use crate::table::{Machine, all_rows, names_of, row_named};
 use crate::units::format_bytes;
 use crate::users::{self, lines::USER, rewrite::WantedUsers};
 
@@ -66,13 +67,14 @@ pub(crate) fn words_of(value: &toml_edit::Value) -> Vec<String> {
 pub(crate) fn rewritten(
     text: &str,
     values: &Values,
+    part: Part,
     machine: &Machine,
 ) -> Result<String, RewriteError> {
     let mut document: DocumentMut = text
         .parse()
         .map_err(|error: toml_edit::TomlError| RewriteError::Failed(error.message().to_owned()))?;
     let defaults = Values::defaults(machine);
-    for row in all_rows().filter(|row| row.when != When::Load) {
+    for row in all_rows().filter(|row| part.has(row)) {
         let now = values.of_row(row);
         let default = defaults.of_row(row);
         // The file keeps the names that it uses, and may use several for one setting.
@@ -89,10 +91,14 @@ pub(crate) fn rewritten(
             document.insert(row.name, Item::Value(toml_of(now)));
         }
     }
-    definitions::toml::rewrite(&mut document, &values.definitions.classes)
+    regions::rewrite::toml(&mut document, &values.definitions.regions)
         .map_err(RewriteError::Failed)?;
-    users::toml::rewrite(&mut document, &WantedUsers::of(values))
-        .map_err(|error| RewriteError::Failed(error.to_string()))?;
+    if part == Part::All {
+        definitions::toml::rewrite(&mut document, &values.definitions.classes)
+            .map_err(RewriteError::Failed)?;
+        users::toml::rewrite(&mut document, &WantedUsers::of(values))
+            .map_err(|error| RewriteError::Failed(error.to_string()))?;
+    }
     Ok(document.to_string())
 }
 
@@ -128,7 +134,7 @@ mod tests {
     fn rewriting_changes_a_setting_under_each_of_its_names() {
         let machine = Machine { cores: vec![0], cpus: 1, memory_bytes: 1000 };
         let before = "aside-elements = 1\noffload-elements = 2\n";
-        let after = rewritten(before, &Values::defaults(&machine), &machine);
+        let after = rewritten(before, &Values::defaults(&machine), Part::All, &machine);
         assert_eq!(after.expect("valid"), "aside-elements = 1024\noffload-elements = 1024\n");
     }
 

@@ -23,18 +23,7 @@ impl WebAddress {
         let is_tls = text.starts_with("https://");
         let rest = text.strip_prefix(if is_tls { "https://" } else { "http://" })?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (host, port) = if let Some(rest) = authority.strip_prefix('[') {
-            let (host, port) = rest.split_once(']')?;
-            host.parse::<Ipv6Addr>().ok()?;
-            (host, port)
-        } else {
-            let (host, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
-            (!host.is_empty() && is_host(host)).then_some((host, port))?
-        };
-        let port = match port.strip_prefix(':') {
-            Some(port) => port.parse().ok().filter(|port| *port > 0)?,
-            None => port.is_empty().then_some(if is_tls { TLS_PORT } else { PORT })?,
-        };
+        let (host, port) = parse_authority(authority, if is_tls { TLS_PORT } else { PORT })?;
         let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
         let slash = if path.starts_with('/') { "" } else { "/" };
         is_plain.then(|| Self {
@@ -47,9 +36,29 @@ impl WebAddress {
 
     /// As the header `Host` has it.
     pub fn authority(&self) -> String {
-        let Self { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        authority(&self.host, self.port)
     }
+}
+
+/// Reads `host`, `host:port` or `[host]:port`.
+pub(crate) fn parse_authority(authority: &str, default_port: u16) -> Option<(&str, u16)> {
+    let (host, port) = if let Some(rest) = authority.strip_prefix('[') {
+        let (host, port) = rest.split_once(']')?;
+        host.parse::<Ipv6Addr>().ok()?;
+        (host, port)
+    } else {
+        let (host, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
+        (!host.is_empty() && is_host(host)).then_some((host, port))?
+    };
+    let port = match port.strip_prefix(':') {
+        Some(port) => port.parse().ok().filter(|port| *port > 0)?,
+        None => port.is_empty().then_some(default_port)?,
+    };
+    Some((host, port))
+}
+
+pub(crate) fn authority(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 #[cfg(test)]

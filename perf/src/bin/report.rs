@@ -20,13 +20,14 @@ struct Options {
 }
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 14] = [
+const TOOLS: [(&str, &str); 15] = [
     ("compare", "Speed compared with other servers"),
     ("compare-replicated", "Three nodes compared with Valkey"),
     ("compare-persistence", "Persistence compared with Valkey"),
     ("compare-security", "TLS and users compared with Valkey"),
     ("memory", "Memory per item"),
     ("memory-collections", "Memory of small collections"),
+    ("plan", "Capacity plans compared with real runs"),
     ("stall", "Longest stalls"),
     ("hitratio", "Hit ratios"),
     ("replay", "A trace through real connections"),

@@ -316,6 +316,22 @@ test('the classes view shows hit ratios and the health of origins', async t => {
   }, { at: backed }).finally(() => backed.stop())
 })
 
+test('the overview shows the links to other regions and their errors', async () => {
+  const [us, eu] = await Promise.all(['us', 'eu'].map(region => start({ region })))
+  await visit(async page => {
+    const panel = page.locator('#regions')
+    await page.locator('#lanes').waitFor()
+    assert.equal(await panel.isVisible(), false)
+    await commands(us, [['REGION', 'ADD', 'eu', `redis://127.0.0.1:${eu.port}`], ['REGION', 'ADD', 'loop', `redis://127.0.0.1:${us.port}`]])
+    await panel.locator('tr', { hasText: 'eu' }).getByText('up', { exact: true }).waitFor()
+    await panel.locator('tr', { hasText: 'loop' }).locator('.fault').waitFor()
+    await panel.getByText('this region itself').waitFor()
+    assert.equal(await page.getByRole('link', { name: 'Cluster' }).isVisible(), false)
+    await commands(us, [['REGION', 'REMOVE', 'eu'], ['REGION', 'REMOVE', 'loop']])
+    await panel.waitFor({ state: 'hidden' })
+  }, { at: us }).finally(() => Promise.all([us.stop(), eu.stop()]))
+})
+
 test('keys are invalidated after a confirmation', async () => {
   await commands(server, [['CLASS', 'SET', 'item', 'i:']])
   await visit(async page => {

@@ -52,5 +52,5 @@ def identity(authority):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "standalone: is about the node itself, and does not run at a replica")
-    config.addinivalue_line("markers", "long: runs in the long stage `restarts`, not in the usual run")
+    config.addinivalue_line("markers", "long: runs in `scripts/test long`, not in the usual run")
     config.add_cleanup(CLUSTERS.close)

@@ -7,7 +7,7 @@ import pytest
 
 from acl_session import Session, accepts
 from cluster import until
-from nodes import PASSWORD, Cluster
+from nodes import PASSWORD, Cluster, connect
 
 LAYOUTS = ["spread", "single"]
 ADMIN = ("admin", "root")
@@ -131,6 +131,23 @@ def test_a_node_that_has_missed_a_revocation_forwards_nothing(tmp_path):
             app.socket.sendall("".join(f"SET {key} v\r\n" for key in keys).encode())
             cluster.servers[paused].process.send_signal(signal.SIGCONT)
             assert {app.read().split()[0] for _ in keys} <= {"NOPERM", "CLUSTERDOWN"}
+
+
+@pytest.mark.long
+def test_a_command_that_waits_for_a_failover_is_checked_again(tmp_path):
+    with with_acl_file(tmp_path, "spread", failure_timeout=60000) as cluster:
+        start(cluster)
+        status = cluster.status()
+        followers = [node["address"] for node in status["nodes"] if node["node"] != status["leader"]]
+        port, lost = (int(address.split(":")[1]) for address in followers)
+        key = cluster.keys_of(lost, 1)[0]
+        assert run(port, "ACL SETUSER app on >pw ~* +@all") == "OK"
+        cluster.kill(lost)
+        with Session(port, "app", "pw") as app, Session(port, *ADMIN) as admin, connect(port) as client:
+            app.socket.sendall(b"GET %s\r\n" % key)
+            until(lambda: any(lane["held"] for lane in client.info("nodes").values()))
+            admin.socket.sendall(b"ACL SETUSER app resetkeys\r\n")
+            assert app.read().startswith("NOPERM")
 
 
 @pytest.mark.long

@@ -17,6 +17,7 @@ import redis
 import nodes
 from certificates import Authority, Identity
 from cluster import free_port, until
+from namespace import Namespace
 from server import PATIENCE_SECONDS, Server
 
 pytestmark = pytest.mark.standalone
@@ -267,6 +268,18 @@ def test_pushes_arrive_before_later_replies(wire, client):
 def test_a_client_beyond_maxclients_is_told_so(server, identity, client):
     with configured(client, "maxclients", 1), Wire(server.tls_port, identity.client_context()) as wire:
         assert wire.read() == b"-ERR max number of clients reached\r\n"
+
+
+def test_protected_mode_refuses_a_remote_client(identity):
+    address = "192.0.2.1"
+    with contextlib.closing(Namespace()) as namespace, namespace.entered():
+        subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
+        with (
+            Server(tls=identity, bind=address, protected_mode="yes") as server,
+            socket.create_connection((address, server.tls_port), PATIENCE_SECONDS) as plain,
+            identity.client_context().wrap_socket(plain, server_hostname="localhost") as connection,
+        ):
+            assert connection.recv(1000).startswith(b"-DENIED")
 
 
 def test_tls_counts_towards_maxmemory_clients(server, identity, client):

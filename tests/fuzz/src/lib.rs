@@ -7,6 +7,7 @@ pub mod journal;
 pub mod lanes;
 pub mod parser;
 pub mod rdb;
+pub mod region;
 pub mod reply;
 pub mod restore;
 
@@ -37,6 +38,11 @@ mod tests {
     #[test]
     fn fuzz_seeds_of_rdb_pass() {
         replay_fuzz_seeds("rdb", super::rdb::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_region_pass() {
+        replay_fuzz_seeds("region", super::region::check);
     }
 
     #[test]

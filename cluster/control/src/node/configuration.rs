@@ -15,13 +15,14 @@ pub struct Compared {
 }
 
 impl Node {
-    /// Offers the configured classes and users to a cluster that has never had any, and TLS to the other nodes. A
-    /// cluster with an older node cannot record any of this, and must not wait for it.
+    /// Offers the configured classes and users to a cluster that has never had any, and announces TLS and the zone.
+    /// A cluster with an older node cannot record any of this, and must not wait for it.
     pub fn offer_configuration(&mut self) {
         let (live, is_wanted) = (&self.options.live, self.old_nodes().is_empty());
         self.control.offer_classes(live.configured_classes().filter(|_| is_wanted));
         self.control.offer_users(live.configured_users().filter(|_| is_wanted));
         self.control.offer_tls(live.tls().offers());
+        self.control.set_zone(live.zone());
         self.control.await_tls_ports(is_wanted && self.options.address.tls_port != 0);
     }
 
@@ -41,6 +42,11 @@ impl Node {
         let (version, classes) = table.classes();
         if version > 0 && !std::mem::replace(&mut self.compared.classes, true) {
             warn_of("classes", &live.differing_classes(classes), "CLASS SET and CLASS DEL");
+            warn_of(
+                "regions",
+                &live.differing_regions(classes),
+                "REGION ADD and CONFIG SET region",
+            );
         }
         if table.users().version() > 0 && !std::mem::replace(&mut self.compared.users, true) {
             warn_of(

@@ -71,6 +71,11 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
 }
 
 fn log_node(node: NodeId, facts: &NodeFacts, before: Option<&NodeFacts>) {
+    if before.is_some_and(|it| it.start <= facts.start && it.address.zone != facts.address.zone) {
+        let zone =
+            facts.address.zone.name().map_or("no zone".to_owned(), |it| format!("zone {it}"));
+        tracing::info!("node {} at {} is now in {zone}", name(node), main_port(facts));
+    }
     let event = match (before, facts.standing) {
         (None, _) => "has joined the cluster",
         (Some(before), _) if before.start < facts.start => {
@@ -87,7 +92,8 @@ fn log_node(node: NodeId, facts: &NodeFacts, before: Option<&NodeFacts>) {
 fn log_lost_shards(changes: &[RowChange], table: &Topology) {
     let is_lost = |change: &&RowChange| {
         let had_primary = |row: &Row| row.version == change.version && !row.assignments.is_empty();
-        matches!(change.step, Step::Begin(_)) && table.row(change.shard).is_some_and(had_primary)
+        matches!(change.step, Step::Begin(_) | Step::Abandon(_))
+            && table.row(change.shard).is_some_and(had_primary)
     };
     let lost: Vec<String> =
         changes.iter().filter(is_lost).map(|change| change.shard.number().to_string()).collect();

@@ -3,7 +3,6 @@
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::Layout;
-use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use tokio::sync::oneshot;
 
@@ -71,8 +70,8 @@ impl Node {
         match layout {
             Layout::Single => (!table.has_same_nodes_for_all_shards()).then(|| {
                 format!(
-                    "the same nodes must hold every shard. Drain all but {REPLICAS} nodes with `ringlane cluster \
-                     drain`, and restart them after the change to make them spares"
+                    "the same nodes must hold every shard. Drain all but {} nodes with `ringlane cluster \
+                     drain`, and restart them after the change to make them spares", table.copies().count()
                 )
             }),
             Layout::Spread => {

@@ -20,7 +20,8 @@
 //! | `takeover.rs` | whether this node may take over the cluster |
 //! | `layout.rs` | requests to change the layout |
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
-//! | `status.rs` | the cluster's status |
+//! | `scaling.rs` | reports of the load, and the number of nodes that it needs |
+//! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
 mod access;
 mod answers;
@@ -36,9 +37,11 @@ mod leading;
 mod members;
 mod reading;
 mod recovery;
+mod scaling;
 mod settings;
 mod status;
 mod takeover;
+mod zones;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -71,6 +74,7 @@ use joining::Joining;
 pub use joining::names as names_of_join;
 use layout::LayoutRequest;
 use leading::StepDown;
+use scaling::Scaling;
 use settings::SettingsSync;
 
 /// The interval of the periodic checks.
@@ -108,6 +112,7 @@ pub struct Node {
     event_log: EventLog,
     settings: SettingsSync,
     reported_at: Millis,
+    scaling: Scaling,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -174,8 +179,9 @@ impl Node {
             adopted_layout: None,
             compared: Compared::default(),
             event_log: EventLog::default(),
-            settings: SettingsSync::new(options.live.timeouts()),
+            settings: SettingsSync::new(options.live.shared_settings()),
             reported_at: Millis(0),
+            scaling: Scaling::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -287,6 +293,7 @@ impl Node {
         self.offer_configuration();
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
+        self.report_load();
         self.look_at_lease();
         self.event_log.look_as_leader(&self.control);
         self.change_members();
@@ -344,6 +351,7 @@ impl Node {
                 hash_seed: self.record.hash_seed,
                 has_users: self.marks.has(Mark::HasUsers),
             }),
+            Request::Load { from, report } => self.note_load(from, *report),
             // The transport handles these itself.
             Request::Append(_)
             | Request::Vote(_)

@@ -3,7 +3,7 @@
 
 use ringlane_cluster_core::settings::{Setting, Settings};
 
-use crate::live::{LiveOptions, Timeouts};
+use crate::live::{LiveOptions, SharedSettings};
 
 /// A value that this node wants the cluster to have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,13 +17,13 @@ enum Desired {
 #[derive(Debug)]
 pub struct SettingsSync {
     /// This node's values when they were last looked at.
-    known: [Setting; 2],
-    desired_values: [Option<Desired>; 2],
+    known: [Setting; 3],
+    desired_values: [Option<Desired>; 3],
 }
 
 impl SettingsSync {
-    pub fn new(timeouts: Timeouts) -> Self {
-        let (known, defaults) = (timeouts.each(), Timeouts::default().each());
+    pub fn new(shared_settings: SharedSettings) -> Self {
+        let (known, defaults) = (shared_settings.each(), SharedSettings::default().each());
         let desired =
             |at: usize| (known[at] != defaults[at]).then_some(Desired::AtStart(known[at]));
         Self { known, desired_values: std::array::from_fn(desired) }
@@ -31,7 +31,8 @@ impl SettingsSync {
 
     /// Compares the node's values with those of a table that is up to date. Returns what the leader is to be asked for.
     pub fn step(&mut self, live: &dyn LiveOptions, cluster: &Settings) -> Vec<Setting> {
-        let values = live.timeouts().each().into_iter().zip(Timeouts::default().each());
+        let values =
+            live.shared_settings().each().into_iter().zip(SharedSettings::default().each());
         let mut wanted = Vec::new();
         for ((own, default), (known, desired)) in
             values.zip(self.known.iter_mut().zip(&mut self.desired_values))
@@ -65,6 +66,7 @@ pub fn words(setting: Setting) -> String {
     match setting {
         Setting::FailureTimeout(timeout) => format!("failure-timeout {}", timeout.lease_ms()),
         Setting::ForgetAfter(seconds) => format!("forget-after {seconds}"),
+        Setting::Copies(copies) => format!("copies {}", copies.count()),
     }
 }
 
@@ -85,7 +87,7 @@ mod tests {
         let started_with = |seconds| {
             let live = PlainOptions::new("");
             live.adopt(Setting::ForgetAfter(seconds));
-            (SettingsSync::new(live.timeouts()), live)
+            (SettingsSync::new(live.shared_settings()), live)
         };
         let new = apply(SettingsChange::Upgrade { protocol: 3, hash_seed: 0 });
         let (mut first, live) = started_with(30);
@@ -95,7 +97,7 @@ mod tests {
 
         let (mut second, live) = started_with(40);
         assert_eq!(second.step(&live, &set), []);
-        assert_eq!(live.timeouts().forget_after_seconds, 30);
+        assert_eq!(live.shared_settings().forget_after_seconds, 30);
         assert_eq!(second.step(&live, &set), []);
         live.adopt(Setting::ForgetAfter(50));
         for _ in 0..2 {

@@ -8,7 +8,7 @@ use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::lease::Grants;
 use ringlane_cluster_core::settings::PROTOCOL_OLDEST;
 use ringlane_cluster_core::usage::Usages;
-use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology};
+use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology, zones};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -107,7 +107,10 @@ impl Node {
             next_layout: table.layout().next().map(|it| it.name().to_owned()),
             requires_tls: table.requires_tls(),
             plain_nodes: self.plain_nodes(),
+            copies: Some(table.copies().count()),
+            ..Status::default()
         };
+        super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
         status.health = Some(status.judge());
         status
     }
@@ -250,6 +253,7 @@ fn of_node(node: NodeId, facts: &NodeFacts, grants: Option<&Grants>) -> NodeStat
     NodeStatus {
         node: name(node),
         address: main_port(facts),
+        zone: facts.address.zone.name().map(str::to_owned),
         standing: match facts.standing {
             Standing::Serves => StandingStatus::Serves,
             Standing::Drains => StandingStatus::Drains,

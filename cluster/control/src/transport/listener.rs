@@ -220,7 +220,7 @@ async fn answer(request: Request, guest: Option<Guest>, shared: &Shared) -> Answ
             | Request::StartFacts),
             _,
         )
-        | (request @ Request::HearsLeader, Some(_)) => {
+        | (request @ (Request::HearsLeader | Request::Load { .. }), Some(_)) => {
             let (answer, answered) = oneshot::channel();
             let _ = shared.events.send(Event::Asked(request, answer)).await;
             answered.await.unwrap_or(Answer::Cannot)
@@ -275,6 +275,7 @@ async fn ask_raft(request: Request, guest: Guest, shared: &Shared) -> Option<Ans
         | Request::Admin(_)
         | Request::StartFacts
         | Request::Stays
-        | Request::Invite { .. } => None,
+        | Request::Invite { .. }
+        | Request::Load { .. } => None,
     }
 }

@@ -3,6 +3,7 @@
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use ringlane_base::LaneId;
 use ringlane_cluster_core::bootstrap::Known;
+use ringlane_cluster_core::capacity::load::LoadReport;
 use ringlane_cluster_core::control::ControlMessage;
 use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
 use ringlane_cluster_core::topology::HOST_BYTES_MAX;
@@ -51,6 +52,11 @@ pub enum Request {
         lane: LaneId,
         by: Member,
     },
+    /// Reports a node's load to the Raft leader, which answers with `NodesWanted`.
+    Load {
+        from: NodeId,
+        report: Box<LoadReport>,
+    },
 }
 
 impl Request {
@@ -65,7 +71,9 @@ impl Request {
             | Self::FindLeader
             | Self::Known { .. }
             | Self::Admin(_) => PROTOCOL_OLDEST,
-            Self::StartFacts | Self::Stays | Self::Invite { .. } => PROTOCOL_NEWEST,
+            Self::StartFacts | Self::Stays | Self::Invite { .. } | Self::Load { .. } => {
+                PROTOCOL_NEWEST
+            }
         }
     }
 }
@@ -104,6 +112,7 @@ pub enum Answer {
     Admin(Vec<u8>),
     StartFacts(StartFacts),
     Stays(bool),
+    NodesWanted(u16),
 }
 
 impl Wire<'_> for Leader {
@@ -159,6 +168,11 @@ impl Wire<'_> for Request {
                 lane.write(out);
                 by.write(out);
             }
+            Self::Load { from, report } => {
+                11u8.write(out);
+                from.write(out);
+                report.write(out);
+            }
         }
     }
 
@@ -185,7 +199,8 @@ impl Wire<'_> for Request {
             8 => Self::StartFacts,
             9 => Self::Stays,
             10 => Self::Invite { lane: Wire::read(from)?, by: Wire::read(from)? },
-            11.. => return Err(Malformed::Meaningless),
+            11 => Self::Load { from: Wire::read(from)?, report: Wire::read(from)? },
+            12.. => return Err(Malformed::Meaningless),
         })
     }
 }
@@ -244,6 +259,10 @@ impl Wire<'_> for Answer {
                 13u8.write(out);
                 stays.write(out);
             }
+            Self::NodesWanted(nodes) => {
+                14u8.write(out);
+                nodes.write(out);
+            }
         }
     }
 
@@ -266,7 +285,8 @@ impl Wire<'_> for Answer {
             11 => Self::Admin(from.bytes(ANSWER_BYTES_MAX)?.to_vec()),
             12 => Self::StartFacts(Wire::read(from)?),
             13 => Self::Stays(Wire::read(from)?),
-            14.. => return Err(Malformed::Meaningless),
+            14 => Self::NodesWanted(Wire::read(from)?),
+            15.. => return Err(Malformed::Meaningless),
         })
     }
 }

@@ -6,6 +6,7 @@ use std::mem::take;
 use ringlane_base::Millis;
 use ringlane_cluster_core::rules::{Rule, holds};
 
+use super::age::FloorAge;
 use super::board::{Board, Moment, Source};
 
 /// How long a read waits for its replica before it goes to the primary.
@@ -87,6 +88,8 @@ pub struct Reader {
     reads: Reads,
     lag_ms_max: u32,
     floor: Moment,
+    /// A time after the floor last rose. It is taken only when another node is to answer a read.
+    floor_time: Option<Millis>,
     /// The floor has to rise to the present once the commands that went to primaries have been answered.
     has_used_primary: bool,
     /// The floor has to rise to the last change of this replica.
@@ -126,7 +129,7 @@ impl Reader {
     pub fn read_after(&mut self, token: Token, process: u64, board: &Board) {
         let is_ours = token.process == process || !holds(Rule::ForeignTokenIsNow);
         let moment = if is_ours { token.moment.min(board.now()) } else { board.now() };
-        self.floor = self.floor.max(moment);
+        (self.floor, self.floor_time) = (self.floor.max(moment), None);
     }
 
     #[inline]
@@ -178,10 +181,22 @@ impl Reader {
         if last.is_some() { Route::Replica } else { Route::Primary }
     }
 
+    /// Follows `route_read` for a read with keys whose nearest replica is on another node. A causal read cannot go there,
+    /// because its floor would have to rise to the present afterwards. `now` may be old, but `clock` must not be.
+    pub fn route_to_other_node(&mut self, now: Millis, clock: impl FnOnce() -> Millis) -> FloorAge {
+        if self.reads != Reads::Replica || self.has_used_primary {
+            return FloorAge::default();
+        }
+        let since_floor_ms = now.since(*self.floor_time.get_or_insert_with(clock));
+        let age = FloorAge::of(since_floor_ms.min(self.lag_ms_max.into()));
+        self.has_used_replica |= age.allows_other_nodes();
+        age
+    }
+
     #[inline]
     fn raise_floor(&mut self, board: &Board) {
         if take(&mut self.has_used_primary) {
-            self.floor = board.now();
+            (self.floor, self.floor_time) = (board.now(), None);
         }
         if let Some(source) = self.last_source.take() {
             self.floor = self.floor.max(board.changed_at(source));

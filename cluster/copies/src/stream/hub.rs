@@ -117,9 +117,9 @@ impl Hub {
     pub fn act(&mut self, is_ordered: bool, context: &mut Context<'_>, outbox: &mut Outbox) {
         while let Some(output) = context.next_output() {
             match output {
-                Output::Serve => {
+                Output::Serve { has_every_write } => {
                     self.is_passive = false;
-                    self.roles.promote(outbox);
+                    self.roles.promote(has_every_write, outbox);
                 }
                 Output::Rest => self.roles.demote(outbox),
                 Output::Apply { payload, may_lack, shadow: false } => {

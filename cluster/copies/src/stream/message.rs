@@ -106,8 +106,8 @@ pub(super) enum ToLane {
 /// The steps by which the lanes of a node become the primary together, or cease to be it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RoleStep {
-    /// Expire and evict keys again.
-    Promote,
+    /// Expire and evict keys again. See `Output::Serve` for the field.
+    Promote { has_every_write: bool },
     /// Run the commands of clients. This needs no answer.
     Open,
     /// Begin no more commands, and answer when idle with the count of messages received from other lanes.

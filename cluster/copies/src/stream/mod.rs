@@ -39,7 +39,7 @@ pub use tap::{CopyOrder, TapOrders};
 
 use std::sync::Arc;
 
-use ringlane_base::{Database, LaneId, Owners, Slot};
+use ringlane_base::{Database, LaneId, Owners, Shard, Slot};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::Malformed;
@@ -470,8 +470,19 @@ impl Stream {
     fn change_role(&mut self, round: u64, step: RoleStep, store: &mut Store) {
         (self.is_open, self.draining) =
             (step == RoleStep::Open, (step == RoleStep::Drain).then_some(round));
-        if matches!(step, RoleStep::Promote | RoleStep::Demote) {
+        if matches!(step, RoleStep::Promote { .. } | RoleStep::Demote) {
             store.set_passive(step == RoleStep::Demote);
+            if let RoleStep::Promote { has_every_write } = step {
+                for shard in Shard::all() {
+                    if store.is_primary_of(shard) {
+                        crate::settle_incarnation(
+                            store,
+                            shard,
+                            has_every_write && !self.has_diverged,
+                        );
+                    }
+                }
+            }
             self.has_diverged = false;
             self.number_finished(store);
             let count = (store.total_len() - store.len(Database(0))) as u64;

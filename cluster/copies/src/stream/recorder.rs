@@ -5,7 +5,9 @@ use std::mem::take;
 
 use ringlane_base::{SLOT_COUNT, SLOTS_PER_SHARD, Shard, Slot};
 use ringlane_cluster_core::rules::{Rule, holds};
-use ringlane_store::{Scope, Store, visit_effects};
+use ringlane_store::regions::Withheld;
+use ringlane_store::wire::read_whole;
+use ringlane_store::{Effect, Scope, Store, visit_effects};
 
 use super::changes::Changes;
 
@@ -20,12 +22,21 @@ pub struct Recorder {
     of_all_slots: Changes,
     /// The other changes to held slots, by the index of the slot.
     by_slot: BTreeMap<usize, Changes>,
+    withheld: Withheld,
 }
 
 impl Recorder {
     pub fn new(slots: usize) -> Self {
-        let (held, finished, of_all_slots, by_slot) = Default::default();
-        Self { slots, is_held: vec![false; SLOT_COUNT], held, finished, of_all_slots, by_slot }
+        let (held, finished, of_all_slots, by_slot, withheld) = Default::default();
+        Self {
+            slots,
+            is_held: vec![false; SLOT_COUNT],
+            held,
+            finished,
+            of_all_slots,
+            by_slot,
+            withheld,
+        }
     }
 
     /// Notes that a command has locked these slots. `has_begun` means that it has made the changes since
@@ -39,6 +50,13 @@ impl Recorder {
 
     /// Returns the changes to these slots since they were locked. Slots that are not held are ignored.
     pub fn release(&mut self, slots: &[Slot], store: &mut Store) -> Changes {
+        let changes = self.take_held(slots, store);
+        // These may also cover changes to other slots that are numbered after this command.
+        self.release_steps(slots.iter().copied());
+        changes
+    }
+
+    fn take_held(&mut self, slots: &[Slot], store: &mut Store) -> Changes {
         self.read(store);
         let mut changes = Changes::default();
         for slot in slots.iter().filter(|slot| take(&mut self.is_held[slot.index()])) {
@@ -53,8 +71,21 @@ impl Recorder {
 
     /// Releases the slots of a command that has changed no other lane.
     pub fn finish(&mut self, slots: &[Slot], store: &mut Store) {
-        let changes = self.release(slots, store);
+        let changes = self.take_held(slots, store);
         self.finished.append(changes);
+        self.release_steps(slots.iter().copied());
+    }
+
+    /// Passes on the changes of version vectors that have waited for these slots.
+    fn release_steps(&mut self, slots: impl Iterator<Item = Slot>) {
+        if self.withheld.is_empty() {
+            return;
+        }
+        let mut steps = Vec::new();
+        slots.for_each(|slot| self.withheld.release(slot, &mut steps));
+        if !steps.is_empty() {
+            self.finished.push(&steps);
+        }
     }
 
     pub fn has_finished(&self) -> bool {
@@ -90,10 +121,24 @@ impl Recorder {
             Scope::Slot(slot) if self.is_held[slot.index()] => {
                 self.by_slot.entry(slot.index()).or_default().push(&effects[position]);
             }
-            Scope::Slot(_) | Scope::Shard(_) => self.finished.push(&effects[position]),
+            Scope::Shard(_) => self.sort_shard_effect(&effects[position]),
+            Scope::Slot(_) => self.finished.push(&effects[position]),
             Scope::Databases => self.sort_database_effect(&effects[position]),
         });
         sorted.expect("the store has encoded them");
+    }
+
+    /// The version vectors of a shard must not pass the changes that they cover.
+    fn sort_shard_effect(&mut self, effect: &[u8]) {
+        let Ok(Effect::Progress { shard, step }) = read_whole(effect) else {
+            return self.finished.push(effect);
+        };
+        let held = shard.slots().filter(|slot| self.by_slot.contains_key(&slot.index()));
+        if !self.of_all_slots.is_empty() {
+            self.of_all_slots.push(effect);
+        } else if !self.withheld.hold(shard, step, held) {
+            self.finished.push(effect);
+        }
     }
 
     /// No change may pass an effect on whole databases. A command makes one without holding all slots only on a node
@@ -105,7 +150,43 @@ impl Recorder {
             self.of_all_slots.push_shared(effect);
         } else {
             earlier.for_each(|changes| self.finished.append(changes));
+            self.release_steps(Shard::all().flat_map(Shard::slots));
             self.finished.push(effect);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlane_base::{Database, HashSeed};
+    use ringlane_store::{Class, Classes, Detail, Expiry, Listener, NewValue, Options};
+
+    use super::*;
+
+    #[test]
+    fn a_version_vector_follows_the_changes_to_a_held_slot() {
+        for has_ticket in [false, true] {
+            let options =
+                Options { hash_seed: HashSeed(1), random_seed: 1, databases: 1, slots: 0..16384 };
+            let (mut primary, mut replica) = (Store::new(options.clone()), Store::new(options));
+            let class = Class::parse(&["all", "", "regions", "copy"]).unwrap();
+            primary.set_classes(&Classes::default().with(class).unwrap());
+            primary.set_region(Some("a"));
+            primary.listen(Listener::Replicas, Detail::Changes);
+            let (mut recorder, key) = (Recorder::new(SLOT_COUNT), primary.key(Database(0), b"k"));
+            let mut follow = |changes: Changes| {
+                replica.replay_encoded(changes.effects(), 0).unwrap();
+                (replica.exists(&key), replica.seen(Shard::of(key.slot)).len())
+            };
+            recorder.hold(&[key.slot], false, &mut primary);
+            primary.set(&key, NewValue::Integer(1), Expiry::Never).unwrap();
+            assert_eq!(follow(recorder.take_finished(&mut primary)), (false, 0));
+            if has_ticket {
+                assert_eq!(follow(recorder.release(&[key.slot], &mut primary)), (true, 0));
+            } else {
+                recorder.finish(&[key.slot], &mut primary);
+            }
+            assert_eq!(follow(recorder.take_finished(&mut primary)), (true, 1));
         }
     }
 }

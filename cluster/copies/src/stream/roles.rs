@@ -20,8 +20,8 @@ pub(super) struct Roles {
 }
 
 impl Roles {
-    pub fn promote(&mut self, outbox: &mut Outbox) {
-        self.begin(RoleStep::Promote, outbox);
+    pub fn promote(&mut self, has_every_write: bool, outbox: &mut Outbox) {
+        self.begin(RoleStep::Promote { has_every_write }, outbox);
         if !holds(Rule::ApplyBeforeServing) {
             self.begin(RoleStep::Open, outbox);
         }
@@ -39,7 +39,7 @@ impl Roles {
         self.missing -= 1;
         self.sum += count;
         match self.step.filter(|_| self.missing == 0) {
-            Some(RoleStep::Promote) => self.begin(RoleStep::Open, outbox),
+            Some(RoleStep::Promote { .. }) => self.begin(RoleStep::Open, outbox),
             Some(RoleStep::Drain) => {
                 let is_quiet = self.drained.replace(self.sum) == Some(self.sum);
                 self.begin(if is_quiet { RoleStep::Demote } else { RoleStep::Drain }, outbox);

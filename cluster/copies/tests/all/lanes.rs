@@ -2,7 +2,7 @@
 
 use ringlane_base::Slot;
 use ringlane_cluster_core::Step;
-use ringlane_store::{Effect, Removal, Role};
+use ringlane_store::{Class, Classes, Effect, Removal, Role};
 
 use crate::world::{DATABASE, World, shard_of};
 
@@ -37,6 +37,52 @@ fn a_shard_is_synced_replicated_and_handed_over() {
     world.settle();
     assert_eq!(world.nodes[0].lane.store.role(shard), Role::Absent);
     assert_eq!(world.nodes[0].lane.store.shard_counts(shard).keys, 0);
+}
+
+#[test]
+fn an_incarnation_continues_across_handovers_and_ends_with_a_failover() {
+    let (mut world, shard) = (World::new(3), shard_of("key"));
+    world.upgrade();
+    let classes =
+        Classes::default().with(Class::parse(&["all", "k", "regions", "copy"]).unwrap()).unwrap();
+    for node in &mut world.nodes {
+        node.lane.store.set_region(Some("eu"));
+        node.lane.store.set_classes(&classes);
+    }
+    let write = |world: &mut World| {
+        world.settle();
+        let primary = world.primary(shard).unwrap();
+        world.nodes[primary].lane.check("SET key value", "+OK");
+        world.settle();
+        world.nodes[primary].lane.store.incarnation(shard).unwrap()
+    };
+    let hand_over = |world: &mut World| {
+        let next = (world.primary(shard).unwrap() + 1) % 3;
+        world.change(shard, Step::Prefer(world.member(next)));
+        world.settle();
+        assert_eq!(world.primary(shard), Some(next));
+    };
+    let fail_over = |world: &mut World| {
+        let next = (world.primary(shard).unwrap() + 1) % 3;
+        // The nodes read both changes in one table, in which the epoch has risen by one, as in a handover.
+        world.change(shard, Step::Fence);
+        world.change(shard, Step::Promote(world.member(next)));
+        world.settle();
+    };
+    world.change(shard, Step::Begin(world.member(0)));
+    world.change(shard, Step::Add(world.member(1)));
+    world.change(shard, Step::Add(world.member(2)));
+    let first = write(&mut world);
+    hand_over(&mut world);
+    hand_over(&mut world);
+    assert_eq!(write(&mut world), first);
+    fail_over(&mut world);
+    let second = write(&mut world);
+    assert_ne!(second, first);
+    // A handover does not revive an incarnation that has ended.
+    fail_over(&mut world);
+    hand_over(&mut world);
+    assert!(![first, second].contains(&write(&mut world)));
 }
 
 /// The rest of the shard is empty and has been gone through when the key comes.

@@ -65,6 +65,10 @@ impl LaneInventories {
         self.lanes.insert(lane, inventory);
     }
 
+    pub fn has_journal(&self) -> bool {
+        self.lanes.values().any(|it| it.has_journal)
+    }
+
     /// Whether an inventory has changed since the last merge.
     pub fn has_news(&self) -> bool {
         self.has_news

@@ -111,6 +111,11 @@ impl Recovery {
         self.is_pending(node) && self.now_ms - self.nodes[&node].since_ms >= LOADING_MS_MAX
     }
 
+    /// Whether any node has reported a journal.
+    pub(crate) fn knows_of_journal(&self) -> bool {
+        self.nodes.values().filter_map(|it| it.inventory.as_ref()).any(|it| it.has_journal)
+    }
+
     /// The running nodes that are loading their journals.
     pub fn loading(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|(_, it)| it.is_loading && !it.is_dead).map(|(node, _)| *node)

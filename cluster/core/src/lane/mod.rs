@@ -14,8 +14,10 @@ use crate::replication::{
     Replica, SyncNumber,
 };
 use crate::row::Row;
+use crate::settings::Copies;
 use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
+use crate::zones::Zone;
 use journal::Journaling;
 
 /// A link without a reply for this long counts as broken. A longer `failure-timeout` stretches this time.
@@ -149,7 +151,8 @@ pub struct Lane<P> {
 struct Known {
     versions: Vec<Version>,
     /// The nodes, and whether each was removed.
-    nodes: Vec<(NodeId, Start, bool)>,
+    nodes: Vec<(NodeId, Start, Zone, bool)>,
+    copies: Copies,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -182,7 +185,11 @@ impl<P: Payload> Lane<P> {
             may_append: false,
             appended: ShardSet::default(),
             unpruned: ShardSet::default(),
-            known: Known { versions: vec![Version::default(); SHARD_COUNT], nodes: Vec::new() },
+            known: Known {
+                versions: vec![Version::default(); SHARD_COUNT],
+                nodes: Vec::new(),
+                copies: Copies::DEFAULT,
+            },
             peers: BTreeMap::new(),
             log_bytes: vec![0; SHARD_COUNT],
             touched: ShardSet::default(),
@@ -389,14 +396,16 @@ impl<P: Payload> Lane<P> {
         if upgrades {
             self.pass_durability();
         }
-        let nodes = table
-            .nodes()
-            .map(|(node, facts)| (node, facts.start, facts.standing == Standing::Removed));
+        let nodes = table.nodes().map(|(node, facts)| {
+            (node, facts.start, facts.address.zone.clone(), facts.standing == Standing::Removed)
+        });
         let nodes: Vec<_> = nodes.collect();
         let nodes_changed = std::mem::replace(&mut self.known.nodes, nodes) != self.known.nodes;
+        let copies_changed =
+            std::mem::replace(&mut self.known.copies, table.copies()) != table.copies();
         for (shard, row) in table.rows() {
             let known = &mut self.known.versions[shard.index()];
-            if row.version > *known || nodes_changed || upgrades {
+            if row.version > *known || nodes_changed || copies_changed || upgrades {
                 let is_first = std::mem::replace(known, row.version) == Version::default();
                 self.read_for_recovery((shard, row), (table, is_first), now, out);
                 self.read_row(shard, row, table, now, out);
@@ -422,8 +431,7 @@ impl<P: Payload> Lane<P> {
         if row.assignment(self.me).is_none() && self.replicas.get(shard).is_none() {
             return;
         }
-        let members = row.assignments.iter().map(|assignment| assignment.member);
-        let gone: Vec<Member> = members.filter(|member| table.is_gone(*member)).collect();
+        let context = table.context_of(row);
         let durability = self.durability();
         let replica = self.replicas.get_or_insert_with(shard, || {
             let mut replica = Replica::new(shard, self.me, table.layout());
@@ -433,13 +441,13 @@ impl<P: Payload> Lane<P> {
             }
             replica
         });
-        if replica.knows(row, &gone) {
+        if replica.knows(row, &context) {
             return;
         }
         for assignment in &replica.row().assignments {
             leave(&mut self.peers, assignment.member);
         }
-        replica.step(Input::Row { row, gone }, now, &mut out.shards);
+        replica.step(Input::Row { row, context }, now, &mut out.shards);
         if self.resigns {
             replica.step(Input::Resign, now, &mut out.shards);
         }

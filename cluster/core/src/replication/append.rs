@@ -77,7 +77,7 @@ impl<P: Payload> Replica<P> {
         }
         let (shard, place) = (self.shard, GroupId { number: last.number + 1, ..last });
         let reach = primary.offer_next(last.number, now, |to, assignment| {
-            !self.gone.contains(&to)
+            !self.context.gone.contains(&to)
                 && send(to, &Append { position: Position { shard, assignment, place }, group })
         });
         match reach {

@@ -201,7 +201,7 @@ impl<P: Payload> Replica<P> {
             && self.seen == self.row.epoch
             && let Some(primary) = self.row.primary
             && primary != self.me
-            && !self.gone.contains(&primary)
+            && !self.context.gone.contains(&primary)
         {
             self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
         }

@@ -35,7 +35,7 @@ use ringlane_base::Millis;
 use crate::ids::{Epoch, Member, Shard, Version};
 use crate::interface::Report;
 use crate::layout::{Layout, LayoutState};
-use crate::row::{Row, Seal};
+use crate::row::{Row, RowContext, Seal};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
 use disk::OwnDisk;
@@ -50,10 +50,10 @@ const REST_MS_MAX: u64 = 500;
 
 #[derive(Clone, Debug)]
 pub enum Input<'a, P> {
-    /// The newest row, and those of its members that are certainly dead.
+    /// The newest row.
     Row {
         row: &'a Row,
-        gone: Vec<Member>,
+        context: RowContext,
     },
     Message {
         from: Member,
@@ -99,7 +99,11 @@ pub enum Read<P> {
 #[derive(Clone, Debug)]
 pub enum Output<P> {
     /// This member now serves the shard: it runs commands, and expires and evicts keys.
-    Serve,
+    Serve {
+        /// It certainly has every change that was made since a member last began to serve, and no other member can
+        /// add to those. This holds after a handover, and after one that was called off.
+        has_every_write: bool,
+    },
     /// It no longer serves the shard. The lane answers with `Input::Rests` once no work is in progress.
     Rest,
     Send {
@@ -152,7 +156,7 @@ pub struct Replica<P> {
     layout_since: Version,
     /// The newest row that was read.
     row: Row,
-    gone: Vec<Member>,
+    context: RowContext,
     /// The `Assignment::since` of the assignment that this state belongs to.
     assignment: Version,
     /// The `Row::born` that its data belongs to.
@@ -172,6 +176,8 @@ pub struct Replica<P> {
     primary: Option<Primary<P>>,
     /// The epoch under which it served last.
     served: Epoch,
+    /// The latest epoch that is known to have come to this member by a handover.
+    handed_over: Option<Epoch>,
     /// Whether the lane was last told to serve.
     serves: bool,
     rests: bool,
@@ -200,7 +206,7 @@ impl<P: Payload> Replica<P> {
             layout: layout.current(),
             layout_since: layout.since(),
             row: Row::default(),
-            gone: Vec::new(),
+            context: RowContext::default(),
             assignment: Version::default(),
             born: Version::default(),
             disk: OwnDisk::default(),
@@ -212,6 +218,7 @@ impl<P: Payload> Replica<P> {
             has_diverged: false,
             primary: None,
             served: Epoch::default(),
+            handed_over: None,
             serves: false,
             rests: true,
             since: None,
@@ -223,7 +230,7 @@ impl<P: Payload> Replica<P> {
 
     pub fn step(&mut self, input: Input<'_, P>, now: Millis, out: &mut Outputs<P>) {
         match input {
-            Input::Row { row, gone } => self.read(row, gone, out),
+            Input::Row { row, context } => self.read(row, context, out),
             Input::Message { from, message } => self.hear(from, message, now, out),
             Input::Read { to, sync, read } => {
                 if let (Some(primary), Some(log)) = (&mut self.primary, &self.held) {
@@ -275,15 +282,19 @@ impl<P: Payload> Replica<P> {
             return;
         }
         (self.serves, self.rests, self.since) = (serves, false, Some(now));
+        let has_every_write = [Some(self.served), self.handed_over].contains(&self.primary_epoch());
         if let Some(primary) = &self.primary {
             self.served = primary.epoch();
         }
-        out.push((self.shard, if serves { Output::Serve } else { Output::Rest }));
+        out.push((
+            self.shard,
+            if serves { Output::Serve { has_every_write } } else { Output::Rest },
+        ));
     }
 
     /// Whether `Input::Row` with these would say nothing new.
-    pub fn knows(&self, row: &Row, gone: &[Member]) -> bool {
-        row.version <= self.row.version && self.gone == gone
+    pub fn knows(&self, row: &Row, context: &RowContext) -> bool {
+        row.version <= self.row.version && self.context == *context
     }
 
     /// Whether nothing has to be done or resent until the next input.
@@ -358,12 +369,12 @@ impl<P: Payload> Replica<P> {
         &self.row
     }
 
-    /// Every group up to this number is on all in-sync replicas, of which there are at least two.
+    /// Every group up to this number is on all in-sync replicas, of which there are at least `Copies::in_sync_min`.
     pub fn strong(&self) -> u64 {
         self.primary.as_ref().map_or(0, Primary::strong)
     }
 
-    /// Every group up to this number is on a majority of the in-sync replicas, and on at least two.
+    /// Every group up to this number is on a majority of the in-sync replicas, and on at least `Copies::in_sync_min`.
     pub fn quorum(&self) -> u64 {
         self.primary.as_ref().map_or(0, Primary::quorum)
     }
@@ -378,9 +389,13 @@ impl<P: Payload> Replica<P> {
         self.primary.as_ref().map_or(0, |primary| primary.others_with(number))
     }
 
-    /// Whether the shard has another in-sync replica, which `quorum` and `strong` require.
-    pub fn has_others(&self) -> bool {
-        self.row.in_sync().any(|member| member != self.me && !self.gone.contains(&member))
+    /// Whether the shard has as many in-sync replicas as `quorum` and `strong` require.
+    pub fn has_enough_in_sync(&self) -> bool {
+        self.context.is_one_enough()
+            || self
+                .row
+                .in_sync()
+                .any(|member| member != self.me && !self.context.gone.contains(&member))
     }
 
     /// Marks a strong read that has just run.
@@ -392,7 +407,7 @@ impl<P: Payload> Replica<P> {
     /// Whether the read may be answered.
     pub fn is_confirmed(&self, mark: ReadMark) -> bool {
         let Some(primary) = &self.primary else { return false };
-        !holds(Rule::ConfirmReads) || primary.is_confirmed(mark, &self.row, self.me)
+        !holds(Rule::ConfirmReads) || primary.is_confirmed(mark, &self.row, &self.context, self.me)
     }
 
     /// Whether this full sync to a member is still in progress.
@@ -412,10 +427,13 @@ impl<P: Payload> Replica<P> {
         logs.for_each(|log| log.trim(bytes_max));
     }
 
-    fn read(&mut self, row: &Row, gone: Vec<Member>, out: &mut Outputs<P>) {
-        self.gone = gone;
+    fn read(&mut self, row: &Row, context: RowContext, out: &mut Outputs<P>) {
+        self.context = context;
         if row.version <= self.row.version {
             return;
+        }
+        if self.is_handed_over_by(row) {
+            self.handed_over = Some(row.epoch);
         }
         self.row = row.clone();
         let Some(assignment) = row.assignment(self.me) else {
@@ -463,6 +481,16 @@ impl<P: Payload> Replica<P> {
                 self.stop_building(out);
             }
         }
+    }
+
+    /// Whether the next row proves a handover to this member. Only the primary's own request replaces it by an in-sync
+    /// member in one step, since a failover needs a fence first. A row that skips versions proves nothing.
+    fn is_handed_over_by(&self, next: &Row) -> bool {
+        next.version == self.row.version.next()
+            && next.primary == Some(self.me)
+            && self.row.primary.is_some_and(|primary| primary != self.me)
+            && self.row.in_sync().any(|member| member == self.me)
+            && self.is_complete()
     }
 
     /// Abandons the full sync in progress, if there is one.
@@ -522,7 +550,7 @@ impl<P: Payload> Replica<P> {
                 me: self.me,
                 layout: self.layout,
                 row: &self.row,
-                gone: &self.gone,
+                context: &self.context,
                 resigns: self.resigns,
                 rests: self.rests,
                 disk: self.disk.state(),

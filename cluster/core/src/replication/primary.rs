@@ -12,7 +12,7 @@ use super::message::{Beat, Body, Have, Message, Slice, Stage, SyncNumber};
 use super::{Backlog, Output, Outputs, RESEND_MS, Reach, Read};
 use crate::ids::{Epoch, Member, Shard, Version};
 use crate::layout::Layout;
-use crate::row::{IN_SYNC_MIN, Row, Seal, Step};
+use crate::row::{Row, RowContext, Seal, Step};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
 
@@ -147,7 +147,7 @@ pub(super) struct Shared<'a, P> {
     pub me: Member,
     pub layout: Layout,
     pub row: &'a Row,
-    pub gone: &'a [Member],
+    pub context: &'a RowContext,
     pub resigns: bool,
     pub rests: bool,
     pub disk: Disk,
@@ -159,7 +159,11 @@ pub(super) struct Shared<'a, P> {
 
 impl<P> Shared<'_, P> {
     fn is_gone(&self, member: Member) -> bool {
-        self.gone.contains(&member)
+        self.context.gone.contains(&member)
+    }
+
+    fn in_sync_min(&self) -> usize {
+        self.context.copies.in_sync_min()
     }
 
     fn park_ms_max(&self, others: &[Other<P>]) -> u64 {
@@ -306,7 +310,13 @@ impl<P: Payload> Primary<P> {
         ReadMark { number, beat: self.beat, epoch: self.epoch }
     }
 
-    pub fn is_confirmed(&self, mark: ReadMark, row: &Row, me: Member) -> bool {
+    pub fn is_confirmed(
+        &self,
+        mark: ReadMark,
+        row: &Row,
+        context: &RowContext,
+        me: Member,
+    ) -> bool {
         let confirms = |member| {
             self.others.iter().any(|other| {
                 other.member == member
@@ -315,7 +325,9 @@ impl<P: Payload> Primary<P> {
             })
         };
         let mut waits = self.waits(row, me).peekable();
-        mark.epoch == self.epoch && waits.peek().is_some() && waits.all(confirms)
+        mark.epoch == self.epoch
+            && (waits.peek().is_some() || context.is_one_enough())
+            && waits.all(confirms)
     }
 
     pub fn link(&mut self, to: Member, works: bool) {
@@ -546,18 +558,19 @@ impl<P: Payload> Primary<P> {
             }
             _ => {}
         }
-        self.strong = strong.unwrap_or(0).max(self.strong);
+        let alone = if shard.context.is_one_enough() { shard.log.last().number } else { 0 };
+        self.strong = strong.unwrap_or(alone).max(self.strong);
         self.quorum = quorum.max(self.quorum);
         self.acknowledged = self.acknowledged.max(self.strong).max(self.quorum);
     }
 
-    /// The greatest number that a majority of these members has, and at least two of them.
+    /// The greatest number that a majority of these members has, and at least `in_sync_min` of them.
     fn majority(
         &self,
         members: impl Iterator<Item = Member> + Clone,
         shard: &Shared<'_, P>,
     ) -> u64 {
-        let needed = (members.clone().count() / 2 + 1).max(IN_SYNC_MIN);
+        let needed = (members.clone().count() / 2 + 1).max(shard.in_sync_min());
         let has =
             |member| if member == shard.me { shard.log.last().number } else { self.has(member) };
         let numbers = members.map(has);
@@ -584,8 +597,10 @@ impl<P: Payload> Primary<P> {
         if shard.row.seal != Seal::Open {
             return self.may_seal(shard).then_some(Step::Seal);
         }
-        let are_few =
-            shard.row.in_sync().filter(|member| !shard.is_gone(*member)).count() < IN_SYNC_MIN;
+        let are_few = shard.row.in_sync().filter(|member| !shard.is_gone(*member)).count()
+            < shard.in_sync_min();
+        // No replica keeps up with a primary that acknowledges by itself. `Join` makes writes wait until one has all.
+        let acknowledges_alone = shard.in_sync_min() == 1 && shard.row.in_sync().count() == 1;
         let mut joins = self.others.iter().filter(|other| {
             let assignment = shard.row.assignment(other.member);
             let streams = matches!(other.progress, Progress::Streaming)
@@ -596,7 +611,7 @@ impl<P: Payload> Primary<P> {
             streams
                 && wanted
                 && !shard.is_gone(other.member)
-                && other.got >= self.acknowledged
+                && (other.got >= self.acknowledged || acknowledges_alone)
                 && other.may_join(0)
         });
         joins.next().map(|other| Step::InSync(other.member))
@@ -620,13 +635,20 @@ impl<P: Payload> Primary<P> {
             && self.waits(shard.row, shard.me).all(is_equal)
     }
 
-    /// Whether the remaining live replicas are enough, and have every acknowledged write.
+    /// Whether the remaining live replicas are enough, in number and in zones, and have every acknowledged write.
     fn may_drop(&self, member: Member, shard: &Shared<'_, P>) -> bool {
         let stays = |other: &Member| *other != member && !shard.is_gone(*other);
         let stay = shard.row.in_sync().filter(stays);
-        if stay.clone().count() < IN_SYNC_MIN {
+        if stay.clone().count() < shard.in_sync_min() {
             // Too few would remain, but dropping a replica that is certainly dead loses nothing.
             return shard.is_gone(member) || !holds(Rule::KeepTwo);
+        }
+        // In `single`, a replica cannot stay in sync during a full sync.
+        let must_discard = |it: &Other<P>| {
+            shard.layout == Layout::Single && it.works && matches!(it.progress, Progress::NeedsSync)
+        };
+        if shard.context.pinned.contains(&member) && !self.other(member).is_some_and(must_discard) {
+            return false;
         }
         !holds(Rule::DropAfterMajority) || self.majority(stay, shard) >= self.acknowledged
     }

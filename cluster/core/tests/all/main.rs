@@ -4,5 +4,6 @@ mod access;
 mod bootstrap;
 mod classes;
 mod durable;
+mod gauge;
 mod layout;
 mod topology;

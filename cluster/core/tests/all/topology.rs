@@ -2,9 +2,10 @@
 
 use proptest::prelude::*;
 use ringlane_base::LaneId;
-use ringlane_cluster_core::settings::{FailureTimeout, Setting, SettingsChange};
+use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting, SettingsChange};
 use ringlane_cluster_core::topology::Address;
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_cluster_core::zones::{ZONE_BYTES_MAX, Zone};
 use ringlane_cluster_core::{
     Entry, Epoch, Member, NodeFacts, NodeId, Refusal, Row, RowChange, Shard, Standing, Start, Step,
     Topology, Version,
@@ -172,7 +173,7 @@ fn format_version_1_opens() {
     assert_eq!(hex(&entry.to_bytes()), ENTRY);
     assert_eq!(Topology::from_bytes(&unhex(TABLE)), Ok(table));
     assert_eq!(Entry::from_bytes(&unhex(ENTRY)), Ok(entry));
-    assert_eq!(Entry::from_bytes(&[6, 0]), Err(Malformed::OtherFormatVersion(6)));
+    assert_eq!(Entry::from_bytes(&[7, 0]), Err(Malformed::OtherFormatVersion(7)));
 }
 
 #[test]
@@ -194,6 +195,84 @@ fn settings_and_a_table_with_them_keep_the_bytes_of_format_2() {
     let bytes = format!("02{}{settings}", &TABLE[2..]);
     assert_eq!(hex(&table.to_bytes()), bytes);
     assert_eq!(Topology::from_bytes(&unhex(&bytes)), Ok(table));
+}
+
+const UPGRADE: Entry = Entry::Settings(SettingsChange::Upgrade { protocol: 3, hash_seed: 7 });
+const ONE_COPY: Entry = Entry::Settings(SettingsChange::Set(Setting::Copies(Copies::ONE)));
+
+fn in_zone(table: &Topology, node: u64, zone: &str) -> Entry {
+    let mut facts = table.node(NodeId(node)).expect("it has joined").clone();
+    facts.address.zone = Zone::new(zone);
+    Entry::Node { node: NodeId(node), facts }
+}
+
+#[test]
+fn zones_and_copies_keep_the_bytes_of_format_6() {
+    let mut table = three();
+    table.apply(&UPGRADE);
+    let node = "060001000000000000000100000004000000004000000000000600636163686531eb18fb3f581b000000000002006575";
+    for (entry, bytes) in [(in_zone(&table, 1, "eu"), node), (ONE_COPY, "0602010201")] {
+        assert_eq!(hex(&entry.to_bytes()), bytes);
+        assert_eq!(table.apply(&entry), []);
+        assert_eq!(Entry::from_bytes(&unhex(bytes)), Ok(entry));
+    }
+    for wrong in ["0602010204", "0202010201", &node.replace("6575", "650a")] {
+        assert_eq!(Entry::from_bytes(&unhex(wrong)), Err(Malformed::Meaningless), "{wrong}");
+    }
+    let settings = "0300070000000000000001000000000000000000c4090000";
+    let layout = format!("{}0200{}", "00".repeat(18), "00".repeat(14));
+    let access = "00".repeat(29);
+    let bytes = format!("06{}{settings}{layout}{access}01010200657500000000", &TABLE[2..]);
+    assert_eq!(hex(&table.to_bytes()), bytes);
+    assert_eq!(Topology::from_bytes(&unhex(&bytes)), Ok(table));
+}
+
+#[test]
+fn any_text_makes_a_zone_that_can_be_read_back() {
+    for (text, bytes) in [("a\tb".to_owned(), 3), ("é".repeat(ZONE_BYTES_MAX), ZONE_BYTES_MAX - 1)]
+    {
+        assert_eq!(Zone::new(&text).name().map(str::len), Some(bytes));
+        let entry = in_zone(&three(), 1, &text);
+        assert_eq!(Entry::from_bytes(&entry.to_bytes()), Ok(entry));
+    }
+}
+
+#[test]
+fn the_last_replica_outside_a_zone_is_pinned_until_it_leaves() {
+    let mut table = three();
+    table.apply(&UPGRADE);
+    for (node, zone) in [(1, "a"), (2, "b"), (3, "b")] {
+        table.apply(&in_zone(&table, node, zone));
+    }
+    let first = member(1, 1);
+    for (next, is_pinned) in
+        [(Step::Fence, true), (Step::Leave(first), false), (Step::Stay(first), true)]
+    {
+        assert_eq!(step(&mut table, next), Ok(()));
+        assert_eq!(
+            table.context_of(row(&table)).pinned,
+            Vec::from_iter(is_pinned.then_some(first))
+        );
+    }
+}
+
+#[test]
+fn only_with_one_copy_may_a_primary_be_left_alone_or_abandoned() {
+    let mut table = three();
+    table.apply(&UPGRADE);
+    assert_eq!(step(&mut table, Step::Drop(member(3, 1))), Ok(()));
+    let steps = [Step::Drop(member(2, 1)), Step::Abandon(member(3, 1))];
+    assert_eq!(
+        steps.map(|it| step(&mut table, it)),
+        [Err(Refusal::TooFewLeft), Err(Refusal::Stale)]
+    );
+    table.apply(&ONE_COPY);
+    assert_eq!(steps.map(|it| step(&mut table, it)), [Ok(()); 2]);
+    let row = row(&table);
+    assert_eq!(
+        (row.primary, row.assignments.len(), row.born),
+        (Some(member(3, 1)), 1, row.version)
+    );
 }
 
 fn steps() -> impl Strategy<Value = Step> {

@@ -143,8 +143,11 @@ impl World {
     pub fn check_change(&mut self, change: &RowChange, before: &Topology) -> Result<(), String> {
         let (row, now) = (change.shard, self.now);
         let shards = shards_of(row, before);
-        if let Step::Begin(_) = change.step {
-            if self.vouched(row, before).next().is_some() {
+        if let Step::Begin(_) | Step::Abandon(_) = change.step {
+            // A Raft leader without a journal takes the cluster for one that has none.
+            let is_unaware = matches!(change.step, Step::Abandon(_))
+                && self.machines.iter().any(|it| it.durability == Durability::Memory);
+            if !is_unaware && self.vouched(row, before).next().is_some() {
                 return Err(format!("cold at {now}: {row:?} begins empty"));
             }
             for shard in shards {

@@ -256,7 +256,7 @@ impl Process {
             Output::Report(Report::Inventory { member, inventory }) => {
                 self.control.note_inventory(member, *inventory);
             }
-            Output::Serve | Output::Discard | Output::Report(_) => {}
+            Output::Serve { .. } | Output::Discard | Output::Report(_) => {}
         }
         None
     }

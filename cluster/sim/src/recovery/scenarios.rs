@@ -1,6 +1,10 @@
 //! Decides what happens to a cluster with journals.
 
+use std::collections::BTreeSet;
+
 use ringlane_cluster_core::durable::{Durability, LOADING_MS_MAX, UNASSIGNED_MS_MAX};
+use ringlane_cluster_core::settings::Copies;
+use ringlane_cluster_core::zones::Zone;
 use ringlane_cluster_core::{NodeId, Shard};
 
 use super::world::World;
@@ -10,6 +14,10 @@ const FAULTS: usize = 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     RandomFaults,
+    /// The same while `copies` and the zones of the nodes change.
+    Reconfiguration,
+    /// With one copy, shards wait for a node that is down for a long time, because it has a journal.
+    OneCopy,
     /// One node restarts, and catches up without a full sync.
     Restart,
     /// All nodes shut down, together or one after another, and no write is lost.
@@ -25,7 +33,8 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub const SCRIPTED: [Self; 6] = [
+    pub const SCRIPTED: [Self; 7] = [
+        Self::OneCopy,
         Self::Restart,
         Self::Shutdown,
         Self::MissingNode,
@@ -38,12 +47,15 @@ impl Scenario {
         let durability = if seed % 3 == 2 { Durability::Always } else { Durability::Eventual };
         let nodes = match self {
             Self::RandomFaults | Self::Shutdown => [3, 4, 2, 3, 5][(seed % 5) as usize],
-            Self::Restart | Self::SlowLoad => 4,
+            Self::Reconfiguration => 6,
+            Self::Restart | Self::SlowLoad | Self::OneCopy => 4,
             Self::MissingNode | Self::AbandonedEpoch | Self::UnsyncedSurvivor => 3,
         };
         let mut world = World::new(seed, nodes, durability)?;
         match self {
-            Self::RandomFaults => world.inject_faults(durability),
+            Self::RandomFaults => world.inject_faults(durability, FAULTS),
+            Self::Reconfiguration => world.reconfigure(durability),
+            Self::OneCopy => world.miss_only_copy(),
             Self::Restart => world.restart_one(),
             Self::Shutdown => world.shut_down(),
             Self::MissingNode => world.miss_node(),
@@ -63,9 +75,9 @@ fn expect(is_true: bool, what: &str) -> Result<(), String> {
 }
 
 impl World {
-    fn inject_faults(&mut self, durability: Durability) -> Result<(), String> {
+    fn inject_faults(&mut self, durability: Durability, count: usize) -> Result<(), String> {
         (self.loss, self.write_rate) = (self.rng.u8(..10), [3, 20, 50][self.rng.usize(..3)]);
-        for _ in 0..FAULTS {
+        for _ in 0..count {
             let (at, lasts) = (self.rng.usize(..self.machines.len()), self.rng.u64(..4000));
             match self.rng.u8(..20) {
                 0..2 => self.cut_all_power(),
@@ -89,6 +101,42 @@ impl World {
             self.run(pause)?;
         }
         Ok(())
+    }
+
+    fn reconfigure(&mut self, durability: Durability) -> Result<(), String> {
+        for round in 0..FAULTS / 3 {
+            for machine in &mut self.machines {
+                if round == 0 || self.rng.u8(..6) == 0 {
+                    machine.zone = Zone::new(&self.rng.char('a'..='c').to_string());
+                }
+            }
+            let copies = Copies::ALL[self.rng.usize(..Copies::ALL.len())];
+            self.set_copies(copies)?;
+            self.inject_faults(durability, 3)?;
+        }
+        self.loss = 0;
+        self.start_all();
+        self.settle()?;
+        self.run(20_000)?;
+        let (table, copies) = (&self.table, self.table.copies().count());
+        table.rows().try_for_each(|(_, row)| {
+            let zones: BTreeSet<_> = row.in_sync().map(|it| table.zone_of(it.node)).collect();
+            let is_placed =
+                row.assignments.len() == copies && zones.len() == copies.min(table.zones().len());
+            expect(is_placed, &format!("{row:?} has {copies} copies in as many zones as possible"))
+        })
+    }
+
+    fn miss_only_copy(&mut self) -> Result<(), String> {
+        self.set_copies(Copies::ONE)?;
+        self.quiesce()?;
+        let holders = self.holders();
+        expect(holders.len() == 1, "one copy is left")?;
+        self.cut_power(holders[0]);
+        self.run(30_000)?;
+        self.start_all();
+        self.settle()?;
+        expect(self.promises.has_all() && self.promises.revived() > 0, "no write is lost")
     }
 
     /// The in-sync nodes of the first row, with its primary first.

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use ringlane_base::Millis;
-use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_cluster_core::control::{ControlInput, ControlMessage, ControlOutput};
 use ringlane_cluster_core::durable::Durability;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::rules::{Rule, holds};
-use ringlane_cluster_core::settings::{FailureTimeout, PROTOCOL_NEWEST, Setting, SettingsChange};
+use ringlane_cluster_core::settings::{
+    Copies, FailureTimeout, PROTOCOL_NEWEST, Setting, SettingsChange,
+};
+use ringlane_cluster_core::zones::Zone;
 use ringlane_cluster_core::{Entry, Layout, Member, NodeFacts, NodeId, Standing, Start, Topology};
 
 use super::checks::Promises;
@@ -27,6 +29,7 @@ pub struct Machine {
     pub process: Option<Process>,
     pub journal: Journal,
     pub durability: Durability,
+    pub zone: Zone,
     pub starts: u32,
     /// The last start that has finished loading.
     pub loaded: u32,
@@ -151,6 +154,10 @@ impl World {
         })
     }
 
+    pub fn set_copies(&mut self, copies: Copies) -> Result<(), String> {
+        self.commit(Entry::Settings(SettingsChange::Set(Setting::Copies(copies))))
+    }
+
     pub fn change_layout(&mut self) {
         let layout = if self.table.is_single() { Layout::Spread } else { Layout::Single };
         for process in self.machines.iter_mut().flat_map(|it| &mut it.process) {
@@ -177,7 +184,7 @@ impl World {
             self.step()?;
             let runs =
                 |member: &Member| self.processes().any(|it| it.identity == member.identity());
-            let replicas = self.processes().count().min(REPLICAS);
+            let replicas = self.processes().count().min(self.table.copies().count());
             if self.table.rows().all(|(_, row)| {
                 row.primary.as_ref().is_some_and(runs)
                     && row.in_sync().filter(runs).count() >= replicas
@@ -231,6 +238,7 @@ impl World {
                 );
             }
         }
+        process.control.set_zone(machine.zone.clone());
         let steps_per_sync = if process.wants_sync() { 2 } else { 25 };
         if machine.disk_stalls_until <= now.0 && self.rng.u8(..steps_per_sync) == 0 {
             process.sync(&mut machine.journal, now);

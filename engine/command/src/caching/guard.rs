@@ -5,13 +5,15 @@ use ringlane_store::{
     ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store, WriteMode,
 };
 
+use super::regions::{check_regions, restricts_writes};
 use crate::{Access, Args, CommandError, CommandSpec, Flags, Keys};
 
 const OF_OUTBOX: CommandError =
     CommandError::Fixed("ERR the key holds writes that wait for an origin, and is read-only");
 
 /// # Errors
-/// The command would change a value without its origin, or its class has no memory left.
+/// The command would change a value without its origin, outside its home region, or to something other than a counter
+/// in a class of counters, or its class has no memory left.
 #[inline(always)]
 pub fn check_write(
     store: &Store,
@@ -19,12 +21,23 @@ pub fn check_write(
     args: Args<'_>,
     database: Database,
 ) -> Result<(), CommandError> {
-    if store.classes().uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES)
+    if store
+        .classes()
+        .uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES | ClassUses::SUMS | ClassUses::HOME)
         && spec.access == Access::Write
+        && !is_unrestricted(store, spec, args)
     {
         return check_keys(store, spec, args, database);
     }
     Ok(())
+}
+
+/// A quick test that spares most commands the search for their keys.
+#[inline]
+fn is_unrestricted(store: &Store, spec: &CommandSpec, args: Args<'_>) -> bool {
+    spec.keys == Keys::First
+        && !store.classes().uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES)
+        && !store.classes().find(&args[1]).is_some_and(|(_, class)| restricts_writes(class))
 }
 
 #[inline(never)]
@@ -43,7 +56,7 @@ fn check_keys(
                 store,
                 spec,
                 spec.key_database(args, index, selected, DATABASES_MAX),
-                &args[index],
+                (args, index),
             )?;
         }
     }
@@ -51,21 +64,23 @@ fn check_keys(
         .second_database
         .filter(|_| spec.keys == Keys::First)
         .and_then(|read| read(args, DATABASES_MAX));
-    target.map_or(Ok(()), |database| check_key(store, spec, database, &args[1]))
+    target.map_or(Ok(()), |database| check_key(store, spec, database, (args, 1)))
 }
 
 fn check_key(
     store: &Store,
     spec: &CommandSpec,
     database: Database,
-    key: &[u8],
+    (args, position): (Args<'_>, usize),
 ) -> Result<(), CommandError> {
+    let key = &args[position];
     if database == Database(0) && key.starts_with(OUTBOX_PREFIX) {
         return Err(OF_OUTBOX);
     }
     let Some((index, class)) = store.classes().find(key) else {
         return Ok(());
     };
+    check_regions(store, class, spec, (args, position))?;
     let has_outbox = class.write != WriteMode::No && database == Database(0);
     if has_outbox && !spec.flags.intersects(Flags::REACHES_ORIGIN | Flags::CACHE_ONLY) {
         return Err(CommandError::Text(format!(

@@ -1,6 +1,8 @@
 //! Implements `INVALIDATE KEYS`, and parses the commands that every lane runs as a job (`Flags::JOB`).
 
+use ringlane_base::wire::read_whole;
 use ringlane_store::Classes;
+use ringlane_store::regions::Round;
 
 use super::arguments::{check_tags, check_upgraded, no_such_class};
 use crate::parse::{self, is};
@@ -15,6 +17,8 @@ pub enum Job {
     /// Invalidate these tags, once all keys have those of their classes.
     Tags(Vec<Vec<u8>>),
     Pattern(Vec<u8>),
+    /// Apply invalidations that travel between regions.
+    Round(Box<Round>),
     /// Wait until this version of the classes applies to all keys, and answer the count, or OK.
     Classes {
         version: u64,
@@ -23,6 +27,14 @@ pub enum Job {
 }
 
 impl Job {
+    /// Checks a client's command before it goes to the lanes.
+    pub fn check_from_client(args: Args<'_>, classes: &Classes) -> Result<(), CommandError> {
+        if is(&args[1], "invalidate") {
+            return Err(CommandError::Fixed("ERR REGION INVALIDATE is internal: use INVALIDATE"));
+        }
+        Self::parse(args, classes).map(drop)
+    }
+
     /// Reads a command whose arity has been checked.
     pub fn parse(args: Args<'_>, classes: &Classes) -> Result<Self, CommandError> {
         if is(&args[1], "tags") {
@@ -33,6 +45,8 @@ impl Job {
             Ok(Self::Tags(vec![class.tag().to_vec()]))
         } else if is(&args[1], "match") {
             Ok(Self::Pattern(args[2].to_vec()))
+        } else if is(&args[1], "invalidate") {
+            read_whole(&args[2]).map(Self::Round).map_err(|_| CommandError::Syntax)
         } else if args.len() <= 4 {
             let version =
                 u64::try_from(parse::integer(&args[2])?).map_err(|_| CommandError::NotAnInteger)?;

@@ -6,10 +6,12 @@ mod invalidate;
 pub(crate) mod leases;
 mod locks;
 mod metadata;
+pub(crate) mod regions;
 pub(crate) mod rows;
 mod throttle;
 
 pub use arguments::{NOT_UPGRADED, check_tags, no_such_class};
 pub use guard::check_write;
+pub(crate) use invalidate::refuse_job;
 pub use invalidate::{Job, check_key_count};
 pub use leases::origin_error;

@@ -45,7 +45,7 @@ commands! { CACHING;
         Generic "1.0.0" "O(N) in the tags" "Returns the version, times, tags, class and node of a key.";
     "tag.add" AtLeast(3) Write First Single => Store(metadata::add_tags),
         "key tag [tag ...]"
-        [DENYOOM NEEDS_UPGRADE CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [DENYOOM NEEDS_UPGRADE CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "1.0.0" "O(N) in the tags" "Adds tags to a key of any type.";
     "unlock" Exactly(3) Write First Single => Store(locks::unlock),
         "key token"

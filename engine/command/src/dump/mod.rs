@@ -23,6 +23,7 @@ use ringlane_store::{
 use self::checksum::CRC;
 use self::read::Restored;
 use crate::caching::arguments::{check_upgraded, milliseconds, take_tags};
+use crate::caching::regions::NOT_A_COUNTER;
 use crate::hash::growth;
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
@@ -191,6 +192,11 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let (body, version) = checked(&context.args[3])?;
     let restored = read::value(body, version).ok_or(CommandError::Fixed("ERR Bad data format"))?;
+    if context.store.is_counter(key.bytes)
+        && !matches!(&restored, Restored::Text(text) if parse::integer(text).is_ok())
+    {
+        return Err(NOT_A_COUNTER);
+    }
     let now = context.store.expiry_now();
     let restored = restored.without_due_fields(now);
     let replaced = options.replace && context.store.remove(&key, Removal::Deleted);

@@ -89,6 +89,11 @@ pub fn swapdb(context: &mut Context<'_>) -> Result<(), CommandError> {
                 "ERR database 0 cannot be swapped while a class writes to an origin",
             ));
         }
+        if context.store.classes().uses(ClassUses::REGIONS) {
+            return Err(CommandError::Fixed(
+                "ERR databases cannot be swapped while a class is shared with other regions",
+            ));
+        }
         context.store.swap(a, b);
         // This finds the outboxes that have come back to database 0.
         context.store.begin_marking(None);

@@ -9,6 +9,7 @@ pub mod sort;
 use ringlane_base::Database;
 use ringlane_store::{Key, NoticeClasses, Removal};
 
+use crate::caching::regions::check_carried;
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
 
@@ -64,6 +65,7 @@ pub fn rename(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (from, to) = (context.key(1), context.new_key(2)?);
     context.store.expiry(&from).ok_or(CommandError::NoSuchKey)?;
     if from.bytes != to.bytes {
+        check_carried(context.store, &from, &to)?;
         context.store.rename(&from, &to)?;
         context.notify(NoticeClasses::GENERIC, "rename_from", &from);
         context.notify(NoticeClasses::GENERIC, "rename_to", &to);
@@ -78,6 +80,7 @@ pub fn renamenx(context: &mut Context<'_>) -> Result<(), CommandError> {
     context.store.expiry(&from).ok_or(CommandError::NoSuchKey)?;
     let free = from.bytes != to.bytes && context.store.peek(&to).is_none();
     if free {
+        check_carried(context.store, &from, &to)?;
         context.store.rename(&from, &to)?;
         context.notify(NoticeClasses::GENERIC, "rename_from", &from);
         context.notify(NoticeClasses::GENERIC, "rename_to", &to);
@@ -99,6 +102,7 @@ pub fn move_key(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let from = context.key(1);
     let to = Key { database, ..from };
+    check_carried(context.store, &from, &to)?;
     let moved = context.store.peek(&to).is_none() && context.store.rename(&from, &to)?;
     if moved {
         context.notify(NoticeClasses::GENERIC, "move_from", &from);
@@ -144,6 +148,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
     context.store.looked_up(&from, exported.is_some());
     let copied = match exported {
         Some(exported) if replace || context.store.peek(&to).is_none() => {
+            check_carried(context.store, &from, &to)?;
             let (elements, bytes) = exported.value.shared();
             context.limits.claim_of(elements, (elements, bytes))?;
             drop(exported);

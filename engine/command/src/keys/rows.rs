@@ -6,11 +6,11 @@ use crate::{dump, introspect, keys, keys::expiry, keys::keyspace, keys::object, 
 commands! { KEYS;
     "copy" AtLeast(3) Write FirstTwo Together => Store(keys::copy),
         "source destination [DB number] [REPLACE]"
-        [DENYOOM] [KEYSPACE] ["RO access", "OW update"] []
+        [DENYOOM KEEPS_INTEGERS] [KEYSPACE] ["RO access", "OW update"] []
         Generic "6.2.0" "O(N) in the elements" "Copies a key."
         at keys::copy_database;
     "del" AtLeast(2) Write All Sum => Store(keys::del_one), "key [key ...]"
-        [REACHES_ORIGIN] [KEYSPACE] ["RM delete"] [MULTI_SHARD SUM]
+        [REACHES_ORIGIN KEEPS_INTEGERS] [KEYSPACE] ["RM delete"] [MULTI_SHARD SUM]
         Generic "1.0.0" "O(N) in the keys" "Deletes keys.";
     "dump" Exactly(2) Read First Single => Store(dump::dump), "key"
         [] [KEYSPACE] ["RO access"] [VARIES]
@@ -20,11 +20,11 @@ commands! { KEYS;
         Generic "1.0.0" "O(N) in the keys" "Counts how many of the keys exist.";
     "expire" AtLeast(3) Write First Single => Store(expiry::expire),
         "key seconds [NX | XX | GT | LT]"
-        [FAST CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [FAST CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "1.0.0" "O(1)" "Sets the time to live of a key, in seconds.";
     "expireat" AtLeast(3) Write First Single => Store(expiry::expireat),
         "key unix-seconds [NX | XX | GT | LT]"
-        [FAST CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [FAST CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "1.2.0" "O(1)" "Sets the expiry of a key to a Unix time in seconds.";
     "expiretime" Exactly(2) Read First Single => Store(expiry::expiretime), "key"
         [FAST] [KEYSPACE] ["RO access"] []
@@ -33,22 +33,22 @@ commands! { KEYS;
         [] [KEYSPACE DANGEROUS] [] [ALL_SHARDS UNORDERED]
         Generic "1.0.0" "O(N) in the keys of the database" "Lists the keys that match a pattern.";
     "move" Exactly(3) Write First Single => Store(keys::move_key), "key db"
-        [FAST] [KEYSPACE] ["RW access update"] []
+        [FAST KEEPS_INTEGERS] [KEYSPACE] ["RW access update"] []
         Generic "1.0.0" "O(1)" "Moves a key to another database."
         at keys::move_database;
     "object" AtLeast(2) Neither None Single => Store(introspect::help), "subcommand [argument ...]"
         [] [] [] []
         Generic "2.2.3" "Depends on the subcommand" "Inspects how a key is stored and used." of OBJECT;
     "persist" Exactly(2) Write First Single => Store(expiry::persist), "key"
-        [FAST CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [FAST CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "2.2.0" "O(1)" "Removes the expiry of a key.";
     "pexpire" AtLeast(3) Write First Single => Store(expiry::pexpire),
         "key milliseconds [NX | XX | GT | LT]"
-        [FAST CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [FAST CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "2.6.0" "O(1)" "Sets the time to live of a key, in milliseconds.";
     "pexpireat" AtLeast(3) Write First Single => Store(expiry::pexpireat),
         "key unix-milliseconds [NX | XX | GT | LT]"
-        [FAST CACHE_ONLY] [KEYSPACE] ["RW update"] []
+        [FAST CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
         Generic "2.6.0" "O(1)" "Sets the expiry of a key to a Unix time in milliseconds.";
     "pexpiretime" Exactly(2) Read First Single => Store(expiry::pexpiretime), "key"
         [FAST] [KEYSPACE] ["RO access"] []
@@ -60,15 +60,15 @@ commands! { KEYS;
         [] [KEYSPACE] [] [ALL_SHARDS SPECIAL VARIES]
         Generic "1.0.0" "O(1)" "Returns a random key of the database.";
     "rename" Exactly(3) Write FirstTwo Together => Store(keys::rename), "key newkey"
-        [] [KEYSPACE] ["RW access delete", "OW update"] []
+        [KEEPS_INTEGERS] [KEYSPACE] ["RW access delete", "OW update"] []
         Generic "1.0.0" "O(1)" "Renames a key.";
     "renamenx" Exactly(3) Write FirstTwo Together => Store(keys::renamenx), "key newkey"
-        [FAST] [KEYSPACE] ["RW access delete", "OW insert"] []
+        [FAST KEEPS_INTEGERS] [KEYSPACE] ["RW access delete", "OW insert"] []
         Generic "1.0.0" "O(1)" "Renames a key if the new name does not exist.";
     "restore" AtLeast(4) Write First Single => Store(dump::restore),
         "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency] \
          [SLIDING milliseconds] [VERSIONED] [TAGS numtags tag [tag ...]]"
-        [DENYOOM] [KEYSPACE DANGEROUS] ["OW update"] []
+        [DENYOOM KEEPS_INTEGERS] [KEYSPACE DANGEROUS] ["OW update"] []
         Generic "2.6.0" "O(N) in the bytes of the value" "Creates a key from a value that DUMP returned.";
     "scan" AtLeast(2) Read None Cursor => Store(keyspace::scan),
         "cursor [MATCH pattern] [COUNT count] [TYPE type] [WITHTYPE]"
@@ -95,7 +95,7 @@ commands! { KEYS;
         [FAST] [KEYSPACE] ["RO"] []
         Generic "1.0.0" "O(1)" "Returns the type of a key's value.";
     "unlink" AtLeast(2) Write All Sum => Store(keys::del_one), "key [key ...]"
-        [FAST REACHES_ORIGIN] [KEYSPACE] ["RM delete"] [MULTI_SHARD SUM]
+        [FAST REACHES_ORIGIN KEEPS_INTEGERS] [KEYSPACE] ["RM delete"] [MULTI_SHARD SUM]
         Generic "4.0.0" "O(N) in the keys" "Deletes keys, and frees large values incrementally.";
     "wait" Exactly(3) Neither None Single => Serve(On::Wait), "replicas timeout"
         [NOSCRIPT] [CONNECTION BLOCKING] [] [ALL_SHARDS MIN]

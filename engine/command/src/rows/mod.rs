@@ -13,6 +13,7 @@ use crate::spec::{CommandSpec, Flags};
 pub mod syntax;
 
 mod pubsub;
+mod regions;
 mod server;
 mod subcommands;
 mod transactions;
@@ -31,6 +32,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     crate::geo::rows::GEO,
     crate::script::rows::SCRIPTING,
     crate::caching::rows::CACHING,
+    regions::REGIONS,
     transactions::TRANSACTIONS,
     pubsub::PUBSUB,
     server::SERVER,

@@ -169,7 +169,7 @@ commands! { CONFIG;
     "config|set" AtLeast(4) Neither None Single => Serve(On::Config), "name value [name value ...]"
         [ADMIN NOSCRIPT LOADING STALE] [] [] [ALL_NODES SUCCEEDED]
         Server "2.0.0" "O(N) in the settings" "Changes settings.",
-        hides Behind("requirepass masterauth primaryauth alert-webhook cluster-password tls-key-file-pass tls-client-key-file-pass", 1);
+        hides Behind("requirepass masterauth primaryauth alert-webhook cluster-password region-password tls-key-file-pass tls-client-key-file-pass", 1);
 }
 
 commands! { HOTKEYS;

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use ringlane_base::Now;
 use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};
 
+use crate::caching::regions::NOT_A_COUNTER;
 use crate::options::{self, ExpiryOption, given_expiry};
 use crate::parse::{self, is};
 use crate::strings::counter::integer_of;
@@ -196,6 +197,7 @@ pub fn increx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let request = Request::parse(context.args)?;
     match request.by_float {
         None => count::<i64>(context, &request, request.by_integer),
+        Some(_) if context.store.is_counter(&context.args[1]) => Err(NOT_A_COUNTER),
         Some(increment) => {
             let finite = Extended::parse(increment).is_none_or(Extended::is_finite);
             if !finite {
@@ -266,7 +268,7 @@ fn put<N: Number>(
 ) -> Result<(), CommandError> {
     let text = number.text();
     let expiry_now = expiry.unwrap_or(Expiry::Keep);
-    context.store.set(key, NewValue::Text(text.as_bytes()), expiry_now)?;
+    context.store.set_incremented(key, NewValue::Text(text.as_bytes()), expiry_now)?;
     let event = match expiry {
         Some(Expiry::At(at)) if at.is_due(context.store.expiry_now()) => {
             if there {

@@ -82,8 +82,10 @@ fn weakest_user(spec: &CommandSpec, args: &[&[u8]]) -> User {
 
 fn audit([full, checked]: &mut [Lane; 2], args: &[&[u8]]) {
     let Ok(spec) = table::resolve(args) else { return };
-    // Patterns need the right to read all keys.
-    if spec.formed_keys(args.len(), |index| args[index]) != FormedKeys::None {
+    // Patterns and `REGION PULL` need the right to read all keys.
+    if spec.formed_keys(args.len(), |index| args[index]) != FormedKeys::None
+        || spec.needs == Some(ringlane_command::spec::Needs::ReadAllKeys)
+    {
         return;
     }
     let (user, line) = (weakest_user(spec, args), args.join(&b' ').escape_ascii().to_string());

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use ringlane_base::Database;
 use ringlane_command::spec::{Access, Group};
 use ringlane_command::{Flags, Run, table};
-use ringlane_store::{Budget, Detail, Listener};
+use ringlane_store::regions::{Allowance, Scan, Sent, State};
+use ringlane_store::wire::{Reader, Wire};
+use ringlane_store::{Budget, Class, Classes, Detail, Listener, Store};
 
 use crate::support::{Lane, elements, words};
 
@@ -283,6 +285,67 @@ fn every_writing_command_has_effects_that_make_the_same() {
     assert!(untried.is_empty(), "{untried:?} write: give each a line in LINES");
     let surplus: Vec<_> = tried.difference(&names).collect();
     assert!(surplus.is_empty(), "{surplus:?} have lines in LINES but no row that writes");
+}
+
+#[test]
+fn every_writing_command_reaches_another_region() {
+    /// These leave other regions as they are. SWAPDB is refused.
+    const LOCAL: [&str; 6] = ["CL.THROTTLE", "LOCK", "LOCK.RENEW", "UNLOCK", "LEASE.END", "SWAPDB"];
+    let class = Class::parse(&["all", "", "regions", "copy"]).unwrap();
+    let classes = Classes::default().with(class).unwrap();
+    for elements in [128, 3] {
+        for (before, line) in LINES {
+            let (mut followed, mut other) = (Replica::with(elements), Replica::with(elements).copy);
+            for (lane, name) in
+                [(&mut followed.lane, "a"), (&mut followed.copy, "a"), (&mut other, "b")]
+            {
+                lane.store.set_classes(&classes);
+                lane.store.set_region(Some(name));
+            }
+            for command in before.split(';').filter(|command| !command.is_empty()) {
+                followed.say(command);
+            }
+            pull(&mut other.store, &mut followed.lane.store);
+            let earlier = all(&mut other);
+            followed.say(&line.replace("TOKEN", &followed.lane.store.clock().to_string()));
+            followed.assert_equal(line);
+            pull(&mut other.store, &mut followed.lane.store);
+            let is_local = LOCAL.contains(&line.split(' ').next().unwrap());
+            assert_eq!(
+                all(&mut other),
+                if is_local { earlier } else { all(&mut followed.lane) },
+                "{line}"
+            );
+        }
+    }
+}
+
+/// Merges what a store of another region lacks, as a link does.
+fn pull(receiver: &mut Store, sender: &mut Store) {
+    for shard in sender.take_changed_shards().iter() {
+        if let Some(horizon) = sender.forgotten(shard).horizon(receiver.seen(shard)) {
+            receiver.begin_reset(shard, horizon, sender.forgotten(shard));
+            receiver.work_on_resets(usize::MAX);
+        }
+        let (mut allowance, mut encoded) = (Allowance::UNLIMITED, Vec::new());
+        let lacks = |dot| !receiver.seen(shard).covers(dot);
+        assert_eq!(
+            sender.send_scan(&mut Scan::new(shard), lacks, &mut allowance, &mut encoded),
+            Sent::All
+        );
+        let mut states = Reader::new(&encoded);
+        while !states.is_empty() {
+            receiver
+                .merge_above(
+                    None,
+                    &State::read(&mut states).unwrap(),
+                    sender.seen(shard),
+                    &mut allowance,
+                )
+                .unwrap();
+        }
+        sender.seen(shard).iter().for_each(|dot| receiver.raise_seen(shard, dot));
+    }
 }
 
 /// What DUMP answers.

@@ -18,7 +18,7 @@ pub const LEASE_MS_MAX: u64 = 3_600_000;
 const ABSENT_TTL_MS: u64 = 1000;
 
 /// The names of the options, in the order in which they are shown.
-pub const CLASS_OPTIONS: [&str; 15] = [
+pub const CLASS_OPTIONS: [&str; 17] = [
     "ttl",
     "ttl-max",
     "jitter",
@@ -34,6 +34,8 @@ pub const CLASS_OPTIONS: [&str; 15] = [
     "write",
     "absent-ttl",
     "stale-on-error",
+    "regions",
+    "home",
 ];
 
 /// The lowest consistency level of the commands on a class's keys.
@@ -52,6 +54,33 @@ pub enum WriteMode {
     No,
     Through,
     Behind,
+}
+
+/// What other regions learn of a class's keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RegionMode {
+    #[default]
+    Local,
+    /// Changes and deletions remove the key there.
+    Invalidate,
+    /// They get the values.
+    Copy,
+    /// The increments of all regions add up.
+    Sum,
+}
+
+impl RegionMode {
+    pub const ALL: [Self; 4] = [Self::Local, Self::Invalidate, Self::Copy, Self::Sum];
+
+    /// The value of the option `regions`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Invalidate => "invalidate",
+            Self::Copy => "copy",
+            Self::Sum => "sum",
+        }
+    }
 }
 
 const FLAGS: [(&str, bool); 4] = [("yes", true), ("no", false), ("true", true), ("false", false)];
@@ -83,6 +112,9 @@ pub struct Class {
     pub write: WriteMode,
     pub absent_ttl_ms: u64,
     pub stale_on_error_ms: u64,
+    pub regions: RegionMode,
+    /// The only region that takes writes.
+    pub home: Option<Arc<str>>,
 }
 
 impl Class {
@@ -116,6 +148,8 @@ impl Class {
                 format!("bad value '{value:.64}' for the class option {option}: {reason}")
             })?;
         }
+        // Evicting a counter would lose the increments of all regions.
+        class.is_kept |= class.regions == RegionMode::Sum;
         class.conflict().map_or(Ok(class), |reason| Err(reason.to_owned()))
     }
 
@@ -136,6 +170,10 @@ impl Class {
             "write" => self.write = parse_choice(value, &MODES)?,
             "absent-ttl" => self.absent_ttl_ms = parse_duration(value)?,
             "stale-on-error" => self.stale_on_error_ms = parse_duration(value)?,
+            "regions" => {
+                self.regions = parse_choice(value, &RegionMode::ALL.map(|it| (it.name(), it)))?;
+            }
+            "home" => self.home = Some(check_name("region", value).map(|()| value.into())?),
             _ => unreachable!("it is one of CLASS_OPTIONS"),
         }
         Ok(())
@@ -144,6 +182,10 @@ impl Class {
     fn conflict(&self) -> Option<&'static str> {
         let conflicts = [
             (self.is_sliding && self.stale_ms > 0, "a class cannot have both stale and sliding"),
+            (
+                self.regions == RegionMode::Sum && self.origin.is_some(),
+                "a class with regions sum cannot have an origin, because the loads of all regions would add up",
+            ),
             (self.lease_ms > LEASE_MS_MAX, "the lease of a class may be at most 1h"),
             (
                 self.is_sliding && self.ttl_ms > u64::from(u32::MAX),
@@ -179,6 +221,8 @@ impl Class {
             format_choice(&self.write, &MODES),
             format_duration(self.absent_ttl_ms),
             format_duration(self.stale_on_error_ms),
+            self.regions.name().to_owned(),
+            self.home.as_deref().unwrap_or_default().to_owned(),
         ]
     }
 

@@ -6,7 +6,7 @@ use bitflags::bitflags;
 use ringlane_base::Database;
 use ringlane_base::wire::{Malformed, Reader, Wire};
 
-use super::class::{Class, Consistency, WriteMode};
+use super::class::{Class, Consistency, RegionMode, WriteMode};
 use crate::compare::same_bytes;
 
 pub const CLASSES_MAX: usize = 64;
@@ -36,13 +36,17 @@ impl ClassSet {
 bitflags! {
     /// What at least one class asks for. Commands test this before they look up a key's class.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct ClassUses: u8 {
+    pub struct ClassUses: u16 {
         const ANY = 1;
         const FILLS = 1 << 1;
         const ORIGIN_WRITES = 1 << 2;
         const WRITE_THROUGH = 1 << 3;
         const CONSISTENCY = 1 << 4;
         const SHARES = 1 << 5;
+        /// Some class is not local.
+        const REGIONS = 1 << 6;
+        const SUMS = 1 << 7;
+        const HOME = 1 << 8;
     }
 }
 
@@ -87,6 +91,9 @@ impl Classes {
             classes.iter().any(|it| it.consistency != Consistency::Async),
         );
         uses.set(ClassUses::SHARES, classes.iter().any(|it| it.share_percent > 0));
+        uses.set(ClassUses::REGIONS, classes.iter().any(|it| it.regions != RegionMode::Local));
+        uses.set(ClassUses::SUMS, classes.iter().any(|it| it.regions == RegionMode::Sum));
+        uses.set(ClassUses::HOME, classes.iter().any(|it| it.home.is_some()));
         add_node(
             &classes.iter().map(|it| it.prefix().as_bytes()).enumerate().collect::<Vec<_>>(),
             &mut nodes,
@@ -272,7 +279,7 @@ mod tests {
     #[test]
     fn every_option_survives_encoding() {
         let words = "a a: ttl 90s ttl-max 2h jitter 10% stale 1500ms lease 2s tags x,u:{1} versions yes share 5% evict no \
-                     consistency strong origin db write behind absent-ttl 0 stale-on-error 1d";
+                     consistency strong origin db write behind absent-ttl 0 stale-on-error 1d regions copy home eu";
         let class = Class::parse(&words.split(' ').collect::<Vec<_>>()).unwrap();
         assert_eq!(class.words().join(" "), words);
         let classes = Classes::default().with(class).unwrap();

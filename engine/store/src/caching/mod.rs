@@ -28,4 +28,4 @@ pub mod rule;
 mod simulation;
 pub mod state;
 pub mod tags;
-mod walk;
+pub mod walk;

@@ -27,6 +27,11 @@ pub struct WritePolicy {
     pub(super) epochs: Option<Arc<[u8]>>,
     /// The address of the node, in a cluster.
     pub(super) node_name: Option<Arc<str>>,
+    /// The name of the region, and its number in stamps.
+    pub(super) region: Option<Arc<str>>,
+    pub(super) region_number: u8,
+    /// The names and addresses of the linked regions.
+    pub(super) region_addresses: Option<Arc<[(String, String)]>>,
     /// Every write gets a stamp.
     pub(super) keeps_updated: bool,
     /// Some replicas may know no metadata but the time of the last write.
@@ -71,6 +76,15 @@ pub struct Caching {
     pub(super) swept: usize,
     /// Gives entries the tags of their current classes, and finds outboxes.
     pub(super) marking: Walk,
+    /// Some value of a copied class has come back from a scratch store without a dot.
+    pub(super) expects_reports: bool,
+    /// Another region is known to have the same classes.
+    pub(super) are_classes_confirmed: bool,
+    /// Some value that is no longer copied keeps its dot until then.
+    pub(super) has_spare_dots: bool,
+    /// The classes that have just changed from `invalidate` to `copy`. Their keys may have missed an invalidation while the
+    /// regions differed, so they are evicted instead of published.
+    pub(super) newly_copied: ClassSet,
     /// The lane takes them in every turn.
     pub(super) events: VecDeque<Event>,
     pub(super) counts: Vec<ClassCounts>,
@@ -91,6 +105,14 @@ pub struct Caching {
 }
 
 impl Caching {
+    /// Whether the keys of some class travel to other regions.
+    #[inline(always)]
+    pub fn has_regions(&self) -> bool {
+        self.policy.classes.uses(ClassUses::REGIONS)
+            && self.policy.region.is_some()
+            && !self.policy.is_legacy
+    }
+
     /// Whether a write may need metadata although its key has none.
     #[inline(always)]
     pub fn affects_writes(&self) -> bool {
@@ -99,7 +121,8 @@ impl Caching {
 
     #[inline]
     pub fn is_invalidated(&self, entry: Entry<'_>) -> bool {
-        entry.header().has_extras() && self.tags.is_dead(entry.extras())
+        entry.header().has_extras()
+            && (self.tags.is_dead(entry.extras()) || self.tags.is_outdated(entry))
     }
 
     /// Adds to the usage of an entry's tags.
@@ -124,6 +147,7 @@ impl Caching {
     #[inline]
     pub fn needs_effects(&self) -> bool {
         self.has_had_sliding
+            || self.has_regions()
             || !self.leases.is_empty()
             || self.policy.classes.uses(ClassUses::ORIGIN_WRITES)
     }
@@ -135,9 +159,15 @@ impl Caching {
 
     pub(super) fn next_stamp(&mut self, slot: Slot, wall: Millis) -> Stamp {
         let epochs = self.policy.epochs.as_ref().filter(|_| holds(Rule::EpochInStamp));
-        self.policy.clock =
-            self.policy.clock.next(wall, epochs.map_or(0, |it| it[Shard::of(slot).index()]));
+        let epoch = epochs.map_or(0, |it| it[Shard::of(slot).index()]);
+        self.policy.clock = self.policy.clock.next(wall, epoch, self.policy.region_number);
         self.policy.clock
+    }
+
+    /// Notes that the last write has changed its key's metadata.
+    #[inline]
+    pub fn note_new_metadata(&mut self) {
+        self.is_metadata_new = true;
     }
 
     pub fn reset_counts(&mut self) {

@@ -1,25 +1,30 @@
 //! This module keeps one record for each tag and shard that has keys with the tag. Entries refer to records by number.
 //! Invalidating a tag marks its records as dead and forgets its name, so the time does not depend on the number of keys.
 //! A record is freed some time after its last entry.
+//!
+//! An invalidation that travels between regions gives a record a *cutoff* instead. Only its copied values with lower versions
+//! are then invalid.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlane_base::{SHARD_COUNT, Shard};
+use ringlane_base::{SHARD_COUNT, Shard, ShardSet};
 use smallvec::SmallVec;
 
 use super::classes::{CLASSES_MAX, ClassIndex, Classes};
 use crate::memory::account::size_class;
-use crate::metadata::CLASS_TAG_PREFIX;
+use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
+use crate::table::entry::Entry;
 use crate::table::trailer::{Extras, RecordId};
 use crate::types::{Segmented, member_hash};
 
 /// Records are allocated in chunks of this many, so that their memory can be returned.
 const CHUNK_RECORDS: usize = u128::BITS as usize;
-/// In a record's state, this bit says that it is dead. The other bits hold a `ClassIndex` or one of the next two values.
+/// In a record's state, this bit says that it is dead. The other bits hold a `ClassIndex` or one of the next three values.
 const DEAD: u8 = 0x80;
 const DELETED_CLASS: u8 = CLASSES_MAX as u8;
 const ORDINARY: u8 = DELETED_CLASS + 1;
+const UNVERSIONED: u8 = ORDINARY + 1;
 
 /// The number and the weight of some entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +59,8 @@ struct Record {
     is_tracked: bool,
     /// The record is in `Tags::unused`.
     is_listed: bool,
+    /// One of the keys was exempt from eviction, as counters are.
+    has_kept: bool,
 }
 
 struct Chunk {
@@ -97,6 +104,15 @@ pub struct Tags {
     /// The entries of each class's live records.
     classes: Vec<Usage>,
     heap_bytes: usize,
+    /// The cutoffs of the first records, or zero for those without one.
+    cutoffs: Vec<Stamp>,
+    /// An upper bound of the entries in each shard that have fallen below a cutoff since its last sweep began.
+    outdated: Vec<Usage>,
+    /// The shards in which that has happened to a class, whose size is too high until the sweep.
+    outdated_classes: ShardSet,
+    /// The shards whose dead entries may be exempt from eviction.
+    dead_kept: ShardSet,
+    has_had_unversioned: bool,
 }
 
 fn name_bytes(name: &[u8]) -> usize {
@@ -104,6 +120,9 @@ fn name_bytes(name: &[u8]) -> usize {
 }
 
 fn state_of(name: &[u8], classes: &Classes) -> u8 {
+    if name.starts_with(UNVERSIONED_PREFIX) {
+        return UNVERSIONED;
+    }
     let class = name.strip_prefix(CLASS_TAG_PREFIX.as_bytes());
     class.map_or(ORDINARY, |name| classes.position(name).map_or(DELETED_CLASS, |index| index as u8))
 }
@@ -149,8 +168,10 @@ impl Tags {
             usage: Usage::default(),
             is_tracked: false,
             is_listed: true,
+            has_kept: false,
         });
         self.states[id.0 as usize] = state;
+        self.has_had_unversioned |= state == UNVERSIONED;
         self.unused.push(id);
         let create = || Tag { name: interned, records: SmallVec::new() };
         let (tag, _) = self.by_name.find_or_insert(
@@ -163,6 +184,32 @@ impl Tags {
         tag.records.insert(position, (shard, id));
         self.heap_bytes += tag.heap_bytes();
         id
+    }
+
+    /// Does the same for the tag of a key, which may be in a class with `regions invalidate`.
+    #[inline]
+    pub fn resolve_as(
+        &mut self,
+        is_unversioned: bool,
+        name: &[u8],
+        shard: Shard,
+        classes: &Classes,
+    ) -> RecordId {
+        if is_unversioned {
+            return self.resolve(&[UNVERSIONED_PREFIX, name].concat(), shard, classes);
+        }
+        self.resolve(name, shard, classes)
+    }
+
+    /// Whether this is the record of a tag that was resolved for the other kind of key.
+    #[inline]
+    pub fn is_of_other_kind(&self, id: RecordId, is_unversioned: bool) -> bool {
+        self.states[id.0 as usize] == if is_unversioned { ORDINARY } else { UNVERSIONED }
+    }
+
+    #[inline]
+    pub fn has_had_unversioned(&self) -> bool {
+        self.has_had_unversioned
     }
 
     fn allocate(&mut self, record: Record) -> RecordId {
@@ -190,12 +237,16 @@ impl Tags {
         for id in extras.records() {
             let (state, record) = (self.states[id.0 as usize], self.record_mut(id));
             record.usage.add(keys, bytes);
+            record.has_kept |= extras.marks().contains(Marks::KEPT);
             let shard = record.shard;
             if record.usage.keys == 0 && !std::mem::replace(&mut record.is_listed, true) {
                 self.unused.push(id);
             }
             if state & DEAD != 0 {
                 self.dead[shard.index()].add(keys, bytes);
+                if self.dead[shard.index()].keys == 0 {
+                    self.dead_kept.remove(shard);
+                }
             } else if let Some(class) = self.classes.get_mut(usize::from(state)) {
                 class.add(keys, bytes);
             }
@@ -235,6 +286,9 @@ impl Tags {
             self.heap_bytes -= size_class(size_of::<Chunk>());
         }
         self.open_chunks.insert(number);
+        if let Some(cutoff) = self.cutoffs.get_mut(id.0 as usize) {
+            *cutoff = Stamp(0);
+        }
         if self.states[id.0 as usize] & DEAD == 0 {
             self.detach_one(&record.name, record.shard);
         } else {
@@ -247,8 +301,10 @@ impl Tags {
             self.open_chunks.pop_last();
         }
         self.states.truncate(self.chunks.len() * CHUNK_RECORDS);
+        self.cutoffs.truncate(self.states.len());
         if self.states.len() < self.states.capacity() / 4 {
             self.states.shrink_to_fit();
+            self.cutoffs.shrink_to_fit();
             self.chunks.shrink_to_fit();
         }
     }
@@ -293,8 +349,78 @@ impl Tags {
         chosen.into_iter().map(|(shard, id)| (shard, self.kill(id))).collect()
     }
 
-    fn kill(&mut self, id: RecordId) -> bool {
+    /// Raises the cutoff of a tag in the chosen shards. Returns each shard in which it rose, and whether that was tracked.
+    pub fn cut_off(
+        &mut self,
+        name: &[u8],
+        below: Stamp,
+        is_chosen: impl Fn(Shard) -> bool,
+    ) -> Vec<(Shard, bool)> {
+        let chosen: Vec<_> =
+            self.records_of(name).iter().copied().filter(|it| is_chosen(it.0)).collect();
+        chosen
+            .into_iter()
+            .filter_map(|(shard, id)| Some((shard, self.raise_cutoff(id, below)?)))
+            .collect()
+    }
+
+    /// Does the same in one shard, and returns whether the cutoff rose.
+    pub fn cut_off_in(&mut self, name: &[u8], below: Stamp, shard: Shard) -> bool {
+        let records = self.records_of(name);
+        let id = records.binary_search_by_key(&shard, |it| it.0).map(|at| records[at].1);
+        id.is_ok_and(|id| self.raise_cutoff(id, below).is_some())
+    }
+
+    fn raise_cutoff(&mut self, id: RecordId, below: Stamp) -> Option<bool> {
         let Record { shard, usage, is_tracked, .. } = *self.record(id);
+        self.cutoffs.resize(self.states.len(), Stamp(0));
+        *self.cutoffs.get_mut(id.0 as usize).filter(|it| **it < below)? = below;
+        self.outdated.resize(SHARD_COUNT, Usage::default());
+        // A replica never sweeps, so its sums need a bound.
+        let Usage { keys, bytes } = &mut self.outdated[shard.index()];
+        (*keys, *bytes) = ((*keys + usage.keys).min(1 << 40), (*bytes + usage.bytes).min(1 << 40));
+        if self.is_of_class(id) && usage.keys > 0 {
+            self.outdated_classes.insert(shard);
+        }
+        Some(is_tracked)
+    }
+
+    /// Whether an entry is a copied value below the cutoff of one of its tags.
+    #[inline]
+    pub fn is_outdated(&self, entry: Entry<'_>) -> bool {
+        !self.cutoffs.is_empty()
+            && entry.dot().is_some_and(|dot| {
+                let mut records = entry.extras().records();
+                records.any(|id| self.cutoffs.get(id.0 as usize).is_some_and(|it| dot.stamp < *it))
+            })
+    }
+
+    /// Whether a sweep may find something.
+    pub fn may_have_invalid(&self) -> bool {
+        self.has_dead() || !self.outdated.is_empty()
+    }
+
+    /// The shards that should be swept however few of their entries are invalid.
+    pub fn urgent(&self, has_counters: bool) -> impl Iterator<Item = Shard> {
+        self.outdated_classes.iter().chain(self.dead_kept.iter().take_while(move |_| has_counters))
+    }
+
+    /// Notes that a sweep of these shards begins.
+    pub fn note_sweep(&mut self, shards: &[Shard]) {
+        for shard in shards {
+            self.outdated_classes.remove(*shard);
+            self.outdated.get_mut(shard.index()).map(std::mem::take);
+        }
+        if self.outdated.iter().all(|it| it.keys == 0) {
+            self.outdated = Vec::new();
+        }
+    }
+
+    fn kill(&mut self, id: RecordId) -> bool {
+        let Record { shard, usage, is_tracked, has_kept, .. } = *self.record(id);
+        if has_kept && usage.keys > 0 {
+            self.dead_kept.insert(shard);
+        }
         let (state, keys, bytes) =
             (&mut self.states[id.0 as usize], usage.keys as isize, usage.bytes as isize);
         if let Some(class) = self.classes.get_mut(usize::from(*state)) {
@@ -318,15 +444,18 @@ impl Tags {
         self.has_dead() && extras.records().any(|id| self.states[id.0 as usize] & DEAD != 0)
     }
 
-    /// The shards that have invalidated entries, with an upper bound of their usage.
+    /// The shards that have invalidated entries, with an upper bound of their usage. A shard may appear twice.
     pub fn dead(&self) -> impl Iterator<Item = (Shard, Usage)> {
-        Shard::all().zip(self.dead.iter().copied()).filter(|(_, usage)| usage.keys > 0)
+        [&self.dead, &self.outdated]
+            .into_iter()
+            .flat_map(|it| Shard::all().zip(it.iter().copied()))
+            .filter(|(_, usage)| usage.keys > 0)
     }
 
     /// Whether the record is that of a class, which may have been deleted.
     #[inline]
     pub fn is_of_class(&self, id: RecordId) -> bool {
-        self.states[id.0 as usize] & !DEAD != ORDINARY
+        self.states[id.0 as usize] & !DEAD < ORDINARY
     }
 
     /// The class of a live record.
@@ -387,7 +516,10 @@ impl Tags {
         if self.heap_bytes == 0 {
             0
         } else {
-            self.heap_bytes + self.by_name.bytes() + self.states.capacity()
+            self.heap_bytes
+                + self.by_name.bytes()
+                + self.states.capacity()
+                + self.cutoffs.capacity() * size_of::<Stamp>()
         }
     }
 }

@@ -1,7 +1,9 @@
 //! This module holds the methods of `Store` that sample key accesses and report the estimated hit ratios.
 
 use super::model::Model;
-use super::{Act, Curve, MEMORY_FACTORS, PARTLY_FILLED_BYTES, SEEN_MAX, Sampling, Seen};
+use super::{
+    Act, Curve, MEMORY_FACTORS, PARTLY_FILLED_BYTES, SEEN_MAX, SampledReads, Sampling, Seen,
+};
 use crate::eviction::weight_of;
 use crate::memory::classes::PAGE_BYTES;
 use crate::{Key, Memory, Reads, Store};
@@ -138,6 +140,10 @@ impl Store {
         let [now, before] = counted.periods;
         let reads = Reads { hits: now.hits + before.hits, misses: now.misses + before.misses };
         model.as_ref().map(|model| model.curve(reads))
+    }
+
+    pub fn sampled_reads(&self) -> SampledReads {
+        self.sampling.model.as_ref().map(|model| model.total()).unwrap_or_default()
     }
 
     /// Bytes that the sample takes.

@@ -89,6 +89,16 @@ impl std::ops::AddAssign for Curve {
     }
 }
 
+/// The reads of sampled keys since the sampling began. The difference of two counts gives the curve of any interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SampledReads {
+    pub samples: u64,
+    /// How many reads the samples represent, and how many of those would have missed at each of `MEMORY_FACTORS`. A hit
+    /// on a key that is new to the sample counts as a miss at the smaller sizes, so that these never look too good.
+    pub reads: f64,
+    pub misses: [f64; MEMORY_FACTORS.len()],
+}
+
 /// The reads that a store has counted while it samples, in this period and in the one before.
 #[derive(Default)]
 struct Counted {

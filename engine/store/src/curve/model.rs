@@ -5,7 +5,7 @@ use hashbrown::HashTable;
 use ringlane_base::{Clock, Due, Now};
 
 use super::cache::{Cache, Keys};
-use super::{Act, Curve, MEMORY_FACTORS, PRESENT, Seen};
+use super::{Act, Curve, MEMORY_FACTORS, PRESENT, SampledReads, Seen};
 use crate::table::hashing::Hashing;
 use crate::{Policy, Reads};
 
@@ -74,6 +74,7 @@ pub struct Model {
     bound: u64,
     /// References of this period and of the one before.
     tallies: [Tally; 2],
+    total: SampledReads,
     sweep: usize,
     rng: fastrand::Rng,
 }
@@ -93,6 +94,7 @@ impl Model {
             caches: std::array::from_fn(|_| Cache::new()),
             bound: u64::MAX,
             tallies: [Tally::default(); 2],
+            total: SampledReads::default(),
             sweep: 0,
             rng: fastrand::Rng::with_seed(seed),
         };
@@ -102,6 +104,10 @@ impl Model {
 
     pub fn keys(&self) -> usize {
         self.index.len()
+    }
+
+    pub fn total(&self) -> SampledReads {
+        self.total
     }
 
     pub fn bound(&self) -> u64 {
@@ -159,22 +165,36 @@ impl Model {
             }
             (Act::Write, Some(at)) if seen.weight == 0 => self.forget(at),
             (Act::Write, None) if seen.weight == 0 => {}
-            // A hit on a key that predates the sampling is not counted, because it is unknown which caches would hold
+            // A hit on a key that predates the sampling is not tallied, because it is unknown which caches would hold
             // it.
-            (Act::Hit, None) | (Act::Write, _) => self.hold(seen),
+            (Act::Hit, None) => {
+                let each = self.count_sample();
+                self.total.misses[..PRESENT].iter_mut().for_each(|misses| *misses += each);
+                self.hold(seen);
+            }
+            (Act::Write, _) => self.hold(seen),
         }
     }
 
     /// Counts a read of the key at this place, or of one that no cache holds.
     fn count(&mut self, place: Option<usize>) {
-        let each = 1.0 / self.rate();
+        let each = self.count_sample();
         let tally = &mut self.tallies[0];
         tally.reads += 1;
-        for (cache, misses) in self.caches.iter().zip(&mut tally.misses) {
+        for (size, cache) in self.caches.iter().enumerate() {
             if place.is_none_or(|place| !cache.holds(place)) {
-                *misses += each;
+                tally.misses[size] += each;
+                self.total.misses[size] += each;
             }
         }
+    }
+
+    /// Adds a sampled read to the total, and returns how many reads it represents.
+    fn count_sample(&mut self) -> f64 {
+        let each = 1.0 / self.rate();
+        self.total.samples += 1;
+        self.total.reads += each;
+        each
     }
 
     /// The key is there, and was used: caches that lack it take it in.

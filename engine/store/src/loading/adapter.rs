@@ -6,7 +6,7 @@ use ringlane_base::{Database, SLOT_COUNT, ShardSet};
 
 use super::Loading;
 use super::skipped::is_kept_by_name;
-use crate::metadata::Marks;
+use crate::metadata::{Marks, Metadata};
 use crate::replication::whole::{EFFECTS_TOGETHER, reader_ahead};
 use crate::table::segment::SEGMENT_ENTRIES_MAX;
 use crate::{Effect, Key, Misfit, Removal, Store};
@@ -84,13 +84,15 @@ impl Store {
         let (mut reader, mut effects) = (reader_ahead(encoded, ahead_ms), ArrayVec::new());
         while !reader.is_empty() && *units > 0 {
             read_batch(&mut reader, units, &mut effects)?;
-            let keys = self.prefetch_effects(&effects);
+            let mut keys = self.prefetch_effects(&effects);
             self.replaying(|store| {
                 let mut keys = keys.iter();
                 effects.iter().try_for_each(|it| {
                     store.load_effect(it, it.first_key().and_then(|_| keys.next()))
                 })
             })?;
+            // A tombstone may name a database that the store lacks.
+            keys.retain(|key| key.database.0 < self.databases());
             self.skip_cold(&keys);
             effects.clear();
         }
@@ -103,7 +105,7 @@ impl Store {
         effect: &Effect<'k>,
         key: Option<&Key<'k>>,
     ) -> Result<(), Unloadable> {
-        if self.loading.skipped.is_some() {
+        if self.loading.skipped.is_some() && !matches!(effect, Effect::Record { .. }) {
             self.check_loadable(effect)?;
             if self.concerns_skipped(effect, key) {
                 self.next_usage = None;
@@ -114,8 +116,14 @@ impl Store {
             Ok(()) => Ok(()),
             Err(Misfit::Differs) => {
                 // The key may have been left out, but clients have seen its version.
-                if let Effect::Metadata { stamp: Some(stamp), .. } = *effect {
+                if let Effect::Metadata { key, stamp: Some(stamp), attributes, .. } = *effect {
                     self.raise_clock(stamp);
+                    let metadata = Metadata { stamp: Some(stamp), attributes, tags: Vec::new() };
+                    if let Some(tombstone) =
+                        metadata.tombstone(key).filter(|_| self.loading.skipped.is_some())
+                    {
+                        self.load_effect(&tombstone, None)?;
+                    }
                 }
                 self.check_loadable(effect)
             }

@@ -95,7 +95,7 @@ impl Store {
         let has_account =
             self.first_shard().is_some() && self.len(Database(0)) == self.databases.entries();
         if has_account && matches!(walk.change, DatabaseChange::Flush(_)) {
-            self.empty_shard(shard);
+            self.remove_keys_of(shard);
         } else {
             walk.place = shard.slots().next().map(|it| (self.slot_index(it), Position::default()));
         }

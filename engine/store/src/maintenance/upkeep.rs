@@ -79,13 +79,14 @@ impl Store {
         self.passes_limit
     }
 
-    /// The overhead in bytes: slot array, directories, slab metadata, tags, wheels and ghosts.
+    /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, wheels and ghosts.
     #[inline]
     pub(crate) fn fixed_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
             + size_of::<Self>()
             + self.wide_bytes
             + self.caching.bytes()
+            + self.regions.bytes()
             + self.slab.metadata_bytes()
             + self.wheels.bytes()
             + self.eviction.ghosts.bytes()
@@ -101,16 +102,16 @@ impl Store {
     pub fn memory(&self) -> Memory {
         let ghosts = self.eviction.ghosts.bytes();
         let wheel = self.wheels.bytes();
-        let tags = self.caching.bytes();
+        let records = self.caching.bytes() + self.regions.bytes();
         Memory {
             slab_resident: self.slab.resident_bytes(),
             slab_ahead: self.slab.ahead_bytes(),
             slab_live: self.slab.live_bytes(),
             tables: self.slab.table_bytes(),
-            blobs: self.slab.large_bytes() + self.outside_bytes + self.upkeep.large_bytes + tags,
+            blobs: self.slab.large_bytes() + self.outside_bytes + self.upkeep.large_bytes + records,
             ghosts,
             wheel,
-            fixed: self.fixed_bytes() - ghosts - wheel - tags,
+            fixed: self.fixed_bytes() - ghosts - wheel - records,
         }
     }
 
@@ -171,6 +172,7 @@ impl Store {
             || (self.reserve_is_low() && !self.upkeep.stuck)
             || self.upkeep.leaving.is_some()
             || self.defrag_is_due()
+            || self.has_region_work()
             || (self.has_caching_work() && !self.loading.is_on())
             || self.slab.pool_pages() > self.pool_pages_max()
             || self.has_spare_ghosts()
@@ -203,6 +205,9 @@ impl Store {
         let mut used = if self.holds_keys() { 0 } else { self.expire_due(budget) };
         if used < budget && !self.loading.is_on() {
             used += self.work_on_caching(budget - used);
+        }
+        if used < budget && self.has_region_work() {
+            used += self.work_on_regions(budget - used);
         }
         if used < budget {
             used += self.drain(budget - used);

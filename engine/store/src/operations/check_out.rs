@@ -53,6 +53,12 @@ impl Store {
     pub fn give_back(&mut self, key: &Key<'_>, state: Option<Exported>) {
         if let Some(state) = &state {
             self.make_room_for(key, state);
+        } else if self.regions.is_used()
+            && let Some(found) = self.find(key)
+        {
+            // It may have expired there, which no effect publishes.
+            self.retire_dot(found);
+            self.retire_counter(found);
         }
         let was_invalidated = self.replaying(|store| {
             let found = store.find(key);

@@ -11,7 +11,8 @@ use crate::store::{Room, Store, Written};
 use crate::table::entry::{self, Entry, Payload};
 use crate::table::found::{Found, handle_at};
 use crate::types::{
-    Body, BodyView, Collection, CollectionType, Edit, Hash, HashTable, PackLimits, Structure,
+    Body, BodyView, Changes, Collection, CollectionType, Edit, Hash, HashTable, PackLimits,
+    Structure,
 };
 use crate::{
     EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, Value, WrongType,
@@ -149,7 +150,8 @@ impl Store {
             found = found.and_then(|_| self.find(key));
         }
         let (mut value, before) = self.take_out::<T>(found);
-        let mut changes = self.log.changes();
+        let mut changes =
+            self.log.changes().or_else(|| self.caching.has_regions().then(Changes::brief));
         let mut editing = Edit {
             value: &mut value,
             limits: &self.pack_limits,
@@ -158,8 +160,11 @@ impl Store {
         };
         let result = edit(&mut editing);
         let empty = value.is_empty();
+        // An edit that has changed nothing does not travel to other regions.
+        let was_quiet = self.regions.is_quiet;
+        self.regions.is_quiet |= changes.as_ref().is_some_and(Changes::is_empty);
         // Where it is now, if that is known.
-        let mut stands = before.found;
+        let mut stands = Ok(before.found);
         let mut may_be_fielded = T::TYPE == TypeName::Hash;
         match (value.into_body(), before.charged) {
             (Body::Large(large), Some(charged)) => {
@@ -177,10 +182,12 @@ impl Store {
                     // What is empty is about to go.
                     Body::Packed(block) if empty => self.spare_block = block,
                     Body::Large(_) if empty => {}
-                    body => stands = self.put_new(key, before.found, T::TYPE, body)?,
+                    body => stands = self.put_new(key, before.found, T::TYPE, body),
                 }
             }
         }
+        self.regions.is_quiet = was_quiet;
+        let stands = stands?;
         if let Some(changes) = changes {
             self.record_edited(key, T::TYPE, changes);
             if !empty {
@@ -189,12 +196,14 @@ impl Store {
         }
         if empty {
             if let Some(found) = stands {
-                self.remove_found(found, Removal::Deleted);
+                self.regions.planned = None;
+                self.delete_found(key, found, Removal::Deleted);
             }
         } else if may_be_fielded && let Some(found) = stands.or_else(|| self.find(key)) {
             self.schedule_fields(key, found, before.fields);
         }
         self.note_written(key);
+        self.publish_planned(key, Written::Elsewhere);
         Ok(result)
     }
 
@@ -311,8 +320,11 @@ impl Store {
         let Some(database) = self.databases.logical(entry.header().physical()) else { return 1 };
         let bytes = entry.key().to_vec();
         let key = self.key(database, &bytes);
+        // Each region expires fields by itself.
         let gone = self
-            .edit::<Hash, _>(&key, 0, |hash| hash.expire_due(FIELDS_STEP, &mut |_| {}))
+            .quietly(|store| {
+                store.edit::<Hash, _>(&key, 0, |hash| hash.expire_due(FIELDS_STEP, &mut |_| {}))
+            })
             .expect("a hash that does not grow");
         if gone > 0 {
             self.stats.expired_fields += gone as u64;

@@ -139,6 +139,7 @@ impl Store {
         }
         self.note_flush(database);
         self.record(&Effect::Flush { database });
+        self.publish_flush(database);
     }
 
     fn flush_one(&mut self, database: Database) {

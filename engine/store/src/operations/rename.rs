@@ -20,12 +20,14 @@ impl Store {
         if was_there && from.slot == to.slot {
             self.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
             self.record_new_metadata(to, Written::Elsewhere);
-            return Ok(true);
+            self.publish_planned(to, Written::Elsewhere);
+        } else {
+            self.record_written(to, Written::Elsewhere);
+            if was_there {
+                self.record(&Effect::Remove { key: (*from).into(), cause: Removal::Deleted });
+            }
         }
-        self.record_written(to, Written::Elsewhere);
-        if was_there {
-            self.record(&Effect::Remove { key: (*from).into(), cause: Removal::Deleted });
-        }
+        self.publish_deletion(from);
         Ok(true)
     }
 
@@ -41,6 +43,7 @@ impl Store {
         if from.slot == to.slot && self.exists(from) {
             self.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
             self.record_new_metadata(to, Written::Elsewhere);
+            self.publish_planned(to, Written::Elsewhere);
         } else {
             self.record_written(to, Written::Elsewhere);
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::store::{Room, Store, Written};
 use crate::table::entry::{self, Payload, charge_of};
 use crate::table::found::{Found, handle_at};
-use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, OutOfMemory, Value, integer_text_len};
+use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, NewValue, OutOfMemory, Value, integer_text_len};
 
 /// Text of an integer: 19 digits and a sign.
 const INTEGER_TEXT_MAX: usize = 20;
@@ -122,8 +122,28 @@ impl Store {
         };
         let payload = Payload::Integer(integer);
         let written = self.write_over(key, found, payload, Expiry::Keep, Room::Asked)?;
+        self.note_counted();
         self.record_written(key, written);
         Ok(Ok(integer))
+    }
+
+    /// Does what `set` does with a number that the caller has incremented. Other regions add only the difference.
+    ///
+    /// # Errors
+    /// `OutOfMemory`: the value is unchanged.
+    pub fn set_incremented(
+        &mut self,
+        key: &Key<'_>,
+        number: NewValue<'_>,
+        expiry: Expiry,
+    ) -> Result<(), OutOfMemory> {
+        let written = self.write(key, Payload::of(number), expiry, Room::Asked)?;
+        self.note_counted();
+        self.record_written(key, written);
+        if expiry != Expiry::Keep && self.is_counter(key.bytes) {
+            self.publish_annotation(key);
+        }
+        Ok(())
     }
 
     /// The length of the string; a collection has been refused by the caller.
@@ -220,6 +240,7 @@ impl Store {
         let Patch { offset, bytes } = patch;
         self.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
         self.record_new_metadata(key, written);
+        self.publish_planned(key, written);
     }
 }
 

@@ -74,6 +74,16 @@ impl Store {
         (all, expiring)
     }
 
+    /// The bytes of the keys of which this store is the primary.
+    pub fn primary_bytes(&self) -> u64 {
+        self.own_keys_in(None).0.bytes() as u64
+    }
+
+    /// The part of `primary_bytes` that the policy may not evict. It is an estimate under a volatile policy.
+    pub fn unevictable_bytes(&self) -> u64 {
+        self.primary_bytes().saturating_sub(self.supply_of(None, Laps::default()).evictable_bytes)
+    }
+
     /// What eviction can free in these shards, or in all.
     pub(super) fn supply_of(&self, shards: Option<&ShardSet>, done: Laps) -> Supply {
         let Some(method) = self.method() else { return Supply { done, ..Supply::default() } };

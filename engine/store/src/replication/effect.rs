@@ -11,6 +11,8 @@ use ringlane_base::{Database, Due, Millis, Shard};
 
 use crate::memory::ROOM_BYTES_MAX;
 use crate::metadata::{Attributes, Stamp};
+use crate::regions::format::{Change, Content, State, Step, Subject};
+use crate::regions::vector::Dot;
 use crate::table::entry::Entry;
 use crate::types::rebuild::{self, Progress};
 use crate::types::{Changes, HashChange, ListChange, SetChange, SortedChange, StreamChange};
@@ -70,6 +72,14 @@ choices! {
         20 Queue { key: Name<'a>, write: &'a [u8] }
         /// The key of the next effect has these four eviction bits. Only a full sync has this effect.
         21 Usage { bits: u8 }
+        /// The key's shard has this record for other regions, unless it has a later one. A tombstone has no content.
+        22 Record { key: Name<'a>, subject: Subject, dot: Dot, content: &'a [u8] }
+        /// The shard's version vectors, incarnation or reset have changed. This must not pass an earlier effect on the shard.
+        23 Progress { shard: Shard, step: Step }
+        /// Other regions must learn of this change. This effect only goes from a scratch store to the key's lane.
+        24 Published { key: Name<'a>, change: Change }
+        /// The copied values of this shard that have the tag and a lower version are invalid.
+        31 Cutoff { shard: Shard, tag: &'a [u8], below: Stamp }
     }
 }
 
@@ -144,15 +154,23 @@ impl<'a> Effect<'a> {
             | Self::Metadata { .. }
             | Self::Slide { .. }
             | Self::Invalidate { .. }
+            | Self::Cutoff { .. }
             | Self::Clock { .. }
             | Self::Absent { .. }
             | Self::Queue { .. }
+            | Self::Record { .. }
+            | Self::Progress { .. }
+            | Self::Published { .. }
             | Self::Usage { .. } => Changed::Nothing,
         }
     }
 
-    /// Checks that the changes of a collection can be decoded, which reading the effect does not do.
+    /// Checks that the changes of a collection, or a counter, can be decoded, which reading the effect does not do.
     pub fn check_changes(&self) -> Result<(), Malformed> {
+        if let Self::Record { key, subject, dot, content } = *self {
+            let state = State { subject, key, dot, content: Content::of_record(content) };
+            return if state.is_valid() { Ok(()) } else { Err(Malformed::Meaningless) };
+        }
         let (Self::Collection { type_name, mut changes, .. }
         | Self::Edit { type_name, mut changes, .. }) = *self
         else {
@@ -284,7 +302,11 @@ impl Effects {
         let (mut kept, mut later) = (Vec::new(), HashSet::new());
         for (effect, written) in all.into_iter().rev() {
             if let Effect::Touch { key } | Effect::Remove { key, .. } = effect {
-                if !later.insert((key.database, key.bytes)) {
+                if !later.insert((key.database, key.bytes, None)) {
+                    continue;
+                }
+            } else if let Effect::Published { key, change } = effect {
+                if !later.insert((key.database, key.bytes, Some(change))) {
                     continue;
                 }
             } else {

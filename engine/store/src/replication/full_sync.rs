@@ -56,6 +56,10 @@ struct FullSync {
     delaying_bytes: usize,
     /// The first part, which carries the store's clock, has been sent.
     has_clock: bool,
+    /// The shard's version vectors have been sent.
+    has_vectors: bool,
+    /// The cursor in the shard's records for other regions, which follow its keys. It is None after the last.
+    records: Option<u64>,
 }
 
 struct Walk {
@@ -118,6 +122,7 @@ impl FullSync {
         let walk = |slot| Walk { slot, position: Position::default(), generation: 0 };
         self.walks = self.shard.slots().map(walk).collect();
         (self.keys, self.names_bytes, self.long) = Default::default();
+        (self.has_vectors, self.records) = (false, Some(0));
     }
 
     /// Makes sure that the target of a rename or copy is sent, unless the replica has all of its source.

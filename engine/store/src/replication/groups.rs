@@ -9,6 +9,7 @@ use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, SHARD_COUNT, Shard, Slot};
 
 use crate::memory::ROOM_BYTES_MAX;
+use crate::regions::withheld::Withheld;
 
 /// The format version of a group. Other versions are refused, so nodes of two releases must use one that both know.
 pub const GROUP_FORMAT_VERSION: u8 = 2;
@@ -46,6 +47,7 @@ pub(crate) struct Groups {
     indexes: Vec<u16>,
     /// The groups of pinned slots, whose users have not finished yet.
     open: Vec<(Slot, Vec<u8>)>,
+    withheld: Withheld,
     /// Buffers for the next ones.
     spare: Vec<Vec<u8>>,
 }
@@ -93,6 +95,17 @@ impl Groups {
         true
     }
 
+    /// Drops the open groups, whose effects a flush has superseded.
+    fn drop_open(&mut self, now: Millis) {
+        for (slot, _) in std::mem::take(&mut self.open) {
+            let mut steps = Vec::new();
+            self.withheld.release(slot, &mut steps);
+            if !steps.is_empty() {
+                self.add(Shard::of(slot), &steps, now);
+            }
+        }
+    }
+
     /// Gives the open groups of these slots.
     fn give_open(
         &mut self,
@@ -104,6 +117,7 @@ impl Groups {
             let (slot, mut group) = self.open.remove(at);
             group[GROUP_FORMAT_VERSION_BYTES..GROUP_HEAD_BYTES]
                 .copy_from_slice(&now.0.to_le_bytes());
+            self.withheld.release(slot, &mut group);
             take(Shard::of(slot), &mut group);
             self.end(group);
         }

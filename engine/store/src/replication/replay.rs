@@ -9,6 +9,7 @@ use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 use crate::eviction::{LEVEL, MAIN};
 use crate::metadata::{Attributes, Stamp};
 use crate::operations::strings::Patch;
+use crate::regions::format::{Content, State};
 use crate::replication::log::Detail;
 use crate::table::entry::Payload;
 use crate::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
@@ -60,7 +61,7 @@ impl Store {
     ) -> Result<(), Misfit> {
         match effect {
             Effect::Flush { .. } => {
-                self.empty_shard(shard);
+                self.remove_keys_of(shard);
                 Ok(())
             }
             Effect::Swap { .. } => Err(Misfit::Differs),
@@ -114,9 +115,10 @@ impl Store {
     ) -> Result<(), Misfit> {
         let key_of = |store: &Self, name| store.checked(name, hashed, &slots);
         match *effect {
-            Effect::Touch { .. } | Effect::Absent { .. } | Effect::Queue { .. } => {
-                return Err(Misfit::Differs);
-            }
+            Effect::Touch { .. }
+            | Effect::Absent { .. }
+            | Effect::Queue { .. }
+            | Effect::Published { .. } => return Err(Misfit::Differs),
             Effect::Text { key, text, expiry } => {
                 // Keep the primary's encoding: a patched string is text even if it looks like an integer.
                 let payload = if text.len() < BLOB_BYTES_MIN {
@@ -153,12 +155,10 @@ impl Store {
             Effect::Updated { key, .. }
             | Effect::Metadata { key, .. }
             | Effect::Slide { key, .. } => self.replay_metadata(&key_of(self, key)?, effect)?,
-            Effect::Invalidate { shard, tag }
-                if slots.contains(&(shard.index() * SLOTS_PER_SHARD)) =>
-            {
-                self.invalidate_in(tag, shard);
-            }
-            Effect::Invalidate { .. } => return Err(Misfit::Differs),
+            Effect::Invalidate { .. }
+            | Effect::Cutoff { .. }
+            | Effect::Progress { .. }
+            | Effect::Record { .. } => self.replay_on_shard(effect, &slots)?,
             Effect::Clock { stamp, .. } => self.raise_clock(stamp),
             // It may have gone by itself where both are asked for their keys.
             Effect::Remove { key, cause } => {
@@ -182,6 +182,31 @@ impl Store {
                 self.swap(a, b);
             }
             Effect::End {} | Effect::EndOf { .. } | Effect::Usage { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Applies an effect on what a shard has beside its keys.
+    fn replay_on_shard(&mut self, effect: &Effect<'_>, slots: &Range<usize>) -> Result<(), Misfit> {
+        let checked = |shard: Shard| {
+            slots
+                .contains(&(shard.index() * SLOTS_PER_SHARD))
+                .then_some(shard)
+                .ok_or(Misfit::Differs)
+        };
+        match *effect {
+            Effect::Cutoff { shard, tag, below }
+                if slots.contains(&(shard.index() * SLOTS_PER_SHARD)) =>
+            {
+                self.invalidate_older_in(tag, below, shard);
+            }
+            Effect::Invalidate { shard, tag } => _ = self.invalidate_in(tag, checked(shard)?),
+            Effect::Progress { shard, step } => self.replay_step(checked(shard)?, step),
+            Effect::Record { key, subject, dot, content } => {
+                let state = State { subject, key, dot, content: Content::of_record(content) };
+                self.replay_record(checked(state.shard())?, &state)?;
+            }
+            _ => return Err(Misfit::Differs),
         }
         Ok(())
     }

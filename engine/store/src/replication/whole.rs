@@ -31,6 +31,8 @@ impl<'a> Effect<'a> {
         | Self::Metadata { key, .. }
         | Self::Slide { key, .. }
         | Self::Absent { key }
+        | Self::Record { key, .. }
+        | Self::Published { key, .. }
         | Self::Queue { key, .. } = *self
         {
             Some(key)
@@ -56,7 +58,11 @@ pub fn visit_effects(
         let position = start..effects.len() - reader.left();
         if let Some(key) = effect.first_key() {
             visit(Scope::Slot(Slot::of(key.bytes)), position);
-        } else if let Effect::Invalidate { shard, .. } | Effect::Clock { shard, .. } = effect {
+        } else if let Effect::Invalidate { shard, .. }
+        | Effect::Cutoff { shard, .. }
+        | Effect::Clock { shard, .. }
+        | Effect::Progress { shard, .. } = effect
+        {
             visit(Scope::Shard(shard), position);
         } else if matches!(effect, Effect::Flush { .. } | Effect::Swap { .. }) {
             visit(Scope::Databases, position);

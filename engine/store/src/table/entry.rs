@@ -21,10 +21,11 @@ use ringlane_base::{Due, Now, number};
 
 use crate::compare::same_bytes;
 use crate::memory::account::size_class;
-use crate::memory::classes::Class;
+use crate::memory::classes::{Class, PAGE_BYTES};
 use crate::memory::slab::{CellPlace, Handle, Slab};
 use crate::metadata::{Marks, Stamp};
-use crate::table::trailer::{Extras, STAMP_BYTES, Trailer};
+use crate::regions::vector::Dot;
+use crate::table::trailer::{Extras, HEAD_BYTES, STAMP_BYTES, Trailer};
 use crate::types::{Body, BodyView, Collection};
 use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
 
@@ -281,6 +282,17 @@ impl<'a> Payload<'a> {
     }
 }
 
+/// The memory that the entry of a string takes, with its share of a page's unusable end.
+pub fn string_entry_bytes(key_bytes: usize, value_bytes: usize, has_expiry: bool) -> usize {
+    let (inside, outside) = if value_bytes < BLOB_BYTES_MIN {
+        (value_bytes, 0)
+    } else {
+        (OUTSIDE_BYTES, charge_of(value_bytes))
+    };
+    let bytes = HEADER_BYTES + usize::from(has_expiry) * EXPIRY_BYTES + key_bytes + inside;
+    outside + Class::of_entry(bytes).map_or(size_class(bytes), |class| PAGE_BYTES / class.cells())
+}
+
 /// What a value outside is charged with when its allocation has this capacity.
 pub fn charge_of(capacity: usize) -> usize {
     size_class(capacity) + SHARED_BYTES
@@ -513,6 +525,11 @@ impl<'a> Entry<'a> {
     }
 
     #[inline]
+    pub fn dot(self) -> Option<Dot> {
+        Some(Dot { stamp: self.stamp()?, incarnation: self.extras().incarnation()? })
+    }
+
+    #[inline]
     pub fn extras(self) -> Extras<'a> {
         let header = self.header();
         if !header.has_extras() {
@@ -654,6 +671,23 @@ pub fn set_expiry(slab: &Slab, handle: &mut Handle, expiry: Due) {
     assert!(Entry::of(slab, handle).header().has_expiry(), "there is a place for it");
     // SAFETY: the place is there, and the handle is ours alone.
     unsafe { slab.pointer(handle).add(HEADER_BYTES).cast::<u64>().write(expiry.to_word()) };
+}
+
+/// Changes the dot of an entry that has one.
+#[inline]
+pub fn set_dot(slab: &Slab, handle: &mut Handle, dot: Dot) {
+    let entry = Entry::of(slab, handle);
+    assert!(entry.dot().is_some(), "there is a place for it");
+    let header = entry.header();
+    // SAFETY: both places are there, arrays of bytes need no alignment, and the handle is ours alone.
+    unsafe {
+        entry.start.add(header.trailer_offset()).cast().write(dot.stamp.0.to_le_bytes());
+        entry
+            .start
+            .add(header.extras_offset() + HEAD_BYTES)
+            .cast()
+            .write(dot.incarnation.0.to_le_bytes());
+    }
 }
 
 /// Writes a new value (and expiry) over an entry, in its cell, if the class stays the same and no

@@ -2,16 +2,19 @@
 //!
 //! ```text
 //! trailer: | stamp 8, if any | extras, if any |
-//! extras:  | length 2 | marks 1 | time of creation 6, if any | sliding span 4, if any | tag records, 4 each |
+//! extras:  | length 2 | marks 1 | incarnation 4, if any | time of creation 6, if any | sliding span 4, if any |
+//!          | tag records, 4 each |
 //! ```
 
 use ringlane_base::Millis;
 use smallvec::SmallVec;
 
-use crate::metadata::{Attributes, ENTRY_TAGS_MAX, Marks, Stamp};
+use crate::metadata::{Attributes, ENTRY_TAGS_MAX, HAS_INCARNATION, Incarnation, Marks, Stamp};
+use crate::regions::vector::Dot;
 
 pub const STAMP_BYTES: usize = 8;
-const HEAD_BYTES: usize = 3;
+pub const HEAD_BYTES: usize = 3;
+const INCARNATION_BYTES: usize = 4;
 const CREATED_BYTES: usize = 6;
 const SPAN_BYTES: usize = 4;
 const RECORD_BYTES: usize = 4;
@@ -19,7 +22,8 @@ const HAS_CREATED: u8 = 1;
 const HAS_SPAN: u8 = 2;
 
 const _: () = assert!(
-    HEAD_BYTES + CREATED_BYTES + SPAN_BYTES + ENTRY_TAGS_MAX * RECORD_BYTES <= u16::MAX as usize
+    HEAD_BYTES + INCARNATION_BYTES + CREATED_BYTES + SPAN_BYTES + ENTRY_TAGS_MAX * RECORD_BYTES
+        <= u16::MAX as usize
 );
 
 /// The number of a tag record. It is valid in one store only.
@@ -36,6 +40,10 @@ pub struct Trailer {
 }
 
 impl Trailer {
+    pub fn set_dot(&mut self, dot: Dot) {
+        (self.stamp, self.attributes.incarnation) = (Some(dot.stamp), Some(dot.incarnation));
+    }
+
     #[inline]
     pub fn has_extras(&self) -> bool {
         !self.records.is_empty() || self.attributes != Attributes::default()
@@ -44,6 +52,7 @@ impl Trailer {
     #[inline]
     fn extras_bytes(&self) -> usize {
         HEAD_BYTES
+            + self.attributes.incarnation.map_or(0, |_| INCARNATION_BYTES)
             + self.attributes.created.map_or(0, |_| CREATED_BYTES)
             + self.attributes.sliding_ms.map_or(0, |_| SPAN_BYTES)
             + self.records.len() * RECORD_BYTES
@@ -64,13 +73,17 @@ impl Trailer {
         if !self.has_extras() {
             return;
         }
-        let Attributes { marks, created, sliding_ms } = self.attributes;
+        let Attributes { marks, created, sliding_ms, incarnation } = self.attributes;
         put(&u16::try_from(self.extras_bytes())
             .expect("the number of tags is limited")
             .to_le_bytes());
         put(&[marks.bits()
+            | incarnation.map_or(0, |_| HAS_INCARNATION)
             | created.map_or(0, |_| HAS_CREATED)
             | sliding_ms.map_or(0, |_| HAS_SPAN)]);
+        if let Some(incarnation) = incarnation {
+            put(&incarnation.0.to_le_bytes());
+        }
         if let Some(created) = created {
             put(&created.0.to_le_bytes()[..CREATED_BYTES]);
         }
@@ -102,8 +115,19 @@ impl<'a> Extras<'a> {
     }
 
     #[inline]
+    pub fn incarnation(self) -> Option<Incarnation> {
+        let bytes = self.0[HEAD_BYTES..].first_chunk().filter(|_| self.has(HAS_INCARNATION))?;
+        Some(Incarnation(u32::from_le_bytes(*bytes)))
+    }
+
+    #[inline]
+    fn created_offset(self) -> usize {
+        HEAD_BYTES + usize::from(self.has(HAS_INCARNATION)) * INCARNATION_BYTES
+    }
+
+    #[inline]
     fn span_offset(self) -> usize {
-        HEAD_BYTES + usize::from(self.has(HAS_CREATED)) * CREATED_BYTES
+        self.created_offset() + usize::from(self.has(HAS_CREATED)) * CREATED_BYTES
     }
 
     #[inline]
@@ -118,10 +142,16 @@ impl<'a> Extras<'a> {
     pub fn attributes(self) -> Attributes {
         let created = self.has(HAS_CREATED).then(|| {
             let mut bytes = [0; 8];
-            bytes[..CREATED_BYTES].copy_from_slice(&self.0[HEAD_BYTES..][..CREATED_BYTES]);
+            bytes[..CREATED_BYTES]
+                .copy_from_slice(&self.0[self.created_offset()..][..CREATED_BYTES]);
             Millis(u64::from_le_bytes(bytes))
         });
-        Attributes { marks: self.marks(), created, sliding_ms: self.sliding_ms() }
+        Attributes {
+            marks: self.marks(),
+            created,
+            sliding_ms: self.sliding_ms(),
+            incarnation: self.incarnation(),
+        }
     }
 
     #[inline]

@@ -7,3 +7,4 @@ mod defragment;
 mod effects;
 mod groups;
 mod model;
+mod regions;

@@ -76,9 +76,13 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
         | Effect::Updated { .. }
         | Effect::Slide { .. }
         | Effect::Invalidate { .. }
+        | Effect::Cutoff { .. }
         | Effect::Clock { .. }
         | Effect::Absent { .. }
         | Effect::Queue { .. }
+        | Effect::Record { .. }
+        | Effect::Progress { .. }
+        | Effect::Published { .. }
         | Effect::Usage { .. } => {}
         Effect::Expire { key, expiry } => {
             model.get_mut(&place(key)).expect("only what exists changes").expiry = expiry;

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use ringlane_base::wire::{Reader, Wire, bytes_of};
 use ringlane_base::{LaneId, Owners, Shard, ShardSet};
+use ringlane_store::regions::Step;
 use ringlane_store::{DatabaseChange, Effect, Scope, ShardWalk, Store, Unloadable, visit_effects};
 
 use super::LoadError;
@@ -146,12 +147,17 @@ impl<'l> Sorter<'l> {
         Ok(())
     }
 
-    /// Removes all keys of the source's shards.
+    /// Removes all keys of the source's shards, and all that they know of other regions.
     pub fn empty(&mut self, source: &Source<'_>) -> Result<(), LoadError> {
-        self.push(&bytes_of(&Effect::Flush { database: None }), source)
+        let mut effects = bytes_of(&Effect::Flush { database: None });
+        for shard in source.shards.iter() {
+            Effect::Progress { shard, step: Step::Cleared }.write(&mut effects);
+        }
+        self.push(&effects, source)
     }
 
-    fn send(&mut self, lane: LaneId) -> Result<(), LoadError> {
+    /// Hands a lane the effects that have been sorted for it.
+    pub fn send(&mut self, lane: LaneId) -> Result<(), LoadError> {
         let mut batch = std::mem::take(&mut self.batches[lane.index()]);
         if batch.runs.is_empty() {
             Ok(())

@@ -4,11 +4,12 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringlane_base::wire::{self, Wire};
-use ringlane_base::{Database, Due, LaneId, Slot};
+use ringlane_base::wire::{self, Wire, bytes_of};
+use ringlane_base::{Database, Due, LaneId, ShardSet, Slot};
 use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restorer};
-use ringlane_store::{Misfit, Store, TypeName, Unloadable};
+use ringlane_store::{Misfit, Name, Store, TypeName, Unloadable};
 
+use super::effects::{Sorter, Source};
 use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
 use super::progress::Progress;
 use super::{LoadError, Loaded, Options};
@@ -22,7 +23,11 @@ const COLLECTION_BYTES_UNIT: usize = 8;
 pub fn load(path: &Path, lanes: &Lanes<'_>, options: Options) -> Result<Loaded, LoadError> {
     let (mut reader, bytes) = open(path)?;
     let batches = lanes.all().map(|_| Vec::new()).collect();
-    let result = Loader { path: path.into(), lanes, batches }.read(&mut reader, bytes, options);
+    let result = Loader { path: path.into(), lanes, batches, regions: Sorter::new(lanes) }.read(
+        &mut reader,
+        bytes,
+        options,
+    );
     if let Err(Failure::Other(LoadError::Unusable(_))) = result {
         // A wrong database number or library may be damage that only the checksum reveals.
         while reader.next_item().map_err(|it| read_error(path, &it))?.is_some() {}
@@ -68,6 +73,8 @@ struct Loader<'l> {
     lanes: &'l Lanes<'l>,
     /// The next entries of each lane, each encoded with its offset in the file.
     batches: Vec<Vec<u8>>,
+    /// The effects that restore what the shards know of other regions.
+    regions: Sorter<'l>,
 }
 
 impl Loader<'_> {
@@ -90,6 +97,9 @@ impl Loader<'_> {
                     if entry.expiry.is_some_and(|at| Due::at(at).is_due(now)) =>
                 {
                     loaded.expired_keys += 1;
+                    if let Some(tombstone) = tombstone_of(&entry) {
+                        self.push_regions(&tombstone, offset)?;
+                    }
                 }
                 Some(Item::Entry(entry)) if entry.database >= options.databases.into() => {
                     return Err(place().error(Unloadable::Database(entry.database)).into());
@@ -108,6 +118,7 @@ impl Loader<'_> {
                 Some(Item::Clock(stamp)) => {
                     drop(self.lanes.ask(move |store| store.raise_clock(stamp))?);
                 }
+                Some(Item::Regions(effects)) => self.push_regions(effects, offset)?,
                 Some(Item::Module { .. }) => loaded.module_values += 1,
                 Some(Item::Aux { .. }) => {}
             }
@@ -117,7 +128,14 @@ impl Loader<'_> {
         Ok(Loaded { flavour: Some(reader.flavour()), ..loaded })
     }
 
+    fn push_regions(&mut self, effects: &[u8], offset: u64) -> Result<(), LoadError> {
+        let place = &Place { path: Arc::clone(&self.path), offset };
+        self.regions.push(effects, &Source { place, ahead_ms: 0, shards: ShardSet::ALL })
+    }
+
     fn send(&mut self, lane: LaneId, expected_keys: u64) -> Result<(), LoadError> {
+        // The vectors say which of the keys that are left out need a tombstone.
+        self.regions.send(lane)?;
         let next = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 4);
         let encoded = std::mem::replace(&mut self.batches[lane.index()], next);
         let mut batch = Batch {
@@ -170,6 +188,12 @@ impl Batch {
         self.restored = self.encoded.len() - from.left();
         Ok(!from.is_empty())
     }
+}
+
+/// The encoded effect that stands for an expired key which was copied between regions.
+fn tombstone_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
+    let key = Name { database: Database(entry.database.try_into().ok()?), bytes: entry.key };
+    Some(bytes_of(&entry.decode_metadata()?.tombstone(key)?))
 }
 
 fn units_of(entry: &Entry<'_>) -> usize {

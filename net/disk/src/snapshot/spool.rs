@@ -16,6 +16,7 @@ use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{HashSeed, LaneId, SHARD_COUNT, SLOTS_PER_SHARD, Shard, ShardSet};
 use ringlane_command::dump::file::BATCH_BYTES;
 use ringlane_journal::Record;
+use ringlane_store::regions::Step;
 use ringlane_store::{
     DATABASES_MAX, Effect, Misfit, PlainStrings, Scope, Stamp, Store, visit_effects,
 };
@@ -93,9 +94,8 @@ impl Spool {
                 self.sort(Reach::Shard(shard), ahead_ms, effects)
             }
             Record::Slice { lane, effects } => self.sort(of_lane(lane), 0, effects),
-            Record::Empty { shard } => {
-                self.broadcast(shard.map_or(Reach::All, Reach::Shard), &flush_all())
-            }
+            Record::Empty { shard: Some(shard) } => self.empty(shard),
+            Record::Empty { shard: None } => Shard::all().try_for_each(|shard| self.empty(shard)),
             Record::Library { .. }
             | Record::Classes { .. }
             | Record::Cluster { .. }
@@ -149,6 +149,15 @@ impl Spool {
             Reach::Lane(lane) => self.owners.get(shard.index()).map(|owner| *owner == lane),
             Reach::Shard(only) => Some(only == shard),
         }
+    }
+
+    /// Drops the keys of a shard, and all that it knows of other regions.
+    fn empty(&mut self, shard: Shard) -> io::Result<()> {
+        if self.file.is_empty(shard) {
+            return Ok(());
+        }
+        self.append(shard, 0, &flush_all())?;
+        self.append(shard, 0, &bytes_of(&Effect::Progress { shard, step: Step::Cleared }))
     }
 
     /// Gives a flush or a swap to each shard that it concerns.

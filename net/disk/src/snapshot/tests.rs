@@ -98,6 +98,7 @@ fn load(source: impl Read) -> (Store, Options) {
             Item::Library(source) => options.libraries.push(source.to_vec()),
             Item::Classes(classes) => store.set_classes(&classes),
             Item::Clock(stamp) => store.raise_clock(stamp),
+            Item::Regions(effects) => store.replay_encoded(effects, 0).unwrap(),
             Item::Aux { .. } | Item::Module { .. } => {}
         }
     }
@@ -123,7 +124,8 @@ fn contents(store: &Store, with_bits: bool) -> Contents {
             eviction_bits: state.eviction_bits.filter(|_| with_bits),
             ..state.clone()
         };
-        all.insert((database.0, key.escape_ascii().to_string()), (value, state)).map_or(Ok(()), Err)
+        all.insert((database.0, key.escape_ascii().to_string()), (value, state))
+            .map_or(Ok(()), |it| Err(it.0))
     });
     visited.unwrap();
     all

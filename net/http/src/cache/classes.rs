@@ -132,7 +132,7 @@ async fn all_classes(state: &State) -> Result<Vec<Class>, Problem> {
     Ok(elements(&list).iter().filter_map(|listed| Class::of(listed, &numbers)).collect())
 }
 
-fn report(state: &State, document: &impl Serialize) -> Result<Response, Problem> {
+pub(super) fn report(state: &State, document: &impl Serialize) -> Result<Response, Problem> {
     let response = answer(StatusCode::OK, document, Hold::nothing(&state.memory))?;
     Ok(([(CACHE_CONTROL, "no-store")], response).into_response())
 }

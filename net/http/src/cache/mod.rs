@@ -16,6 +16,7 @@ mod methods;
 mod numbers;
 mod operation;
 mod queries;
+mod regions;
 mod representation;
 mod throttle;
 mod value;
@@ -42,6 +43,9 @@ pub use classes::{
 pub use invalidate::__path_invalidate;
 #[cfg(test)]
 pub use locks::{__path_lock, __path_renew_lock, __path_unlock};
+#[cfg(test)]
+pub use regions::__path_region_status;
+pub use regions::region_status_json;
 #[cfg(test)]
 pub use throttle::__path_throttle;
 #[cfg(test)]
@@ -103,5 +107,6 @@ pub fn routes() -> Router<Arc<State>> {
             "/api/v1/classes/{*name}",
             get(classes::get_class).put(classes::put_class).delete(classes::delete_class),
         )
+        .route("/api/v1/regions", get(regions::region_status))
         .route("/api/v1/origins", get(classes::list_origins))
 }

@@ -184,6 +184,7 @@ fn marks(run: Run) -> bool {
         | On::Ping
         | On::Publish
         | On::Pubsub
+        | On::Region
         | On::Role
         | On::Script
         | On::Slowlog

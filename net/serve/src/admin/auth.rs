@@ -3,6 +3,7 @@
 use ringlane_access::DEFAULT_USER;
 use ringlane_base::{Database, number};
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_core::zones::Zone;
 use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_resp::Version;
@@ -116,13 +117,20 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     }
     let (client, version, port_kind) = (session.id, session.version, session.port_kind);
     let mode = cluster::mode(state.live.advertise, port_kind);
-    done(state, id, |reply| write_greeting(reply, client, version, mode))
+    let zone = Zone::new(&state.live.availability_zone);
+    done(state, id, |reply| write_greeting(reply, client, version, mode, &zone))
 }
 
 /// Writes the answer to HELLO. The server is called redis, as the version is Redis's: clients turn
 /// features on by the name (redis-py its client-side cache). The real name is INFO's `server_name`.
-fn write_greeting(reply: &mut RespReply<'_>, client: u64, version: Version, mode: &str) {
-    reply.map(7);
+fn write_greeting(
+    reply: &mut RespReply<'_>,
+    client: u64,
+    version: Version,
+    mode: &str,
+    zone: &Zone,
+) {
+    reply.map(7 + usize::from(zone.name().is_some()));
     for (name, value) in [("server", "redis"), ("version", ringlane_command::REDIS_VERSION)] {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -140,6 +148,10 @@ fn write_greeting(reply: &mut RespReply<'_>, client: u64, version: Version, mode
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if let Some(zone) = zone.name() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// `RESET`: makes the connection like a new one, but for the name and version of its library.

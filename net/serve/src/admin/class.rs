@@ -54,7 +54,7 @@ fn check_origin(
     }
 }
 
-fn change(state: &mut LaneState, id: ConnectionId, change: Change) -> Step {
+pub(super) fn change(state: &mut LaneState, id: ConnectionId, change: Change) -> Step {
     let (protocol, to) = (session(state, id).version, state.reserve(id, true));
     classes::change(state, change, to, protocol);
     Step::Done

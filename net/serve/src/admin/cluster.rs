@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ringlane_access::UserId;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::fresh::Reads;
+use ringlane_cluster_core::zones::Zone;
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_settings::Advertise;
 
@@ -72,7 +73,8 @@ fn check_found(state: &mut LaneState, id: ConnectionId) -> Result<(), CommandErr
 
 fn view(state: &mut LaneState, id: ConnectionId) -> View {
     let (shared, advertise, lane) = (Arc::clone(&state.shared), state.live.advertise, state.lane);
-    View::new(&shared, advertise, lane, session(state, id))
+    let zone = Zone::new(&state.live.availability_zone);
+    View::new(&shared, advertise, &zone, lane, session(state, id))
 }
 
 /// `CLUSTER INFO`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, SLOT_COUNT, Slot};
+use ringlane_cluster_core::zones::Zone;
 use ringlane_command::Reply;
 use ringlane_resp::Version;
 use ringlane_settings::Advertise;
@@ -29,7 +30,13 @@ pub struct View {
 
 impl View {
     /// On the main port every lane presents itself as lane 0, so that a client that reconnects finds the same node.
-    pub fn new(shared: &Shared, advertise: Advertise, lane: LaneId, session: &Session) -> Self {
+    pub fn new(
+        shared: &Shared,
+        advertise: Advertise,
+        zone: &Zone,
+        lane: LaneId,
+        session: &Session,
+    ) -> Self {
         let Session { port_kind, is_tls, .. } = *session;
         let unit = match advertise {
             Advertise::Auto | Advertise::Lanes => Unit::Lane,
@@ -39,7 +46,7 @@ impl View {
             (Unit::Lane, PortKind::Lane) => lane,
             (Unit::Lane, PortKind::Main) | (Unit::Node, _) => LaneId(0),
         };
-        let alone = of_one_node(shared, unit, is_tls);
+        let alone = of_one_node(shared, zone, unit, is_tls);
         let mut me = alone.all[lane.index()].clone();
         let primaries = match &shared.cluster_state {
             None => Arc::new(alone),
@@ -113,14 +120,15 @@ impl View {
         )
     }
 
-    /// `CLUSTER SLOTS`: first and last slot, then host, port, id and (no) metadata of the primary and of each replica.
+    /// `CLUSTER SLOTS`: first and last slot, then host, port, id and metadata of the primary and of each replica.
     pub fn write_slots(&self, reply: &mut RespReply<'_>) {
-        // The same in both versions of the protocol.
-        let encoded = self.primaries.slots_reply.get_or_init(|| {
-            let mut buffer = ReplyBuffer::default();
-            self.encode_slots(&mut RespReply::new(&mut buffer, Version::Resp2));
-            Bytes::from(buffer.to_bytes())
-        });
+        let version = reply.version();
+        let encoded = self.primaries.slots_reply[usize::from(version == Version::Resp3)]
+            .get_or_init(|| {
+                let mut buffer = ReplyBuffer::default();
+                self.encode_slots(&mut RespReply::new(&mut buffer, version));
+                Bytes::from(buffer.to_bytes())
+            });
         reply.encoded(encoded);
     }
 
@@ -135,7 +143,13 @@ impl View {
                 reply.bulk(self.host_of(node).as_bytes());
                 reply.integer(i64::from(node.port));
                 reply.bulk(node.id.as_bytes());
-                reply.array(0);
+                if let Some(zone) = node.zone.name() {
+                    reply.map(1);
+                    reply.bulk(b"availability-zone");
+                    reply.bulk(zone.as_bytes());
+                } else {
+                    reply.array(0);
+                }
             }
         }
     }
@@ -162,11 +176,11 @@ impl View {
 }
 
 /// The primaries of a standalone server. Each has its own epoch, from 1 on.
-fn of_one_node(shared: &Shared, unit: Unit, is_tls: bool) -> Primaries {
+fn of_one_node(shared: &Shared, zone: &Zone, unit: Unit, is_tls: bool) -> Primaries {
     let (main_port, lane_ports) = redirect::own_ports(shared, is_tls);
     let primary = |epoch, id: &String, port: u16| {
         let (id, runs) = (id.clone(), Vec::new());
-        Primary { id, host: None, port, epoch, runs }
+        Primary { id, host: None, port, zone: zone.clone(), epoch, runs }
     };
     let all = match unit {
         Unit::Lane => {
@@ -199,7 +213,7 @@ fn write_run(reply: &mut RespReply<'_>, run: &Range<u16>) {
 }
 
 fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str, is_tls: bool) {
-    reply.map(7 + usize::from(is_tls));
+    reply.map(7 + usize::from(is_tls) + usize::from(node.zone.name().is_some()));
     let text = |reply: &mut RespReply<'_>, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -219,6 +233,9 @@ fn write_node(reply: &mut RespReply<'_>, node: &Primary, host: &str, role: &str,
     reply.bulk(b"replication-offset");
     reply.integer(0);
     text(reply, "health", "online");
+    if let Some(zone) = node.zone.name() {
+        text(reply, "availability-zone", zone);
+    }
 }
 
 #[cfg(test)]
@@ -234,7 +251,13 @@ mod tests {
 
     fn view(advertise: Advertise, port_kind: PortKind) -> View {
         let local = "[::ffff:10.0.0.5]:1".parse().expect("an address");
-        View::new(&shared(), advertise, LaneId(1), &Session::new(1, port_kind, local, local, 0))
+        View::new(
+            &shared(),
+            advertise,
+            &Zone::default(),
+            LaneId(1),
+            &Session::new(1, port_kind, local, local, 0),
+        )
     }
 
     #[test]
@@ -258,6 +281,7 @@ mod tests {
         let view = View::new(
             &shared,
             Advertise::Lanes,
+            &Zone::default(),
             LaneId(0),
             &Session::new(1, PortKind::Main, local, local, 0),
         );

@@ -7,6 +7,8 @@ use ringlane_settings::{Id, SetError, Settings, row_named};
 use crate::access::changes::change::Change;
 use crate::access::changes::proposal;
 use crate::admin::acl_changes::{deadline, offload};
+use crate::admin::class;
+use crate::caching::class_changes;
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -27,7 +29,7 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 
 /// These changes fail independently of each other, so they could not be all or nothing.
 const SEPARATE_CHANGES: CommandError = CommandError::Fixed(
-    "ERR CONFIG SET failed - in this cluster, requirepass, notify-keyspace-events and the TLS settings need separate commands",
+    "ERR CONFIG SET failed - in this cluster, requirepass, region, notify-keyspace-events and the TLS settings need separate commands",
 );
 
 /// `CONFIG GET pattern …`.
@@ -64,6 +66,13 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         let pair = pairs.iter().find(|(name, _)| row_named(name).is_some_and(|row| row.is(id)));
         pair.map(|(_, value)| *value)
     };
+    if let Some(name) = value_of(Id::Region).filter(|_| state.nodes.is_some()) {
+        state.settings.check(&pairs).map_err(|error| one_line(&error.to_string()))?;
+        if pairs.len() > 1 {
+            return Err(SEPARATE_CHANGES);
+        }
+        return Ok(class::change(state, id, class_changes::Change::NameRegion(name.to_owned())));
+    }
     let events = value_of(Id::NotifyKeyspaceEvents).filter(|_| state.stream.is_on());
     let password = value_of(Id::Requirepass).filter(|_| state.settings.live().shares_default_user);
     let reads_files = pairs.iter().any(|(name, _)| state.settings.reads_files(name));
@@ -163,7 +172,12 @@ pub fn on_keyspace_events(state: &mut LaneState, from: LaneId, value: &[u8]) {
 /// Settings of the whole cluster need protocol 3.
 fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
     let is_shared = |name: &&str| {
-        let shared = [Id::FailureTimeout as usize, Id::ForgetAfter as usize];
+        let shared = [
+            Id::FailureTimeout as usize,
+            Id::ForgetAfter as usize,
+            Id::Region as usize,
+            Id::Copies as usize,
+        ];
         row_named(name).is_some_and(|row| shared.contains(&row.position))
     };
     let name = pairs.iter().map(|(name, _)| *name).find(is_shared);

@@ -18,6 +18,7 @@ pub mod memory;
 pub mod mrc;
 pub mod persistence;
 pub mod reads;
+pub mod region;
 pub mod renames;
 pub mod replica;
 pub mod script;
@@ -85,6 +86,7 @@ impl LaneState {
             ServeCommand::Quit => auth::quit(self, id),
             ServeCommand::ReadOnly => cluster::read_only(self, id),
             ServeCommand::ReadWrite => cluster::read_write(self, id),
+            ServeCommand::Region => subcommand(self, id, spec, args, region::SUBCOMMANDS),
             ServeCommand::ReplConf => replica::replconf(self, id, args),
             ServeCommand::ReplicaOf => replica::replica_of(self, id, spec, args),
             ServeCommand::Reset => auth::reset(self, id),
@@ -198,6 +200,7 @@ mod tests {
             ("memory", memory::SUBCOMMANDS),
             ("module", server::MODULE_SUBCOMMANDS),
             ("pubsub", pubsub::SUBCOMMANDS),
+            ("region", region::SUBCOMMANDS),
             ("function", script::FUNCTION_SUBCOMMANDS),
             ("script", script::SCRIPT_SUBCOMMANDS),
             ("slowlog", slowlog::SUBCOMMANDS),

@@ -1,10 +1,12 @@
-//! This file follows the classes in a cluster's table, and keeps the changes that clients of this lane wait for. The Raft log
-//! replaces the whole set if its version matches, so a change is proposed until a newer version contains it.
+//! This file follows the catalog in a cluster's table, which holds the classes and the links to other regions, and keeps this
+//! lane's pending changes. The Raft log replaces the whole catalog if its version matches, so a change is proposed until a
+//! newer version contains it.
 
 use ringlane_base::Millis;
 use ringlane_command::CommandError;
 use ringlane_resp::Version;
-use ringlane_store::{Class, Classes, Store};
+use ringlane_settings::{Catalog, RegionLink, Regions};
+use ringlane_store::Class;
 
 use crate::message::gather::Recipient;
 
@@ -12,20 +14,48 @@ use crate::message::gather::Recipient;
 const REPEAT_MS: u64 = 250;
 
 const NOT_CONFIRMED: CommandError = CommandError::Fixed(
-    "UNKNOWN The Raft leader has not confirmed the change of classes. It is safe to repeat the command.",
+    "UNKNOWN The Raft leader has not confirmed the change. It is safe to repeat the command.",
 );
 
 pub enum Change {
     Set(Box<Class>),
     Delete(Vec<u8>),
+    NameRegion(String),
+    AddLink(RegionLink),
+    RemoveLink(String),
+    /// Gives a cluster without a name the name and links that this node was started with.
+    OfferRegions(Regions),
+    EstablishRegion,
+}
+
+impl Change {
+    /// Returns the catalog with this change. A deletion raises `count` to the number of things that it has found.
+    pub fn apply(&self, catalog: &Catalog, count: &mut Option<usize>) -> Result<Catalog, String> {
+        let Catalog { mut classes, mut regions } = catalog.clone();
+        let mut note = |was_found: bool| *count = (*count).max(Some(was_found.into()));
+        match self {
+            Self::Set(class) => classes = classes.with((**class).clone())?,
+            Self::Delete(name) => {
+                note(classes.named(name).is_some());
+                classes = classes.without(name);
+            }
+            Self::NameRegion(name) => regions.set_name(name)?,
+            Self::AddLink(link) => regions.add(link.clone())?,
+            Self::RemoveLink(name) => note(regions.remove(name)),
+            Self::OfferRegions(offered) if regions.name().is_none() => regions = offered.clone(),
+            Self::OfferRegions(_) => {}
+            Self::EstablishRegion => regions.establish(),
+        }
+        Ok(Catalog { classes, regions })
+    }
 }
 
 pub struct Pending {
     pub(super) to: Recipient,
     pub(super) protocol: Version,
     /// The reply to a deletion.
-    pub(super) count: Option<i64>,
-    change: Change,
+    pub(super) count: Option<usize>,
+    pub(super) change: Change,
     deadline: Millis,
     /// The version on which the last proposal was based, and its time.
     proposed: Option<(u64, Millis)>,
@@ -33,7 +63,7 @@ pub struct Pending {
 
 pub enum Next {
     Wait,
-    Propose(Classes),
+    Propose(Catalog),
     Finish(Result<(), CommandError>),
 }
 
@@ -42,18 +72,11 @@ impl Pending {
         Self { to, protocol, count: None, change, deadline, proposed: None }
     }
 
-    /// Returns these classes with the change.
-    pub fn apply(&mut self, classes: &Classes) -> Result<Classes, String> {
-        match &self.change {
-            Change::Set(class) => classes.with((**class).clone()),
-            Change::Delete(name) => {
-                self.count = self.count.max(Some(classes.named(name).is_some().into()));
-                Ok(classes.without(name))
-            }
-        }
+    pub fn apply(&mut self, catalog: &Catalog) -> Result<Catalog, String> {
+        self.change.apply(catalog, &mut self.count)
     }
 
-    pub fn next(&mut self, version: u64, classes: &Classes, now: Millis) -> Next {
+    pub fn next(&mut self, version: u64, catalog: &Catalog, now: Millis) -> Next {
         if self
             .proposed
             .is_some_and(|(based_on, at)| based_on == version && now.since(at) < REPEAT_MS)
@@ -63,9 +86,9 @@ impl Pending {
         // A change that seems needless is proposed too, because this lane's table may be old.
         let is_newer =
             self.proposed.replace((version, now)).is_some_and(|(based_on, _)| based_on != version);
-        match self.apply(classes) {
+        match self.apply(catalog) {
             Err(reason) => Next::Finish(Err(refusal(&reason))),
-            Ok(changed) if is_newer && changed == *classes => Next::Finish(Ok(())),
+            Ok(changed) if is_newer && changed == *catalog => Next::Finish(Ok(())),
             Ok(_) if now >= self.deadline => Next::Finish(Err(NOT_CONFIRMED)),
             Ok(changed) => Next::Propose(changed),
         }
@@ -78,10 +101,11 @@ pub fn refusal(reason: &str) -> CommandError {
 
 #[derive(Default)]
 pub struct ClassChanges {
-    /// Each client has at most one.
+    /// Each client has at most one, and so has the lane itself.
     pub(super) pending: Vec<Pending>,
     version: u64,
     encoded: Vec<u8>,
+    catalog: Catalog,
 }
 
 impl ClassChanges {
@@ -95,18 +119,23 @@ impl ClassChanges {
         self.version
     }
 
-    /// Gives the store the classes of a table. Returns whether they are new.
-    pub fn adopt(&mut self, (version, encoded): (u64, &[u8]), store: &mut Store) -> bool {
+    /// The catalog of that version.
+    pub fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// Takes the catalog of a table. Returns whether it is new.
+    pub fn adopt(&mut self, (version, encoded): (u64, &[u8])) -> bool {
         self.version = version;
         if self.encoded == encoded {
             return false;
         }
         self.encoded = encoded.to_vec();
-        match if version == 0 { Ok(Classes::default()) } else { Classes::decode(encoded) } {
-            Ok(classes) => store.set_classes(&classes),
+        match Catalog::decode(encoded) {
+            Ok(catalog) => self.catalog = catalog,
             Err(error) => tracing::error!(
                 ?error,
-                "The cluster's classes cannot be read, so this lane keeps its own."
+                "The cluster's classes and links cannot be read, so this lane keeps its own."
             ),
         }
         true

@@ -7,9 +7,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ringlane_access::User;
-use ringlane_base::{LaneId, Millis, Owners, Shard, ShardSet, Slot, glob};
+use ringlane_base::{Database, LaneId, Millis, Owners, Shard, ShardSet, Slot, glob};
 use ringlane_cluster_copies::PendingAck;
+use ringlane_command::CommandError;
 use ringlane_command::caching::Job;
+use ringlane_store::regions::{
+    Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, RoundJob, Target,
+};
 use ringlane_store::{Invalidated, OwnedKey, PatternWalk, Store};
 
 use crate::message::parcel::Parcel;
@@ -17,13 +21,6 @@ use crate::message::slots::SlotSet;
 
 /// The keys or leases that one step compares with a pattern.
 const KEYS_A_STEP: usize = 128;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
-    More,
-    Waits,
-    Done,
-}
 
 pub struct Running {
     pub(super) from: LaneId,
@@ -47,6 +44,12 @@ pub struct Running {
     deferred: BTreeMap<Slot, Vec<OwnedKey>>,
     met: Invalidated,
     has_found_tag: bool,
+    /// Counts the lane's jobs in the order of their arrival.
+    number: u64,
+    /// What the lane has to tell other regions after its own part, and whether it has come to that.
+    announcement: Option<Announcement>,
+    is_announcing: bool,
+    round: RoundJob,
 }
 
 impl Running {
@@ -56,13 +59,13 @@ impl Running {
     }
 
     /// Does a bounded step of the store's part.
-    pub fn step(&mut self, store: &mut Store, locked: &SlotSet) -> Progress {
+    pub fn step(&mut self, store: &mut Store, locked: &SlotSet) -> JobProgress {
         match &self.job {
             Job::Tags(_) | Job::Classes { .. } if self.tags_done == 0 && store.is_marking() => {
-                return Progress::Waits;
+                return JobProgress::Waits;
             }
             Job::Tags(tags) if self.tags_done < tags.len() => {
-                add(&mut self.met, store.invalidate(&tags[self.tags_done]));
+                self.met += store.invalidate(&tags[self.tags_done]);
                 self.has_found_tag |= self.met.shards > 0;
                 self.locked.add_all(locked);
                 self.tags_done += 1;
@@ -85,28 +88,56 @@ impl Running {
                     },
                 );
             }
-            Job::Tags(_) | Job::Pattern(_) | Job::Classes { .. } => {
-                return if self.locked.is_empty() && self.deferred.is_empty() {
-                    Progress::Done
+            Job::Round(round) if self.round.reply().is_none() => {
+                if round.has_tags() {
+                    self.locked.add_all(locked);
+                }
+                let mut progress = JobProgress::More;
+                let mut step =
+                    |store: &mut Store| progress = self.round.step(round, store, &mut self.met);
+                if round.is_scan() && !locked.is_empty() {
+                    store.with_pinned(locked.iter(), step);
                 } else {
-                    Progress::Waits
-                };
+                    step(store);
+                }
+                if progress == JobProgress::Waits {
+                    return JobProgress::Waits;
+                }
+            }
+            Job::Tags(_) | Job::Pattern(_) | Job::Classes { .. } | Job::Round(_) => {
+                if !self.locked.is_empty() || !self.deferred.is_empty() {
+                    return JobProgress::Waits;
+                }
+                self.is_announcing = self.announcement.is_some();
+                let progress =
+                    self.announcement.as_mut().map_or(JobProgress::Done, |it| it.step(store));
+                // The replicas receive a tombstone in a locked slot only when that is released.
+                if progress == JobProgress::More
+                    && let Some(slot) = Slot::new(0).filter(|it| locked.contains(*it))
+                {
+                    self.locked.add(slot);
+                }
+                return progress;
             }
         }
-        Progress::More
+        JobProgress::More
     }
 
     fn on_release(&mut self, slots: &[Slot], store: &mut Store) {
+        if let Job::Round(round) = &self.job {
+            self.round.scan_released(slots, round, store);
+        }
         let mut shards = ShardSet::default();
         for slot in slots {
             let shard = Shard::of(*slot);
-            if let Job::Tags(tags) = &self.job
-                && self.locked.contains(*slot)
-                && !shards.has(shard)
-            {
+            if self.locked.contains(*slot) && !shards.has(shard) {
                 shards.extend([shard]);
-                for tag in &tags[..self.tags_done] {
-                    add(&mut self.met, store.invalidate_again(tag, shard));
+                if let Job::Tags(tags) = &self.job {
+                    for tag in &tags[..self.tags_done] {
+                        self.met += store.invalidate_again(tag, shard);
+                    }
+                } else if let Job::Round(round) = &self.job {
+                    self.round.repeat_in(shard, round, store, &mut self.met);
                 }
             }
             self.locked.remove(*slot);
@@ -115,6 +146,10 @@ impl Running {
                     u64::from(store.is_primary_of(shard) && store.invalidate_key(&key.as_key()));
             }
         }
+    }
+
+    pub fn is_announcing(&self) -> bool {
+        self.is_announcing
     }
 
     pub fn has_found_keys(&self) -> bool {
@@ -132,13 +167,35 @@ impl Running {
             Job::Tags(_) => None,
             Job::Pattern(_) => Some(self.walk.removed as i64),
             Job::Classes { count, .. } => count,
+            Job::Round(_) => self.round.reply().map(|it| it.0),
         }
     }
 }
 
-fn add(sum: &mut Invalidated, met: Invalidated) {
-    sum.shards += met.shards;
-    sum.was_tracked |= met.was_tracked;
+/// Returns what this lane has to tell other regions of a job. Every lane refuses a pattern that is too long for that.
+pub fn announcement(
+    job: &Job,
+    user: Option<&User>,
+    database: Database,
+    store: &Store,
+) -> Result<Option<Announcement>, CommandError> {
+    match job {
+        Job::Tags(tags) => Ok(store.announcement(tags.iter().cloned().map(Target::Tag))),
+        Job::Pattern(glob) => {
+            let allowed =
+                user.map_or_else(|| vec![b"*".to_vec()], |it| it.invalidatable_keys(database));
+            let pattern = Pattern { database, glob: glob.clone(), allowed };
+            let (bytes, target) = (pattern.bytes(), Target::Pattern(pattern));
+            if bytes > PATTERN_BYTES_MAX && store.reaches_other_regions(&target) {
+                return Err(CommandError::Text(format!(
+                    "ERR the pattern is too long for other regions: with the user's key patterns, it may have \
+                     {PATTERN_BYTES_MAX} bytes"
+                )));
+            }
+            Ok(store.announcement([target]))
+        }
+        Job::Classes { .. } | Job::Round(_) => Ok(None),
+    }
 }
 
 #[derive(Default)]
@@ -146,6 +203,7 @@ pub struct Jobs {
     running: VecDeque<Running>,
     /// A job has been added or may go on.
     has_news: bool,
+    added: u64,
 }
 
 impl Jobs {
@@ -153,11 +211,12 @@ impl Jobs {
         &mut self,
         from: LaneId,
         parcel: Box<Parcel>,
-        job: Job,
+        (job, announcement): (Job, Option<Announcement>),
         user: Option<Arc<User>>,
         owners: Arc<Owners>,
     ) {
         self.has_news = true;
+        self.added += 1;
         self.running.push_back(Running {
             from,
             parcel,
@@ -173,7 +232,19 @@ impl Jobs {
             deferred: BTreeMap::new(),
             met: Invalidated::default(),
             has_found_tag: false,
+            number: self.added,
+            announcement,
+            is_announcing: false,
+            round: RoundJob::default(),
         });
+    }
+
+    /// Whether a round has to wait for an earlier `INVALIDATE MATCH`, which would otherwise not find and count its keys.
+    pub(super) fn holds_back(&self, job: &Running) -> bool {
+        matches!(&job.job, Job::Round(round) if round.is_scan())
+            && self.running.iter().any(|it| {
+                matches!(it.job, Job::Pattern(_)) && !it.is_walked && it.number < job.number
+            })
     }
 
     /// Applies the jobs to slots that have just been released. Returns false if there is no job.
@@ -197,6 +268,8 @@ impl Jobs {
     /// Returns the number of jobs, each of which is to be taken and, unless it has ended, put back.
     pub(super) fn begin_round(&mut self) -> usize {
         self.has_news = false;
+        // The first job may have used up the last slice.
+        self.running.rotate_left(self.running.len().min(1));
         self.running.len()
     }
 
@@ -204,7 +277,37 @@ impl Jobs {
         self.running.pop_front()
     }
 
+    /// Puts back a job that does its next step at once, however many others wait.
+    pub(super) fn resume(&mut self, job: Running) {
+        self.running.push_front(job);
+    }
+
     pub(super) fn put_back(&mut self, job: Running) {
         self.running.push_back(job);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_goes_on_while_another_waits_and_yields_in_the_next_round() {
+        let (mut jobs, owners) = (Jobs::default(), Arc::new(Owners::in_runs(1)));
+        for _ in 0..2 {
+            let job = (Job::Tags(Vec::new()), None);
+            jobs.add(LaneId(0), Box::default(), job, None, Arc::clone(&owners));
+        }
+        assert_eq!(jobs.begin_round(), 2);
+        let job = jobs.take().unwrap();
+        let waiting = job.number;
+        jobs.put_back(job);
+        for _ in 0..3 {
+            let job = jobs.take().unwrap();
+            assert_ne!(job.number, waiting);
+            jobs.resume(job);
+        }
+        assert_eq!(jobs.begin_round(), 2);
+        assert_eq!(jobs.take().unwrap().number, waiting);
     }
 }

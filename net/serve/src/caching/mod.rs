@@ -17,7 +17,7 @@ pub mod adapter;
 pub mod class_changes;
 mod deliveries;
 pub mod hot_copies;
-mod jobs;
+pub mod jobs;
 pub mod policy;
 mod shares;
 pub mod state;

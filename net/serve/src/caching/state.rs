@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use ringlane_base::Millis;
-use ringlane_store::OwnedKey;
+use ringlane_store::regions::{RoundId, RoundReply};
+use ringlane_store::{OwnedKey, Store};
 
 use crate::caching::class_changes::ClassChanges;
 use crate::caching::deliveries::Deliveries;
@@ -30,6 +31,8 @@ pub struct Caching {
     pub(super) tasks: VecDeque<Task>,
     pub(super) shares: Shares,
     pub(super) refusal_logged_at: Option<Millis>,
+    /// The version of the table of shards at the last tick.
+    pub(super) table_version: u64,
     /// There is work for the next turn that waits for no event.
     pub(super) is_due: bool,
 }
@@ -68,6 +71,12 @@ impl Caching {
 
     pub fn deliveries(&self) -> &Deliveries {
         &self.deliveries
+    }
+
+    /// Takes the lanes' reply to `REGION INVALIDATE`, for which jobs may be waiting.
+    pub fn on_round_reply(&mut self, round: RoundId, reply: Option<i64>, store: &mut Store) {
+        store.on_round_reply(round, reply.map(RoundReply));
+        self.is_due = true;
     }
 
     pub fn on_origin_answer(&mut self, answer: Box<(OriginJob, OriginAnswer)>) {

@@ -29,7 +29,7 @@ pub(super) enum Admission {
 pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
     let Call { connection: id, spec, args, .. } = *call;
     let Some(connection) = state.connections.get(id) else { return Admission::Drop };
-    if connection.session.at_replica {
+    if connection.session.at_replica.is_some() {
         return Admission::Run;
     }
     let verdict = state.gate.judge(connection, call);

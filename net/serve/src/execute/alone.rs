@@ -7,10 +7,13 @@ use ringlane_command::caching::{Job, NOT_UPGRADED};
 use ringlane_command::{Args, CommandError, Flags, Merge};
 use ringlane_store::ClassUses;
 
+use crate::caching::jobs::announcement;
 use crate::execute::rights::user_of_job;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::lane::state::LaneState;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::region_reply;
 
 /// `left_ms` is how long the request may go on waiting, if it has waited elsewhere.
 #[inline(never)]
@@ -27,8 +30,14 @@ pub(super) fn run_alone(
         && (flags.contains(Flags::NO_MULTI) || state.store.classes().uses(ClassUses::FILLS));
     if request.spec.merge == Merge::SpreadJoin {
         state.start_job(from, request, args);
+    } else if flags.contains(Flags::REPORTS_LINKS) {
+        report_links(state, from, request);
     } else if flags.contains(Flags::JOB) {
         begin_job(state, from, request, args);
+    } else if flags.contains(Flags::LONG_POLL) {
+        // This is replication, so it stays out of the statistics of commands.
+        state.tell_late(from, request.return_to);
+        state.regions.on_pull(from, request.return_to, &args[3], state.store.now());
     } else if awaits_fill || flags.contains(Flags::BLOCKING) {
         if awaits_fill {
             state.tell_late(from, request.return_to);
@@ -49,6 +58,14 @@ pub(super) fn run_alone(
     }
 }
 
+fn report_links(state: &mut LaneState, from: LaneId, request: &Request) {
+    let (mut parcel, status) =
+        (Box::<Parcel>::default(), state.shared.region_status.of_lane(state.lane));
+    region_reply::write_part(&status, &mut RespReply::new(&mut parcel.replies, request.version));
+    parcel.answers.push((request.return_to, parcel.replies.whole()));
+    state.deliver(from, parcel);
+}
+
 fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<'_>) {
     let mut parcel = Parcel::of_one(*request, args);
     let checked = user_of_job(state, from, request).and_then(|user| {
@@ -61,7 +78,9 @@ fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<
             user.check_with_classes(request.spec, args.from(0), request.database, classes)
                 .map_err(|denial| CommandError::Text(denial.error(user)))?;
         }
-        Ok((Job::parse(args, classes)?, user))
+        let job = Job::parse(args, classes)?;
+        let announcement = announcement(&job, user.as_deref(), request.database, &state.store)?;
+        Ok(((job, announcement), user))
     });
     match checked {
         Ok((job, user)) => {

@@ -104,7 +104,7 @@ impl LaneState {
                 }
                 match replica_reads::place(self, &call) {
                     Placement::Usual => self.run_command(course, index, &call),
-                    Placement::Replica(target) => {
+                    Placement::Replica(target, _) => {
                         self.run_command(course, index, &Call { target, ..call });
                         replica_reads::finish(self, call.connection);
                     }
@@ -400,7 +400,13 @@ impl LaneState {
         let connection = self.connections.get(id).expect("looked up by the caller");
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
-        let bytes = args.blobs().iter().map(Bytes::len).sum();
+        // These bytes count until the connection is owed nothing, which never happens between long polls.
+        let bytes = args
+            .blobs()
+            .iter()
+            .filter(|_| !spec.flags.contains(Flags::LONG_POLL))
+            .map(Bytes::len)
+            .sum();
         connection.forwarded += bytes;
         self.intake.forward(bytes);
         let request = Request::new(return_to, spec, routed, options).named(&args[0]);
@@ -540,8 +546,8 @@ impl LaneState {
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let mut request = Request::new(return_to, spec, Some(routed), options);
             let holder =
-                if options.at_replica { self.replica_reads.holder(key_of.slot) } else { None };
-            request.at_replica = holder.is_some();
+                options.at_replica.and_then(|age| self.replica_reads.nearest(key_of.slot, age));
+            request.at_replica = holder.and(options.at_replica);
             let lane = holder.unwrap_or_else(|| self.owners.lane_of(key_of.slot));
             if lane == self.lane {
                 local.push(request, words, &[]);
@@ -572,7 +578,7 @@ impl LaneState {
         args: Args<'_>,
         lanes: Vec<LaneId>,
     ) {
-        let gather = self.begin_gather(to, spec.merge, options.version, lanes.len());
+        let gather = self.begin_gather(to, spec, options.version, lanes.len());
         for (part, lane) in lanes.into_iter().enumerate() {
             let return_to = ReturnTo::Part { gather, part: part as u32 };
             let request = Request::new(return_to, spec, None, options);
@@ -678,7 +684,7 @@ impl LaneState {
                 continue;
             }
             if request.spec.merge == Merge::SpreadJoin
-                || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB)
+                || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
                 || request.level != Level::Async
                 || writes_through(self.store.classes(), request.spec, args, request.database)
             {
@@ -741,7 +747,9 @@ impl LaneState {
             ReturnTo::Place { connection, .. } => connection,
             ReturnTo::Part { gather, .. } => match self.gathers.find(gather).map(|it| it.to) {
                 Some(Recipient::Place { connection, .. }) => connection,
-                Some(Recipient::Step { .. } | Recipient::Nobody) | None => return,
+                Some(Recipient::Step { .. } | Recipient::Round(_) | Recipient::Nobody) | None => {
+                    return;
+                }
             },
             // No output is withheld in front of a slice.
             ReturnTo::Slice { .. } => return,
@@ -964,7 +972,7 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
 #[inline]
 fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) {
     let Call { spec, args, .. } = *call;
-    if spec.flags.contains(Flags::BLOCKING)
+    if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
         || options.level != Level::Async
         || writes_through(state.store.classes(), spec, args, options.database)
         || (LaneChecks::of(state).has_locks && state.touches_held_slot(spec, args))

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
-use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_command::{Merge, Reply};
 use ringlane_resp::Version;
 
@@ -13,9 +12,10 @@ use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Answers};
-use crate::message::gather::{Gather, Kind, Recipient};
+use crate::message::gather::{Gather, Kind, Merger, Recipient};
 use crate::message::lane_message::LaneMessage;
-use crate::message::merge::merge_replies;
+use crate::message::merge::{greatest_integer, merge_replies};
+use crate::message::region_reply;
 
 impl LaneState {
     /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
@@ -32,11 +32,11 @@ impl LaneState {
     pub fn begin_gather(
         &mut self,
         to: Recipient,
-        merge: Merge,
+        merge: impl Into<Merger>,
         version: Version,
         parts: usize,
     ) -> u32 {
-        let replies = ReplyBuffer::default();
+        let (merge, replies) = (merge.into(), ReplyBuffer::default());
         let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
@@ -75,19 +75,25 @@ impl LaneState {
         let mut out = std::mem::take(&mut self.spare_reply);
         let from = out.mark();
         match gather.kind {
-            Kind::Replies { merge, replies, stretches, whole: _ } => {
+            Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
+                let parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
+                let (regions, status) = (&self.live.regions, &self.shared.region_status);
+                let mut reply = RespReply::new(&mut out, gather.version);
+                region_reply::write((&replies, &parts), regions, status, &mut reply);
+            }
+            Kind::Replies { merge: Merger::Row(merge), replies, stretches, whole: _ } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();
                 if merge == Merge::Pick {
-                    // The key counts of lanes on other nodes are unknown here.
-                    let weights = if self.is_spread {
-                        vec![1; parts.len()]
-                    } else {
-                        let lines = self.shared.lines.iter();
-                        lines.map(|line| line.keys.load(Ordering::Relaxed).max(1)).collect()
-                    };
+                    let weights = key_counts(self, parts.len());
                     shuffle(&mut parts, weights, &mut self.random);
                 }
-                merge_replies(merge, gather.version, (&replies, &parts), &mut out);
+                if matches!(gather.to, Recipient::Round(_))
+                    && let Some(greatest) = greatest_integer(&replies, &parts)
+                {
+                    RespReply::new(&mut out, gather.version).integer(greatest);
+                } else {
+                    merge_replies(merge, gather.version, (&replies, &parts), &mut out);
+                }
             }
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {
@@ -99,7 +105,11 @@ impl LaneState {
                 finish(self, answers, &mut RespReply::new(&mut out, gather.version));
             }
             Kind::Replicas(least) => {
-                if least as usize >= REPLICAS - 1
+                if least > 0
+                    && self
+                        .nodes
+                        .as_ref()
+                        .is_some_and(|it| least as usize + 1 >= it.copies().count())
                     && let Recipient::Place { connection, .. } = gather.to
                     && let Some(connection) = self.connections.get(connection)
                 {
@@ -135,9 +145,24 @@ impl LaneState {
                 }
             }
             Recipient::Step { coordinator } => self.on_step(coordinator, reply, stretch),
+            Recipient::Round(round) => {
+                self.caching.on_round_reply(
+                    round,
+                    greatest_integer(reply, &[stretch]),
+                    &mut self.store,
+                );
+            }
             Recipient::Nobody => {}
         }
     }
+}
+
+/// The weight of each lane in a random choice. The key counts of lanes on other nodes are unknown here.
+fn key_counts(state: &LaneState, lanes: usize) -> Vec<usize> {
+    if state.is_spread {
+        return vec![1; lanes];
+    }
+    state.shared.lines.iter().map(|line| line.keys.load(Ordering::Relaxed).max(1)).collect()
 }
 
 /// Puts parts into a random order. Those of greater weight are likely to come early.

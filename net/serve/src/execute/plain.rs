@@ -323,13 +323,13 @@ impl<'a> Client<'a> {
             if let (Some(router), Some(key)) = (&mut self.router, routed) {
                 match router.place_plain(connection, spec, (key.slot, words[1]), store.classes()) {
                     Placement::Usual => {}
-                    Placement::Replica(Target::Lane(lane)) => {
-                        let options = ExecOptions { at_replica: true, ..**options };
+                    Placement::Replica(Target::Lane(lane), age) => {
+                        let options = ExecOptions { at_replica: Some(age), ..**options };
                         let to = (lane, None);
                         forward(self.outbox, connection, to, (spec, *routed), &options, words);
                         continue;
                     }
-                    Placement::Replica(here) => target = here,
+                    Placement::Replica(here, _) => target = here,
                     Placement::Waits => return before_it(End::NeedsMore),
                 }
             }

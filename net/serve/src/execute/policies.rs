@@ -28,8 +28,8 @@ pub(super) fn apply_policies(
             args,
             transaction.map_or(options.database, |it| it.database),
         )?;
-    } else if spec.flags.contains(Flags::JOB) {
-        Job::parse(args, state.store.classes())?;
+    } else if spec.flags.contains(Flags::JOB) && !spec.flags.contains(Flags::REPORTS_LINKS) {
+        Job::check_from_client(args, state.store.classes())?;
     } else if spec.flags.contains(Flags::INVALIDATES) {
         check_key_count(args)?;
     } else if spec.keys != Keys::First {
@@ -50,7 +50,7 @@ pub(super) fn apply_policies(
     if options.level != Level::Async && !state.is_spread {
         // In the layout `single`, the connection's output waits instead of the request.
         match connection.required_acks(spec, std::mem::take(&mut options.level)) {
-            Some(by_majority) if nodes.has_in_sync_replica() => {
+            Some(by_majority) if nodes.has_enough_in_sync() => {
                 connection.replies.require_acks(by_majority);
             }
             Some(_) if !spec.flags.contains(Flags::INVALIDATES) => return Err(NO_REPLICAS),

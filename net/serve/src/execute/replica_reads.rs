@@ -2,8 +2,8 @@
 //! them. A command that has to wait is returned to its connection's input, and is routed again later.
 
 use ringlane_base::{Database, LaneId, Slot};
-use ringlane_cluster_copies::fresh::{Reads, Route};
-use ringlane_command::{Access, CommandSpec, Flags, Group, Keys, Run, ServeCommand};
+use ringlane_cluster_copies::fresh::{FloorAge, Reads, Route};
+use ringlane_command::{Access, CommandSpec, Group, Run, ServeCommand};
 use ringlane_store::{Classes, KEY_BYTES_MAX};
 
 use crate::access::check;
@@ -16,14 +16,14 @@ use crate::execute::checks::ClientChecks;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
-use crate::nodes::reads::ReplicaReads;
+use crate::nodes::reads::{ReplicaReads, runs_at_replicas};
 use crate::nodes::role::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Placement {
     /// The command runs as it would for any other connection.
     Usual,
-    Replica(Target),
+    Replica(Target, FloorAge),
     Waits,
 }
 
@@ -65,18 +65,19 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
     let keys =
         || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
     let mut router = Router::new(&mut state.replica_reads, state.lane, &state.gate);
-    match router.route(connection, spec, keys().map(Slot::of)) {
+    let (route, age) = router.route(connection, spec, keys().map(Slot::of));
+    match route {
         Route::Primary => return Placement::Usual,
         Route::Replica => {
             for key in keys() {
-                if router.reads.holder(Slot::of(key)).is_some() {
+                if router.reads.nearest(Slot::of(key), age).is_some() {
                     router.note_read(&connection.session, spec, key);
                 }
             }
-            connection.session.at_replica = true;
+            connection.session.at_replica = Some(age);
             return match routed.filter(|_| !spec.merge.is_by_key()) {
-                Some(key) => router.at_holder(key.slot),
-                None => Placement::Replica(Target::Several),
+                Some(key) => router.at_holder(key.slot, age),
+                None => Placement::Replica(Target::Several, age),
             };
         }
         Route::AwaitReplies => connection.waits_for.insert(WaitsFor::ANSWERS),
@@ -90,7 +91,7 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
 
 pub(super) fn finish(state: &mut LaneState, id: ConnectionId) {
     if let Some(connection) = state.connections.get(id) {
-        connection.session.at_replica = false;
+        connection.session.at_replica = None;
     }
 }
 
@@ -130,15 +131,16 @@ impl<'a> Router<'a> {
         (slot, key): (Slot, &[u8]),
         classes: &Classes,
     ) -> Placement {
-        match self.route(
+        let (route, age) = self.route(
             connection,
             spec,
             std::iter::once(slot).filter(|_| !needs_primary(classes, key)),
-        ) {
+        );
+        match route {
             Route::Primary if self.is_gate_open => Placement::Usual,
             Route::Replica => {
                 self.note_read(&connection.session, spec, key);
-                self.at_holder(slot)
+                self.at_holder(slot, age)
             }
             Route::Primary | Route::AwaitReplies | Route::AwaitFresh { .. } => Placement::Waits,
         }
@@ -150,10 +152,10 @@ impl<'a> Router<'a> {
         connection: &mut Connection,
         spec: &CommandSpec,
         slots: impl Iterator<Item = Slot>,
-    ) -> Route {
+    ) -> (Route, FloorAge) {
         let (is_owed, session) = (connection.replies.places_waiting() > 0, &mut connection.session);
         if may_write(spec) {
-            return session.reader.route_write(is_owed);
+            return (session.reader.route_write(is_owed), FloorAge::default());
         }
         // WATCH protects only values that were current when they were read.
         let is_possible = runs_at_replicas(spec) && session.watched.is_empty();
@@ -168,9 +170,11 @@ impl<'a> Router<'a> {
     }
 
     #[inline]
-    fn at_holder(&self, slot: Slot) -> Placement {
+    fn at_holder(&self, slot: Slot, age: FloorAge) -> Placement {
         let target = |lane| if lane == self.lane { Target::Here } else { Target::Lane(lane) };
-        self.reads.holder(slot).map(target).map_or(Placement::Usual, Placement::Replica)
+        self.reads
+            .nearest(slot, age)
+            .map_or(Placement::Usual, |lane| Placement::Replica(target(lane), age))
     }
 }
 
@@ -181,12 +185,4 @@ fn may_write(spec: &CommandSpec) -> bool {
         Run::Store(_) => spec.may_replicate() || spec.runs_script(),
         Run::Serve(command) => matches!(command, ServeCommand::Exec | ServeCommand::With),
     }
-}
-
-#[inline]
-fn runs_at_replicas(spec: &CommandSpec) -> bool {
-    matches!(spec.run, Run::Store(_))
-        && spec.keys != Keys::None
-        && spec.formed_keys.is_none()
-        && !spec.flags.intersects(Flags::BLOCKING | Flags::PRIMARY_ONLY)
 }

@@ -84,6 +84,7 @@ impl Scope {
             | On::Publish
             | On::Pubsub
             | On::Punsubscribe
+            | On::Region
             | On::Script
             | On::Spublish
             | On::Ssubscribe

@@ -27,6 +27,10 @@ impl<'a> RespReply<'a> {
         Writer::new(&mut self.out.bytes, self.version)
     }
 
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
     /// An error, for code that has no `dyn Reply` at hand.
     pub fn error_line(&mut self, error: &CommandError) {
         self.writer().error(&error.text());

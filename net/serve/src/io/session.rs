@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringlane_access::{DEFAULT_USER, User, UserId};
 use ringlane_base::{Database, Slot};
 use ringlane_cluster_copies::Level;
-use ringlane_cluster_copies::fresh::Reader;
+use ringlane_cluster_copies::fresh::{FloorAge, Reader};
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
@@ -130,8 +130,8 @@ pub struct Session {
     pub read_only: bool,
     /// What its reads must see (`CLIENT READS`).
     pub reader: Reader,
-    /// The command that is being dispatched reads from replicas.
-    pub at_replica: bool,
+    /// Set while the command that is being dispatched reads from replicas.
+    pub at_replica: Option<FloorAge>,
     pub name: Vec<u8>,
     pub library_name: Vec<u8>,
     pub library_version: Vec<u8>,
@@ -184,7 +184,7 @@ impl Session {
             knows_single: false,
             read_only: false,
             reader: Reader::default(),
-            at_replica: false,
+            at_replica: None,
             name: Vec::new(),
             library_name: Vec::new(),
             library_version: Vec::new(),

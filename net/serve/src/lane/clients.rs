@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
+use ringlane_command::{Flags, table};
 use tracing::{debug, warn};
 
 use crate::access::login;
@@ -16,6 +17,7 @@ use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, Session};
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
+use crate::metrics::names::command_name;
 
 /// Connections that a tick looks at for idleness.
 pub const IDLE_CHECKS_A_TICK: usize = 256;
@@ -36,6 +38,14 @@ const PROTECTED: &str = "-DENIED Ringlane is running in protected mode because n
     In this mode connections are only accepted from the loopback interface. To accept others: set \
     a password with CONFIG SET requirepass, or turn this off with CONFIG SET protected-mode no.\r\n";
 const FULL: &str = "-ERR max number of clients reached\r\n";
+
+/// Whether the replies that a connection is owed may take minutes. Another region asks again if it loses them.
+fn is_long_polling(connection: &Connection) -> bool {
+    let last =
+        connection.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()));
+    connection.replies.places_waiting() > 0
+        && last.is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
+}
 
 impl LaneState {
     /// Creates the session of a client that has just connected, or returns None if the client is rejected. The pair
@@ -208,7 +218,9 @@ impl LaneState {
             let caller_has_gone =
                 connection.caller.as_ref().is_some_and(flume::Sender::is_disconnected);
             let drains = connection.phase == Phase::Draining;
-            if caller_has_gone || (drains && idle_ms > DRAINING_MS_MAX) {
+            if caller_has_gone
+                || (drains && (idle_ms > DRAINING_MS_MAX || is_long_polling(connection)))
+            {
                 self.close(id);
             } else if self.is_overdue(id, idle_ms) {
                 self.stats.timeouts += 1;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::{Arc, Once};
 
-use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Slot};
+use ringlane_base::{LaneId, Now, Owners, SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_copies::stream::Stream;
 use ringlane_command::{CommandError, HandlerLimits};
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
@@ -48,6 +48,7 @@ use crate::offload::disk_jobs::DiskJobs;
 use crate::offload::offloads::Offloads;
 use crate::pubsub::monitor::Monitors;
 use crate::pubsub::state::PubSub;
+use crate::regions::state::LaneRegions;
 use crate::threshold::Threshold;
 use crate::tracking::state::Trackings;
 use crate::wait::key_watchers::KeyWatchers;
@@ -186,6 +187,7 @@ pub(crate) struct LaneState {
     /// Cuts in the batch that is being executed.
     pub cuts: Vec<crate::execute::batch::Cut>,
     pub caching: Caching,
+    pub regions: LaneRegions,
     pub pubsub: PubSub,
     pub monitors: Monitors,
     pub tracking: Trackings,
@@ -241,7 +243,12 @@ impl LaneState {
         let lanes = shared.lanes();
         let nodes = shared.cluster_state.is_some().then(|| Box::new(Nodes::new(lane, lanes)));
         let (owners, slots) = owners_of(&shared, lane);
-        let store = store_of(&shared, live.databases, slots, now);
+        let mut store = store_of(&shared, live.databases, slots, now);
+        if nodes.is_none() {
+            store.set_region_shards(
+                Shard::all().filter(|it| owners.lane_of_shard(*it) == lane).collect(),
+            );
+        }
         let pubsub = PubSub::new(lane, lanes, Arc::clone(&shared.trackings));
         let mut scripts = scripts_of(&shared, &pubsub);
         let locks = Locks::default();
@@ -314,6 +321,7 @@ impl LaneState {
             unpaused: crate::execute::held::Unpaused::default(),
             cuts: Vec::new(),
             caching: Caching::default(),
+            regions: LaneRegions::new(lane, &shared),
             pubsub,
             monitors: Monitors::new(lane),
             tracking: Trackings::new(lane, lanes),
@@ -382,6 +390,7 @@ impl LaneState {
             self.store.set_pack_limits(self.live.pack_limits);
             self.store.set_sampling(self.live.miss_ratio_curve);
             self.store.set_keeps_updated(self.live.keep_last_updated);
+            self.regions.configure(&self.live.regions, &mut self.store);
             if self.nodes.is_none() {
                 self.store.set_classes(&self.live.classes);
             }

@@ -292,9 +292,14 @@ impl Lane {
         if (self.has_messages() && !self.state.pacer.must_wait())
             || self.has_stream_messages()
             || crate::disk::adapter::has_news(&self.state)
+            || self.state.regions.has_answers()
         {
             line.doze.awake();
             return false;
+        }
+        if !self.link_sends.has_alarm && self.state.regions.needs_alarm(&self.state.store) {
+            self.link_sends.has_alarm = true;
+            self.ring.set_alarm();
         }
         true
     }

@@ -39,7 +39,11 @@ impl LaneState {
         let (line, clients) = (&self.shared.lines[self.lane.index()], self.client_memory.sum());
         let keys_alone =
             limit.is_some_and(|limit| controller::counts_keys_alone(&self.shared, limit));
-        let buffers = if keys_alone { 0 } else { clients.owned + self.intake.forwarded() };
+        let buffers = if keys_alone {
+            0
+        } else {
+            clients.owned + self.intake.forwarded() + self.regions.queued_bytes()
+        };
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
         let used = self.store.memory().total();
         line.clients.store(clients.total(), Ordering::Relaxed);
@@ -78,6 +82,7 @@ impl LaneState {
         } else {
             self.pacer.stop(&mut self.store);
         }
+        self.store.set_region_memory(limit.map(|bytes| bytes / self.shared.lines.len()));
         let limits = Limits { bytes_max, entries_max: None, policy };
         if self.limits_set != Some(limits) {
             let before = self.limits_set.replace(limits).and_then(|limits| limits.bytes_max);

@@ -2,12 +2,13 @@
 //! lanes' reports. Neither side waits for the other.
 
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::fresh::Board;
 use ringlane_cluster_core::NodeId;
+use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
 use crate::io::clock;
@@ -30,7 +31,7 @@ struct LaneNews {
     usage: Mutex<LaneUsage>,
 }
 
-/// What a lane holds, and which nodes it cannot reach.
+/// What a lane holds and has read, and which nodes it cannot reach.
 #[derive(Clone, Debug, Default)]
 pub struct LaneUsage {
     pub maxmemory: u64,
@@ -38,6 +39,10 @@ pub struct LaneUsage {
     pub replica_keys: u64,
     /// The keys in databases other than 0.
     pub other_database_keys: u64,
+    pub primary_bytes: u64,
+    pub unevictable_bytes: u64,
+    /// Its reads. The times are left to the node.
+    pub work: Work,
     pub unreached: Vec<NodeId>,
     /// The primary of some shard is among the lanes that it cannot reach.
     pub misses_primary: bool,
@@ -59,6 +64,7 @@ pub struct SharedClusterState {
     end: OnceLock<Bell>,
     /// The node is about to stop, so its lanes hand over their primary roles.
     resigns: AtomicBool,
+    nodes_wanted: AtomicU16,
     stream_queues: StreamQueues,
     freshness: Arc<Board>,
     users: SharedUsers,
@@ -82,6 +88,7 @@ impl SharedClusterState {
             bell: OnceLock::new(),
             end: OnceLock::new(),
             resigns: AtomicBool::new(false),
+            nodes_wanted: AtomicU16::new(0),
             stream_queues: StreamQueues::new(lanes),
             freshness: Arc::new(Board::new(lanes)),
             users: SharedUsers::new(lanes),
@@ -139,12 +146,23 @@ impl SharedClusterState {
             all.primary_keys += usage.primary_keys;
             all.replica_keys += usage.replica_keys;
             all.other_database_keys += usage.other_database_keys;
+            all.primary_bytes += usage.primary_bytes;
+            all.unevictable_bytes += usage.unevictable_bytes;
+            all.work = all.work + usage.work;
             all.unreached.extend(&usage.unreached);
             all.misses_primary |= usage.misses_primary;
         }
         all.unreached.sort_unstable();
         all.unreached.dedup();
         all
+    }
+
+    pub fn nodes_wanted(&self) -> u16 {
+        self.nodes_wanted.load(Ordering::Relaxed)
+    }
+
+    pub fn set_nodes_wanted(&self, nodes: u16) {
+        self.nodes_wanted.store(nodes, Ordering::Relaxed);
     }
 
     pub fn take_reports(&self) -> Vec<Report> {

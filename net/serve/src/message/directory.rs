@@ -12,9 +12,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, SLOTS_PER_SHARD, Shard, ShardSet, Slot};
-use ringlane_cluster_core::balance::REPLICAS;
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::interface::Published;
+use ringlane_cluster_core::zones::{self, Zone};
 use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing, Topology};
 
 /// What clients take for a primary.
@@ -34,6 +34,7 @@ pub struct Primary {
     /// None: clients reach it at the address that they have reached already.
     pub host: Option<String>,
     pub port: u16,
+    pub zone: Zone,
     /// The newest epoch among its shards.
     pub epoch: u64,
     /// Its slots as ascending runs.
@@ -50,7 +51,14 @@ impl Primary {
             Unit::Node => (address.port_for(is_tls), u64::MAX),
         };
         let id = format!("{:016x}{:08x}{lane:016x}", member.node.0, member.start.0);
-        Self { id, host: Some(address.host.clone()), port, epoch: 0, runs: Vec::new() }
+        Self {
+            id,
+            host: Some(address.host.clone()),
+            port,
+            zone: address.zone.clone(),
+            epoch: 0,
+            runs: Vec::new(),
+        }
     }
 
     fn add(&mut self, shard: Shard) {
@@ -75,9 +83,9 @@ pub struct Primaries {
     pub slots_with_primary: usize,
     /// The number of slots that have replicas but no primary.
     pub slots_without_primary: usize,
-    /// The reply to CLUSTER SLOTS, encoded. It is long where there are several nodes, and after a
+    /// The reply to CLUSTER SLOTS in RESP2 and in RESP3. It is long where there are several nodes, and after a
     /// failover all clients ask for it at once.
-    pub slots_reply: OnceLock<Bytes>,
+    pub slots_reply: [OnceLock<Bytes>; 2],
 }
 
 impl Primaries {
@@ -184,10 +192,14 @@ pub struct Counts {
     pub nodes: usize,
     /// Nodes that should hold replicas but have no in-sync replica, because they are down or have just joined.
     pub missing: usize,
+    /// Nodes that the load needs, or 0 if that is unknown.
+    pub wanted: usize,
     /// All shards.
     pub shards: ShardCounts,
     /// Of the shards that have a primary, those whose primary this node cannot reach.
     pub unreached: usize,
+    /// See `zones::shards_in_one_zone`.
+    pub in_one_zone: usize,
     /// What this node has of them.
     pub own: Holdings,
     pub replica_nodes: Vec<ReplicaNode>,
@@ -264,11 +276,23 @@ impl Directory {
         let serving = table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves);
         let (empty, holding): (Vec<_>, Vec<_>) = serving.partition(|(node, _)| has_none(*node));
         // The spares of the layout `single` are meant to be empty.
-        let vacancies =
-            if table.is_single() { REPLICAS.saturating_sub(holding.len()) } else { usize::MAX };
+        let vacancies = if table.is_single() {
+            table.copies().count().saturating_sub(holding.len())
+        } else {
+            usize::MAX
+        };
         let missing = empty.len().min(vacancies);
         let (shards, replica_nodes) = (census.shards, self.replica_nodes());
-        Counts { nodes, missing, shards, unreached: 0, own, replica_nodes }
+        Counts {
+            nodes,
+            missing,
+            shards,
+            unreached: 0,
+            wanted: 0,
+            in_one_zone: zones::shards_in_one_zone(table),
+            own,
+            replica_nodes,
+        }
     }
 
     /// Counts the shards whose primary is on one of these nodes. The table keeps a dead node as a primary for as long

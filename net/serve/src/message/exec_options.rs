@@ -3,6 +3,7 @@
 use ringlane_access::UserId;
 use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::{CommandSpec, Flags, HandlerLimits, Waiting};
 use ringlane_resp::Version;
@@ -33,8 +34,8 @@ pub struct ExecOptions {
     pub traces: Traces,
     /// The consistency level of the command.
     pub level: Level,
-    /// The command is a read that a replica on this node answers.
-    pub at_replica: bool,
+    /// Set for a read that a replica answers.
+    pub at_replica: Option<FloorAge>,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
     /// The client's user, if it is restricted and its rights matter while the command runs (`user_for`).
@@ -52,7 +53,7 @@ impl Default for ExecOptions {
             version: Version::Resp2,
             traces: Traces::default(),
             level: Level::Async,
-            at_replica: false,
+            at_replica: None,
             mark: None,
             user: None,
             limits,

@@ -1,8 +1,9 @@
 //! A `Gather` is an incomplete reply: the parts that lanes have sent so far, and the destination of the whole.
 
 use ringlane_base::Millis;
-use ringlane_command::{CommandSpec, Merge};
+use ringlane_command::{CommandSpec, Flags, Merge};
 use ringlane_resp::Version;
+use ringlane_store::regions::RoundId;
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -17,7 +18,7 @@ use crate::message::waits::WatchId;
 pub enum Kind<L> {
     /// Replies, merged as the command's row says. `whole`: the command, if it begins anew once a part comes back.
     Replies {
-        merge: Merge,
+        merge: Merger,
         replies: ReplyBuffer,
         stretches: Vec<Option<Stretch>>,
         whole: Option<Box<Spread>>,
@@ -36,6 +37,29 @@ pub enum Kind<L> {
     Watched(WatchId),
 }
 
+/// What makes one reply out of those of several lanes.
+#[derive(Clone, Copy)]
+pub enum Merger {
+    Row(Merge),
+    RegionStatus,
+}
+
+impl From<Merge> for Merger {
+    fn from(merge: Merge) -> Self {
+        Self::Row(merge)
+    }
+}
+
+impl From<&CommandSpec> for Merger {
+    fn from(spec: &CommandSpec) -> Self {
+        if spec.flags.contains(Flags::REPORTS_LINKS) {
+            Self::RegionStatus
+        } else {
+            Self::Row(spec.merge)
+        }
+    }
+}
+
 /// Combines two answers to WAITAOF.
 pub fn least_journals(a: u32, b: u32) -> u32 {
     (a.min(b) & !1) | (a & b & 1)
@@ -48,6 +72,8 @@ pub enum Recipient {
     Place { connection: ConnectionId, sequence: u32, barrier: bool },
     /// A command or transaction under locks, one of whose commands is on whole databases.
     Step { coordinator: u32 },
+    /// The store's broadcast of invalidations, which wants the greatest of the parts.
+    Round(RoundId),
     /// The command has begun anew or timed out: what is still to come of it is not wanted.
     Nobody,
 }

@@ -83,6 +83,14 @@ pub fn merge_replies(
     merged.finish(out);
 }
 
+/// The greatest of some replies, or None unless all are integers.
+pub fn greatest_integer(replies: &ReplyBuffer, parts: &[Stretch]) -> Option<i64> {
+    parts.iter().try_fold(0, |greatest, part| {
+        let Some((Head::Integer(value), _)) = head_of(replies, *part) else { return None };
+        Some(value.max(greatest))
+    })
+}
+
 /// The head of an answer, and its length in bytes. None if there is no answer, or no number or
 /// array such as lanes send.
 fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {

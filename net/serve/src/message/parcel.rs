@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ringlane_access::UserId;
 use ringlane_base::{Database, LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
 use ringlane_command::{
     Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, slow,
@@ -59,8 +60,8 @@ pub struct Request {
     pub traces: Traces,
     /// The consistency level of the command.
     pub level: Level,
-    /// The command is a read that a replica on this node answers.
-    pub at_replica: bool,
+    /// Set for a read that a replica answers.
+    pub at_replica: Option<FloorAge>,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
     /// See `ExecOptions::user`.
@@ -133,6 +134,16 @@ impl Request {
         // A `quorum` read must see all `quorum` writes, so it needs all replicas.
         let by_majority = self.level == Level::Quorum && self.spec.may_replicate();
         Some(RequiredAcks { shard, by_majority })
+    }
+
+    /// Leaves a read that a replica has not answered to the primary. Returns false for any other request.
+    pub fn redirect_to_primary(&mut self) -> bool {
+        let was_at_replica = self.at_replica.take().is_some();
+        if was_at_replica {
+            // Without an epoch, it is routed again at once.
+            self.epoch = Epoch(0);
+        }
+        was_at_replica
     }
 
     /// Number of arguments after the name.

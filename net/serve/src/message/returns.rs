@@ -54,6 +54,8 @@ pub enum Finished {
     Changed {
         count: Option<usize>,
     },
+    /// The settings have changed, but are not saved. The reply is this text.
+    Unsaved(&'static str),
     /// The Raft log has a change of users, in this version at the latest.
     Committed {
         version: u64,

@@ -18,6 +18,8 @@ use crate::message::inbox::{Inbox, Message};
 use crate::message::mailbox::Doze;
 use crate::message::origins::OriginQueue;
 use crate::message::permit::Permit;
+use crate::message::region_sessions::NewSessions;
+use crate::message::region_status::SharedRegionStatus;
 use crate::message::relays::Relays;
 use crate::metrics::hotkeys::Session;
 
@@ -140,8 +142,10 @@ pub struct Shared {
     pub http: Arc<HttpNumbers>,
     pub alerts: SharedAlerts,
     pub denials: Denials,
+    pub region_status: SharedRegionStatus,
     pub disk: SharedDisk,
     pub origins: Vec<OriginQueue>,
+    pub region_sessions: NewSessions,
     /// The bytes of each class on each lane, as of its last tick. They are kept only while some class has a share.
     pub class_bytes: Mutex<Vec<(Classes, Vec<u64>)>>,
     /// Connections of all lanes that use client-side caching.
@@ -221,6 +225,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
+            region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
@@ -243,6 +248,7 @@ impl Shared {
             alerts: SharedAlerts::default(),
             denials: Denials::default(),
             origins: Vec::new(),
+            region_sessions: NewSessions::default(),
             trackings: Arc::default(),
             redirects: AtomicUsize::new(0),
             relays: Relays::default(),
@@ -282,6 +288,13 @@ impl Shared {
     /// The position of an origin in `origins`, or their number if there is no such origin.
     pub fn origin_position(&self, name: &str) -> usize {
         self.origins.iter().take_while(|it| *it.name != *name).count()
+    }
+
+    /// A number that tells this region from another of the same name. All nodes of a cluster have the same.
+    pub fn region_identity(&self) -> u64 {
+        let directory = self.cluster_state.as_ref().and_then(SharedClusterState::directory);
+        let id = directory.as_ref().map_or(self.run_id.as_bytes(), |it| &it.published.cluster_id);
+        id.iter().fold(0, |sum: u64, byte| sum.wrapping_mul(257).wrapping_add((*byte).into()))
     }
 
     pub fn next_client_id(&self) -> u64 {

@@ -11,7 +11,9 @@ pub fn of(facts: &Facts<'_>) -> &'static str {
     if facts.shared.disk.is_loading() {
         return "this server is loading its data";
     }
-    let Some(cluster_state) = &facts.shared.cluster_state else { return READY };
+    let is_new = facts.shared.region_status.awaits_first_sync(&facts.live.regions);
+    let of_region = if is_new { "this new region waits for its first sync" } else { READY };
+    let Some(cluster_state) = &facts.shared.cluster_state else { return of_region };
     if cluster_state.resigns() {
         return "this node is shutting down";
     }
@@ -26,7 +28,7 @@ pub fn of(facts: &Facts<'_>) -> &'static str {
         Some(_) if cluster_state.usage().misses_primary => {
             "this node cannot reach the primaries of some shards"
         }
-        Some(_) => READY,
+        Some(_) => of_region,
     }
 }
 

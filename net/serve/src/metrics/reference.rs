@@ -51,6 +51,7 @@ fn introduction(section: &Section) -> String {
         Each::Alert => "alert",
         Each::Class => "class",
         Each::Origin => "origin",
+        Each::RegionLink => "link to another region",
         Each::ReplicaNode => "node that holds replicas of this node's primary shards",
     };
     if section.shown == Shown::Scraped {
@@ -91,6 +92,7 @@ fn write_row(page: &mut String, section: &Section, metric: &Metric) {
         | Source::Event(_)
         | Source::Alert(_)
         | Source::Origin(_)
+        | Source::RegionLink(_)
         | Source::Activity(_) => "together",
         Source::Greatest(_) => "greatest",
         Source::Lane(_) => "per lane",

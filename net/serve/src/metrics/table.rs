@@ -8,6 +8,7 @@ use std::cell::OnceCell;
 use std::fmt;
 
 use ringlane_base::Now;
+use ringlane_cluster_regions::LinkStatus;
 use ringlane_command::{CommandCounts, ErrorCodes};
 use ringlane_settings::{LiveSettings, Settings};
 
@@ -96,6 +97,7 @@ pub(crate) enum Source {
     /// The number of each class that has this name in `report::CLASS_FIELDS`.
     Class(&'static str),
     Origin(fn(&OriginQueue) -> u64),
+    RegionLink(fn(&LinkStatus) -> Value),
     /// A value for each node that holds replicas of this node's primary shards.
     ReplicaNode(fn(&Facts<'_>, &ReplicaNode) -> Value),
 }
@@ -123,6 +125,7 @@ impl Source {
             | Self::Alert(_)
             | Self::Class(_)
             | Self::Origin(_)
+            | Self::RegionLink(_)
             | Self::ReplicaNode(_) => Value::Whole(0),
         }
     }
@@ -226,6 +229,7 @@ pub enum Each {
     Alert,
     Class,
     Origin,
+    RegionLink,
     /// Each node that holds replicas of this node's primary shards.
     ReplicaNode,
 }
@@ -245,6 +249,7 @@ impl Each {
             Self::Alert => "alert_",
             Self::Class => "class_",
             Self::Origin => "origin_",
+            Self::RegionLink => "link_",
             Self::ReplicaNode => "slave_",
         }
     }
@@ -262,6 +267,7 @@ impl Each {
             Self::Alert => &["alert"],
             Self::Class => &["class"],
             Self::Origin => &["origin"],
+            Self::RegionLink => &["link"],
             Self::ReplicaNode => &["slave_ip", "slave_port", "slave_state"],
         }
     }
@@ -343,6 +349,7 @@ impl<'a> Facts<'a> {
             let directory = cluster_state.directory()?;
             let mut counts = directory.counts().given_majority(has_majority);
             if has_majority {
+                counts.wanted = cluster_state.nodes_wanted().into();
                 counts.unreached = directory.primaries_on(&cluster_state.usage().unreached);
             }
             Some(counts)
@@ -401,9 +408,8 @@ impl<'a> Facts<'a> {
                 all.map(|(code, count)| line((code.into(), Item::Error(count)))).collect()
             }
             Each::Duration => {
-                let all = report::merged_latencies(self.told);
-                let name = |id: u16| Cow::Borrowed(command_name(id));
-                all.iter().map(|(id, it)| line((name(*id), Item::Durations(it)))).collect()
+                let all = report::merged_latencies(self.told).into_iter();
+                all.map(|(id, it)| line((command_name(id).into(), Item::Durations(&it)))).collect()
             }
             Each::Lane => {
                 let all = self.lanes.iter();
@@ -435,6 +441,12 @@ impl<'a> Facts<'a> {
             Each::Origin => {
                 let all = self.shared.origins.iter();
                 all.map(|it| line((it.name.to_string().into(), Item::Origin(it)))).collect()
+            }
+            Each::RegionLink => {
+                let all = self.shared.region_status.of_node(&self.live.regions).links;
+                all.iter()
+                    .map(|it| line((it.region.clone().into(), Item::RegionLink(it))))
+                    .collect()
             }
             Each::ReplicaNode => {
                 let changes = Changes::of(self.lanes);
@@ -518,6 +530,7 @@ impl<'a> Facts<'a> {
                 numbers[named.expect("the row names a field")].into()
             }
             (Source::Origin(of), Item::Origin(origin)) => of(origin).into(),
+            (Source::RegionLink(of), Item::RegionLink(link)) => of(link),
             (Source::ReplicaNode(of), Item::ReplicaNode(replica_node)) => of(self, replica_node),
             (
                 Source::Lane(_)
@@ -534,6 +547,7 @@ impl<'a> Facts<'a> {
                 | Source::Alert(_)
                 | Source::Class(_)
                 | Source::Origin(_)
+                | Source::RegionLink(_)
                 | Source::ReplicaNode(_),
                 _,
             ) => unreachable!("a test holds the rows to their sections"),
@@ -569,6 +583,7 @@ enum Item<'a> {
     ReplicaNode(&'a ReplicaNode),
     Class(&'a report::ClassNumbers),
     Origin(&'a OriginQueue),
+    RegionLink(&'a LinkStatus),
 }
 
 #[cfg(test)]
@@ -608,6 +623,7 @@ mod tests {
                         section.each == Each::Class && report::CLASS_FIELDS.contains(&field)
                     }
                     Source::Origin(_) => section.each == Each::Origin,
+                    Source::RegionLink(_) => section.each == Each::RegionLink,
                     Source::ReplicaNode(_) => section.each == Each::ReplicaNode,
                 };
                 assert!(fits, "{name} does not belong into {}", section.name);

@@ -73,7 +73,9 @@ impl LaneState {
         let kind = Kind::Scan(Box::new(scan));
         let gather = self.gathers.insert(Gather { to, version, remaining: 1, kind });
         match to {
-            Recipient::Place { .. } | Recipient::Nobody => self.scan_slice(gather),
+            Recipient::Place { .. } | Recipient::Round(_) | Recipient::Nobody => {
+                self.scan_slice(gather);
+            }
             // A step must not be answered before it has begun.
             Recipient::Step { .. } => self.own_scans.push_back(gather),
         }

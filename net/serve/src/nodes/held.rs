@@ -259,7 +259,10 @@ impl Held {
         self.work
     }
 
-    fn new(from: LaneId, work: Work, returned: Option<u64>, now: Millis) -> Self {
+    fn new(from: LaneId, mut work: Work, returned: Option<u64>, now: Millis) -> Self {
+        if let Work::Request(parcel) = &mut work {
+            parcel.requests[0].redirect_to_primary();
+        }
         let since = work.held_since().unwrap_or(now);
         Self { from, work, since, returned, is_abandoned: false }
     }

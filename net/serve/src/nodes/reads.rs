@@ -1,19 +1,24 @@
-//! This file routes the reads of one lane's connections to the replicas on this node (see `cluster/copies/src/fresh`). It
-//! keeps the connections that wait for a replica, and tells primaries which keys are read.
+//! This file routes the reads of one lane's connections to the replicas on this node or in its zone (see
+//! `cluster/copies/src/fresh`). It keeps the connections that wait for a replica, and tells primaries which keys are read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlane_base::{Database, LaneId, Millis, SHARD_COUNT, Shard, Slot};
-use ringlane_cluster_copies::fresh::{Board, Moment, Reader, Route, Source};
+use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Route, Source};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Member, Topology};
+use ringlane_command::{CommandSpec, Flags, Keys, Run};
 use ringlane_store::OwnedKey;
 
+use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::message::notes::Note;
 use crate::message::outbox::Outbox;
+use crate::message::parcel::Request;
 use crate::message::shared::Shared;
+use crate::nodes::peers::Peers;
+use crate::nodes::table::Table;
 
 /// One read in this many counts as a use at the primary, which would otherwise evict the keys that are read most.
 const READS_A_USE: u8 = 16;
@@ -26,6 +31,8 @@ pub struct ReplicaReads {
     board: Arc<Board>,
     /// The lane that has this node's in-sync replica of each shard, unless this node is the primary.
     holders: Vec<Option<LaneId>>,
+    /// The peer that has an in-sync replica of each shard in this node's zone, unless the primary is in this zone.
+    in_zone: Vec<Option<LaneId>>,
     is_single: bool,
     /// The time of this turn.
     now: Millis,
@@ -48,6 +55,7 @@ struct Waiter {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadCounts {
     pub keys: u64,
+    pub for_peers: u64,
     pub waits: u64,
     pub timeouts: u64,
 }
@@ -60,7 +68,20 @@ impl ReplicaReads {
             .map_or_else(Arc::default, |it| Arc::clone(it.freshness()));
         let (is_single, now, waiters, uses, uses_sent_at, counts) = Default::default();
         let (holders, random) = (vec![None; SHARD_COUNT], fastrand::Rng::with_seed(lane.0.into()));
-        Self { lane, board, holders, is_single, now, waiters, uses, uses_sent_at, random, counts }
+        let in_zone = holders.clone();
+        Self {
+            lane,
+            board,
+            holders,
+            in_zone,
+            is_single,
+            now,
+            waiters,
+            uses,
+            uses_sent_at,
+            random,
+            counts,
+        }
     }
 
     pub fn read_table(&mut self, table: &Topology, me: Member, lanes: u16) {
@@ -78,6 +99,21 @@ impl ReplicaReads {
             })
         };
         self.holders = Shard::all().map(holder).collect();
+    }
+
+    /// Chooses among the reachable replicas in this node's zone. In the layout `single`, no request leaves its node.
+    pub fn choose_peers(&mut self, table: &Table, peers: &Peers) {
+        self.in_zone.fill(None);
+        let (Some(topology), Some(me)) = (table.topology(), table.me()) else { return };
+        let Some(zone) = topology.zone_of(me.node).filter(|_| !topology.is_single()) else {
+            return;
+        };
+        let is_in_zone = |member: &Member| topology.zone_of(member.node) == Some(zone);
+        for (shard, row) in topology.rows().filter(|(_, row)| !row.primary.iter().any(is_in_zone)) {
+            let others = row.in_sync().filter(|it| it.node != me.node && is_in_zone(it));
+            self.in_zone[shard.index()] =
+                others.map(|it| table.number_of(it, peers)).find(|lane| *lane != LaneId::NOBODY);
+        }
     }
 
     #[inline]
@@ -98,9 +134,31 @@ impl ReplicaReads {
         self.holders[Shard::of(slot).index()]
     }
 
-    /// Whether this lane still has the data for a read that was routed to its replica.
-    pub fn is_readable(&self, slot: Slot) -> bool {
-        self.board.is_readable(self.source(self.lane, slot))
+    /// The lane whose replica answers a read with a floor of this age.
+    #[inline]
+    pub fn nearest(&self, slot: Slot, age: FloorAge) -> Option<LaneId> {
+        self.holder(slot)
+            .or_else(|| self.in_zone[Shard::of(slot).index()].filter(|_| age.allows_other_nodes()))
+    }
+
+    /// Whether this lane can answer a read that was routed to its replica. A peer's read never waits for the replica,
+    /// since that would take as long as asking the primary.
+    pub fn accepts(&mut self, request: &Request, is_from_peer: bool) -> bool {
+        let Request { spec, routed: Some(key), at_replica: Some(age), .. } = *request else {
+            return false;
+        };
+        let source = self.source(self.lane, key.slot);
+        if !is_from_peer {
+            return self.board.is_readable(source);
+        }
+        self.board.note_read(self.lane);
+        let is_accepted = !self.is_single
+            && self.holder(key.slot) == Some(self.lane)
+            && runs_at_replicas(spec)
+            && !(spec.may_replicate() || spec.runs_script())
+            && self.board.is_fresh(source, age.floor(clock::since_boot()));
+        self.counts.for_peers += u64::from(is_accepted);
+        is_accepted
     }
 
     /// Routes a read of keys in these slots. Without any, it goes to the primary.
@@ -110,13 +168,23 @@ impl ReplicaReads {
         reader: &mut Reader,
         slots: impl Iterator<Item = Slot>,
         is_owed: bool,
-    ) -> Route {
+    ) -> (Route, FloorAge) {
+        let (mut is_any_here, mut is_any_in_zone) = (false, false);
         let sources = slots.map(|slot| {
-            let lane = self.holder(slot)?;
+            let Some(lane) = self.holder(slot) else {
+                is_any_in_zone |= self.in_zone[Shard::of(slot).index()].is_some();
+                return None;
+            };
+            is_any_here = true;
             self.board.note_read(self.asker(lane));
             Some(self.source(lane, slot))
         });
-        reader.route_read(sources, is_owed, &self.board, self.now)
+        let route = reader.route_read(sources, is_owed, &self.board, self.now);
+        if !is_any_in_zone || (is_any_here && route != Route::Replica) {
+            return (route, FloorAge::default());
+        }
+        let age = reader.route_to_other_node(self.now, clock::since_boot);
+        (if age.allows_other_nodes() { Route::Replica } else { route }, age)
     }
 
     /// Counts a key that is read at a replica.
@@ -204,4 +272,13 @@ impl ReplicaReads {
     fn asker(&self, holder: LaneId) -> LaneId {
         if self.is_single { STREAM_LANE } else { holder }
     }
+}
+
+/// Whether a replica can answer this command, provided that it does not write.
+#[inline]
+pub fn runs_at_replicas(spec: &CommandSpec) -> bool {
+    matches!(spec.run, Run::Store(_))
+        && spec.keys != Keys::None
+        && spec.formed_keys.is_none()
+        && !spec.flags.intersects(Flags::BLOCKING | Flags::PRIMARY_ONLY)
 }

@@ -6,6 +6,7 @@ use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_core::interface::Carries;
+use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_store::{Store, Supply};
 
@@ -196,9 +197,13 @@ impl Nodes {
         self.table.failure_timeout().stretch(HELD_MS_MAX)
     }
 
-    /// Whether every shard has an in-sync replica besides its primary.
-    pub fn has_in_sync_replica(&self) -> bool {
-        self.table.in_sync_replicas_min() > 0
+    /// Whether every shard has as many in-sync replicas as `quorum` and `strong` require.
+    pub fn has_enough_in_sync(&self) -> bool {
+        self.table.in_sync_replicas_min() as usize + 1 >= self.copies().in_sync_min()
+    }
+
+    pub fn copies(&self) -> Copies {
+        self.topology().map_or(Copies::DEFAULT, Topology::copies)
     }
 
     pub fn unconfirmed_output(&mut self) -> &mut UnconfirmedOutput {

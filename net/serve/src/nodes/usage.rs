@@ -1,6 +1,8 @@
-//! This file prepares the lane's periodic report to the control plane: its keys, and the nodes that it cannot reach.
+//! This file prepares the lane's periodic report to the control plane: its keys, its reads, and the nodes that it
+//! cannot reach.
 
 use ringlane_base::{Database, Millis, Shard};
+use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Role, Store};
 
@@ -43,9 +45,29 @@ impl UsageReporter {
             primary_keys,
             replica_keys,
             other_database_keys: keys.saturating_sub(store.len(Database(0)) as u64),
+            primary_bytes: store.primary_bytes(),
+            unevictable_bytes: store.unevictable_bytes(),
+            work: reads_of(store),
             misses_primary: has_primary_among(topology, &missing),
             unreached: missing.iter().map(|member| member.node).collect(),
         })
+    }
+}
+
+fn reads_of(store: &Store) -> Work {
+    let (reads, sampled) = (store.stats().reads, store.sampled_reads());
+    let [misses_at_quarter, misses_at_half, misses_at_present, _, misses_at_fourfold] =
+        sampled.misses;
+    Work {
+        reads: (reads.hits + reads.misses) as f64,
+        misses: reads.misses as f64,
+        samples: sampled.samples as f64,
+        represented_reads: sampled.reads,
+        misses_at_quarter,
+        misses_at_half,
+        misses_at_present,
+        misses_at_fourfold,
+        ..Work::default()
     }
 }
 

@@ -5,6 +5,7 @@
 use ringlane_access::UserId;
 use ringlane_base::{HashSeed, KeyHash, SHARD_COUNT, Slot};
 use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::wire::{
     Malformed, Reader, Wire, choices, fields, write_bytes, write_list,
 };
@@ -268,6 +269,8 @@ fn count(from: &mut Reader<'_>, max: usize) -> Result<usize, Malformed> {
 const IMPORTS: u32 = 1 << 31;
 /// Set there if the ID of the request's user follows. Only under protocol 3.
 const HAS_USER: u32 = 1 << 30;
+/// Set there if the request is a read at a replica, and the age of its floor follows. Only under protocol 3.
+const AT_REPLICA: u32 = 1 << 29;
 
 /// The options that travel with a request.
 #[derive(Clone, Copy)]
@@ -325,9 +328,13 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     request.epoch.write(out);
     let imports = if request.traces.imports { IMPORTS } else { 0 };
     let has_user = if request.user.is_some() { HAS_USER } else { 0 };
-    ((request.arguments() as u32 + 1) | imports | has_user).write(out);
+    let at_replica = if request.at_replica.is_some() { AT_REPLICA } else { 0 };
+    ((request.arguments() as u32 + 1) | imports | has_user | at_replica).write(out);
     if let Some(user) = request.user {
         user.get().write(out);
+    }
+    if let Some(FloorAge(age)) = request.at_replica {
+        age.write(out);
     }
     // The other node may have other renames. Those of the client's node have been applied.
     let own_name = renames::are_installed().then(|| renames::own_name(request.spec).as_bytes());
@@ -382,7 +389,9 @@ fn read_request(
         0 => None,
         _ => Some(UserId::new(u64::read(from)?).ok_or(Malformed::Meaningless)?),
     };
-    for _ in 0..word_count & !(IMPORTS | HAS_USER) {
+    let at_replica =
+        (word_count & AT_REPLICA != 0).then(|| u8::read(from).map(FloorAge)).transpose()?;
+    for _ in 0..word_count & !(IMPORTS | HAS_USER | AT_REPLICA) {
         words.push(from.bytes(WORD_BYTES_MAX)?);
     }
     let return_to = return_to(id, flags);
@@ -414,6 +423,7 @@ fn read_request(
         version,
         traces,
         level: flags.level()?,
+        at_replica,
         mark,
         user,
         ..ExecOptions::default()

@@ -33,8 +33,8 @@ fn info_shows_every_row_in_its_place() {
         while !client.say("INFO work").contains(":slices=") {}
         for section in SECTIONS {
             if matches!(section.shown, Shown::AllInCluster | Shown::Scraped)
-                // The threads for HTTP and origins do not run here.
-|| matches!(section.each, Each::Alert | Each::Origin)
+                // The threads for HTTP, origins and regions do not run here.
+                || matches!(section.each, Each::Alert | Each::Origin | Each::RegionLink)
             {
                 continue;
             }

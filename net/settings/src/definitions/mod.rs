@@ -1,5 +1,5 @@
-//! Reads the classes and origins that the configuration defines. They have no row in the table of settings. Both file
-//! formats reduce a definition to the words of its line in Redis's format, which are interpreted here.
+//! Reads the classes, origins and regions that the configuration defines. They have no row in the table of settings.
+//! Both file formats reduce a definition to the words of its line in Redis's format, which are interpreted here.
 
 pub(crate) mod conf;
 #[cfg(test)]
@@ -11,7 +11,10 @@ use ringlane_store::{Class, Classes, WriteMode, check_name};
 use crate::conf::{quote, words};
 use crate::file::Entry;
 use crate::origin::{ORIGINS_MAX, OriginKind, OriginSettings};
+use crate::regions::Regions;
+use crate::regions::definition::{REGIONS, RegionDefinition};
 use crate::sources::{Origin, SourceError};
+use crate::table::{Id, row_named};
 
 const CLASS: &str = "class";
 const ORIGIN: &str = "origin";
@@ -20,6 +23,8 @@ const ORIGIN: &str = "origin";
 pub(crate) struct Definitions {
     pub classes: Classes,
     pub origins: Vec<OriginSettings>,
+    pub regions: Regions,
+    pub other_regions: Vec<RegionDefinition>,
 }
 
 impl Definitions {
@@ -35,6 +40,17 @@ impl Definitions {
         for (class, entry) in latest(entries, CLASS, parse_class)? {
             let added = all.check_origin_of(&class).and_then(|()| all.classes.with(class));
             all.classes = added.map_err(|reason| refused(entry, reason))?;
+        }
+        let is_name = |it: &&Entry| row_named(&it.name).is_some_and(|row| row.is(Id::Region));
+        if let Some(entry) = entries.iter().rfind(is_name) {
+            all.regions.set_name(&entry.text).map_err(|reason| refused(entry, reason))?;
+        }
+        for (region, entry) in latest(entries, REGIONS, RegionDefinition::parse)? {
+            // This region's own definition is skipped, so that all regions can use the same file.
+            if let Some(link) = region.link().filter(|it| all.regions.name() != Some(&it.name)) {
+                all.regions.add(link).map_err(|reason| refused(entry, reason))?;
+            }
+            all.other_regions.push(region);
         }
         Ok(all)
     }
@@ -60,7 +76,7 @@ impl Definitions {
 
 /// Whether this word begins a definition.
 pub(crate) fn is_keyword(word: &str) -> bool {
-    [CLASS, ORIGIN].contains(&word)
+    [CLASS, ORIGIN, REGIONS].contains(&word)
 }
 
 /// Only files can contain definitions.
@@ -78,7 +94,7 @@ pub(crate) fn line_of(words: &[String]) -> String {
 }
 
 /// Parses the definitions with this keyword, and returns the last one of each name.
-fn latest<'a, T>(
+pub(crate) fn latest<'a, T>(
     entries: &'a [Entry],
     keyword: &str,
     parse: fn(&[String]) -> Result<T, String>,
@@ -112,6 +128,6 @@ fn is_bad_origin(pair: &[&str]) -> bool {
     pair[0].eq_ignore_ascii_case(ORIGIN) && check_name(ORIGIN, pair[1]).is_err()
 }
 
-fn refused(entry: &Entry, reason: String) -> SourceError {
+pub(crate) fn refused(entry: &Entry, reason: String) -> SourceError {
     SourceError::Definition { origin: entry.origin.clone(), reason }
 }

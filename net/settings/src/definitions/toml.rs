@@ -1,4 +1,4 @@
-//! Reads the `[class.NAME]` and `[origin.NAME]` tables of a TOML file, and rewrites those of the classes.
+//! Reads the `[class.NAME]`, `[origin.NAME]` and `[regions.NAME]` tables of a TOML file, and rewrites those of the classes.
 
 use ringlane_store::{CLASS_OPTIONS, Class, Classes};
 use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
@@ -6,6 +6,7 @@ use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 use super::{CLASS, line_of, parse_class};
 use crate::file::Entry;
 use crate::origin::{self, BAD_HEADER_NAME, HEADER, is_header_name};
+use crate::regions::definition::{self, REGIONS};
 use crate::sources::{Origin, SourceError};
 use crate::table::row_named;
 use crate::toml::replace;
@@ -47,13 +48,16 @@ pub(crate) fn entries(
     entries.collect()
 }
 
-fn needs_table(keyword: &str) -> String {
-    format!("each {keyword} needs a table of its own: [{keyword}.NAME]")
+pub(crate) fn needs_table(keyword: &str) -> String {
+    let kind = if keyword == REGIONS { "region" } else { keyword };
+    format!("each {kind} needs a table of its own: [{keyword}.NAME]")
 }
 
 fn options_of(keyword: &str) -> Vec<&'static str> {
     if keyword == CLASS {
         std::iter::once(PREFIX).chain(CLASS_OPTIONS).collect()
+    } else if keyword == REGIONS {
+        definition::OPTIONS.into()
     } else {
         origin::OPTIONS.map(|option| if option == HEADER { HEADERS } else { option }).into()
     }
@@ -136,12 +140,9 @@ pub(crate) fn rewrite(document: &mut DocumentMut, classes: &Classes) -> Result<(
     let tables = document.entry(CLASS).or_insert(Item::Table(implicit));
     let tables = tables.as_table_like_mut().ok_or_else(|| needs_table(CLASS))?;
     let names: Vec<String> = tables.iter().map(|(name, _)| name.to_owned()).collect();
-    // The comments above a table may be about anything, so they are kept at the end of the file.
     let mut comments = String::new();
     for name in names.iter().filter(|name| classes.named(name.as_bytes()).is_none()) {
-        let removed = tables.remove(name);
-        let above = removed.as_ref().and_then(|it| it.as_table()?.decor().prefix()?.as_str());
-        comments.extend(above.filter(|text| text.contains('#')));
+        remove_table(tables, name, &mut comments);
     }
     for class in classes.all() {
         let name = class.name();
@@ -155,6 +156,13 @@ pub(crate) fn rewrite(document: &mut DocumentMut, classes: &Classes) -> Result<(
     comments.extend(document.trailing().as_str());
     document.set_trailing(comments);
     Ok(())
+}
+
+/// The comments above a table may be about anything, so they are collected for the end of the file.
+pub(crate) fn remove_table(tables: &mut dyn TableLike, name: &str, comments: &mut String) {
+    let removed = tables.remove(name);
+    let above = removed.as_ref().and_then(|it| it.as_table()?.decor().prefix()?.as_str());
+    comments.extend(above.filter(|text| text.contains('#')));
 }
 
 /// Changes a table so that it defines `class`. `before` is the class that it defines now, if it is valid.

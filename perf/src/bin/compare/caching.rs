@@ -2,7 +2,6 @@
 
 use std::{
     ops::Range,
-    path::PathBuf,
     thread,
     time::{Duration, Instant},
 };
@@ -10,28 +9,25 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use ringlane_perf::{
     client::{Client, Reply},
-    cpu::{Cores, CpuMeter, settled_resident_bytes},
-    keyspace::Shape,
-    load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
-    machine::Saved,
-    protocol::push_command,
+    cpu::{CpuMeter, settled_resident_bytes},
+    groups::Group,
+    load::{self, Limit, Work},
     servers::{Kind, Server, Setup},
     signals,
-    table::{Table, median},
     zipf::Popularity,
 };
-use serde::Serialize;
 
-use crate::{Options, groups::Group, scenarios::has_task_clock};
+use crate::{
+    features::{BATCH, Comparison, KEYS, Report, send_all},
+    scenarios::has_task_clock,
+};
 
 const CLASSES: u64 = 64;
 /// The keys of one class differ in this many last digits.
 const CLASS_DIGITS: u32 = 4;
 const CLASS_KEYS: u64 = 10_u64.pow(CLASS_DIGITS);
-const KEYS: u64 = CLASSES * CLASS_KEYS;
+const _: () = assert!(KEYS == CLASSES * CLASS_KEYS);
 const SECONDS: f64 = 0.5;
-/// The commands that are sent before their replies are read.
-const BATCH: u64 = 1000;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The time for replicas to apply the last writes.
 const CATCH_UP: Duration = Duration::from_millis(300);
@@ -44,86 +40,29 @@ enum Feature {
     TwoLanes,
 }
 
-#[derive(Serialize)]
-struct Ratio {
-    title: &'static str,
-    goal: f64,
-    /// The baseline and the measured figure of each round.
-    rounds: Vec<[f64; 2]>,
-}
-
-struct Comparison<'a> {
-    options: &'a Options,
-    binary: PathBuf,
-    server_cores: &'a [usize],
-    load_cores: &'a [usize],
-}
-
-pub fn run(
-    options: &Options,
-    Cores(server_cores): &Cores,
-    Cores(load_cores): &Cores,
-) -> Result<()> {
-    let found = options.choice.found()?.into_iter().find(|(kind, _)| *kind == Kind::Ringlane);
-    let (_, binary) = found.context("--caching needs ringlane")?;
-    let it = Comparison { options, binary, server_cores, load_cores };
-    let mut table = Table::new(["measurement", "baseline", "measured", "ratio", "goal"]);
-    let mut ratios = Vec::new();
-    let mut add = |title: &'static str, goal: f64, rounds: Vec<[f64; 2]>| {
-        let middle = |of: fn(&[f64; 2]) -> f64| {
-            median(&rounds.iter().map(of).collect::<Vec<_>>()).unwrap_or(f64::NAN)
-        };
-        let ratio = middle(|pair| pair[1] / pair[0]);
-        eprintln!("{title}: {ratio:.2}");
-        table.row([
-            title.to_owned(),
-            format!("{:.0}", middle(|pair| pair[0])),
-            format!("{:.0}", middle(|pair| pair[1])),
-            format!("{ratio:.2}"),
-            format!("{goal:.2}, {}", if ratio <= goal { "met" } else { "missed" }),
-        ]);
-        ratios.push(Ratio { title, goal, rounds });
-    };
-    add("GET with three tags against none, CPU ns", 1.1, it.cpu(Feature::Tags, 1.0)?);
-    add("GET with 64 classes against none, CPU ns", 1.05, it.cpu(Feature::Classes, 1.0)?);
-    add("SET with 64 classes against none, CPU ns", 1.15, it.cpu(Feature::Classes, 0.0)?);
-    add("Zipf 1.2 GET on two lanes against one, CPU ns", 1.1, it.cpu(Feature::TwoLanes, 1.0)?);
-    add("invalidating 1,000,000 keys against 10,000, three nodes, µs", 2.0, it.invalidation()?);
-    add("resident KiB after ten million tags against the first 10,000", 1.05, it.memory()?);
-
-    let markdown = format!("Medians of {} rounds.\n\n{}", options.rounds, table.markdown());
-    println!("{markdown}");
-    let save = |path: &PathBuf| Saved::new("compare-caching", markdown, &ratios)?.write(path);
-    options.json.as_ref().map_or(Ok(()), save)
+pub fn run(it: &Comparison<'_>) -> Result<()> {
+    let mut report = Report::default();
+    report.add("GET with three tags against none, CPU ns", 1.1, it.cpu(Feature::Tags, 1.0)?);
+    report.add("GET with 64 classes against none, CPU ns", 1.05, it.cpu(Feature::Classes, 1.0)?);
+    report.add("SET with 64 classes against none, CPU ns", 1.15, it.cpu(Feature::Classes, 0.0)?);
+    report.add(
+        "Zipf 1.2 GET on two lanes against one, CPU ns",
+        1.1,
+        it.cpu(Feature::TwoLanes, 1.0)?,
+    );
+    report.add(
+        "invalidating 1,000,000 keys against 10,000, three nodes, µs",
+        2.0,
+        it.invalidation()?,
+    );
+    report.add("resident KiB after ten million tags against the first 10,000", 1.05, it.memory()?);
+    report.finish("compare-caching", it.options)
 }
 
 impl Comparison<'_> {
-    fn all_cores(&self) -> Vec<usize> {
-        let mut cores = [self.server_cores, self.load_cores].concat();
-        cores.sort_unstable();
-        cores.dedup();
-        cores
-    }
-
     fn start(&self, lanes: usize) -> Result<Server> {
         let cores = if lanes == 1 { self.server_cores.to_vec() } else { self.all_cores() };
         Server::start(&Setup { lanes, ..Setup::new(Kind::Ringlane, self.binary.clone(), &cores) })
-    }
-
-    fn plan(&self, server: &Server, work: Work) -> Plan {
-        let address = server.address;
-        Plan {
-            target: Target::new(address),
-            shape: Shape { keys: KEYS, ..self.options.shape() },
-            work,
-            pace: Pace::Closed,
-            lifetimes: Lifetimes::default(),
-            connections: 50,
-            depth: 16,
-            cores: self.load_cores.to_vec(),
-            misses_allowed: false,
-            seed: 1,
-        }
     }
 
     fn start_filled(&self, feature: Option<Feature>) -> Result<Server> {
@@ -210,20 +149,6 @@ impl Comparison<'_> {
         };
         Ok(vec![[measure(0..1)?, measure(1..1000)?]])
     }
-}
-
-/// Sends one command for each number, in pipelines. An error reply ends the run.
-fn send_all(client: &mut Client, numbers: Range<u64>, line: impl Fn(u64) -> String) -> Result<()> {
-    for first in numbers.clone().step_by(BATCH as usize) {
-        signals::check()?;
-        let (mut batch, mut requests) = (first..numbers.end.min(first + BATCH), Vec::new());
-        for line in batch.clone().map(&line) {
-            push_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut requests);
-        }
-        client.send(&requests)?;
-        batch.try_for_each(|_| client.skip())?;
-    }
-    Ok(())
 }
 
 fn wait_until_empty(client: &mut Client) -> Result<()> {

@@ -1,10 +1,12 @@
 //! `perf/compare` measures Ringlane and other servers in alternating rounds of one run.
 
 mod caching;
+mod delay;
+mod features;
 mod figures;
-mod groups;
 mod persistence;
 mod ratios;
+mod regions;
 mod replicated;
 mod rows;
 mod scenarios;
@@ -31,6 +33,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
+use features::Comparison;
 use rows::RowResult;
 use scenarios::{Scenario, ScenarioResult};
 
@@ -78,6 +81,12 @@ struct Options {
         "scenario", "commands", "starts", "replicated", "caching", "persistence", "operations", "reads",
     ])]
     security: bool,
+    /// Measure links between regions, as perf/regions does
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "keys", "seconds", "reads",
+        "distribution",
+    ])]
+    regions: bool,
     /// Only these parts of --security
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "security")]
     part: Vec<security::Part>,
@@ -231,7 +240,10 @@ fn run() -> Result<()> {
     let load_cores = options.load_cores.clone().unwrap_or(Cores(vec![last]));
 
     if options.caching {
-        return caching::run(&options, &server_cores, &load_cores);
+        return caching::run(&Comparison::new(&options, &server_cores, &load_cores)?);
+    }
+    if options.regions {
+        return regions::run(&Comparison::new(&options, &server_cores, &load_cores)?);
     }
     if options.persistence {
         return persistence::run(&options, &server_cores, &load_cores);

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use ringlane_perf::{
     client::Reply,
     cpu::{Cores, pin},
+    groups::Group,
     latency::{Latencies, human_us},
     load::{self, Lifetimes, Limit, Pace, Plan, Target, Work},
     machine::Saved,
@@ -18,7 +19,7 @@ use ringlane_perf::{
 };
 use serde::Serialize;
 
-use crate::{Options, groups::Group};
+use crate::Options;
 
 const CONNECTIONS: usize = 48;
 

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use ringlane_base::wire::Wire;
+use ringlane_base::wire::{Wire, bytes_of};
 use ringlane_base::{Database, Now};
-use ringlane_store::{KeyState, PlainStrings, Store, Value};
+use ringlane_store::{KeyState, Name, PlainStrings, Store, Value};
 
 use super::format::{FREQ_OFFSET, Flavour, MetadataFields, aux, opcode, write_aux};
 use crate::dump::is_spent;
@@ -14,7 +14,10 @@ use crate::dump::write::{Encoding, string};
 /// The batches of all databases are passed on when they have reached this size together.
 pub const BATCH_BYTES: usize = 256 << 10;
 
-/// Encoded keys of one database.
+/// The effects for other regions are divided into AUX fields of about this size.
+const REGIONS_FIELD_BYTES: usize = 32 << 10;
+
+/// Encoded keys of one database, or only AUX fields.
 #[derive(Default)]
 pub struct Batch {
     pub(super) database: Database,
@@ -54,9 +57,13 @@ impl Encoder {
         strings: &PlainStrings<'_>,
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
     ) -> io::Result<()> {
+        self.encode_regions(store, emit)?;
         let mut batches: Vec<Batch> = (0..store.databases()).map(|_| Batch::default()).collect();
         let mut emit_all = |batches: &mut [Batch]| {
-            batches.iter_mut().filter(|it| it.keys > 0).try_for_each(|it| emit(std::mem::take(it)))
+            batches
+                .iter_mut()
+                .filter(|it| !it.bytes.is_empty())
+                .try_for_each(|it| emit(std::mem::take(it)))
         };
         let (mut bytes, now) = (0, self.now);
         let mut visit = |database: Database, key: &[u8], value: Value<'_>, state: &KeyState| {
@@ -80,6 +87,26 @@ impl Encoder {
         emit_all(&mut batches)
     }
 
+    fn encode_regions(
+        &self,
+        store: &Store,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut emit_field = |effects: &mut Vec<u8>| {
+            let mut batch = Batch::default();
+            write_aux(aux::REGIONS, &std::mem::take(effects), &mut batch.bytes);
+            emit(batch)
+        };
+        let mut effects = Vec::new();
+        for shard in store.saved_region_shards() {
+            store.visit_region_effects(shard, self.now, |effect| {
+                effect.write(&mut effects);
+                if effects.len() < REGIONS_FIELD_BYTES { Ok(()) } else { emit_field(&mut effects) }
+            })?;
+        }
+        if effects.is_empty() { Ok(()) } else { emit_field(&mut effects) }
+    }
+
     #[inline]
     fn add(
         &mut self,
@@ -89,6 +116,10 @@ impl Encoder {
         state: &KeyState,
     ) -> io::Result<()> {
         if is_spent(value, self.now) {
+            let name = Name { database: batch.database, bytes: key };
+            if let Some(tombstone) = state.metadata.as_ref().and_then(|it| it.tombstone(name)) {
+                write_aux(aux::REGIONS, &bytes_of(&tombstone), &mut batch.bytes);
+            }
             return Ok(());
         }
         let out = &mut batch.bytes;

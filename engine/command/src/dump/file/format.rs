@@ -1,8 +1,8 @@
 //! Defines the opcodes of an RDB file, and the AUX fields in which Ringlane keeps what other servers do not know.
 //! They ignore such fields, and log them only at the level `debug`.
 
-use ringlane_base::wire::{Malformed, read_whole};
-use ringlane_store::{Attributes, KeyState, Stamp};
+use ringlane_base::wire::{Malformed, Reader, Wire, read_whole};
+use ringlane_store::{Attributes, Effect, KeyState, Stamp};
 
 pub use crate::dump::rdb_type::Flavour;
 use crate::dump::write::string;
@@ -41,6 +41,8 @@ pub mod aux {
     pub const CLOCK: &[u8] = b"ringlane-clock";
     /// The `MetadataFields` of the next key.
     pub const METADATA: &[u8] = b"rl-meta";
+    /// Effects that restore version vectors, tombstones and counters. Those of a shard precede its keys.
+    pub const REGIONS: &[u8] = b"rl-regions";
 }
 
 pub fn write_aux(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
@@ -54,6 +56,19 @@ pub type MetadataFields<'a> = (Option<Stamp>, (Attributes, &'a [u8]));
 
 pub fn read_metadata(encoded: &[u8]) -> Result<MetadataFields<'_>, Malformed> {
     read_whole(encoded)
+}
+
+/// Checks the value of `aux::REGIONS`, which must not change any key.
+pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
+    let mut from = Reader::new(encoded);
+    while !from.is_empty() {
+        let effect = Effect::read(&mut from)?;
+        if !matches!(effect, Effect::Record { .. } | Effect::Progress { .. }) {
+            return Err(Malformed::Meaningless);
+        }
+        effect.check_changes()?;
+    }
+    Ok(())
 }
 
 /// FREQ is this much more than the eviction bits, so that an unused key has 5, as a new key has in Redis.

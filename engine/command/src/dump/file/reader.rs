@@ -25,6 +25,8 @@ pub enum Item<'a> {
     Classes(Classes),
     /// The clock of every store must be raised to this stamp.
     Clock(Stamp),
+    /// Valid encoded effects that restore version vectors, tombstones and counters.
+    Regions(&'a [u8]),
     /// Any other AUX field, such as `ctime` (in seconds) or `repl-stream-db`.
     Aux {
         name: &'a [u8],
@@ -43,6 +45,7 @@ enum Located {
     Library,
     Classes(Box<Classes>),
     Clock(Stamp),
+    Regions,
     Aux,
     Module { name: String, has_key: bool },
     End,
@@ -147,6 +150,7 @@ impl<R: Read> Reader<R> {
             Located::Library => Item::Library(&self.value),
             Located::Classes(classes) => Item::Classes(*classes),
             Located::Clock(stamp) => Item::Clock(stamp),
+            Located::Regions => Item::Regions(&self.value),
             Located::Aux => Item::Aux { name: &self.name, value: &self.value },
             Located::Module { name, has_key } => {
                 Item::Module { name, key: has_key.then_some(&self.name) }
@@ -263,6 +267,11 @@ impl<R: Read> Reader<R> {
             aux::CLOCK => {
                 let stamp = Stamp::parse(&self.value).ok_or(Cause::Invalid("the clock"))?;
                 return Ok(Some(Located::Clock(stamp)));
+            }
+            aux::REGIONS => {
+                format::check_region_effects(&self.value)
+                    .map_err(|_| Cause::Invalid("the state for other regions"))?;
+                return Ok(Some(Located::Regions));
             }
             aux::RINGLANE_VERSION => self.is_from_ringlane = true,
             aux::VALKEY_VERSION => self.flavour = Flavour::Valkey,

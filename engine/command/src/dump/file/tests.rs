@@ -31,7 +31,7 @@ fn items(source: impl Read) -> Result<Vec<String>, ReadError> {
             }
             Item::Library(source) => String::from_utf8_lossy(source).into(),
             Item::Module { name, key } => format!("{name} {:?}", key.map(String::from_utf8_lossy)),
-            Item::Classes(_) | Item::Clock(_) | Item::Aux { .. } => continue,
+            Item::Classes(_) | Item::Clock(_) | Item::Regions(_) | Item::Aux { .. } => continue,
         });
     }
     Ok(items)

@@ -80,6 +80,9 @@ impl<T: Target> Writer<T> {
 
     /// Databases may come in any order and repeatedly, but no key may come twice.
     pub fn add(&mut self, batch: &Batch) -> io::Result<()> {
+        if batch.keys == 0 {
+            return self.append(&batch.bytes);
+        }
         let mut out = Vec::new();
         if self.selected.replace(batch.database) != Some(batch.database) {
             out.push(opcode::SELECT_DATABASE);

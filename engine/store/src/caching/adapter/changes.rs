@@ -12,7 +12,7 @@ use crate::metadata::Marks;
 use crate::store::Store;
 use crate::table::entry::{self, Entry};
 use crate::table::found::{Found, handle_at};
-use crate::{Effect, Key, OwnedKey, Removal};
+use crate::{Effect, Effects, Key, OwnedKey, Removal};
 
 /// A sliding expiry is set to this fraction more than its span, so that few reads have to change it.
 const SLIDING_SLACK_PART: u64 = 16;
@@ -95,7 +95,15 @@ impl Store {
             self.schedule(key, expiry);
         }
         let effect = Effect::Slide { key: (*key).into(), expiry };
-        if self.is_excerpt() { self.log.record_for_owner(&effect) } else { self.record(&effect) }
+        if self.is_excerpt() {
+            self.log.record_for_owner(&effect);
+        } else {
+            self.record(&effect);
+        }
+        if self.is_counter(key.bytes) {
+            // Otherwise its expiry in another region would delete it here.
+            self.publish_annotation(key);
+        }
     }
 
     /// Takes the keys that were read at a replica, and whose expiries their primaries should extend.
@@ -172,8 +180,9 @@ impl Store {
 
     /// Notes that the store has become or has ceased to be the primary of a shard, or of all.
     pub(crate) fn note_role(&mut self, shard: Option<Shard>, is_primary: bool) {
+        self.regions.note_role(shard);
         if is_primary {
-            self.caching.may_need_sweep |= self.caching.tags.has_dead();
+            self.caching.may_need_sweep |= self.caching.tags.may_have_invalid();
             self.begin_marking(shard);
         } else if holds(Rule::DemotionVoidsLeases) {
             self.void_leases_and_copies(shard);
@@ -219,6 +228,21 @@ impl Store {
         }
         if self.needs_marking(self.entry(found)) {
             self.caching.marking.add(found.slot());
+        }
+        self.caching.expects_reports |= self.has_wrong_dot(self.entry(found));
+    }
+
+    /// Has upkeep give dots to the changed values that a scratch store has not reported. It may have run on a node that
+    /// did not know yet that their class is copied.
+    pub(crate) fn mark_unreported(&mut self, effects: &Effects) {
+        if std::mem::take(&mut self.caching.expects_reports) {
+            for key in effects.iter().flat_map(|effect| effect.keys()) {
+                if let Some((found, entry)) = self.find_entry(&self.key(key.database, key.bytes))
+                    && self.has_wrong_dot(entry)
+                {
+                    self.caching.marking.add(found.slot());
+                }
+            }
         }
     }
 

@@ -2,6 +2,8 @@
 
 use ringlane_base::Shard;
 
+use crate::Removal;
+use crate::caching::class::RegionMode;
 use crate::caching::classes::{ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX};
 use crate::caching::rule::{Rule, holds};
 use crate::caching::state::{ClassCounts, WritePolicy};
@@ -15,6 +17,8 @@ use crate::table::found::Found;
 const SPARED_MAX: usize = 512;
 /// The units of upkeep that marking one key counts for.
 const MARKING_UNITS: usize = 4;
+/// The same for comparing a counter with its record, and publishing it.
+const ADOPTION_UNITS: usize = 8;
 
 impl Store {
     #[inline]
@@ -36,10 +40,30 @@ impl Store {
         caching.counts = counts.collect();
         (caching.policy.full_classes, caching.over_share, caching.has_had_classes) =
             (ClassSet(0), ClassSet(0), true);
+        caching.newly_copied = new.select(|_, class| {
+            caching.has_regions()
+                && class.regions == RegionMode::Copy
+                && old
+                    .named(class.name().as_bytes())
+                    .is_some_and(|it| it.regions == RegionMode::Invalidate)
+        });
         self.revoke_copies();
-        let [old, new] = [&old, new]
-            .map(|it| it.all().iter().map(|class| (class.name(), class.prefix(), class.is_kept)));
+        let [old, new] = [&old, new].map(|it| {
+            it.all()
+                .iter()
+                .map(|class| (class.name(), class.prefix(), class.is_kept, class.regions))
+        });
         if !old.eq(new) {
+            self.caching.are_classes_confirmed = false;
+            self.begin_marking(None);
+        }
+    }
+
+    /// Notes that a link works with the present classes.
+    #[inline]
+    pub(crate) fn confirm_classes(&mut self) {
+        self.caching.are_classes_confirmed = true;
+        if std::mem::take(&mut self.caching.has_spare_dots) {
             self.begin_marking(None);
         }
     }
@@ -115,6 +139,7 @@ impl Store {
 
     /// Begins to mark the keys of one shard, or of all. A new primary does so because its predecessor may not have finished.
     pub fn begin_marking(&mut self, shard: Option<Shard>) {
+        self.begin_orphan_search(shard);
         if !self.caching.has_had_classes || self.is_excerpt() {
             return;
         }
@@ -132,7 +157,10 @@ impl Store {
             && let Some(place) = self.caching.marking.next(&self.pinned)
         {
             let (next, units) = if self.shards.is_own(place.0) && !self.is_legacy() {
-                self.visit_segment(place, |store, found| used += store.mark_entry(found))
+                self.visit_segment(place, |store, found| {
+                    used += usize::from(store.adopt_counter(found)) * ADOPTION_UNITS;
+                    used += store.mark_entry(found);
+                })
             } else {
                 (None, 1)
             };
@@ -143,7 +171,16 @@ impl Store {
     }
 
     pub(super) fn needs_marking(&self, entry: Entry<'_>) -> bool {
-        let is_marked = match self.classes().find(entry.key()) {
+        let class = self.classes().find(entry.key());
+        let is_unversioned = class.is_some_and(|it| it.1.regions == RegionMode::Invalidate);
+        let is_marked = match class {
+            _ if entry
+                .extras()
+                .records()
+                .any(|it| self.caching.tags.is_of_other_kind(it, is_unversioned)) =>
+            {
+                false
+            }
             Some((index, class)) => {
                 self.caching.class_of(entry) == Some(index) && entry.is_kept() == class.is_kept
             }
@@ -160,13 +197,30 @@ impl Store {
         if entry.key().starts_with(OUTBOX_PREFIX) {
             return self.announce_outbox(self.slot_at(found.slot()));
         }
-        if !self.needs_marking(entry) {
+        // If this region alone has changed a class and changes it back, its old values must not count as new writes.
+        let keeps_dot = !self.caching.are_classes_confirmed
+            && entry.dot().is_some()
+            && matches!(self.region_mode_of(entry), RegionMode::Local | RegionMode::Invalidate);
+        self.caching.has_spare_dots |= keeps_dot;
+        let entry = self.entry(found);
+        let has_wrong_dot = !keeps_dot && self.has_wrong_dot(entry);
+        if !self.needs_marking(entry) && !has_wrong_dot {
             return 0;
+        }
+        if has_wrong_dot
+            && self.caching.class_of(entry).is_some_and(|it| self.caching.newly_copied.has(it))
+        {
+            self.take_found(found, Removal::Evicted);
+            return MARKING_UNITS;
         }
         let (bytes, expiry, mut trailer) = (entry.key().to_vec(), entry.expiry(), entry.trailer());
         let key = self.key(database, &bytes);
         self.caching.classify(&key, &mut trailer);
+        let needs_dot = has_wrong_dot && trailer.attributes.incarnation.take().is_none();
         self.replace_metadata(&key, found, expiry, &trailer);
+        if needs_dot {
+            self.publish_annotation(&key);
+        }
         MARKING_UNITS
     }
 }

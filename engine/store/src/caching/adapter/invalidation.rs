@@ -2,9 +2,11 @@
 
 use ringlane_base::{Database, Shard};
 
+use crate::caching::class::RegionMode;
+use crate::caching::classes::ClassUses;
 use crate::caching::rule::{Rule, holds};
 use crate::caching::tags::Usage;
-use crate::metadata::{Marks, Stamp};
+use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
 use crate::store::Store;
 use crate::{Effect, Key, OwnedKey, Removal, Role};
 
@@ -18,6 +20,13 @@ pub struct Invalidated {
     pub shards: usize,
     /// A client that uses client-side caching has read one of the keys.
     pub was_tracked: bool,
+}
+
+impl std::ops::AddAssign for Invalidated {
+    fn add_assign(&mut self, other: Self) {
+        self.shards += other.shards;
+        self.was_tracked |= other.was_tracked;
+    }
 }
 
 /// The progress of `Store::invalidate_matching`.
@@ -38,6 +47,23 @@ impl Store {
     /// slot that is locked now, when it is released.
     pub fn invalidate(&mut self, tag: &[u8]) -> Invalidated {
         self.caching.leases.note_invalidated(tag, self.clock());
+        self.kill_both_kinds(tag, None)
+    }
+
+    fn kill_both_kinds(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
+        let mut met = self.kill_records(tag, released);
+        if self.caching.tags.has_had_unversioned() || self.classes().uses(ClassUses::REGIONS) {
+            met += self.kill_records(&[UNVERSIONED_PREFIX, tag].concat(), released);
+        }
+        met
+    }
+
+    /// Kills the records of this name in all the primary's shards, or in the one where a slot has been released.
+    fn kill_records(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
+        if let Some(shard) = released {
+            self.record(&Effect::Invalidate { shard, tag });
+            return self.invalidate_in(tag, shard);
+        }
         let (shards, first) = (&self.shards, usize::from(self.first_slot));
         let met = self.caching.tags.invalidate(tag, |shard| {
             shard.slots().take(1).all(|it| shards.is_own(it.index().saturating_sub(first)))
@@ -57,8 +83,65 @@ impl Store {
         if !self.is_primary_of(shard) || !holds(Rule::InvalidateAgain) {
             return Invalidated::default();
         }
-        self.record(&Effect::Invalidate { shard, tag });
-        self.invalidate_in(tag, shard)
+        self.kill_both_kinds(tag, Some(shard))
+    }
+
+    /// Applies another region's tag to the keys of classes with `regions invalidate`, and to the leases of all keys that
+    /// travel. With `released`, it does so again as `invalidate_again` does.
+    pub(crate) fn invalidate_unversioned(
+        &mut self,
+        tag: &[u8],
+        released: Option<Shard>,
+    ) -> Invalidated {
+        let name = [UNVERSIONED_PREFIX, tag].concat();
+        self.caching.leases.note_invalidated(&name, self.clock());
+        let is_whole_class = self.mode_of_class_tag(tag) == Some(RegionMode::Invalidate);
+        self.kill_records(if is_whole_class { tag } else { &name }, released)
+    }
+
+    fn mode_of_class_tag(&self, tag: &[u8]) -> Option<RegionMode> {
+        Some(self.classes().named(tag.strip_prefix(CLASS_TAG_PREFIX.as_bytes())?)?.regions)
+    }
+
+    /// Invalidates the copied values that have this tag and a lower version. `released` is as above.
+    pub(crate) fn invalidate_older(
+        &mut self,
+        tag: &[u8],
+        below: Stamp,
+        released: Option<Shard>,
+    ) -> Invalidated {
+        if self.mode_of_class_tag(tag).is_some_and(|it| it != RegionMode::Copy) {
+            return Invalidated::default();
+        }
+        if let Some(shard) = released {
+            self.record(&Effect::Cutoff { shard, tag, below });
+            return self.invalidate_older_in(tag, below, shard);
+        }
+        let (shards, first) = (&self.shards, usize::from(self.first_slot));
+        let met = self.caching.tags.cut_off(tag, below, |shard| {
+            shard.slots().take(1).all(|it| shards.is_own(it.index().saturating_sub(first)))
+        });
+        for &(shard, _) in &met {
+            self.record(&Effect::Cutoff { shard, tag, below });
+        }
+        self.finish_invalidation(Invalidated {
+            shards: met.len(),
+            was_tracked: met.iter().any(|it| it.1),
+        })
+    }
+
+    pub(crate) fn invalidate_older_in(
+        &mut self,
+        tag: &[u8],
+        below: Stamp,
+        shard: Shard,
+    ) -> Invalidated {
+        self.raise_clock(below);
+        let has_risen = self.caching.tags.cut_off_in(tag, below, shard);
+        self.finish_invalidation(Invalidated {
+            shards: usize::from(has_risen),
+            was_tracked: has_risen,
+        })
     }
 
     pub(crate) fn invalidate_in(&mut self, tag: &[u8], shard: Shard) -> Invalidated {
@@ -97,20 +180,11 @@ impl Store {
         mut defers: impl FnMut(&Key<'_>) -> bool,
     ) -> bool {
         // Leases come first, because a fill could otherwise store a key that the walk has passed.
-        let (last, newest) = walk.leases.get_or_insert((Stamp(0), self.clock()));
-        let (mut keys, mut looks) = (Vec::<Box<[u8]>>::new(), 0);
-        while looks < count
-            && let Some(lease) = self.caching.leases.after(*last).filter(|it| it.token <= *newest)
-        {
-            (*last, looks) = (lease.token, looks + 1);
-            if lease.key.database == database && matches(&lease.key.bytes) {
-                let key: OwnedKey = lease.key.clone();
-                self.void_lease_as(&key.as_key(), false);
-            }
-        }
-        if looks == count {
+        let cursor = walk.leases.get_or_insert((Stamp(0), self.clock()));
+        if !self.void_matching_leases(cursor, count, |_, of, key| of == database && matches(key)) {
             return false;
         }
+        let mut keys = Vec::<Box<[u8]>>::new();
         walk.cursor = self.scan(database, walk.cursor, count, &mut |key, _| {
             keys.extend(matches(key).then(|| key.into()));
         });
@@ -119,6 +193,27 @@ impl Store {
             walk.removed += u64::from(!defers(&key) && self.invalidate_key(&key));
         }
         walk.cursor == 0
+    }
+
+    /// Looks at up to `count` leases between two tokens, and voids those that match. Returns whether none is left.
+    pub(crate) fn void_matching_leases(
+        &mut self,
+        (last, newest): &mut (Stamp, Stamp),
+        count: usize,
+        matches: impl Fn(&Self, Database, &[u8]) -> bool,
+    ) -> bool {
+        for _ in 0..count {
+            let Some(lease) = self.caching.leases.after(*last).filter(|it| it.token <= *newest)
+            else {
+                return true;
+            };
+            *last = lease.token;
+            if matches(self, lease.key.database, &lease.key.bytes) {
+                let key: OwnedKey = lease.key.clone();
+                self.void_lease_as(&key.as_key(), false);
+            }
+        }
+        false
     }
 
     /// Notes that a client which uses client-side caching has read this key.
@@ -137,7 +232,19 @@ impl Store {
         self.caching.tags.len()
     }
 
+    /// Begins a sweep if counters have been invalidated, because other regions learn of that only from their removal, or if
+    /// the size of a class is wrong. The lane calls this in each tick, since a sweep skips locked slots.
+    pub fn sweep_if_urgent(&mut self) {
+        let has_counters = self.classes().uses(ClassUses::SUMS);
+        if self.caching.has_regions()
+            && self.caching.tags.urgent(has_counters).any(|it| self.is_primary_of(it))
+        {
+            self.begin_sweep();
+        }
+    }
+
     pub(super) fn begin_sweep_if_worthwhile(&mut self) {
+        self.sweep_if_urgent();
         let dead: Usage =
             self.caching.tags.dead().filter(|it| self.is_primary_of(it.0)).map(|it| it.1).sum();
         if dead.keys * SWEEP_PART >= self.databases.entries()
@@ -149,7 +256,10 @@ impl Store {
 
     /// Has upkeep remove all invalidated entries, however few they are. Returns whether there may be any.
     pub fn begin_sweep(&mut self) -> bool {
-        if self.caching.tags.has_dead() && !self.caching.is_sweeping() && !self.loading.is_on() {
+        if self.caching.tags.may_have_invalid()
+            && !self.caching.is_sweeping()
+            && !self.loading.is_on()
+        {
             let shards: Vec<Shard> = self
                 .caching
                 .tags
@@ -157,6 +267,7 @@ impl Store {
                 .map(|it| it.0)
                 .filter(|it| self.is_primary_of(*it))
                 .collect();
+            self.caching.tags.note_sweep(&shards);
             for slot in shards.into_iter().flat_map(Shard::slots) {
                 if let Some(index) = slot
                     .index()

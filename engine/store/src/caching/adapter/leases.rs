@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use ringlane_base::{Due, Millis, Shard};
 
+use crate::caching::class::RegionMode;
 use crate::caching::leases::{Holder, Lease, State};
 use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
-use crate::metadata::{Annotations, Intent, Marks, Stamp};
+use crate::metadata::{Annotations, Intent, Marks, Stamp, UNVERSIONED_PREFIX, plain_tag};
 use crate::store::Store;
 use crate::table::trailer::Trailer;
 use crate::{Expiry, Key, NewValue, OutOfMemory, Removal, TypeName};
@@ -99,12 +100,28 @@ impl Store {
         let lease =
             leases.get(key).filter(|it| it.end > self.now.steady && !leases.is_below_floor(it))?;
         let is_invalidated = self.classes().find(key.bytes).is_some_and(|(_, class)| {
-            leases.is_invalidated_since(class.tag(), lease.token)
+            self.is_invalidated_since(key, class.tag(), lease.token)
                 || class
                     .tags_of(key.bytes)
-                    .any(|tag| leases.is_invalidated_since(&tag, lease.token))
+                    .any(|tag| self.is_invalidated_since(key, &tag, lease.token))
         });
         (!is_invalidated).then_some(lease)
+    }
+
+    /// Whether a plain GET has been told that the key is missing, so that the next SET is taken for its fill.
+    #[inline]
+    pub(crate) fn awaits_plain_fill(&self, key: &Key<'_>) -> bool {
+        !self.caching.leases.is_empty()
+            && self.valid_lease(key).is_some_and(|it| it.state == State::Held(Holder::PlainClient))
+    }
+
+    /// Whether a tag of this key may have been invalidated since the token was issued, here or by another region.
+    fn is_invalidated_since(&self, key: &Key<'_>, tag: &[u8], token: Stamp) -> bool {
+        let leases = &self.caching.leases;
+        leases.is_invalidated_since(tag, token)
+            || (self.caching.has_regions()
+                && self.region_mode(key.bytes) != RegionMode::Local
+                && leases.is_invalidated_since(&[UNVERSIONED_PREFIX, tag].concat(), token))
     }
 
     /// Takes the key's lease out of the table if it is valid and has this token.
@@ -125,14 +142,18 @@ impl Store {
         (value, expiry): (NewValue<'_>, Expiry),
         annotations: Annotations<'_>,
     ) -> Result<bool, OutOfMemory> {
-        let is_invalidated = |tag: &&[u8]| self.caching.leases.is_invalidated_since(tag, token);
+        let is_invalidated = |tag: &&[u8]| self.is_invalidated_since(key, tag, token);
         let is_outdated =
             annotations.tags.iter().any(is_invalidated) && holds(Rule::RecentTagsRefuseFill);
         let Some(lease) = self.take_lease(key, token).filter(|_| !is_outdated) else {
             self.caching.events.push_back(Event::LeaseEnded((*key).into()));
             return Ok(false);
         };
-        let stored = self.set_with(key, value, expiry, Intent::Annotated(annotations));
+        let set =
+            |store: &mut Self| store.set_with(key, value, expiry, Intent::Annotated(annotations));
+        // A fill changes nothing at the source, so the values of other regions stay valid.
+        let is_quiet = self.region_mode(key.bytes) == RegionMode::Invalidate;
+        let stored = if is_quiet { self.quietly(set) } else { set(self) };
         if stored.is_err() {
             let state = State::Failed("there is no memory for the value".into());
             self.caching.leases.insert(Lease {
@@ -154,7 +175,12 @@ impl Store {
         let (state, ms) = match how {
             LeaseEnd::GivenUp => return true,
             LeaseEnd::Absent(ms) => {
-                self.remove(key, Removal::Invalidated);
+                let remove = |store: &mut Self| store.remove(key, Removal::Invalidated);
+                if self.region_mode(key.bytes) == RegionMode::Sum {
+                    remove(self)
+                } else {
+                    self.quietly(remove)
+                };
                 (State::Absent, ms.max(1))
             }
             LeaseEnd::Failed(reason) => {
@@ -228,7 +254,7 @@ impl Store {
     ) -> Option<Due> {
         let Some(lease) = self.caching.leases.get(key) else { return expiry };
         let is_invalidated = |record| {
-            self.caching.leases.is_invalidated_since(self.caching.tags.name(record), lease.token)
+            self.is_invalidated_since(key, plain_tag(self.caching.tags.name(record)), lease.token)
         };
         let left_ms = self
             .suspect_until(key, trailer.records.iter().copied().any(is_invalidated))

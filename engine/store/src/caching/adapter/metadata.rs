@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringlane_base::{Due, Millis, Shard, Slot};
 
 use crate::caching::rule::{Rule, holds};
-use crate::metadata::{Attributes, Marks, Metadata, Stamp, split_tags};
+use crate::metadata::{Attributes, Marks, Metadata, Stamp, plain_tag, split_tags};
 use crate::store::{Store, Written};
 use crate::table::entry::Entry;
 use crate::table::found::Found;
@@ -39,6 +39,36 @@ impl Store {
 
     pub fn node_name(&self) -> Option<&str> {
         self.caching.policy.node_name.as_deref()
+    }
+
+    /// Sets the name of the region, without which no key travels. Upkeep then gives existing keys their dots.
+    pub fn set_region(&mut self, name: Option<&str>) {
+        if self.region() != name {
+            self.caching.policy.region = name.map(Arc::from);
+            self.caching.policy.region_number =
+                name.map_or(0, |it| Slot::of(it.as_bytes()).number() as u8);
+            self.begin_marking(None);
+        }
+    }
+
+    #[inline]
+    pub fn region(&self) -> Option<&str> {
+        self.caching.policy.region.as_deref()
+    }
+
+    /// Sets the names and addresses of the linked regions, to which errors refer clients.
+    pub fn set_region_addresses(&mut self, links: impl Iterator<Item = (String, String)>) {
+        self.caching.policy.region_addresses = Some(links.collect());
+    }
+
+    pub fn region_address(&self, name: &str) -> Option<&str> {
+        self.caching
+            .policy
+            .region_addresses
+            .as_deref()?
+            .iter()
+            .find(|it| it.0 == name)
+            .map(|it| it.1.as_str())
     }
 
     pub fn set_epochs(&mut self, epoch_of: impl Fn(Shard) -> u64) {
@@ -84,6 +114,18 @@ impl Store {
         }
         tags.pop();
         Metadata { stamp: entry.stamp(), attributes: entry.extras().attributes(), tags }
+    }
+
+    /// The names of an entry's tags other than that of its class, separated by commas.
+    #[inline]
+    pub(crate) fn tags_beside_class(&self, entry: Entry<'_>) -> Vec<u8> {
+        let (all, mut tags) = (&self.caching.tags, Vec::new());
+        for record in entry.extras().records().filter(|it| !all.is_of_class(*it)) {
+            tags.extend(plain_tag(all.name(record)));
+            tags.push(b',');
+        }
+        tags.pop();
+        tags
     }
 
     pub(crate) fn exported(&self, found: Found) -> Exported {

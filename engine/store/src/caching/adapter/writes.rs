@@ -4,10 +4,12 @@
 
 use ringlane_base::{Due, Now, Shard};
 
-use crate::caching::class::Class;
-use crate::caching::classes::{ClassIndex, OUTBOX_PREFIX};
+use crate::caching::class::{Class, RegionMode};
+use crate::caching::classes::{ClassIndex, ClassUses, OUTBOX_PREFIX};
 use crate::caching::state::Caching;
-use crate::metadata::{Annotations, Attributes, ENTRY_TAGS_MAX, Intent, Marks, Metadata, Stamp};
+use crate::metadata::{
+    Annotations, Attributes, ENTRY_TAGS_MAX, Intent, Marks, Metadata, Stamp, plain_tag,
+};
 use crate::store::{Room, Store};
 use crate::table::entry::Payload;
 use crate::table::found::Found;
@@ -44,6 +46,9 @@ impl Store {
         }
         if trailer != before {
             self.replace_metadata(key, found, expiry, &trailer);
+        }
+        if trailer.records != before.records || trailer.attributes != before.attributes {
+            self.publish_annotation(key);
         }
         trailer.records.len() - before.records.len()
     }
@@ -100,10 +105,40 @@ impl Store {
             ..Attributes::default()
         };
         class.only_marks()
+            && class.regions == RegionMode::Local
             && entry.stamp().is_none()
             && entry.extras().records().len() == 1
             && entry.extras().attributes() == attributes
             && self.caching.class_of(entry) == Some(index)
+    }
+
+    /// The key's class, if that travels and a plain write would change nothing in the trailer but the dot.
+    #[inline]
+    pub(crate) fn class_that_keeps_layout(
+        &self,
+        key: &Key<'_>,
+        found: Found,
+    ) -> Option<ClassIndex> {
+        let (entry, (index, class)) = (self.entry(found), self.classes().find(key.bytes)?);
+        let (extras, is_copied) = (entry.extras(), class.regions == RegionMode::Copy);
+        let attributes = Attributes {
+            marks: if class.is_kept { Marks::KEPT } else { Marks::empty() },
+            incarnation: if is_copied { Some(extras.incarnation()?) } else { None },
+            ..Attributes::default()
+        };
+        let is_special = self.keeps_updated()
+            | self.traces.updated
+            | self.is_replaying
+            | self.is_excerpt()
+            | self.regions.is_quiet;
+        (!is_special
+            && class.regions != RegionMode::Local
+            && class.only_marks()
+            && entry.stamp().is_some() == is_copied
+            && extras.records().len() == 1
+            && extras.attributes() == attributes
+            && self.caching.class_of(entry) == Some(index))
+        .then_some(index)
     }
 
     /// Renews the metadata of a key whose value has been changed in place.
@@ -134,6 +169,9 @@ impl Store {
         let (mut trailer, annotations) = match intent {
             Intent::Lock(token) => return (given, marked(Some(token), Marks::INTERNAL)),
             Intent::RateLimit => {
+                if let Some(found) = found {
+                    self.retire_dot(found);
+                }
                 let has_class = self.classes().find(key.bytes).is_some() && !self.is_legacy();
                 let stamp = old.stamp.map(|_| self.next_stamp(key.slot));
                 return (
@@ -169,12 +207,8 @@ impl Store {
         }
         let former_class = trailer.records.first().and_then(|it| self.caching.tags.class(*it));
         let class = self.caching.classify(key, &mut trailer);
-        self.renew_stamp(
-            key,
-            &mut trailer,
-            class,
-            old.stamp.is_some() || annotations.is_some_and(|it| it.is_versioned),
-        );
+        let is_versioned = annotations.is_some_and(|it| it.is_versioned);
+        self.renew_version(key, &mut trailer, (class, found.map(|_| &old)), is_versioned);
         let is_settled = is_kept || (annotations.is_none() && class == former_class);
         let expiry = match class {
             None => given,
@@ -201,7 +235,37 @@ impl Store {
             .unwrap_or_default()
     }
 
-    fn renew_stamp(
+    /// Renews the stamp, and the dot if the class is copied between regions. `old` is the key's trailer, if it exists.
+    #[inline]
+    fn renew_version(
+        &mut self,
+        key: &Key<'_>,
+        trailer: &mut Trailer,
+        (class, old): (Option<ClassIndex>, Option<&Trailer>),
+        is_versioned: bool,
+    ) {
+        trailer.attributes.incarnation = None;
+        let is_wanted = is_versioned || old.is_some_and(|it| it.stamp.is_some());
+        let travels = |it: &ClassIndex| {
+            self.caching.has_regions() && self.classes().all()[*it].regions != RegionMode::Local
+        };
+        let Some(index) = class.filter(travels) else {
+            return self.renew_stamp(key, trailer, class, is_wanted);
+        };
+        let Class { regions, has_versions, .. } = self.classes().all()[index];
+        // A key that has a stamp only for its dot spends no bytes on the time of its creation.
+        if regions != RegionMode::Copy
+            || has_versions
+            || is_versioned
+            || self.keeps_updated()
+            || self.traces.updated
+        {
+            self.renew_stamp(key, trailer, class, is_wanted);
+        }
+        self.plan_for_regions(key, index, old, trailer);
+    }
+
+    pub(crate) fn renew_stamp(
         &mut self,
         key: &Key<'_>,
         trailer: &mut Trailer,
@@ -266,8 +330,15 @@ impl Caching {
             // Writes free records faster than they make them.
             self.tags.free_unused(2 * annotations.tags.len() + 8);
         }
+        let classes = &self.policy.classes;
         for name in annotations.tags {
-            add_record(trailer, self.tags.resolve(name, Shard::of(key.slot), &self.policy.classes));
+            let is_unversioned = classes.uses(ClassUses::REGIONS)
+                && !trailer.attributes.marks.contains(Marks::UNCLASSED)
+                && classes.find(key.bytes).is_some_and(|it| it.1.regions == RegionMode::Invalidate);
+            add_record(
+                trailer,
+                self.tags.resolve_as(is_unversioned, name, Shard::of(key.slot), classes),
+            );
         }
         if annotations.sliding_ms.is_some() {
             (trailer.attributes.sliding_ms, self.has_had_sliding) = (annotations.sliding_ms, true);
@@ -275,7 +346,7 @@ impl Caching {
     }
 
     /// Gives a trailer the tags and the marks of its key's class, and returns that class.
-    pub(super) fn classify(&mut self, key: &Key<'_>, trailer: &mut Trailer) -> Option<ClassIndex> {
+    pub(crate) fn classify(&mut self, key: &Key<'_>, trailer: &mut Trailer) -> Option<ClassIndex> {
         if trailer.attributes.marks.contains(Marks::UNCLASSED) || self.policy.is_legacy {
             return None;
         }
@@ -288,6 +359,16 @@ impl Caching {
             trailer.records.remove(0);
         }
         trailer.attributes.marks.set(Marks::KEPT, found.is_some_and(|it| it.1.is_kept));
+        let is_unversioned = found.is_some_and(|it| it.1.regions == RegionMode::Invalidate);
+        if is_unversioned || tags.has_had_unversioned() {
+            // The key may have been renamed, or its class may have changed.
+            while let Some(at) =
+                trailer.records.iter().position(|it| tags.is_of_other_kind(*it, is_unversioned))
+            {
+                let name = plain_tag(tags.name(trailer.records.remove(at))).to_vec();
+                add_record(trailer, tags.resolve_as(is_unversioned, &name, shard, classes));
+            }
+        }
         let Some((index, class)) = found else {
             trailer.attributes.marks.set(Marks::INTERNAL, key.bytes.starts_with(OUTBOX_PREFIX));
             return None;
@@ -297,7 +378,7 @@ impl Caching {
             trailer.records.insert(0, tags.resolve(class.tag(), shard, classes));
         }
         for name in class.tags_of(key.bytes) {
-            add_record(trailer, tags.resolve(&name, shard, classes));
+            add_record(trailer, tags.resolve_as(is_unversioned, &name, shard, classes));
         }
         Some(index)
     }

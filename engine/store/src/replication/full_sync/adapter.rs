@@ -34,6 +34,8 @@ impl Store {
             long: None,
             delaying_bytes: 0,
             has_clock: false,
+            has_vectors: false,
+            records: None,
         };
         sync.scan_anew();
         syncs.syncs.push(sync);
@@ -59,6 +61,9 @@ impl Store {
             && holds(Rule::SyncBringsClock)
         {
             Effect::Clock { shard: sync.shard, stamp: self.clock() }.write(&mut group);
+        }
+        if !std::mem::replace(&mut sync.has_vectors, true) {
+            self.progress_effects(sync.shard).for_each(|effect| effect.write(&mut group));
         }
         sync.walks.retain(|walk| self.slot_range().contains(&walk.slot.index()));
         let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
@@ -99,7 +104,12 @@ impl FullSync {
                 self.remove_key(&key);
                 self.long = Some(Long::new(key));
             } else if self.long.is_none() && self.keys.is_empty() && self.walks.is_empty() {
-                return Copied::All;
+                let bytes = bytes_max - group.len();
+                self.records =
+                    self.records.and_then(|it| store.write_records(self.shard, it, bytes, group));
+                if self.records.is_none() {
+                    return Copied::All;
+                }
             } else {
                 return Copied::Waits;
             }
@@ -223,6 +233,9 @@ fn write_if_invalidated(
     let is_invalidated = store.caching.is_invalidated(entry) && holds(Rule::SyncSkipsInvalidated);
     if is_invalidated {
         Effect::Remove { key, cause: Removal::Invalidated }.write(group);
+        if let Some(tombstone) = store.tombstone_effect(entry) {
+            tombstone.write(group);
+        }
     }
     is_invalidated
 }

@@ -42,11 +42,14 @@ impl Store {
             match effect {
                 Effect::End {} => groups.give_whole(take),
                 Effect::EndOf { slot } => {
+                    if !groups.withheld.is_empty() {
+                        // The steps that leave with the slot also cover earlier effects on other slots.
+                        groups.give_whole(take);
+                    }
                     groups.give_open(|open| u32::from(open.number()) == slot, now, take);
                 }
                 Effect::Flush { .. } => {
-                    // The flush supersedes their effects.
-                    groups.open.clear();
+                    groups.drop_open(now);
                     self.own_shards().for_each(|shard| groups.add(shard, written, now));
                 }
                 Effect::Touch { .. }
@@ -64,9 +67,15 @@ impl Store {
                 }
                 Effect::Updated { key, .. }
                 | Effect::Metadata { key, .. }
-                | Effect::Slide { key, .. } => add(&mut groups, key),
+                | Effect::Slide { key, .. }
+                | Effect::Record { key, .. } => add(&mut groups, key),
                 Effect::Clock { shard, .. } => groups.add(shard, written, now),
-                Effect::Invalidate { shard, .. } => {
+                Effect::Progress { shard, step } => {
+                    if !groups.withheld.hold(shard, step, groups.open.iter().map(|it| it.0)) {
+                        groups.add(shard, written, now);
+                    }
+                }
+                Effect::Invalidate { shard, .. } | Effect::Cutoff { shard, .. } => {
                     // The changes of a slot that has been released must come first.
                     let is_released =
                         |slot| Shard::of(slot) == shard && !self.is_pinned(self.slot_index(slot));
@@ -76,7 +85,10 @@ impl Store {
                     }
                     groups.add(shard, written, now);
                 }
-                Effect::Absent { .. } | Effect::Queue { .. } | Effect::Usage { .. } => {
+                Effect::Absent { .. }
+                | Effect::Queue { .. }
+                | Effect::Published { .. }
+                | Effect::Usage { .. } => {
                     unreachable!("only scratch stores and full syncs produce these")
                 }
                 // There is one database, which can be exchanged with itself alone.

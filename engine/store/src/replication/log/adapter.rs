@@ -77,7 +77,19 @@ impl Store {
 
     /// Records the effects of changes that were made elsewhere and whose results have been given back.
     pub fn record_effects(&mut self, effects: &Effects) {
-        effects.iter().for_each(|effect| self.take_over_effect(&effect));
+        let mut published = Vec::new();
+        for effect in effects {
+            if let Effect::Published { key, change } = effect {
+                published.push((key, change));
+            } else {
+                self.take_over_effect(&effect);
+            }
+        }
+        // The keys have their final values, so their dots must follow all other effects.
+        for (key, change) in published {
+            self.publish_reported(&self.key(key.database, key.bytes), change);
+        }
+        self.mark_unreported(effects);
     }
 
     /// Takes the effects that the replicas have not read out of the log. There must be no other listener.
@@ -99,6 +111,7 @@ impl Store {
         if self.log.is_read() {
             self.log_written(key, written);
         }
+        self.publish_planned(key, written);
     }
 
     #[inline(never)]

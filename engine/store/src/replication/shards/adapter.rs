@@ -156,6 +156,7 @@ impl Store {
     /// Removes all keys of a store that is replicated as a whole. No effect is recorded.
     pub fn empty_whole(&mut self) {
         self.log.syncs().observe_emptied(None);
+        Shard::all().for_each(|shard| self.clear_region_state(shard));
         self.replaying(|store| store.flush(None));
     }
 
@@ -173,6 +174,12 @@ impl Store {
             .accounts
             .get(self.shard_index(shard))
             .map_or(Role::Absent, |account| account.role)
+    }
+
+    /// Whether keys may be stored in this database.
+    pub fn has_database(&self, database: Database) -> bool {
+        let has_all = self.shards.accounts.is_empty() || self.shards.is_whole;
+        database.0 < if has_all { self.databases() } else { 1 }
     }
 
     /// The first shard, if the store has shards.
@@ -228,8 +235,14 @@ impl Store {
         }
     }
 
-    /// Removes every key of the shard at once; `work` frees the memory in slices. No effect is recorded.
+    /// Removes the keys of the shard, and all that it knows of other regions. No effect is recorded.
     pub fn empty_shard(&mut self, shard: Shard) {
+        self.clear_region_state(shard);
+        self.remove_keys_of(shard);
+    }
+
+    /// Removes every key of the shard at once; `work` frees the memory in slices. No effect is recorded.
+    pub(crate) fn remove_keys_of(&mut self, shard: Shard) {
         let index = self.shard_index(shard);
         let memory = TableMemory::new(&self.slab);
         let mut taken = Vec::new();
@@ -264,7 +277,7 @@ impl Store {
         for index in 0..self.shards.accounts.len() {
             if self.shards.accounts[index].role == Role::Own {
                 let slot = self.slot_at(index * SLOTS_PER_SHARD);
-                self.empty_shard(Shard::of(slot));
+                self.remove_keys_of(Shard::of(slot));
             }
         }
         !self.shards.accounts.is_empty()

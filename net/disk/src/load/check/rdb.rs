@@ -28,6 +28,7 @@ struct Contents {
     libraries: u64,
     classes: Classes,
     modules: Tally,
+    region_bytes: usize,
 }
 
 pub fn check(path: &Path, now: Now) -> Result<Report, String> {
@@ -57,6 +58,7 @@ fn read(path: &Path, now: Now, report: &mut Report) -> Result<Contents, LoadErro
             Some(Item::Classes(classes)) => contents.classes = classes,
             Some(Item::Module { name, .. }) => contents.modules.add(&name),
             Some(Item::Aux { name, value }) => contents.add_field(name, value),
+            Some(Item::Regions(effects)) => contents.region_bytes += effects.len(),
             Some(Item::Clock(_)) => {}
         }
     }
@@ -99,6 +101,9 @@ impl Contents {
         }
         report.add("function libraries", self.libraries);
         report.add_classes(&self.classes);
+        if self.region_bytes > 0 {
+            report.add("bytes for other regions", self.region_bytes);
+        }
         report.add("module values, which are not loaded", &self.modules);
     }
 }

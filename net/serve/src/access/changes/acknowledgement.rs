@@ -20,21 +20,21 @@ use crate::message::returns::Finished;
 pub fn begin(state: &mut LaneState, to: Recipient, finished: Finished) {
     match finished {
         Finished::Written => {
-            let reply = reply(None);
+            let reply = reply(finished);
             state.fill(to, &reply, reply.whole());
         }
-        Finished::Changed { count } => {
+        Finished::Changed { .. } | Finished::Unsaved(_) => {
             state.refresh_settings();
-            let gather = hold(state, to, count, state.shared.lanes());
+            let gather = hold(state, to, finished, state.shared.lanes());
             for lane in state.shared.lanes_except(state.lane) {
                 let (part, question) = (lane.0.into(), Box::new(Question::ReviewClients));
                 state.outbox.post(lane, LaneMessage::Ask { gather, part, question });
             }
             state.own_questions.push_back((gather, Box::new(Question::ReviewClients)));
         }
-        Finished::Committed { version, count } => {
+        Finished::Committed { version, .. } => {
             let peers = state.nodes.as_ref().map(|nodes| nodes.one_lane_each()).unwrap_or_default();
-            let gather = hold(state, to, count, peers.len() + 1);
+            let gather = hold(state, to, finished, peers.len() + 1);
             for peer in peers {
                 state.outbox.post(peer, LaneMessage::AwaitUsers { gather, version });
             }
@@ -98,22 +98,26 @@ fn answer(state: &mut LaneState, Wait { from, gather, .. }: Wait) {
 }
 
 /// Keeps the reply until this many lanes have answered.
-fn hold(state: &mut LaneState, to: Recipient, count: Option<usize>, remaining: usize) -> u32 {
+fn hold(state: &mut LaneState, to: Recipient, finished: Finished, remaining: usize) -> u32 {
     state.gathers.insert(Gather {
         to,
         version: Version::Resp2,
         remaining,
-        kind: Kind::Told(reply(count)),
+        kind: Kind::Told(reply(finished)),
     })
 }
 
-/// A number or OK, which are the same in both protocols.
-fn reply(count: Option<usize>) -> ReplyBuffer {
+/// A number or a simple string, which are the same in both protocols.
+fn reply(finished: Finished) -> ReplyBuffer {
     let mut out = ReplyBuffer::default();
     let mut reply = RespReply::new(&mut out, Version::Resp2);
-    match count {
-        Some(count) => reply.integer(count as i64),
-        None => reply.simple("OK"),
+    match finished {
+        Finished::Changed { count: Some(count) }
+        | Finished::Committed { count: Some(count), .. } => reply.integer(count as i64),
+        Finished::Unsaved(text) => reply.simple(text),
+        Finished::Written | Finished::Changed { .. } | Finished::Committed { .. } => {
+            reply.simple("OK");
+        }
     }
     out
 }

@@ -1,12 +1,14 @@
-//! This file changes the classes for clients, and holds classes to their shares of memory and outboxes to their limit.
+//! This file changes the catalog, and holds classes to their shares of memory and outboxes to their limit.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
 use ringlane_cluster_core::interface::Report;
-use ringlane_command::{Args, CommandError, table};
+use ringlane_command::{CommandError, Reply, table};
 use ringlane_resp::Version;
 use ringlane_store::{Class, ClassSet, ClassUses, WriteMode};
 
+use super::jobs;
 use crate::caching::class_changes::{Change, Next, Pending, refusal};
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
@@ -26,18 +28,44 @@ pub fn change(state: &mut LaneState, change: Change, to: Recipient, protocol: Ve
     state.caching.is_due = true;
 }
 
+/// Notes that a region with keys of its own is not new, and proposes what the cluster has not recorded about its region.
+pub(super) fn record_region(state: &mut LaneState) {
+    let (status, changes) = (&state.shared.region_status, &state.caching.class_changes);
+    if !status.is_established()
+        && state.live.regions.links().is_empty()
+        && state.shared.lines[state.lane.index()].keys.load(Ordering::Relaxed) > 0
+    {
+        status.establish();
+    }
+    // The control plane offers the first version of the catalog.
+    if state.lane.index() > 0 || changes.version() == 0 || !changes.is_empty() {
+        return;
+    }
+    let (recorded, configured) = (&changes.catalog().regions, state.settings.configured_regions());
+    let missing = match recorded.name() {
+        None if configured.name().is_some() => Change::OfferRegions(configured.clone()),
+        Some(_) if status.is_established() && !recorded.is_established() => Change::EstablishRegion,
+        None | Some(_) => return,
+    };
+    change(state, missing, Recipient::Nobody, Version::Resp2);
+}
+
 pub(super) fn propose_changes(state: &mut LaneState) {
     for mut pending in std::mem::take(&mut state.caching.class_changes.pending) {
         let Some(cluster_state) = &state.shared.cluster_state else {
-            let result = state.settings.update_classes(|classes| pending.apply(classes));
+            let result = state.settings.update_catalog(|catalog| pending.apply(catalog));
             finish(state, &pending, result.map_err(|reason| refusal(&reason)));
             continue;
         };
         let based_on = state.caching.class_changes.version();
-        match pending.next(based_on, state.store.classes(), state.store.now().steady) {
+        match pending.next(
+            based_on,
+            state.caching.class_changes.catalog(),
+            state.store.now().steady,
+        ) {
             Next::Wait => {}
-            Next::Propose(classes) => cluster_state
-                .report([Report::SetClasses { based_on, classes: Arc::from(classes.encode()) }]),
+            Next::Propose(catalog) => cluster_state
+                .report([Report::SetClasses { based_on, classes: Arc::from(catalog.encode()) }]),
             Next::Finish(result) => {
                 finish(state, &pending, result);
                 continue;
@@ -49,10 +77,18 @@ pub(super) fn propose_changes(state: &mut LaneState) {
 
 fn finish(state: &mut LaneState, pending: &Pending, result: Result<(), CommandError>) {
     let Pending { to, protocol, count, .. } = *pending;
+    if matches!(to, Recipient::Nobody) {
+        return;
+    }
+    let mut reply = ReplyBuffer::default();
     if let Err(error) = result {
-        let mut reply = ReplyBuffer::default();
         RespReply::new(&mut reply, protocol).error_line(&error);
         state.stats.note_error(&error.text());
+        return state.fill(to, &reply, reply.whole());
+    }
+    // CONFIG SET is not relayed to the primary of the layout `single`, and the other nodes run no jobs.
+    if matches!(pending.change, Change::NameRegion(_)) && !state.gate.is_open() {
+        RespReply::new(&mut reply, protocol).simple("OK");
         return state.fill(to, &reply, reply.whole());
     }
     let spec = table::find(b"class|wait").expect("it is in the table");
@@ -61,11 +97,7 @@ fn finish(state: &mut LaneState, pending: &Pending, result: Result<(), CommandEr
     let args: Vec<Vec<u8>> =
         words.into_iter().chain(count.map(|it| it.to_string())).map(String::into_bytes).collect();
     let options = ExecOptions { version: protocol, ..ExecOptions::default() };
-    if state.is_spread {
-        return state.run_everywhere(Box::new(Spread { to, spec, options, args, since: None }));
-    }
-    let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    state.spread(to, spec, options, Args::new(&words, &[]), state.lanes_concerned(false));
+    jobs::start(state, Spread { to, spec, options, args, since: None });
 }
 
 /// Finds the classes that are over their shares on this node. The node's demands for memory name them to the primaries.

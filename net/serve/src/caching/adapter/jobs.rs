@@ -5,11 +5,13 @@ use std::sync::Arc;
 use ringlane_base::Shard;
 use ringlane_cluster_copies::{Kept, Level};
 use ringlane_cluster_core::Epoch;
-use ringlane_command::Reply;
+use ringlane_command::{Args, Reply};
+use ringlane_store::regions::JobProgress;
 
-use crate::caching::jobs::{Progress, Running};
+use crate::caching::jobs::Running;
 use crate::io::reply::RespReply;
 use crate::lane::state::LaneState;
+use crate::message::gather::Spread;
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
 use crate::rule::{Rule, holds};
@@ -20,6 +22,21 @@ enum Status {
     WaitsForNodes,
     Done,
     Moved,
+}
+
+/// Sends a job of the server's own to all lanes that are primaries.
+pub fn start(state: &mut LaneState, job: Spread) {
+    if state.is_spread {
+        return state.run_everywhere(Box::new(job));
+    }
+    let words: Vec<&[u8]> = job.args.iter().map(Vec::as_slice).collect();
+    state.spread(
+        job.to,
+        job.spec,
+        job.options,
+        Args::new(&words, &[]),
+        state.lanes_concerned(false),
+    );
 }
 
 /// Does one step of the next job. Returns whether that job can go on at once.
@@ -42,7 +59,8 @@ pub fn step(state: &mut LaneState) -> bool {
         Status::WaitsForNodes if job.waits_since.is_some_and(|it| now.since(it) >= wait_ms_max) => {
             answer(state, job, false);
         }
-        Status::More | Status::WaitsHere | Status::WaitsForNodes => {
+        Status::More => state.caching.jobs.resume(job),
+        Status::WaitsHere | Status::WaitsForNodes => {
             state.caching.jobs.put_back(job);
         }
     }
@@ -64,16 +82,22 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
         {
             return Status::WaitsForNodes;
         }
+        if state.caching.jobs.holds_back(job) {
+            return Status::WaitsHere;
+        }
         state.store.begin_command();
         match job.step(&mut state.store, &state.locks.held().to_set()) {
-            Progress::More => {
+            JobProgress::More => {
                 if let Some(nodes) = &mut state.nodes {
                     nodes.log_changes(&mut state.store);
                 }
                 return Status::More;
             }
-            Progress::Waits => return Status::WaitsHere,
-            Progress::Done => {}
+            JobProgress::Waits if job.is_announcing() && state.is_spread => {
+                return Status::WaitsForNodes;
+            }
+            JobProgress::Waits => return Status::WaitsHere,
+            JobProgress::Done => {}
         }
     }
     await_replicas(state, job)
@@ -124,7 +148,7 @@ fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
     while let Some((shard, ack)) = acks.last() {
         match replicas.is_kept(ack) {
             Kept::Lost => return Status::Moved,
-            Kept::NotYet if replicas.has_others(*shard) => return Status::WaitsForNodes,
+            Kept::NotYet if replicas.has_enough_in_sync(*shard) => return Status::WaitsForNodes,
             Kept::Yes | Kept::NotYet => acks.pop(),
         };
     }
@@ -142,4 +166,6 @@ fn answer(state: &mut LaneState, job: Running, is_done: bool) {
     parcel.answers.push((request.return_to, parcel.replies.whole()));
     parcel.clear_requests();
     state.deliver(job.from, parcel);
+    // Another job may have waited for this one.
+    state.caching.is_due |= !state.caching.jobs.is_empty();
 }

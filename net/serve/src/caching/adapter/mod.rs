@@ -1,5 +1,6 @@
 //! This module connects the parts of `caching` to the lane.
 
+mod broadcast;
 pub mod classes;
 mod jobs;
 mod origins;
@@ -17,8 +18,18 @@ use crate::message::notes::Note;
 pub const CACHING_SLICE_US: u64 = 75;
 
 #[inline]
+pub fn is_due(state: &LaneState) -> bool {
+    state.caching.is_due() || state.store.has_events() || is_round_due(state)
+}
+
+#[inline]
+fn is_round_due(state: &LaneState) -> bool {
+    state.store.is_round_due() && Slot::new(0).is_some_and(|slot| serves(state, slot))
+}
+
+#[inline]
 pub fn turn(state: &mut LaneState) {
-    if !state.caching.is_idle() || state.store.has_events() {
+    if !state.caching.is_idle() || state.store.has_events() || is_round_due(state) {
         work(state);
     }
 }
@@ -27,6 +38,9 @@ pub fn turn(state: &mut LaneState) {
 fn work(state: &mut LaneState) {
     state.caching.is_due = false;
     classes::propose_changes(state);
+    if is_round_due(state) {
+        broadcast::send_round(state);
+    }
     let mut left = state.caching.jobs.begin_round();
     repeat(state, |state| {
         left.checked_sub(1).is_some_and(|rest| {
@@ -74,7 +88,16 @@ pub fn tick(state: &mut LaneState) {
             && (state.is_spread || state.owns(slot))
     });
     state.shared.lines[state.lane.index()].leads_first_shard.store(leads, Ordering::Relaxed);
+    state.store.sweep_if_urgent();
+    state.store.review_broadcast();
+    if let Some(nodes) = &state.nodes
+        && std::mem::replace(&mut state.caching.table_version, nodes.version()) != nodes.version()
+    {
+        // A lane may have got its first shard.
+        state.store.hurry_broadcast();
+    }
     classes::compare_shares(state);
+    classes::record_region(state);
     origins::tick(state);
 }
 

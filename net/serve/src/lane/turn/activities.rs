@@ -33,6 +33,8 @@ use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::deliver::DELIVERIES_A_SLICE;
 use crate::pubsub::monitor::CALLED_BYTES_MAX;
+use crate::regions::adapter as regions;
+use crate::regions::slice::STEP_US;
 use crate::tracking::queue::INVALIDATIONS_A_SLICE;
 use crate::tracking::table::KEYS_A_SLICE;
 use crate::wait::blocked::ENDED_A_SLICE;
@@ -110,10 +112,13 @@ activities! {
             slice |lane| lane.state.look_at_table();
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
+        // The requests get what this leaves of the turn, and at least one batch.
+        "regions" within STEP_US "microseconds",
+            due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
         "caching" within CACHING_SLICE_US "microseconds for each kind of work",
-            due |lane| lane.state.caching.is_due() || lane.state.store.has_events(),
+            due |lane| caching::is_due(&lane.state),
             slice |lane| caching::turn(&mut lane.state);
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
@@ -163,6 +168,7 @@ activities! {
             false
         };
         "disk" within 1 "check", slice |lane| { disk::tick(&mut lane.state); false };
+        "regions" within 1 "check per session", slice |lane| { regions::tick(&mut lane.state); false };
         "pause" within 1 "check", slice |lane| { lane.state.refresh_pause(); false };
         // A command of another lane may have left a place in the helpers' queue.
         "helpers" within (ORDERS_MAX.usual()) "commands", slice |lane| { lane.state.send_waiting_orders(); false };

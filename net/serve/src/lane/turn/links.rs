@@ -23,7 +23,7 @@ const FRAMES_MAX: usize = 64;
 pub(super) struct LinkSends {
     /// The links whose sends have no completion if they succeed.
     pub tried: Vec<ConnectionId>,
-    /// The alarm for delayed replication messages is set.
+    /// The alarm for delayed messages to replicas and regions is set.
     pub has_alarm: bool,
 }
 

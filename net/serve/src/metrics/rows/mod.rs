@@ -7,6 +7,7 @@ mod lanes;
 mod nodes;
 mod persistence;
 mod process;
+mod regions;
 mod scraped;
 mod tls;
 mod traffic;
@@ -27,6 +28,8 @@ pub static SECTIONS: &[Section] = &[
     section("caching", "Caching", Shown::Default, Each::Server, caching::CACHING),
     section("classes", "Classes", Shown::All, Each::Class, caching::CLASSES),
     section("origins", "Origins", Shown::All, Each::Origin, caching::ORIGINS),
+    section("region", "Region", Shown::All, Each::Server, regions::REGION),
+    section("region_links", "Region_links", Shown::All, Each::RegionLink, regions::LINKS),
     section("cpu", "CPU", Shown::Default, Each::Server, process::CPU),
     section("modules", "Modules", Shown::Default, Each::Server, &[]),
     section("commandstats", "Commandstats", Shown::All, Each::Command, traffic::COMMANDS),

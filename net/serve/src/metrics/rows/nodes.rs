@@ -48,7 +48,9 @@ pub const NODES: &[Metric] = metrics! {
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),
         "Replies that are waiting for replicas to acknowledge.";
     "replica_reads" Counter Count Sum(|lane| lane.replica_reads.counts().keys),
-        "Keys that the lane's clients have read from replicas on this node.";
+        "Keys that the lane's clients have asked of replicas on this node or in its zone.";
+    "replica_reads_for_zone" Counter Count Sum(|lane| lane.replica_reads.counts().for_peers),
+        "Reads that the lane's replicas have answered for other nodes of the zone.";
     "replica_read_waits" Counter Count Sum(|lane| lane.replica_reads.counts().waits),
         "Times that a read has waited for its replica to be fresh enough.";
     "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),

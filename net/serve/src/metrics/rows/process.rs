@@ -51,6 +51,8 @@ pub const SERVER: &[Metric] = metrics! {
         "Path of the configuration file; empty if there is none.";
     "io_threads_active" Gauge Count Always("0"), "Always 0: each lane reads and writes its own sockets."
         => "redis_io_threads_active";
+    "availability_zone" Text Count Process(|it| it.live.availability_zone.clone().into()),
+        "The setting `availability-zone`; empty if the node has no zone.";
     "lanes" Gauge Count Process(|it| it.shared.lanes().into()),
         "Number of lanes, the threads that serve clients. Each owns a part of the keyspace.";
     "readiness" Text Count Process(|it| readiness::of(it).into()),
@@ -312,6 +314,9 @@ pub const CLUSTER: &[Metric] = metrics! {
     "cluster_nodes" Gauge Count Cluster(|it| it.nodes), "Nodes in the cluster, including this one.";
     "cluster_nodes_missing" Gauge Count Cluster(|it| it.missing),
         "Nodes that should hold replicas but have no in-sync replica, because they are down or have just joined.";
+    "cluster_nodes_wanted" Gauge Count Cluster(|it| it.wanted),
+        "Nodes that the cluster needs for its load, as a target for an autoscaler. It is 0 while this node has no lease \
+         or does not know the number yet.";
     "cluster_shards_led" Gauge Count Cluster(|it| it.own.primaries),
         "Shards of which this node is the primary.";
     "cluster_shards_followed" Gauge Count Cluster(|it| it.own.replicas.saturating_sub(it.own.primaries)),
@@ -321,8 +326,10 @@ pub const CLUSTER: &[Metric] = metrics! {
     "cluster_shards_without_primary" Gauge Count Cluster(|it| it.shards.total - it.shards.with_primary + it.unreached),
         "Shards in the cluster that have no primary, or none that this node can reach. Commands on their keys wait.";
     "cluster_shards_short_of_copies" Gauge Count Cluster(|it| it.shards.total - it.shards.whole),
-        "Under-replicated shards in the cluster. A shard should have three in-sync replicas, or one per node in a \
-         smaller cluster.";
+        "Under-replicated shards in the cluster. A shard should have as many in-sync replicas as `copies` says, or \
+         one per node in a smaller cluster.";
+    "cluster_shards_in_one_zone" Gauge Count Cluster(|it| it.in_one_zone),
+        "Shards whose in-sync replicas are all in one zone, although the cluster has several zones and copies.";
     "cluster_shards_moving" Gauge Count Cluster(|it| it.shards.moving),
         "Shards in the cluster that are gaining or losing a replica, or changing their primary.";
 };

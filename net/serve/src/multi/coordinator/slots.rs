@@ -16,6 +16,7 @@ use crate::message::permit::Holding;
 use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release, Wanted};
 use crate::multi::locks::{Acquired, Ticket, Waiter};
 use crate::multi::slot_acquire::{Next, SlotAcquire};
+use crate::regions::adapter as regions;
 
 impl LaneState {
     /// Another lane, or this one, asks for slots of this lane, from `next` on.
@@ -188,6 +189,7 @@ impl LaneState {
         self.tracking.set_prefixes_notified(is_told);
         self.hand_out_changes_of(release.writer);
         self.tracking.set_prefixes_notified(false);
+        regions::on_release(self, &release.slots);
         // Before requests that were parked: blocked commands came earlier.
         self.wake_on(wake_orders.unwrap_or_default());
         if !release.slots.is_empty() {

@@ -221,6 +221,7 @@ impl LaneState {
         nodes.newer_users.on_peer_lost(peer);
         nodes.table.on_peer_lost(peer);
         self.tracking.on_peer_lost(peer);
+        self.regions.on_peer_lost(peer);
         let owners = Arc::clone(&self.owners);
         self.touch_watches(|slot| owners.lane_of(slot) == peer);
         self.apply_outputs(owed);

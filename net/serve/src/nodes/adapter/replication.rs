@@ -126,7 +126,8 @@ impl LaneState {
     pub fn cannot_acknowledge(&self, request: &Request) -> Option<CommandError> {
         let RequiredAcks { shard, .. } = request.required_acks()?;
         let replicas = self.nodes.as_ref().and_then(|nodes| nodes.replicas());
-        (!replicas.is_some_and(|replicas| replicas.has_others(shard))).then_some(NO_REPLICAS)
+        (!replicas.is_some_and(|replicas| replicas.has_enough_in_sync(shard)))
+            .then_some(NO_REPLICAS)
     }
 
     /// Runs a request whose reply waits for replicas or an origin, and therefore travels in a parcel of its own.

@@ -4,9 +4,9 @@ use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_copies::disk::Found;
-use ringlane_cluster_core::Epoch;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
+use ringlane_settings::Catalog;
 use ringlane_store::{Classes, Store};
 
 use crate::access::check;
@@ -76,6 +76,10 @@ impl LaneState {
     }
 
     fn adopt_table(&mut self, new: Arc<Published>) {
+        let has_new_catalog = self.caching.class_changes().adopt(new.table.classes());
+        if has_new_catalog {
+            share_catalog(self);
+        }
         // The users of a table reach the settings before it is published.
         self.refresh_settings();
         let Some(nodes) = &mut self.nodes else { return };
@@ -91,11 +95,8 @@ impl LaneState {
             nodes.table.adopt(Arc::clone(&new), peers, &mut self.outbox, nodes.now);
         let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
         adopt_write_policy(&nodes.table, &mut self.store);
-        if self.caching.class_changes().adopt(topology.classes(), &mut self.store)
-            && self.lane == LaneId(0)
-        {
-            // The change cannot fail.
-            let _ = self.settings.update_classes(|_| Ok(self.store.classes().clone()));
+        if has_new_catalog {
+            self.store.set_classes(&self.caching.class_changes().catalog().classes);
         }
         let Self { stream, store, pacer, shared, lane, .. } = self;
         let has_new_layout =
@@ -154,6 +155,7 @@ impl LaneState {
         let Some(new) = nodes.table.compute_owners(nodes.transport.peers(), takes_writes) else {
             return;
         };
+        self.replica_reads.choose_peers(&nodes.table, nodes.transport.peers());
         let (old, lane) = (Arc::clone(&self.owners), self.lane);
         if Shard::all().any(|it| old.lane_of_shard(it) == lane && new.lane_of_shard(it) != lane) {
             // This lane no longer sees the changes of a shard, so tracking clients have to drop their caches.
@@ -248,7 +250,7 @@ impl LaneState {
         let Spread { to, spec, options, .. } = *spread;
         let words = spread.args.clone();
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let gather = self.begin_gather(to, spec.merge, options.version, parts.len());
+        let gather = self.begin_gather(to, spec, options.version, parts.len());
         if let Kind::Replies { whole, .. } = &mut self.gathers.get(gather).kind {
             *whole = Some(spread);
         }
@@ -269,8 +271,8 @@ impl LaneState {
     #[inline]
     pub fn may_run_here(&mut self, from: LaneId, request: &Request, words: &[&[u8]]) -> bool {
         let Some(nodes) = &self.nodes else { return true };
-        if request.at_replica {
-            return request.routed.is_some_and(|key| self.replica_reads.is_readable(key.slot));
+        if request.at_replica.is_some() {
+            return self.replica_reads.accepts(request, from.index() >= self.shared.lanes());
         }
         Router::new(&nodes.table, &self.owners).may_run(from, request, words)
             || self.scans_alone(from, request)
@@ -290,16 +292,13 @@ impl LaneState {
     #[cold]
     pub fn turn_away(&mut self, from: LaneId, mut work: Work) {
         if let Work::Request(parcel) = &mut work
-            && std::mem::take(&mut parcel.requests[0].at_replica)
+            && parcel.requests[0].redirect_to_primary()
+            && !self.is_spread
         {
-            // The replica has just lost its data. Without an epoch, the read is routed again at once.
-            parcel.requests[0].epoch = Epoch(0);
-            if !self.is_spread {
-                let (Request { return_to, version, .. }, mut refusal) =
-                    (parcel.requests[0], self.outbox.fresh());
-                refusal.refuse(return_to, version, &REPLICA_LOST);
-                return self.apply_output(Output::Deliver { to: from, parcel: refusal });
-            }
+            let (Request { return_to, version, .. }, mut refusal) =
+                (parcel.requests[0], self.outbox.fresh());
+            refusal.refuse(return_to, version, &REPLICA_LOST);
+            return self.apply_output(Output::Deliver { to: from, parcel: refusal });
         }
         let Some(nodes) = &mut self.nodes else { return };
         let router = Router::new(&nodes.table, &self.owners);
@@ -434,6 +433,16 @@ fn adopt_write_policy(table: &Table, store: &mut Store) {
     if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
         store.set_node_name(&format!("{}:{}", node.address.host, node.address.main_port()));
     }
+}
+
+/// Copies the cluster's catalog to the settings. Every lane does so, because it needs the region's name before it takes a
+/// write. It copies the newest one, so that a slow lane undoes nothing.
+fn share_catalog(state: &LaneState) {
+    let _ = state.settings.update_catalog(|current| {
+        let newest = state.shared.cluster_state.as_ref().and_then(|it| it.newer_than(0));
+        let catalog = newest.and_then(|it| Catalog::decode(it.table.classes().1).ok());
+        Ok(catalog.unwrap_or_else(|| current.clone()))
+    });
 }
 
 fn warn_of_inactive_classes(published: &Published, configured: &Classes) {

@@ -7,6 +7,7 @@ use std::{fs, net::SocketAddr, path::PathBuf, thread, time::Duration};
 use anyhow::{Context, Result, ensure};
 use ringlane_perf::{
     cpu::{Cores, CpuMeter},
+    groups::Group,
     load::{self, Lifetimes, Limit, Outcome, Pace, Plan, Target, Work},
     machine::Saved,
     servers::{Kind, Server, Setup, free_ports},
@@ -18,7 +19,6 @@ use tempfile::NamedTempFile;
 use crate::{
     Options,
     figures::{Figure, Figures, Side},
-    groups::Group,
     replicated::CATCH_UP,
 };
 use storm::{HANDSHAKES_PER_SECOND, open_connections, p99_during};

@@ -56,7 +56,7 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
             version: Version::Resp2,
             traces,
             level,
-            at_replica: false,
+            at_replica: None,
             user: None,
             mark,
             limits,

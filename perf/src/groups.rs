@@ -1,4 +1,4 @@
-//! This module starts three processes that hold the same data: a Ringlane cluster, or a primary with two replicas.
+//! This module starts the processes of one cache: a Ringlane cluster, or a primary with two replicas.
 
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -8,8 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use ringlane_perf::{
+
+use crate::{
     client::{Reply, info_field},
+    cpu::resident_bytes,
     servers::{Kind, Server, Setup},
 };
 
@@ -26,33 +28,33 @@ pub struct Group {
 
 impl Group {
     pub fn cluster(binary: &Path, cores: &[usize], arguments: &str) -> Result<Self> {
+        Self::cluster_of(PROCESSES, setup(Kind::Ringlane, binary, cores, arguments))
+    }
+
+    pub fn cluster_of(nodes: usize, mut setup: Setup) -> Result<Self> {
         let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-        let ports: Vec<u16> = PORTS
-            .filter(|it| is_free(*it) && is_free(it + NODE_PORT_OFFSET))
-            .take(PROCESSES)
-            .collect();
+        let ports: Vec<u16> =
+            PORTS.filter(|it| is_free(*it) && is_free(it + NODE_PORT_OFFSET)).take(nodes).collect();
         let join: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let arguments = format!(
-            "--join {} --http-port 0 --maxmemory 2gb --shutdown-timeout 1 {arguments}",
-            join.join(",")
-        );
-        let setup = setup(Kind::Ringlane, binary, cores, &arguments);
-        let mut servers: Vec<Server> =
-            ports.iter().map(|port| Server::start_on(&setup, *port)).collect::<Result<_>>()?;
+        let arguments = format!("--join {} --http-port 0 --maxmemory 2gb", join.join(","));
+        setup.extra.splice(..0, arguments.split(' ').map(str::to_owned));
+        let servers = ports.iter().map(|port| Server::start_on(&setup, *port));
+        let mut group = Self { servers: servers.collect::<Result<_>>()? };
 
         let port = ports.first().context("no port is free")?.to_string();
-        let status =
-            Command::new(binary).args(["cluster", "status", "--wait", "--port", &port]).output()?;
+        let status = Command::new(&setup.binary)
+            .args(["cluster", "status", "--wait", "--port", &port])
+            .output()?;
         ensure!(
             status.status.success(),
             "the cluster did not settle: {}",
             String::from_utf8_lossy(&status.stdout)
         );
-        servers.sort_by_cached_key(|server| {
+        group.servers.sort_by_cached_key(|server| {
             let info = server.client().and_then(|mut client| client.info("replication"));
             info.is_ok_and(|info| info_field(&info, "connected_slaves") == Some("0"))
         });
-        Ok(Self { servers })
+        Ok(group)
     }
 
     pub fn primary_with_replicas(kind: Kind, binary: &Path, cores: &[usize]) -> Result<Self> {
@@ -80,9 +82,21 @@ impl Group {
     pub fn cpu_time(&self) -> Result<Duration> {
         self.servers.iter().map(|server| server.meter()?.read()).sum()
     }
+
+    /// The resident memory of all processes.
+    pub fn resident_bytes(&self) -> Result<f64> {
+        self.servers.iter().map(|server| Ok(resident_bytes(server.pid())? as f64)).sum()
+    }
 }
 
-fn setup(kind: Kind, binary: &Path, cores: &[usize], arguments: &str) -> Setup {
+impl Drop for Group {
+    /// After SIGTERM, each node would wait for the others to take its data.
+    fn drop(&mut self) {
+        self.servers.iter_mut().for_each(Server::kill);
+    }
+}
+
+pub fn setup(kind: Kind, binary: &Path, cores: &[usize], arguments: &str) -> Setup {
     let extra = arguments.split_whitespace().map(str::to_owned).collect();
     Setup { extra, ..Setup::new(kind, binary.to_owned(), cores) }
 }

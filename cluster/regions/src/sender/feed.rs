@@ -1,0 +1,144 @@
+//! This module turns the writes, scans and version vectors of one shard into items for one receiver.
+
+use ringlane_base::Shard;
+use ringlane_base::wire::Wire;
+use ringlane_store::regions::{Dot, RecentCursor, Rule, Scan, Sent, VersionVector, holds};
+
+use crate::format::{Item, ScanKind, take_changes};
+use crate::turn::Turn;
+
+/// A buffer that a large value has stretched shrinks to this size.
+const BUFFER_BYTES_KEPT: usize = 256 << 10;
+
+#[derive(Default)]
+pub struct Buffers {
+    /// The items of the answer that is being made.
+    pub items: Vec<u8>,
+    /// The states of the item that is being made.
+    states: Vec<u8>,
+}
+
+impl Buffers {
+    pub fn clear(&mut self) {
+        for buffer in [&mut self.items, &mut self.states] {
+            buffer.clear();
+            buffer.shrink_to(BUFFER_BYTES_KEPT);
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Feed {
+    pub receiver_seen: VersionVector,
+    /// This shard's vectors as the receiver knows them.
+    seen: VersionVector,
+    forgotten: VersionVector,
+    has_reported: bool,
+    cursor: Option<RecentCursor>,
+}
+
+/// A scan that a receiver has asked for.
+pub struct ScanJob {
+    pub shard: Shard,
+    pub kind: ScanKind,
+    /// Once it has begun, its position and the shard's `seen` at that time.
+    progress: Option<(Scan, VersionVector)>,
+}
+
+impl ScanJob {
+    pub fn new(shard: Shard, kind: ScanKind) -> Self {
+        Self { shard, kind, progress: None }
+    }
+}
+
+impl Feed {
+    /// Whether the receiver knows this `seen`.
+    pub fn has_reported(&self, seen: &VersionVector) -> bool {
+        self.seen == *seen
+    }
+
+    /// Sends what the receiver does not know of the shard's vectors.
+    pub fn send_vectors(&mut self, shard: Shard, turn: &Turn<'_>, items: &mut Vec<u8>) {
+        let seen = take_changes(&mut self.seen, turn.store.seen(shard));
+        let forgotten = take_changes(&mut self.forgotten, turn.store.forgotten(shard));
+        if !(self.has_reported && seen.is_empty() && forgotten.is_empty()) {
+            self.has_reported = true;
+            Item::Vectors { shard, seen, forgotten }.write(items);
+        }
+    }
+
+    /// Sends the shard's own new writes. Other changes of `seen` can wait, but a change of `forgotten` may be a flush.
+    pub fn send_writes(
+        &mut self,
+        shard: Shard,
+        turn: &mut Turn<'_>,
+        buffers: &mut Buffers,
+    ) -> Sent {
+        if !self.has_reported {
+            self.send_vectors(shard, turn, &mut buffers.items);
+        }
+        let sent = self.send_recent(shard, turn, buffers);
+        if self.forgotten != *turn.store.forgotten(shard) {
+            self.send_vectors(shard, turn, &mut buffers.items);
+        }
+        sent
+    }
+
+    fn send_recent(&mut self, shard: Shard, turn: &mut Turn<'_>, buffers: &mut Buffers) -> Sent {
+        let Some(incarnation) = turn.store.incarnation(shard) else { return Sent::All };
+        let last_in = |seen: &VersionVector| Dot { stamp: seen.get(incarnation), incarnation };
+        let newest = last_in(turn.store.seen(shard));
+        let current = self.cursor.filter(|cursor| cursor.dot().incarnation == incarnation);
+        let mut cursor =
+            current.unwrap_or_else(|| RecentCursor::after(last_in(&self.receiver_seen)));
+        let start = cursor.dot();
+        if start >= newest {
+            return Sent::All;
+        }
+        buffers.states.clear();
+        let sent =
+            turn.store.send_recent(shard, &mut cursor, &mut turn.allowance, &mut buffers.states);
+        // If the list does not reach back, newer writes still flow. The receiver sees the gap and asks for a scan.
+        let (after, cursor) = if sent.is_some() {
+            (start.stamp, cursor)
+        } else {
+            (newest.stamp, RecentCursor::after(newest))
+        };
+        self.cursor = Some(cursor);
+        let until = cursor.dot();
+        if until != start || !buffers.states.is_empty() {
+            self.seen.raise(until);
+            self.send_vectors(shard, turn, &mut buffers.items);
+            Item::Writes { shard, after, until, states: &buffers.states }.write(&mut buffers.items);
+        }
+        sent.unwrap_or(Sent::All)
+    }
+
+    /// Sends the next slice of a scan.
+    pub fn send_scan(
+        &mut self,
+        job: &mut ScanJob,
+        turn: &mut Turn<'_>,
+        buffers: &mut Buffers,
+    ) -> Sent {
+        let (shard, is_full) = (job.shard, job.kind == ScanKind::Full);
+        let (scan, seen) =
+            job.progress.get_or_insert_with(|| (Scan::new(shard), turn.store.seen(shard).clone()));
+        // A scan carries the writes of all regions, because their origin may be cut off or gone.
+        let own = turn.store.incarnation(shard);
+        let is_sent = |dot: Dot| holds(Rule::ScanRelays) || Some(dot.incarnation) == own;
+        let wants = |dot| is_sent(dot) && (is_full || !self.receiver_seen.covers(dot));
+        buffers.states.clear();
+        let sent = turn.store.send_scan(scan, wants, &mut turn.allowance, &mut buffers.states);
+        if !buffers.states.is_empty() {
+            self.send_vectors(shard, turn, &mut buffers.items);
+            Item::ScanPart { shard, states: &buffers.states }.write(&mut buffers.items);
+        }
+        if sent == Sent::All {
+            self.send_vectors(shard, turn, &mut buffers.items);
+            Item::ScanEnd { shard, seen: seen.iter().filter(|dot| is_sent(*dot)).collect() }
+                .write(&mut buffers.items);
+        }
+        sent
+    }
+}

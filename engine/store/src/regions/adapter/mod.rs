@@ -1,0 +1,22 @@
+//! This module holds the methods of `Store` that connect the parts of `regions` to its entries.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `shards.rs` | the vectors and the incarnation of a shard |
+//! | `writes.rs` | the dots and tombstones of the store's own changes |
+//! | `send.rs` | the states that go to another region |
+//! | `merge.rs` | the states that come from there |
+//! | `counters.rs`, `orphans.rs` | the totals of counters, and the counters whose entries are gone |
+//! | `reset.rs` | resets and flushes |
+//! | `upkeep.rs` | forgetting tombstones, and the limits of memory |
+//! | `replication.rs` | effects, their replay, and the full sync |
+
+mod counters;
+pub mod merge;
+mod orphans;
+mod replication;
+mod reset;
+mod send;
+mod shards;
+mod upkeep;
+mod writes;

@@ -1,0 +1,156 @@
+//! This module records the changes of vectors and records as effects, replays them, and writes them for a full sync or a
+//! snapshot.
+
+use ringlane_base::wire::Wire;
+use ringlane_base::{Now, Shard};
+
+use crate::metadata::{Metadata, Stamp};
+use crate::regions::format::{Content, State, Step, Subject};
+use crate::regions::rule::{Rule, holds};
+use crate::regions::slices::Scan;
+use crate::regions::state::ShardState;
+use crate::regions::vector::Dot;
+use crate::store::Store;
+use crate::table::entry::Entry;
+use crate::{Effect, Misfit, Name, Role};
+
+/// The records that a full sync or a snapshot takes together.
+const RECORDS_STEP: usize = 128;
+
+impl<'a> State<'a> {
+    /// The effect that stores this tombstone or counter.
+    pub(crate) fn effect(&self) -> Effect<'a> {
+        Effect::Record {
+            key: self.key,
+            subject: self.subject,
+            dot: self.dot,
+            content: self.content.record_bytes(),
+        }
+    }
+}
+
+impl Metadata {
+    /// The effect that stands for a key with this metadata which a file or its loader leaves out.
+    pub fn tombstone<'a>(&self, key: Name<'a>) -> Option<Effect<'a>> {
+        let dot = Dot { stamp: self.stamp?, incarnation: self.attributes.incarnation? };
+        Some(State::tombstone(Subject::Key, key, dot).effect())
+    }
+}
+
+impl Store {
+    /// Takes a step and records it.
+    #[inline]
+    pub(crate) fn take_step(&mut self, shard: Shard, step: Step) {
+        if self.regions.take_step(shard, step) {
+            self.record(&Effect::Progress { shard, step });
+        }
+    }
+
+    /// Stores a tombstone or a counter and records it. This changes no key.
+    pub(crate) fn keep_record(&mut self, shard: Shard, state: &State<'_>) {
+        if !self.forget_while_loading(shard, state) && self.regions.put_record(shard, state) {
+            self.record(&state.effect());
+            self.help_forgetting();
+        }
+    }
+
+    pub(crate) fn replay_step(&mut self, shard: Shard, step: Step) {
+        if matches!(step, Step::Forgotten(_)) && !holds(Rule::VectorsWithShard) {
+            return;
+        }
+        self.raise_clock(match step {
+            Step::Seen(dot) | Step::Forgotten(dot) => dot.stamp,
+            Step::Reset { id, .. } => id,
+            Step::Incarnation(_)
+            | Step::ResetEnded { .. }
+            | Step::Flushed { .. }
+            | Step::Cleared => Stamp(0),
+        });
+        self.regions.take_step(shard, step);
+        // A replica has nothing to send.
+        self.regions.changed.remove(shard);
+    }
+
+    /// The store need not have the record's database, because it passes the tombstones of any database on.
+    pub(crate) fn replay_record(&mut self, shard: Shard, state: &State<'_>) -> Result<(), Misfit> {
+        if !state.is_valid() {
+            return Err(Misfit::Malformed);
+        }
+        self.raise_clock(state.dot.stamp);
+        if state.content != Content::Tombstone || holds(Rule::VectorsWithShard) {
+            self.keep_record(shard, state);
+        }
+        Ok(())
+    }
+
+    /// Drops the vectors and the records of a shard whose keys are dropped too. No effect is recorded.
+    pub fn clear_region_state(&mut self, shard: Shard) {
+        if self.regions.is_used() {
+            self.log.syncs().observe_emptied(Some(shard));
+            self.regions.take_step(shard, Step::Cleared);
+        }
+    }
+
+    /// The effects that give a replica the vectors of a shard.
+    pub(crate) fn progress_effects(&self, shard: Shard) -> impl Iterator<Item = Effect<'static>> {
+        let steps = self.regions.shard(shard).into_iter().flat_map(ShardState::steps);
+        steps.map(move |step| Effect::Progress { shard, step })
+    }
+
+    /// Writes the effects for some records, of at most about `bytes`. The cursor is as for `Records::scan`.
+    pub(crate) fn write_records(
+        &self,
+        shard: Shard,
+        cursor: u64,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<u64> {
+        self.regions
+            .records(shard)?
+            .scan_within(cursor, RECORDS_STEP, bytes, |state| state.effect().write(out))
+    }
+
+    /// The effect that stands for an entry which a full sync or a snapshot leaves out.
+    pub(crate) fn tombstone_effect<'a>(&self, entry: Entry<'a>) -> Option<Effect<'a>> {
+        let key = Name {
+            database: self.databases.logical(entry.header().physical())?,
+            bytes: entry.key(),
+        };
+        Some(State::tombstone(Subject::Key, key, entry.dot()?).effect())
+    }
+
+    /// The shards whose vectors and records belong in a snapshot.
+    pub fn saved_region_shards(&self) -> impl Iterator<Item = Shard> {
+        self.regions.all().filter(|it| self.role(*it) == Role::Own)
+    }
+
+    /// Visits the effects that restore the vectors and records of a shard, until `visit` fails. They include tombstones
+    /// for the keys that `visit_live` leaves out at `now`.
+    pub fn visit_region_effects<E>(
+        &self,
+        shard: Shard,
+        now: Now,
+        mut visit: impl FnMut(&Effect<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if self.regions.shard(shard).is_none() {
+            return Ok(());
+        }
+        self.progress_effects(shard).try_for_each(|effect| visit(&effect))?;
+        let mut scan = Scan::new(shard);
+        while scan.keys.is_some() {
+            let (segment, next) = self.scanned_segment(&scan);
+            let entries =
+                segment.into_iter().flat_map(|it| &it.table).map(|it| Entry::of(&self.slab, it));
+            let gone = entries.filter(|it| it.is_due(now) || self.caching.is_invalidated(*it));
+            gone.filter_map(|it| self.tombstone_effect(it))
+                .try_for_each(|effect| visit(&effect))?;
+            scan.advance(next);
+        }
+        while let Some((records, cursor)) = self.regions.records(shard).zip(scan.records) {
+            let mut effects = Vec::new();
+            scan.records = records.scan(cursor, RECORDS_STEP, |state| effects.push(state.effect()));
+            effects.iter().try_for_each(&mut visit)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,300 @@
+//! This module writes the states that another region lacks, from the list of recent writes or by a scan. Neither counts
+//! as a use of a key, and both wait for pinned slots, whose values may be checked out.
+
+use std::collections::BTreeSet;
+
+use arrayvec::ArrayVec;
+use ringlane_base::Shard;
+use ringlane_base::wire::Wire;
+
+use crate::caching::class::RegionMode;
+use crate::metadata::Marks;
+use crate::regions::format::{Content, CopiedValue, Data, State, Subject, VALUE_BYTES_MAX};
+use crate::regions::recent::RecentCursor;
+use crate::regions::slices::{Allowance, Encoding, Scan, Sent, Unfinished};
+use crate::regions::vector::Dot;
+use crate::store::Store;
+use crate::table::entry::Entry;
+use crate::table::segment::Segment;
+use crate::table::slot_table::Position;
+use crate::types::{Changes, rebuild};
+use crate::{Asked, Key, Name, Value};
+
+/// The records that a scan takes together.
+const RECORDS_STEP: usize = 128;
+/// The bytes of a collection that are encoded together, and those that count as one unit of work.
+const ENCODING_STEP_BYTES: usize = 4 << 10;
+const ENCODING_BYTES_UNIT: usize = 32;
+/// How far ahead of a scan the memory of entries is prefetched.
+const BUCKETS_AHEAD: u32 = 16;
+/// The recent writes whose entries are prefetched together.
+const WRITES_AHEAD: usize = 32;
+
+impl Store {
+    /// Appends the present states of what the store has written to a shard since the cursor, and moves the cursor.
+    /// Returns None if the cursor is too old or belongs to another incarnation, so that a scan is needed.
+    pub fn send_recent(
+        &mut self,
+        shard: Shard,
+        cursor: &mut RecentCursor,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+    ) -> Option<Sent> {
+        if self.incarnation(shard) != Some(cursor.dot().incarnation) {
+            return None;
+        }
+        if self.is_resetting(shard) {
+            return Some(Sent::Waits);
+        }
+        self.send(allowance, out, |writer| writer.recent(shard, cursor))
+    }
+
+    /// Appends the next states of a shard whose dots `wants` accepts, whichever region wrote them.
+    pub fn send_scan(
+        &mut self,
+        scan: &mut Scan,
+        wants: impl Fn(Dot) -> bool,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+    ) -> Sent {
+        if self.is_resetting(scan.shard) || !self.owns_region_state(scan.shard) {
+            return Sent::Waits;
+        }
+        self.confirm_classes();
+        self.send(allowance, out, |writer| writer.scan(scan, &wants))
+    }
+
+    #[inline]
+    fn send<R>(
+        &mut self,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+        write: impl FnOnce(&mut Writer<'_>) -> R,
+    ) -> R {
+        let encodings = std::mem::take(&mut self.regions.encodings);
+        let mut writer = Writer { store: self, allowance, out, encodings, oversized: 0 };
+        let result = write(&mut writer);
+        let Writer { encodings, oversized, .. } = writer;
+        self.regions.encodings = encodings;
+        self.regions.stats.oversized += oversized;
+        result
+    }
+
+    /// The index of the slot at which a scan stands, if the store has room for that slot.
+    pub(super) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
+        let (slot, position) = scan.keys.filter(|it| self.slot_range().contains(&it.0.index()))?;
+        Some((self.slot_index(slot), position))
+    }
+
+    pub(super) fn is_blocked(&self, scan: &Scan) -> bool {
+        self.scanned_slot(scan).is_some_and(|(slot, _)| self.is_pinned(slot))
+    }
+
+    /// The segment at which a scan stands, and the position of the next one in its slot.
+    pub(super) fn scanned_segment(&self, scan: &Scan) -> (Option<&Segment>, Option<Position>) {
+        let Some((slot, position)) = self.scanned_slot(scan) else { return (None, None) };
+        let table = &self.slots[slot];
+        table
+            .at(position)
+            .map_or((None, None), |piece| (Some(table.segment(piece)), table.after(piece)))
+    }
+}
+
+/// Writes the states of one slice.
+struct Writer<'a> {
+    store: &'a Store,
+    allowance: &'a mut Allowance,
+    out: &'a mut Vec<u8>,
+    encodings: Unfinished<Encoding>,
+    oversized: u64,
+}
+
+impl Writer<'_> {
+    fn recent(&mut self, shard: Shard, cursor: &mut RecentCursor) -> Option<Sent> {
+        let (store, mut ahead) = (self.store, BTreeSet::new());
+        for (number, (subject, key, behind)) in
+            store.regions.recent.after(shard, *cursor)?.enumerate()
+        {
+            if self.allowance.is_spent() {
+                return Some(Sent::More);
+            }
+            if number % WRITES_AHEAD == 0 && subject == Subject::Key {
+                let next = store.regions.recent.after(shard, *cursor)?.take(WRITES_AHEAD);
+                let places: ArrayVec<_, WRITES_AHEAD> =
+                    next.map(|(_, key, _)| (key.slot, key.hash)).collect();
+                store.fetch_rest(&mut Asked::default(), &places, |place| *place);
+            }
+            self.allowance.spend(1);
+            if subject.is_per_incarnation() {
+                self.write(&State::tombstone(subject, key.into(), behind.dot()));
+            } else if store.is_pinned(store.slot_index(key.slot)) {
+                return Some(Sent::Waits);
+            } else if !self.present_state(subject, &key, behind.dot(), &mut ahead) {
+                return Some(Sent::More);
+            }
+            *cursor = behind;
+        }
+        Some(Sent::All)
+    }
+
+    /// Writes what has become of a listed write. A later state cannot wait for its own turn, because the cursor claims
+    /// the write that it has replaced. `ahead` keeps it from being written again. Returns false if it is unfinished.
+    #[inline]
+    fn present_state(
+        &mut self,
+        subject: Subject,
+        key: &Key<'_>,
+        listed: Dot,
+        ahead: &mut BTreeSet<Dot>,
+    ) -> bool {
+        let store = self.store;
+        let mut is_due =
+            |dot| if dot == listed { !ahead.contains(&dot) } else { ahead.insert(dot) };
+        if subject == Subject::Key
+            && let Some((_, entry)) = store.find_entry(key)
+            && let Some(dot) = entry.dot()
+        {
+            return !is_due(dot) || self.entry((*key).into(), dot, entry);
+        }
+        if let Some(state) = store.record_of(subject, key).filter(|it| is_due(it.dot)) {
+            self.write(&state);
+        }
+        true
+    }
+
+    fn scan(&mut self, scan: &mut Scan, wants: &impl Fn(Dot) -> bool) -> Sent {
+        let store = self.store;
+        while scan.keys.is_some() {
+            if store.is_blocked(scan) {
+                return Sent::Waits;
+            }
+            let (segment, next) = store.scanned_segment(scan);
+            if segment.is_some_and(|it| !it.table.is_empty() && !self.segment(scan, it, wants)) {
+                return Sent::More;
+            }
+            scan.advance(next);
+        }
+        while let Some((records, cursor)) = store.regions.records(scan.shard).zip(scan.records) {
+            if self.allowance.is_spent() {
+                return Sent::More;
+            }
+            let Allowance { bytes, units } = *self.allowance;
+            self.allowance.spend(1);
+            scan.records = records.scan_within(cursor, units.min(RECORDS_STEP), bytes, |state| {
+                self.allowance.spend(1);
+                if !state.all_dots(|dot| !wants(dot)) {
+                    self.write(&state);
+                }
+            });
+        }
+        self.allowance.spend(1);
+        Sent::All
+    }
+
+    /// Goes on through the segment at which the scan stands, and returns whether it has reached the end.
+    fn segment(
+        &mut self,
+        scan: &mut Scan,
+        segment: &Segment,
+        wants: &impl Fn(Dot) -> bool,
+    ) -> bool {
+        let (store, Some((_, Position { bucket, .. }))) = (self.store, &mut scan.keys) else {
+            return true;
+        };
+        if std::mem::replace(&mut scan.generation, segment.generation) != segment.generation {
+            // The entries may have changed buckets.
+            *bucket = 0;
+        }
+        let mut prefetched = *bucket;
+        while (*bucket as usize) < segment.table.num_buckets() {
+            while prefetched <= *bucket + BUCKETS_AHEAD {
+                prefetched = store.fetch_buckets(segment, prefetched);
+            }
+            if let Some(handle) = segment.table.get_bucket(*bucket as usize) {
+                if self.allowance.is_spent() {
+                    return false;
+                }
+                self.allowance.spend(1);
+                let entry = Entry::of(&store.slab, handle);
+                if let Some(dot) = entry.dot().filter(|it| wants(*it))
+                    && let Some(database) = store.databases.logical(entry.header().physical())
+                    && !self.entry(Name { database, bytes: entry.key() }, dot, entry)
+                {
+                    return false;
+                }
+            }
+            *bucket += 1;
+        }
+        true
+    }
+
+    /// Writes the state of an entry. Returns false if it is a collection that needs another slice.
+    fn entry(&mut self, key: Name<'_>, dot: Dot, entry: Entry<'_>) -> bool {
+        let (mut state, extras) = (State::tombstone(Subject::Key, key, dot), entry.extras());
+        if self.store.is_gone(entry)
+            || extras.marks().contains(Marks::STALE)
+            || self.store.region_mode(key.bytes) != RegionMode::Copy
+        {
+            self.write(&state);
+            return true;
+        }
+        let changes;
+        let data = match entry.value() {
+            Value::Text(text) => Some(Data::Text(text)),
+            Value::Blob(blob) => Some(Data::Text(blob)),
+            Value::Integer(integer) => Some(Data::Integer(integer)),
+            Value::Collection(_) if entry.charged() > VALUE_BYTES_MAX => None,
+            Value::Collection(view) => {
+                let Some(all) = self.encode(dot, entry) else { return false };
+                changes = all;
+                Some(Data::Collection(view.type_name, changes.reader()))
+            }
+        };
+        let tags = self.store.tags_beside_class(entry);
+        if let Some(data) = data.filter(|it| it.bytes() <= VALUE_BYTES_MAX) {
+            let (expiry, sliding_ms) = (entry.expiry(), extras.sliding_ms());
+            state.content = Content::Value(CopiedValue { data, expiry, sliding_ms, tags: &tags });
+        } else {
+            self.oversized += 1;
+        }
+        self.write(&state);
+        true
+    }
+
+    /// Goes on encoding a collection, and returns its changes once they are complete or too long.
+    fn encode(&mut self, dot: Dot, entry: Entry<'_>) -> Option<Changes> {
+        let fingerprint = self.store.hashing.of_entry(entry);
+        let begun = self.encodings.take(fingerprint);
+        // One that is written between any two slices would never be finished.
+        let may_pause = self.encodings.has_room() && begun.as_ref().is_none_or(|it| it.dot == dot);
+        let mut encoding =
+            begun.filter(|it| it.dot == dot).unwrap_or(Encoding { dot, ..Encoding::default() });
+        loop {
+            let Encoding { progress, changes, .. } = &mut encoding;
+            let before = changes.bytes();
+            let is_last =
+                rebuild::part(entry.collection(), progress, before + ENCODING_STEP_BYTES, changes);
+            self.allowance.spend((changes.bytes() - before) / ENCODING_BYTES_UNIT);
+            if is_last || changes.bytes() > VALUE_BYTES_MAX {
+                return Some(encoding.changes);
+            }
+            if may_pause && self.allowance.is_spent() {
+                self.encodings.put(fingerprint, encoding, self.store.now);
+                return None;
+            }
+        }
+    }
+
+    #[inline]
+    fn write(&mut self, state: &State<'_>) {
+        let before = self.out.len();
+        if state.subject == Subject::Counter {
+            self.allowance.spend(state.content.record_bytes().len() / ENCODING_BYTES_UNIT);
+            State { content: Content::Counter(&self.store.outgoing_counter(state)), ..*state }
+                .write(self.out);
+        } else {
+            state.write(self.out);
+        }
+        self.allowance.spend_bytes(self.out.len() - before);
+    }
+}

@@ -1,0 +1,102 @@
+//! This module defines what the primary of the first shard sends to all lanes of its region, and their reply.
+
+use ringlane_base::wire::{Malformed, Reader, Wire, fields, write_list};
+
+use super::target::Target;
+use crate::metadata::Stamp;
+use crate::regions::vector::{Dot, VersionVector};
+
+const FORMAT_VERSION: u8 = 1;
+pub const ROUND_ITEMS_MAX: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    pub target: Target,
+    pub dot: Dot,
+    /// The region has not applied it before. Otherwise it only removes values by their versions, which can be repeated
+    /// without harm.
+    pub is_new: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Header {
+    /// A series of rounds begins with all stored tombstones. A new one starts when a lane has missed a round.
+    pub series: u64,
+    pub number: u64,
+    /// The series has brought all stored tombstones by the end of this round.
+    pub is_complete: bool,
+    /// All lanes of the region have applied the invalidations that this covers.
+    pub applied: VersionVector,
+    /// This covers the invalidations whose tombstones may be gone.
+    pub forgotten: VersionVector,
+}
+
+fields! {
+    Item { target, dot, is_new }
+    Header { series, number, is_complete, applied, forgotten }
+}
+
+/// With a header, the lanes remember the items and apply the tags. Without one, they scan their keys for the items. One
+/// round of each kind can be under way, so that a tag never waits for a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Round {
+    pub(super) header: Option<Header>,
+    pub(super) items: Vec<Item>,
+}
+
+impl Round {
+    pub fn is_scan(&self) -> bool {
+        self.header.is_none()
+    }
+
+    pub fn has_tags(&self) -> bool {
+        self.items.iter().any(|it| !it.target.needs_scan())
+    }
+
+    /// Whether it may change keys, so that the lanes must wait for their replicas.
+    pub fn has_items(&self) -> bool {
+        !self.items.is_empty()
+    }
+}
+
+impl Wire<'_> for Round {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(FORMAT_VERSION);
+        self.header.write(out);
+        write_list(&self.items, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        match u8::read(from)? {
+            FORMAT_VERSION => {
+                Ok(Self { header: Wire::read(from)?, items: from.list(ROUND_ITEMS_MAX)? })
+            }
+            other => Err(Malformed::OtherFormatVersion(other)),
+        }
+    }
+}
+
+/// The clock of a lane that has applied a round. The greatest of the lanes' replies stands for all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RoundReply(pub i64);
+
+impl RoundReply {
+    /// The lane has applied this round, but has missed an earlier one.
+    pub(super) const GAP: Self = Self(i64::MAX);
+
+    pub(super) fn of(clock: Stamp) -> Self {
+        Self(clock.0.min(i64::MAX as u64 - 1) as i64)
+    }
+
+    pub(super) fn clock(self) -> Option<Stamp> {
+        u64::try_from(self.0).ok().filter(|_| self != Self::GAP).map(Stamp)
+    }
+}
+
+/// What follows a step of an invalidation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobProgress {
+    More,
+    Waits,
+    Done,
+}

@@ -1,0 +1,51 @@
+//! This module holds what a store needs to exchange keys with other regions. It knows nothing about links.
+//!
+//! Each write of a key that travels gets a *dot*: its stamp and the shard's *incarnation*. A shard has two version
+//! vectors. `seen` covers the writes that it has applied, and `forgotten` those whose tombstones may be gone.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `vector.rs` | incarnations, dots and version vectors |
+//! | `format.rs` | the state of a key as it travels, and the contents of the effects |
+//! | `records.rs` | a shard's table of tombstones and counters |
+//! | `counters/` | the cells of a counter, and how two copies of it are joined |
+//! | `recent.rs` | the list of recent writes |
+//! | `slices.rs` | cursors, and large collections that are encoded or built in slices |
+//! | `withheld.rs` | changes of vectors that wait for the effects on locked slots |
+//! | `invalidations/` | invalidations of tags, classes and patterns |
+//! | `state.rs` | all of these as one part of the store |
+//! | `adapter/` | the methods of `Store` |
+//! | `rule.rs` | the rules that convergence depends on |
+//!
+//! The reasons are in `docs/decisions/regions.md`.
+
+mod adapter;
+mod counters;
+pub(crate) mod format;
+mod invalidations;
+mod recent;
+mod records;
+pub(crate) mod rule;
+pub(crate) mod slices;
+pub(crate) mod state;
+pub(crate) mod vector;
+pub(crate) mod withheld;
+
+pub use crate::caching::class::RegionMode;
+pub use adapter::merge::{CLOCK_AHEAD_MS_MAX, Merged, Refusal};
+pub use format::{
+    COUNTER_BYTES_MAX, Change, Content, CopiedValue, Data, STATE_BYTES_MAX, State, Step, Subject,
+    VALUE_BYTES_MAX,
+};
+pub use invalidations::{
+    Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, Round, RoundId, RoundJob, RoundReply,
+    Target,
+};
+pub use recent::RecentCursor;
+pub use rule::{Rule, holds};
+#[cfg(any(test, feature = "planted"))]
+pub use rule::{leave_out, left_out};
+pub use slices::{Allowance, Scan, Sent};
+pub use state::RegionStats;
+pub use vector::{Dot, INCARNATIONS_MAX, Incarnation, VersionVector};
+pub use withheld::Withheld;

@@ -1,0 +1,145 @@
+"""Tests `ringlane plan`. With RINGLANE_WRITE=1, the test of the manual regenerates its examples."""
+
+import json
+import os
+import re
+import subprocess
+
+import pytest
+import redis
+
+from server import BINARY, ROOT, Server
+
+# A file of format version 1, with round numbers.
+SAMPLE = ROOT / "tests/clients/python/data/costs-1.json"
+BUILT_IN = ROOT / "bin/src/plan/costs.json"
+WORKLOAD = "--items 1m --key-size 20 --value-size 100 --expiring 0 --requests 100k --clients cluster"
+
+
+def run(options, costs=SAMPLE):
+    command = [BINARY, "plan", *options.split(), *(["--costs", costs] if costs else [])]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
+def workload(changes):
+    words = f"{WORKLOAD} {changes}".split()
+    return " ".join(map(" ".join, dict(zip(words[::2], words[1::2], strict=True)).items()))
+
+
+def plan(changes, costs=SAMPLE):
+    done = run(f"{workload(changes)} --json", costs)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def refusal(options, costs=SAMPLE):
+    done = run(options, costs)
+    assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1), done.stderr
+    return done.stderr
+
+
+@pytest.mark.parametrize(
+    ("changes", "megabytes", "cores", "traffic"),
+    [
+        ("", 480, 0.99, (12, 2.4, 0)),
+        ("--copies 1", 200, 0.91, (12, 0, 0)),
+        ("--expiring 50% --pipeline 8", 501, 0.29, (12, 2.4, 0)),
+        ("--clients plain", 480, 1.19, (12, 10.4, 0)),
+        ("--clients plain --layout single --node-cpus 2", 495, 1.215, (12, 10.4, 0)),
+        ("--requests 0.3m --regions 3", 528, 1.21, (12, 7.2, 2.4)),
+        ("--requests 0.3m --regions 3 --region-mode invalidate", 504, 1.21, (12, 3.2, 0.4)),
+        ("--requests 0.3m --regions 3 --region-mode local", 480, 0.99, (12, 2.4, 0)),
+    ],
+)
+def test_the_figures_are_rates_times_costs(changes, megabytes, cores, traffic):
+    found = plan(f"--nodes 3 --node-cpus 1 --node-memory 16g {changes}")
+    assert found["memory-bytes"] == megabytes * 1e6 + 3 * 16e9 / 16
+    assert found["cpu-cores-saturated"] == pytest.approx(cores)
+    assert cores < found["cpu-cores"] < 3 * found["lanes-per-node"]
+    flows = [found["bytes-per-second"][name] / 1e6 for name in ("clients", "between-nodes", "to-regions")]
+    assert flows == pytest.approx(traffic)
+
+
+@pytest.mark.parametrize("zones", [1, 3])
+@pytest.mark.parametrize(
+    ("changes", "limit"),
+    [("--items 2g", "memory"), ("--requests 2m", "cpu"), ("--node-bandwidth 10m", "network")],
+)
+def test_the_plan_has_the_fewest_nodes_and_names_the_limit(changes, limit, zones):
+    found = plan(f"{changes} --zones {zones}")
+    assert (found["decided-by"], found["exceeds"], found["nodes"] % zones) == (limit, None, 0)
+    assert plan(f"{changes} --zones {zones} --nodes {found['nodes'] - zones}")["exceeds"] == limit
+
+
+def test_a_tiny_workload_gets_the_smallest_cluster_and_a_risky_one_gets_warnings():
+    assert plan("--items 0 --requests 0 --copies 5")["nodes"] == 5
+    assert len(plan("--copies 1 --zones 2")["warnings"]) == 2
+
+
+@pytest.mark.parametrize("value_bytes", [1000, 11_000, 17_000])
+def test_an_item_takes_as_much_as_in_a_server(value_bytes):
+    items = 40_000_000 // value_bytes
+    with Server(lanes=1) as server, redis.Redis(port=server.port) as client:
+        before = client.info("lanes")["lane0"]["memory"]
+        for first in range(100):
+            client.mset({f"{number:020}": b"v" * value_bytes for number in range(first, items, 100)})
+        taken = client.info("lanes")["lane0"]["memory"] - before
+    assert plan(f"--value-size {value_bytes}", None)["item-bytes"] == pytest.approx(taken / items, rel=0.15)
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ("--data 1tb", "either --items or --data"),
+        ("--items -1", "from 0 to"),
+        ("--items 1mb", "from 0 to"),
+        ("--requests nan", "from 0 to"),
+        ("--requests 1e999", "from 0 to"),
+        ("--zones 2.5", "a whole number"),
+        ("--regions 9", "from 1 to 8"),
+        ("--pipeline 0", "from 1 to"),
+        ("--copies 4", "one of 1, 2, 3, 5"),
+        ("--copies 5 --nodes 3", "cannot hold 5 copies"),
+        ("--nodes 257", "at most 1024 lanes"),
+        ("--node-memory 16", "raise --node-memory"),
+        ("--items 1000t", "memory limit of 256 such nodes"),
+        ("--requests 1g", "several clusters"),
+        ("--requests 1m --layout single", "raise --node-cpus, or use --layout spread"),
+    ],
+)
+def test_a_refusal_is_one_line_that_says_what_to_change(changes, message):
+    assert message in refusal(workload(changes))
+
+
+def test_a_bad_file_of_costs_is_refused(tmp_path):
+    file, good = tmp_path / "costs.json", SAMPLE.read_text()
+    assert "No such file" in refusal(WORKLOAD, file)
+    for text, message in [
+        (good[:100], "not JSON"),
+        ("[]", "format version 1"),
+        (good.replace('"version": 1', '"version": 2'), "format version 1"),
+        (good.replace("wake-ns", "other"), "wake-ns"),
+        (good.replace("8000", "-1"), "negative"),
+        (good.replace("8000", "1e13"), "above"),
+        (good + " " * 65536, "more than 65536 bytes"),
+    ]:
+        file.write_text(text)
+        assert message in refusal(WORKLOAD, file)
+
+
+def test_the_built_in_costs_are_the_default():
+    assert plan("", None) == plan("", BUILT_IN) != plan("", SAMPLE)
+
+
+def test_the_manual_shows_what_its_examples_print():
+    def example(match):
+        done = run(match[1].replace("\\\n", ""), BUILT_IN)
+        assert done.returncode == 0, done.stderr
+        return f"$ ringlane plan {match[1]}\n{done.stdout}```"
+
+    page = ROOT / "docs/capacity.md"
+    text, examples = re.subn(r"\$ ringlane plan ((?:.*\\\n)*.*)\n[^`]*```", example, page.read_text())
+    if os.environ.get("RINGLANE_WRITE"):
+        page.write_text(text)
+    assert examples >= 2
+    assert page.read_text() == text, "run this test with RINGLANE_WRITE=1"
