@@ -374,12 +374,14 @@ def test_alerts_report_an_outage_and_its_consequences(tmp_path):
             return {it["name"] for it in web.json("GET /alerts") if it["state"] != "ok"}
 
         regions.link()
-        with regions.partition(us, eu):
-            us("SET copy:a 1")
-            eu("SET copy:a 2")
-            us("DEL", *(f"copy:{number}" for number in range(10_000)))
-            until(lambda: raised() >= {"region-links", "region-lag", "region-tombstones"})
-        until(lambda: "region-conflicts" in raised() and "region-links" not in raised())
+        # Only the region that receives first is certain to see the conflict.
+        with regions.proxies[eu, us].broken():
+            with regions.proxies[us, eu].broken():
+                us("SET copy:a 1")
+                eu("SET copy:a 2")
+                us("DEL", *(f"copy:{number}" for number in range(10_000)))
+                until(lambda: raised() >= {"region-links", "region-lag", "region-tombstones"})
+            until(lambda: "region-conflicts" in raised() and "region-links" not in raised())
         assert not raised() & {"region-resets", "region-clock"}
         eu("FLUSHALL")
         until(lambda: "region-resets" in raised())

@@ -102,6 +102,8 @@ fn a_tag_follows_the_present_classes_and_its_keys_are_swept() {
         store.set_classes(&classes(modes));
         finish_upkeep(&mut store);
         receive(&mut store, &Target::Tag("t".into()), remote(0)).unwrap();
+        // The first arrival confirms the classes, and a round waits until needless dots are gone.
+        finish_upkeep(&mut store);
         broadcast(&mut store);
         finish_upkeep(&mut store);
         assert_eq!(store.databases.entries(), left, "{modes:?}");
