@@ -89,8 +89,7 @@ mod tests {
 
     #[test]
     fn elements_are_ten_different_ones_of_the_size_that_is_reported() {
-        let shape =
-            Shape { keys: 300_000, key_bytes: 16, value_bytes: ValueSizes { min: 1, max: 1 } };
+        let shape = Shape { keys: 300_000, key_bytes: 16, value_bytes: ValueSizes::between(1, 1) };
         // Bytes of key and elements per key, as the yardstick has them.
         for (collection, told) in
             Collection::ALL.into_iter().zip([166.0, 126.0, 73.0, 126.0, 155.0])

@@ -2,7 +2,9 @@
 //! without remembering what was written.
 //!
 //! key:   | "key:" | number in decimal, padded with zeros to the key size |
-//! value: | 8 letters that are a function of the number | letters of a fixed text |
+//! value: | 8 letters that are a function of the number | letters of a fixed text |, or a session
+
+use crate::session::{SESSION_BYTES, push_session};
 
 /// The shortest key: `key:` and one digit would do, but ten million numbers need eight.
 pub const KEY_BYTES_MIN: usize = 8;
@@ -19,13 +21,27 @@ const TAG_BYTES: usize = 8;
 pub struct ValueSizes {
     pub min: usize,
     pub max: usize,
+    /// The values are web sessions in JSON.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    are_sessions: bool,
+}
+
+impl ValueSizes {
+    pub const SESSIONS: Self = Self { min: SESSION_BYTES, max: SESSION_BYTES, are_sessions: true };
+
+    pub const fn between(min: usize, max: usize) -> Self {
+        Self { min, max, are_sessions: false }
+    }
 }
 
 impl std::str::FromStr for ValueSizes {
     type Err = String;
 
-    /// `32` or `32-1024`.
+    /// `32`, `32-1024` or `sessions`.
     fn from_str(text: &str) -> Result<Self, String> {
+        if text == "sessions" {
+            return Ok(Self::SESSIONS);
+        }
         let parse =
             |part: &str| part.trim().parse::<usize>().map_err(|error| format!("{part:?}: {error}"));
         let (min, max) = match text.split_once('-') {
@@ -35,7 +51,7 @@ impl std::str::FromStr for ValueSizes {
         if min == 0 || min > max || max > VALUE_BYTES_MAX {
             return Err(format!("sizes run from 1 to {VALUE_BYTES_MAX}, smallest first"));
         }
-        Ok(Self { min, max })
+        Ok(Self::between(min, max))
     }
 }
 
@@ -84,7 +100,7 @@ impl Shape {
     /// The value size of this key, in bytes.
     #[inline]
     pub fn value_size(&self, number: u64) -> usize {
-        let ValueSizes { min, max } = self.value_bytes;
+        let ValueSizes { min, max, .. } = self.value_bytes;
         if min == max { min } else { min + (mix(number) >> 32) as usize % (max - min + 1) }
     }
 
@@ -97,6 +113,7 @@ impl Shape {
 /// Writes and checks values.
 pub struct Values {
     text: Vec<u8>,
+    are_sessions: bool,
 }
 
 impl Values {
@@ -108,12 +125,15 @@ impl Values {
                 b'a' + (state % 26) as u8
             })
             .collect();
-        Self { text }
+        Self { text, are_sessions: shape.value_bytes.are_sessions }
     }
 
     /// Appends a value of `size` bytes for this key.
     #[inline]
     pub fn push(&self, number: u64, size: usize, out: &mut Vec<u8>) {
+        if self.are_sessions {
+            return push_session(number, out);
+        }
         let tag = tag(number);
         let tagged = size.min(TAG_BYTES);
         out.extend_from_slice(&tag[..tagged]);
@@ -123,6 +143,11 @@ impl Values {
     /// Whether `value` is what this key of this shape must hold: its size and its tag.
     #[inline]
     pub fn is_right(&self, shape: &Shape, number: u64, value: &[u8]) -> bool {
+        if self.are_sessions {
+            let mut session = Vec::with_capacity(2 * SESSION_BYTES);
+            push_session(number, &mut session);
+            return value == session;
+        }
         let tag = tag(number);
         value.len() == shape.value_size(number)
             && value.first_chunk().map_or_else(|| tag.starts_with(value), |first| *first == tag)
@@ -156,7 +181,7 @@ mod tests {
     use super::*;
 
     fn shape(min: usize, max: usize) -> Shape {
-        Shape { keys: 1000, key_bytes: 16, value_bytes: ValueSizes { min, max } }
+        Shape { keys: 1000, key_bytes: 16, value_bytes: ValueSizes::between(min, max) }
     }
 
     #[test]
@@ -189,8 +214,8 @@ mod tests {
 
     #[test]
     fn sizes_parse() {
-        assert_eq!("32".parse(), Ok(ValueSizes { min: 32, max: 32 }));
-        assert_eq!("8-512".parse(), Ok(ValueSizes { min: 8, max: 512 }));
+        assert_eq!("32".parse(), Ok(ValueSizes::between(32, 32)));
+        assert_eq!("8-512".parse(), Ok(ValueSizes::between(8, 512)));
         for bad in ["", "0", "9-8", "x", "1-99999999999"] {
             assert!(bad.parse::<ValueSizes>().is_err(), "{bad}");
         }
@@ -199,12 +224,12 @@ mod tests {
     #[test]
     fn a_key_must_hold_its_number() {
         assert!(
-            Shape { keys: 100_000, key_bytes: 8, value_bytes: ValueSizes { min: 1, max: 1 } }
+            Shape { keys: 100_000, key_bytes: 8, value_bytes: ValueSizes::between(1, 1) }
                 .check()
                 .is_err()
         );
         assert!(
-            Shape { keys: 1000, key_bytes: 8, value_bytes: ValueSizes { min: 1, max: 1 } }
+            Shape { keys: 1000, key_bytes: 8, value_bytes: ValueSizes::between(1, 1) }
                 .check()
                 .is_ok()
         );

@@ -2,6 +2,7 @@
 //! compare with, traces and reports. The servers that it starts listen only on the loopback interface.
 
 pub mod keyspace;
+mod session;
 pub mod zipf;
 
 pub mod client;

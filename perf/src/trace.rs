@@ -43,7 +43,7 @@ impl Trace {
         let name = name.split('.').next().unwrap_or_default().to_owned();
         let file = BufReader::new(File::open(path).with_context(|| path.display().to_string())?);
         let (requests, keys) = if path.extension().is_some_and(|extension| extension == "zst") {
-            let decoder = ruzstd::decoding::StreamingDecoder::new(file)
+            let decoder = zstd::Decoder::with_buffer(file)
                 .map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
             parse(BufReader::with_capacity(1 << 20, decoder))
         } else {
@@ -175,10 +175,7 @@ mod tests {
         }
         let (plain, packed) = (directory.path().join("a.csv"), directory.path().join("b.csv.zst"));
         std::fs::write(&plain, &text).unwrap();
-        let bytes = ruzstd::encoding::compress_to_vec(
-            text.as_bytes(),
-            ruzstd::encoding::CompressionLevel::Fastest,
-        );
+        let bytes = zstd::encode_all(text.as_bytes(), 1).unwrap();
         File::create(&packed).unwrap().write_all(&bytes).unwrap();
         let (a, b) = (Trace::open(&plain).unwrap(), Trace::open(&packed).unwrap());
         assert_eq!((a.requests.len(), a.keys), (5000, 700));

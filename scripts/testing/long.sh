@@ -79,6 +79,20 @@ stage_regions() {
         test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links}.py
 }
 
+# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.
+stage_values() {
+    local code=0
+    local -x RINGLANE_TEST_VALUES
+    for RINGLANE_TEST_VALUES in compressed cold compressed,cold; do
+        echo "RINGLANE_TEST_VALUES=$RINGLANE_TEST_VALUES"
+        rust_tests "${workspace[@]}" --test all -- \
+            differential {dump,transactions,scripts,script_scans,undeclared_keys,sort,pipelines}:: || code=1
+        with_python_clients tests/clients/python \
+            test_{applications,patterns,redis_py,scripts_of_libraries,transactions,types,upstash}.py || code=1
+    done
+    return $code
+}
+
 # Runs one fuzz target, with a log of its own. Its corpus is kept for the next run.
 fuzz_one() {
     local name=$1 log=$logs/fuzz-$1.log dictionary=()

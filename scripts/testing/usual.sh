@@ -73,7 +73,7 @@ stage_epoll() {
     stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
         --ignore=test_{cluster_recovery,disk_faults,journal,secured_clients,snapshots,warm_starts}.py \
         --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' --ignore-glob='test_acl*' \
-        --ignore=test_{cluster_script,copies,plan,scaling,zones,zone_reads}.py --ignore-glob='test_regions_*' \
+        --ignore=test_{cluster_script,copies,link_compression,plan,scaling,zones,zone_reads}.py --ignore-glob='test_regions_*' \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code

@@ -42,7 +42,7 @@ def test_the_package_from_its_first_version_to_its_removal(
 
     dpkg("--install", version_before(package, tmp_path))
     settings = debian / SETTINGS
-    settings.write_text(settings.read_text() + 'maxmemory-policy = "allkeys-lru"\n')
+    settings.write_text(settings.read_text() + 'cold-size = "64mb"\nmaxmemory-policy = "allkeys-lru"\n')
     owner = settings.stat().st_uid
     assert owner != 0
     dpkg("--install", package)
@@ -69,6 +69,7 @@ def test_the_package_from_its_first_version_to_its_removal(
     with podman.start(network, "cache", *options, debian, *shlex.split(start)) as container:
         until(lambda: podman.succeeds(container, "ringlane", "ping", "--ready"))
         assert network.redis("cache", "config", "get", "maxmemory-policy").endswith("allkeys-lru")
+        assert "cold_status:ok" in network.redis("cache", "info", "cold")
         assert network.redis("cache", "config", "set", "maxclients", "77") == "OK"
         assert network.redis("cache", "config", "rewrite") == "OK"
         assert network.redis("cache", "set", "greeting", "hello") == "OK"

@@ -182,6 +182,25 @@ def test_zones_and_copies_wait_for_the_last_upgraded_node(released, cluster):
         assert content(client) == stored
 
 
+def test_link_compression_waits_for_the_last_upgraded_node(released, cluster):
+    if cluster.start_all(released).get("protocol", 2) > 2:
+        pytest.skip("this release speaks the newest protocol")
+    first, *_, last = cluster.ports
+
+    def compresses():
+        with connect(first) as client:
+            client.mset(dict.fromkeys(range(100), "v" * 1000))
+            assert client.wait(2, 0) == 2
+            return any(lane["compression_input_bytes"] for lane in client.info("nodes").values())
+
+    for port in cluster.ports:
+        cluster.stop(port)
+        cluster.start(port, link_compression="yes")
+        cluster.wait_until_replicated(port)
+        assert port == last or not compresses()
+    until(compresses)
+
+
 def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):
     before = cluster.start_all(released)
     cluster.kill_all()

@@ -64,7 +64,7 @@ fn notes(status: &Status) -> Vec<String> {
     let id = status.cluster.iter().map(|id| format!("The cluster's id is {id}."));
     let capacity = status.capacity.iter().map(|capacity| {
         let (size, node) = (size(capacity.bytes), &capacity.limited_by);
-        format!("The cluster holds up to {size} of data; the memory of {node} limits it.")
+        format!("The cluster holds up to {size} of data; {node} limits it.")
     });
     let upgrade = (!status.old_nodes.is_empty()).then(|| {
         let (protocol, nodes) = (status.protocol, status.old_nodes.join(", "));

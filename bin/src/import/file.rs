@@ -14,7 +14,7 @@ use super::mode::ImportMode;
 use super::scan::Tally;
 use super::snapshot::{Selection, Snapshot};
 use super::target::Target;
-use super::{Import, describe};
+use super::{Import, describe, info_number};
 use crate::signals::Signals;
 
 /// The AUX fields at the start of an RDB file fit into this many bytes.
@@ -92,6 +92,9 @@ fn copy_snapshot(
         return Err(describe(&import.to, &error));
     }
     let support = Support::of(&mut connection).map_err(|error| describe(&import.to, &error))?;
+    // The user may lack the right to run INFO.
+    let cold_bytes =
+        connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
     let mut target = Target::new(connection);
     flush_if_asked(import, &mut target)?;
     if import.keep_existing {
@@ -102,6 +105,7 @@ fn copy_snapshot(
         databases: &import.databases,
         keeps_existing: import.keep_existing,
         only_keys: is_selective(import),
+        has_cold_file: cold_bytes.is_some_and(|bytes| bytes > 0),
         strips_metadata: support != Support::Yes,
     };
     let copied = snapshot.copy(&mut target, &selection).map_err(in_file)?;

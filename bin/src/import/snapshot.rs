@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use ringlane_base::glob;
 use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader};
-use ringlane_store::Classes;
+use ringlane_store::{COLD_VALUE_BYTES_MIN, Classes};
 
 use super::failure::Failure;
 use super::metadata::options_of;
@@ -12,12 +12,15 @@ use super::target::{Target, shown};
 
 /// What is copied. The default is everything.
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Selection<'a> {
     pub pattern: Option<&'a str>,
     pub databases: &'a [i64],
     pub keeps_existing: bool,
     /// Functions and classes are left out.
     pub only_keys: bool,
+    /// The target spills values to disk.
+    pub has_cold_file: bool,
     /// The target has no tags, sliding expiry, versions or classes.
     pub strips_metadata: bool,
 }
@@ -125,10 +128,11 @@ fn write(
     target.select(entry.database.into())?;
     let expiry = entry.expiry.map(|at| at.0.to_string());
     let metadata = entry.decode_metadata().filter(|_| !selection.strips_metadata);
-    // SET costs both sides much less than RESTORE.
+    // SET costs both sides much less than RESTORE, but it evicts keys instead of waiting for a cold file that lags.
     if metadata.is_none()
         && !selection.keeps_existing
         && let Some(text) = entry.text(buffer)
+        && (!selection.has_cold_file || text.len() < COLD_VALUE_BYTES_MIN)
     {
         return match expiry {
             Some(at) => target.send(&[b"SET", entry.key, text, b"PXAT", at.as_bytes()]),

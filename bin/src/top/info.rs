@@ -1,6 +1,6 @@
 //! This module parses one INFO reply and looks up its fields by name.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::str::FromStr;
 use std::time::Instant;
 
@@ -32,6 +32,17 @@ impl Info {
     pub fn rows(&self, name: &str) -> impl Iterator<Item = HashMap<&str, &str>> {
         let lines = (0..).map_while(move |number| self.fields.get(&format!("{name}{number}")));
         lines.map(|line| line.split(',').filter_map(|pair| pair.split_once('=')).collect())
+    }
+
+    /// One number of each class, by the names of the classes.
+    pub fn of_classes(&self, field: &str) -> BTreeMap<&str, f64> {
+        let numbers = self.fields.iter().filter_map(|(name, line)| {
+            let class = name.strip_prefix("class_")?;
+            let text =
+                line.split(',').find_map(|pair| pair.strip_prefix(field)?.strip_prefix('='))?;
+            Some((class, text.parse().ok()?))
+        });
+        numbers.collect()
     }
 
     /// Commands that have run, with their calls and the microseconds that these took.

@@ -149,9 +149,15 @@ impl Page {
             let text = (row.text)(now, before);
             lines.push(format!("{:NAME$}{text:VALUE$}{}", row.name, drawn(past, room)));
         }
-        for part in
-            [memory(&self.steps), cluster(now), lanes(now), commands(now, before), slow(&self.slow)]
-        {
+        for part in [
+            cold(now, before),
+            compression(now),
+            memory(&self.steps),
+            cluster(now),
+            lanes(now),
+            commands(now, before),
+            slow(&self.slow),
+        ] {
             if !part.is_empty() {
                 lines.push(String::new());
                 lines.extend(part);
@@ -166,6 +172,67 @@ impl Page {
         let (days, hours, minutes) = (uptime / 86400, uptime / 3600 % 24, uptime / 60 % 60);
         let version = now.text("ringlane_version");
         format!("ringlane {version} at {}, up {days} d {hours} h {minutes} min", self.server)
+    }
+}
+
+fn cold(now: &Info, before: &Info) -> Vec<String> {
+    let status = now.text("cold_status");
+    if matches!(status, "" | "off") {
+        return Vec::new();
+    }
+    let total = |name| count(now.number(name));
+    let rate = |name| count(now.rate(before, name));
+    let [live, used, capacity] = ["cold_bytes", "cold_file_used_bytes", "cold_file_bytes"]
+        .map(|name| size(now.number(name)));
+    let [p50, p99] = ["cold_fetch_p50_us", "cold_fetch_p99_us"].map(|name| time(now.number(name)));
+    vec![
+        format!(
+            "{:NAME$}{} keys, {live}; file {used} of {capacity}; disk {status}",
+            "cold values",
+            total("cold_keys")
+        ),
+        format!(
+            "{:NAME$}{} in memory ({}/s), {} on disk ({}/s)",
+            "  hits",
+            total("memory_hits"),
+            rate("memory_hits"),
+            total("cold_hits"),
+            rate("cold_hits")
+        ),
+        format!(
+            "{:NAME$}p50 {p50}, p99 {p99}; {} checksum failures",
+            "  reads",
+            total("cold_checksum_failures")
+        ),
+        format!(
+            "{:NAME$}{} for space, {} not spilled, {} unreadable",
+            "  evicted",
+            total("cold_evicted_for_space"),
+            total("cold_evicted_unspilled"),
+            total("cold_evicted_unreadable")
+        ),
+    ]
+}
+
+/// The ratio of everything that compression has made smaller.
+fn compression(now: &Info) -> Vec<String> {
+    let totals = [
+        ("values", "compression_ratio"),
+        ("node links", "node_link_compression_ratio"),
+        ("region links", "region_link_compression_ratio"),
+    ];
+    let totals = totals.map(|(title, name)| (title.to_owned(), now.number(name)));
+    let classes = now.of_classes("compression_ratio").into_iter();
+    let all =
+        totals.into_iter().chain(classes.map(|(name, ratio)| (format!("class {name}"), ratio)));
+    let texts: Vec<String> = all
+        .filter(|(_, ratio)| *ratio > 1.0)
+        .map(|(title, ratio)| format!("{title} {ratio:.2}×"))
+        .collect();
+    if texts.is_empty() {
+        texts
+    } else {
+        vec![format!("{:NAME$}{}", "compression", texts.join(", "))]
     }
 }
 
@@ -362,6 +429,20 @@ mod tests {
             "1.0 µs each",
             "█",
         ] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+
+    #[test]
+    fn cold_values_and_compression_appear_only_where_they_are_used() {
+        let mut page = page();
+        let text = page.lines(60, 120).join("\n");
+        assert!(!text.contains("cold") && !text.contains("compression"), "{text}");
+        let info = "cold_status:full\nmemory_hits:7\ncold_hits:3\ncompression_ratio:2.50\n\
+                    class_a:keys=1,compression_ratio=1.00\nclass_b:keys=1,compression_ratio=3.00";
+        page.add(Info::read(info, Instant::now()));
+        let text = page.lines(60, 120).join("\n");
+        for part in ["disk full", "7 in memory", "3 on disk", "values 2.50×, class b 3.00×\n"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

@@ -6,14 +6,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 26] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
     ("engine/script", &["base", "store", "command", "resp", "access"]),
     ("engine/access", &["base", "store", "command"]),
     ("net/tls", &[]),
-    ("engine/journal", &["base"]),
+    ("engine/codec", &["base"]),
+    ("engine/journal", &["base", "codec"]),
     ("net/disk", &["base", "store", "command", "journal"]),
     ("net/resp", &[]),
     ("net/client", &["resp", "tls"]),
@@ -27,6 +28,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
             "script",
             "resp",
             "settings",
+            "codec",
             "journal",
             "disk",
             "cluster-core",
@@ -40,7 +42,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),
     ("net/region", &["base", "cluster-regions", "resp", "serve", "settings", "tls"]),
-    ("cluster/regions", &["base", "store"]),
+    ("cluster/regions", &["base", "codec", "store"]),
     ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
     ("cluster/control", &["base", "cluster-core", "tls"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies", "cluster-regions"]),
@@ -69,6 +71,7 @@ const ALLOWED: [(&str, &[&str]); 25] = [
         "tests/fuzz",
         &[
             "base",
+            "codec",
             "journal",
             "store",
             "command",
@@ -83,7 +86,8 @@ const ALLOWED: [(&str, &[&str]); 25] = [
 ];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
-const PURE: [&str; 10] = [
+const PURE: [&str; 11] = [
+    "engine/codec",
     "engine/access",
     "engine/journal",
     "engine/base",
@@ -258,14 +262,14 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 17] = [
-    "io", "metrics", "message", "access", "disk", "caching", "nodes", "regions", "execute",
+const STATE_MODULES: [&str; 18] = [
+    "io", "metrics", "message", "cold", "access", "disk", "caching", "nodes", "regions", "execute",
     "pubsub", "tracking", "wait", "offload", "multi", "clients", "memory", "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 15] = [
+const WORK_MODULES: [&str; 16] = [
     "access", "nodes", "execute", "metrics", "memory", "regions", "multi", "offload", "wait",
-    "pubsub", "tracking", "caching", "disk", "admin", "lane",
+    "pubsub", "tracking", "caching", "disk", "cold", "admin", "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.

@@ -18,12 +18,14 @@
 //! | `disk/` | what the journal and snapshots get of a node's changes |
 //! | `fresh/` | when a replica may answer a read |
 //! | `memory.rs` | what full replicas ask their primaries to evict |
+//! | `losses.rs` | replicas that have lost cold values |
 //! | `pending_ack.rs` | consistency levels, and replies that wait for replicas |
 
 pub mod disk;
 pub mod fresh;
 mod group;
 mod links;
+mod losses;
 mod memory;
 mod outgoing;
 mod pending_ack;
@@ -52,6 +54,7 @@ use ringlane_store::{Detail, Listener, Pacer, Role, Store, Supply};
 
 use fresh::Rounds;
 use links::{LINK_BYTES_MAX, Links};
+use losses::Losses;
 use memory::{Evictor, MemoryLinks, OneLane};
 use outgoing::{OutgoingSyncs, SyncJob};
 use shadow::ShadowCopies;
@@ -67,6 +70,7 @@ pub struct Replicas {
     outgoing: OutgoingSyncs,
     shadow: ShadowCopies,
     memory: MemoryLinks,
+    losses: Losses,
     rounds: Rounds,
     /// The pending outputs of the replication protocol.
     out: LaneOutputs<Group>,
@@ -134,6 +138,7 @@ impl Replicas {
             outgoing: OutgoingSyncs::default(),
             shadow: ShadowCopies::default(),
             memory: MemoryLinks::default(),
+            losses: Losses::default(),
             rounds: Rounds::new(me.lane),
             out: LaneOutputs::default(),
             for_stream: None,
@@ -162,6 +167,7 @@ impl Replicas {
     ) {
         // The writes so far were made under the old table.
         self.note(store);
+        self.report_losses(store, now);
         self.lane.step(LaneInput::Table(table), now, &mut self.out);
         self.act(store, now, outputs);
         self.listen(store);
@@ -225,6 +231,7 @@ impl Replicas {
         let mut batch = Batch::open(message)?;
         let ahead_ms = (store.now().steady.0 as i64).wrapping_sub(batch.steady.0 as i64);
         self.memory.heard_from(from, false);
+        self.report_losses(store, now);
         self.now = now;
         loop {
             self.hear_steady((from, ahead_ms), &mut batch, (store, now), outputs)?;
@@ -299,6 +306,7 @@ impl Replicas {
     pub fn turn(&mut self, store: &mut Store, now: Millis, outputs: &mut Outputs) {
         self.now = now;
         self.note(store);
+        self.report_losses(store, now);
         self.lane.step(LaneInput::Turn, now, &mut self.out);
         outputs.more |= self.lane.has_more();
         self.act(store, now, outputs);
@@ -339,7 +347,8 @@ impl Replicas {
         outputs: &mut Outputs,
     ) {
         self.memory.tell_pacer(evictor, &self.lane);
-        let (messages, has_more) = self.memory.messages(evictor, &self.lane, now);
+        let (messages, has_more) =
+            self.memory.messages(evictor, &self.lane, self.shadow.is_crowded(), now);
         for (to, note) in messages {
             self.links.note(to, note, steady, outputs);
         }
@@ -428,6 +437,20 @@ impl Replicas {
         });
     }
 
+    /// Asks for new copies of the replicas that have lost a cold value. In `single`, the stream does that.
+    #[inline]
+    fn report_losses(&mut self, store: &mut Store, now: Millis) {
+        if self.for_stream.is_none()
+            && let Some(shards) = self.losses.take(store, |shard| shard)
+        {
+            for shard in shards.iter() {
+                self.stats.misfits += 1;
+                self.rounds.withdraw(shard);
+                self.lane.step(LaneInput::Misfit { shard, shadow: false }, now, &mut self.out);
+            }
+        }
+    }
+
     /// Carries out the protocol's outputs, and those that follow from them.
     fn act(&mut self, store: &mut Store, now: Millis, outputs: &mut Outputs) {
         loop {
@@ -505,12 +528,14 @@ impl Replicas {
                 }
             }
             Output::Empty { shadow: false } => {
+                self.losses.note_replaced(shard);
                 self.rounds.withdraw(shard);
                 store.set_role(shard, Role::Replica);
                 store.empty_shard(shard);
             }
             Output::Empty { shadow: true } => self.shadow.begin(shard, store),
             Output::Adopt => {
+                self.losses.note_replaced(shard);
                 self.rounds.withdraw(shard);
                 self.shadow.adopt(shard, store);
                 self.stats.replaced += 1;

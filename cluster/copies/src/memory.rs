@@ -2,8 +2,8 @@
 //! Decides only when to send; the `Pacer` of the store decides what is evicted.
 //!
 //! ```text
-//! demand | 0 | laps 16 | room 8 | nearly full 1 | refuses writes 1 | refuses syncs 1 |
-//! supply | 1 | done 16 | lap bytes 16 | at most 16 | evictable 8 | probation 8 | its share 8 |
+//! demand | 0 | laps 24 | room 8 | nearly full 1 | refuses writes 1 | refuses syncs 1 | spilling 1 | classes, if any |
+//! supply | 1 | done 24 | lap bytes 24 | at most 24 | evictable 8 | probation 8 | its share 8 | spillable 8 | keys 8 |
 //! ```
 
 use std::collections::BTreeMap;
@@ -243,9 +243,11 @@ impl MemoryLinks {
         &mut self,
         evictor: &mut impl Evictor,
         lane: &Lane<Group>,
+        refuses_syncs: bool,
         now: Millis,
     ) -> (Vec<(Member, MemoryNote)>, bool) {
-        let demand = evictor.pacer().outlook().demand;
+        let mut demand = evictor.pacer().outlook().demand;
+        demand.refuses_syncs |= refuses_syncs;
         let is_same =
             self.exchanged.is_some_and(|(it, at)| it == demand && now.since(at) < AGAIN_MS);
         if is_same && !self.has_news {
@@ -308,12 +310,14 @@ impl Primary {
 }
 
 fn write_demand(demand: Demand) -> MemoryNote {
-    let Demand { laps, room, is_nearly_full, refuses_writes, refuses_syncs, over_share } = demand;
+    let Demand { laps, room, is_nearly_full, refuses_writes, refuses_syncs, over_share, spilling } =
+        demand;
     let mut out = vec![0];
-    for number in [laps[0], laps[1], room] {
+    for number in [laps[0], laps[1], laps[2], room] {
         number.write(&mut out);
     }
     out.extend([is_nearly_full, refuses_writes, refuses_syncs].map(u8::from));
+    spilling.write(&mut out);
     if !over_share.is_empty() {
         over_share.0.write(&mut out);
     }
@@ -322,36 +326,45 @@ fn write_demand(demand: Demand) -> MemoryNote {
 
 fn read_demand(from: &mut Reader<'_>) -> Result<Demand, Malformed> {
     Ok(Demand {
-        laps: read_pair(from)?,
+        laps: read_per_hand(from)?,
         room: Wire::read(from)?,
         is_nearly_full: Wire::read(from)?,
         refuses_writes: Wire::read(from)?,
         refuses_syncs: Wire::read(from)?,
+        spilling: Wire::read(from)?,
         over_share: ClassSet(if from.is_empty() { 0 } else { Wire::read(from)? }),
     })
 }
 
 fn write_supply(supply: Supply) -> MemoryNote {
     let mut out = vec![1];
-    let pairs = [supply.done, supply.lap_bytes, supply.lap_bytes_max];
-    let rest = [supply.evictable_bytes, supply.probation_bytes, supply.probation_share_bytes];
-    pairs.iter().flatten().chain(&rest).for_each(|number| number.write(&mut out));
+    let per_hand = [supply.done, supply.lap_bytes, supply.lap_bytes_max];
+    let rest = [
+        supply.evictable_bytes,
+        supply.probation_bytes,
+        supply.probation_share_bytes,
+        supply.spillable_bytes,
+        supply.key_bytes,
+    ];
+    per_hand.iter().flatten().chain(&rest).for_each(|number| number.write(&mut out));
     MemoryNote(out)
 }
 
 fn read_supply(from: &mut Reader<'_>) -> Result<Supply, Malformed> {
     Ok(Supply {
-        done: read_pair(from)?,
-        lap_bytes: read_pair(from)?,
-        lap_bytes_max: read_pair(from)?,
+        done: read_per_hand(from)?,
+        lap_bytes: read_per_hand(from)?,
+        lap_bytes_max: read_per_hand(from)?,
         evictable_bytes: Wire::read(from)?,
         probation_bytes: Wire::read(from)?,
         probation_share_bytes: Wire::read(from)?,
+        spillable_bytes: Wire::read(from)?,
+        key_bytes: Wire::read(from)?,
     })
 }
 
-fn read_pair(from: &mut Reader<'_>) -> Result<[u64; 2], Malformed> {
-    Ok([Wire::read(from)?, Wire::read(from)?])
+fn read_per_hand(from: &mut Reader<'_>) -> Result<[u64; 3], Malformed> {
+    Ok([Wire::read(from)?, Wire::read(from)?, Wire::read(from)?])
 }
 
 #[cfg(test)]
@@ -379,15 +392,15 @@ mod tests {
     #[test]
     fn demands_and_supplies_keep_their_bytes() {
         let number = |number: u8| [number, 0, 0, 0, 0, 0, 0, 0];
-        let demand = Demand { laps: [1, 2], room: 3, refuses_writes: true, ..Demand::default() };
-        let bytes = [&[0][..], &[1, 2, 3].map(number).concat(), &[0, 1, 0]].concat();
+        let demand = Demand { laps: [1, 2, 3], room: 4, refuses_writes: true, ..Demand::default() };
+        let bytes = [&[0][..], &[1, 2, 3, 4].map(number).concat(), &[0, 1, 0, 3]].concat();
         assert_eq!(write_demand(demand).0, bytes);
         assert_eq!(read_demand(&mut Reader::new(&bytes[1..])), Ok(demand));
-        let bytes = [vec![1], [1, 2, 3, 4, 5, 6, 7, 8, 9].map(number).concat()].concat();
+        let bytes = [vec![1], (1..=14).flat_map(number).collect()].concat();
         let supply = read_supply(&mut Reader::new(&bytes[1..])).unwrap();
         assert_eq!(
-            (supply.done, supply.lap_bytes_max, supply.probation_bytes),
-            ([1, 2], [5, 6], 8)
+            (supply.done, supply.lap_bytes_max, supply.probation_bytes, supply.key_bytes),
+            ([1, 2, 3], [7, 8, 9], 11, 14)
         );
         assert_eq!(write_supply(supply).0, bytes);
     }

@@ -71,7 +71,9 @@ impl OutgoingSyncs {
         let moving = self.begun.iter().filter(|(job, _)| memory.accepts_syncs(job.to)).count();
         let has_turn = moving < SYNCS_MAX && self.begun.len() < BEGUN_MAX;
         let begins = |job: &SyncJob| has_turn && store.role(job.shard) == Role::Own;
-        let can_read = |job: &SyncJob| self.id(*job).is_some() || begins(job);
+        let can_read = |job: &SyncJob| {
+            self.id(*job).map_or_else(|| begins(job), |id| !store.is_sync_fetching(id))
+        };
         self.wanted.iter().position(|job| can_read(job) && memory.accepts_syncs(job.to))
     }
 
@@ -99,6 +101,11 @@ impl OutgoingSyncs {
             // The first slice is sent in any case. Empty slots have been skipped, so the receiver must get the writes
             // to them from now on.
             Copied::Waits if begun.is_none() => Read::Slice { payload, next: Some(1) },
+            // The turn that ends the fetch continues, which is sooner than the primary would ask again.
+            Copied::Waits if store.is_sync_fetching(id) => {
+                self.wanted.push_back(job);
+                return None;
+            }
             Copied::Waits => Read::Waits,
             Copied::Lost => Read::Lost,
         };

@@ -15,6 +15,10 @@ use crate::outgoing::SLICE_BYTES;
 /// The budget for freeing memory in one turn.
 const FREED_PER_TURN: Budget = Budget { units: 200 };
 
+/// Full syncs to a lane pause while this many complete copies wait to move. The second store has no cold file, so
+/// together they could take many times the memory.
+const MOVES_MAX: usize = 2;
+
 #[derive(Default)]
 pub struct ShadowCopies {
     /// Created on first use.
@@ -40,6 +44,10 @@ impl ShadowCopies {
     /// Whether a shadow copy is moving into the main store.
     pub fn moves(&self) -> bool {
         !self.moves.is_empty()
+    }
+
+    pub fn is_crowded(&self) -> bool {
+        self.moves.len() >= MOVES_MAX
     }
 
     pub fn is_moving(&self, shard: Shard) -> bool {

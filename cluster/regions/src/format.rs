@@ -4,6 +4,7 @@
 //! ```text
 //! request: | version 1 | RequestHead | Instruction ... |
 //! answer:  | version 1 | 0 | AnswerHead | Item ... |   or   | version 1 | 1 | Ending |
+//!          | version 2 | 0 | AnswerHead | length of the items | compressed block ... |
 //! ```
 
 use ringlane_base::wire::{Malformed, Reader, Wire, choices, fields};
@@ -14,7 +15,9 @@ use ringlane_store::regions::{Allowance, Dot, STATE_BYTES_MAX, VersionVector};
 use crate::description::Description;
 use crate::output::SessionId;
 
-pub const FORMAT_VERSION: u8 = 1;
+pub const PLAIN_VERSION: u8 = 1;
+/// The version of a compressed answer, and of the first request of a receiver that can read one.
+pub const COMPRESSED_VERSION: u8 = 2;
 pub const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// An answer has one slice of states, of which the last may have any size.
 pub const ANSWER_BYTES_MAX: usize = STATE_BYTES_MAX + (2 << 20);
@@ -161,8 +164,12 @@ choices! {
 
 /// Builds a payload from its head and its encoded instructions or items.
 pub fn encode<'a>(head: &impl Wire<'a>, body: &[u8]) -> Vec<u8> {
+    encode_as(PLAIN_VERSION, head, body)
+}
+
+pub fn encode_as<'a>(version: u8, head: &impl Wire<'a>, body: &[u8]) -> Vec<u8> {
     let mut payload = Vec::with_capacity(64 + body.len());
-    payload.push(FORMAT_VERSION);
+    payload.push(version);
     head.write(&mut payload);
     payload.extend_from_slice(body);
     payload
@@ -175,10 +182,14 @@ pub fn decode<'a, H: Wire<'a>>(
 ) -> Result<(H, Reader<'a>), Malformed> {
     let mut reader = Reader::new(payload);
     match u8::read(&mut reader)? {
-        FORMAT_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
-        FORMAT_VERSION => Ok((H::read(&mut reader)?, reader)),
+        PLAIN_VERSION | COMPRESSED_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
+        PLAIN_VERSION | COMPRESSED_VERSION => Ok((H::read(&mut reader)?, reader)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
+}
+
+pub fn has_compressed_version(payload: &[u8]) -> bool {
+    payload.first() == Some(&COMPRESSED_VERSION)
 }
 
 /// Raises `reported` to `current`, and returns the entries that rose.

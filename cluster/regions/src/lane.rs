@@ -4,9 +4,11 @@ use std::mem;
 
 use fastrand::Rng;
 use ringlane_base::{Millis, Now, Shard, ShardSet};
+use ringlane_codec::Totals;
 use ringlane_store::regions::Allowance;
 use ringlane_store::{Classes, Store};
 
+use crate::compression::Codec;
 use crate::description::{Description, Identity};
 use crate::failure::Failure;
 use crate::forgetting::{Forgetting, Reports};
@@ -39,6 +41,7 @@ pub struct Regions<T> {
     links: Vec<Link>,
     forgetting: Forgetting,
     outputs: Outputs<T>,
+    codec: Codec,
     random: Rng,
     slice_units: usize,
     /// Counts the steps, so that the sender and the links take turns in going first.
@@ -60,6 +63,7 @@ impl<T> Regions<T> {
             links: Vec::new(),
             forgetting: Forgetting::default(),
             outputs: Outputs::new(),
+            codec: Codec::default(),
             random,
             slice_units: SLICE_UNITS,
             steps: 0,
@@ -70,6 +74,15 @@ impl<T> Regions<T> {
     /// Makes the steps smaller, for a lane on which they take too long, or for a simulation with few keys.
     pub fn set_slice_units(&mut self, units: usize) {
         self.slice_units = units.clamp(1, SLICE_UNITS);
+    }
+
+    /// Sets whether this lane compresses its answers. It always reads compressed ones.
+    pub fn set_compression(&mut self, is_on: bool) {
+        self.codec.is_on = is_on;
+    }
+
+    pub fn compression_totals(&self) -> Totals {
+        self.codec.totals
     }
 
     pub fn set_identity(&mut self, identity: Identity, now: Now) {
@@ -132,8 +145,11 @@ impl<T> Regions<T> {
     pub fn on_answer(&mut self, session: SessionId, payload: Vec<u8>, now: Now) {
         let has_room = self.queued_bytes() + payload.len() <= QUEUED_BYTES_MAX;
         let Some(link) = self.links.iter_mut().find(|link| link.has(session)) else { return };
-        let queued =
-            if has_room { link.on_answer(session, payload, now) } else { Err(Failure::Overrun) };
+        let queued = if has_room {
+            link.on_answer(session, payload, now, &mut self.outputs)
+        } else {
+            Err(Failure::Overrun)
+        };
         if let Err(failure) = queued {
             link.fail(session, failure, now.steady, &mut self.outputs);
         }
@@ -164,6 +180,7 @@ impl<T> Regions<T> {
         let mut turn = Turn {
             is_crowded: self.queued_bytes() > QUEUED_BYTES_CROWDED,
             store,
+            codec: &mut self.codec,
             now: now.steady,
             allowance: Allowance { bytes: SLICE_BYTES, units: self.slice_units },
             description: &self.description,

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `lane`, `turn` | the inputs of a lane, and the division of a slice of work |
 //! | `format` | requests and answers |
+//! | `compression` | compressed answers |
 //! | `description`, `failure` | what two regions must agree on, and why a session ends |
 //! | `sender` | answering requests |
 //! | `receiver` | links, their sessions, and what is done with answers |
@@ -16,6 +17,7 @@
 //! | `output`, `status` | what a lane is to do, and what it reports |
 //! | `shard_map` | a map from shards to their state |
 
+mod compression;
 mod description;
 mod failure;
 mod forgetting;

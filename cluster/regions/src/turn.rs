@@ -4,11 +4,13 @@ use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_store::Store;
 use ringlane_store::regions::Allowance;
 
+use crate::compression::Codec;
 use crate::description::Description;
 use crate::format::charge;
 
 pub struct Turn<'a> {
     pub store: &'a mut Store,
+    pub codec: &'a mut Codec,
     /// The steady clock.
     pub now: Millis,
     /// What is left of the slice.

@@ -127,6 +127,8 @@ pub struct HandlerLimits {
     /// `aside-elements`: a command that would go through more elements than these is offloaded
     /// (`claim`). `usize::MAX` on a helper thread and inside a script, where it may take its time.
     pub elements_at_once_max: usize,
+    /// The bytes of cold values that one command or transaction may hold on one lane.
+    pub cold_bytes_max: usize,
 }
 
 /// Bytes of values that take about as long to copy or to look through as one element to visit.
@@ -224,6 +226,7 @@ impl Default for HandlerLimits {
             databases: 16,
             hll_sparse_bytes_max,
             elements_at_once_max: usize::MAX,
+            cold_bytes_max: usize::MAX,
         }
     }
 }

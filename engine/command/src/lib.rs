@@ -11,6 +11,8 @@
 mod rows;
 pub mod table;
 
+pub mod cold;
+pub mod compressed;
 pub mod context;
 mod counts;
 mod durations;

@@ -8,8 +8,8 @@ use ringlane_base::Slot;
 use ringlane_store::types::Hash;
 use ringlane_store::{CollectionType, Key, Store, TypeName, Value};
 
-use crate::CommandError;
 use crate::strings::with_bytes;
+use crate::{CommandError, HandlerLimits};
 
 /// Keys that one command may name by patterns at a time.
 pub const FORMED_KEYS_MAX: usize = 1 << 22;
@@ -108,6 +108,10 @@ pub struct Lookups {
     patterns: Vec<Pattern>,
     /// For each element what each pattern has named, as far as it has been looked up.
     found: Vec<Option<Bytes>>,
+    /// The length of the cold values among them.
+    cold_bytes: usize,
+    /// They are too long, so nothing more is looked up and the command fails.
+    is_refused: bool,
 }
 
 impl Lookups {
@@ -132,7 +136,7 @@ impl Lookups {
         if elements.len().saturating_mul(patterns.len()) > FORMED_KEYS_MAX {
             return Err(TOO_MANY);
         }
-        *self = Self { stage, elements, patterns, found: Vec::new() };
+        *self = Self { stage, elements, patterns, ..Self::default() };
         Ok(())
     }
 
@@ -159,7 +163,17 @@ impl Lookups {
     /// The next that is to be looked up.
     pub fn next(&self) -> Option<usize> {
         let next = self.found.len();
-        (next < self.total()).then_some(next)
+        (next < self.total() && !self.is_refused).then_some(next)
+    }
+
+    /// Counts cold values that have been looked up, and ends the lookups if all of them exceed the limit.
+    pub fn count_cold(&mut self, bytes: usize, limits: HandlerLimits) {
+        self.cold_bytes += bytes;
+        self.is_refused |= self.cold_bytes > limits.cold_bytes_max;
+    }
+
+    pub fn is_refused(&self) -> bool {
+        self.is_refused
     }
 
     /// Writes the name of the key of number `index`; the field that is meant, if it is one of a hash.

@@ -217,6 +217,12 @@ bitflags! {
         const LONG_POLL = 1 << 40;
         /// A job in which each lane only reports its links to other regions. The reply is the sum of these reports.
         const REPORTS_LINKS = 1 << 48;
+        /// It never reads the values of its keys, so cold values are not fetched for it. See `cold::value_use`.
+        const NO_VALUE = 1 << 49;
+        /// It reads only the size of a value, which a cold entry knows.
+        const VALUE_SIZE = 1 << 50;
+        /// It imports data, and waits for a lagging cold file instead of evicting keys.
+        const IMPORTS = 1 << 51;
     }
 }
 
@@ -469,7 +475,7 @@ impl CommandSpec {
     /// A helper has a store with the keys of the command and nothing else, has no interpreter, and
     /// lets no command wait. Commands on keys of any type take few arguments (and SORT may read
     /// other keys).
-    fn may_be_given_much(&self) -> bool {
+    pub(crate) fn may_be_given_much(&self) -> bool {
         matches!(self.run, Run::Store(_))
             && self.keys != Keys::None
             && !self.merge.is_by_key()

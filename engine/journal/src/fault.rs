@@ -21,6 +21,7 @@ pub enum Cause {
     Truncated,
     BadHeader,
     BadRecords,
+    BadCompression,
 }
 
 impl Cause {
@@ -30,7 +31,11 @@ impl Cause {
             Self::Io(_) | Self::UnknownVersion(_) | Self::UnknownFlags(_) | Self::NoMemory(_) => {
                 false
             }
-            Self::NotAJournal | Self::Truncated | Self::BadHeader | Self::BadRecords => true,
+            Self::NotAJournal
+            | Self::Truncated
+            | Self::BadHeader
+            | Self::BadRecords
+            | Self::BadCompression => true,
         }
     }
 
@@ -74,6 +79,7 @@ impl fmt::Display for Cause {
             Self::Truncated => f.write_str("the file is truncated"),
             Self::BadHeader => f.write_str("a header has a wrong checksum or an invalid field"),
             Self::BadRecords => f.write_str("the records of a frame have a wrong checksum"),
+            Self::BadCompression => f.write_str("the records of a frame cannot be decompressed"),
         }
     }
 }

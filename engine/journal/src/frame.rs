@@ -11,7 +11,8 @@ pub const FRAME_HEADER_BYTES: usize = 49;
 /// The part of the header that precedes its own checksum.
 const CHECKED_BYTES: usize = FRAME_HEADER_BYTES - 4;
 
-/// The flag of the frame that follows the last slice. The flag 1 is reserved for compression.
+const COMPRESSED: u8 = 1;
+/// The flag of the frame that follows the last slice.
 const SEAL: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +22,7 @@ pub struct FrameHeader {
     pub(crate) written_at: Now,
     pub(crate) checksum: u32,
     pub(crate) is_seal: bool,
+    pub(crate) is_compressed: bool,
 }
 
 impl FrameHeader {
@@ -31,7 +33,19 @@ impl FrameHeader {
             hasher.update(part);
             length += part.len() as u64;
         }
-        Self { length, synced, written_at, checksum: hasher.finalize(), is_seal: false }
+        Self {
+            length,
+            synced,
+            written_at,
+            checksum: hasher.finalize(),
+            is_seal: false,
+            is_compressed: false,
+        }
+    }
+
+    /// Describes a frame whose content `compress_records` has made.
+    pub fn compressed(content: &[u8], synced: u64, written_at: Now) -> Self {
+        Self { is_compressed: true, ..Self::new(&[content], synced, written_at) }
     }
 
     /// Describes the empty frame that marks the end of a file's copy of all keys.
@@ -45,7 +59,7 @@ impl FrameHeader {
         let Now { wall, steady } = self.written_at;
         let words = [file.0, self.length, self.synced, wall.0, steady.0];
         out[..40].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
-        out[40] = if self.is_seal { SEAL } else { 0 };
+        out[40] = u8::from(self.is_seal) * SEAL + u8::from(self.is_compressed) * COMPRESSED;
         out[41..CHECKED_BYTES].copy_from_slice(&self.checksum.to_le_bytes());
         let checksum = header_checksum(&out, offset);
         out[CHECKED_BYTES..].copy_from_slice(&checksum);
@@ -65,7 +79,7 @@ impl FrameHeader {
         let (length, synced) = Wire::read(from)?;
         let (wall, steady) = Wire::read(from)?;
         let (flags, checksum): (u8, _) = Wire::read(from)?;
-        if flags & !SEAL != 0 {
+        if ![0, COMPRESSED, SEAL].contains(&flags) {
             return Err(Cause::UnknownFlags(flags));
         }
         if synced > offset {
@@ -77,6 +91,7 @@ impl FrameHeader {
             written_at: Now { wall, steady },
             checksum,
             is_seal: flags == SEAL,
+            is_compressed: flags == COMPRESSED,
         })
     }
 }

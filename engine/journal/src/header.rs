@@ -8,7 +8,8 @@ use crate::Cause;
 pub const FILE_HEADER_BYTES: usize = 55;
 
 pub const SIGNATURE: &[u8] = b"RLJOURNL";
-pub const VERSION: u8 = 1;
+/// Version 2 adds compressed frames.
+const VERSION: u8 = 2;
 
 /// A random number that tells a file's frames from whatever the disk held before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +48,8 @@ impl FileHeader {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8; FILE_HEADER_BYTES]) -> Result<Self, Cause> {
+    /// Returns the header and its format version.
+    pub(crate) fn decode(bytes: &[u8; FILE_HEADER_BYTES]) -> Result<(Self, u8), Cause> {
         let from = &mut Reader::new(bytes.strip_prefix(SIGNATURE).ok_or(Cause::NotAJournal)?);
         // The version is checked first, because a later one may have its checksum elsewhere.
         let version = u8::read(from)?;
@@ -58,13 +60,10 @@ impl FileHeader {
         let (wall, steady) = Wire::read(from)?;
         let (continues, predecessor): (bool, _) = Wire::read(from)?;
         let checksum = crc32fast::hash(&bytes[..bytes.len() - from.left()]);
-        if version != VERSION || u32::read(from)? != checksum {
+        if version == 0 || u32::read(from)? != checksum {
             return Err(Cause::BadHeader);
         }
-        Ok(Self {
-            id,
-            created_at: Now { wall, steady },
-            predecessor: continues.then_some(predecessor),
-        })
+        let predecessor = continues.then_some(predecessor);
+        Ok((Self { id, created_at: Now { wall, steady }, predecessor }, version))
     }
 }

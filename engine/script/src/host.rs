@@ -404,6 +404,11 @@ impl LaneScripts {
         self.paused.is_some()
     }
 
+    /// Whether so many scripts are paused that further ones may soon be refused.
+    pub fn is_crowded(&self) -> bool {
+        self.paused_count >= PAUSED_MAX / 2
+    }
+
     /// How many scripts of this lane are paused.
     pub fn paused_count(&self) -> usize {
         self.paused_count

@@ -6,6 +6,8 @@ use std::collections::{HashSet, VecDeque};
 use bytes::Bytes;
 use ringlane_base::{Database, Slot};
 use ringlane_command::caching::check_write;
+use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
+use ringlane_command::compressed::decompresses_much;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::lookups::look_up;
 use ringlane_command::slow::SlowCommand;
@@ -278,6 +280,22 @@ impl Run<'_> {
             Runs::Store(handler) => {
                 let routed = self.check_keys(spec, args).map_err(Refused)?;
                 check_write(self.store, spec, args, self.state.database).map_err(Refused)?;
+                if self.store.has_cold_values() {
+                    let reading = Reading {
+                        spec,
+                        args,
+                        routed,
+                        database: self.state.database,
+                        limits: self.limits,
+                    };
+                    match reading.availability(self.store) {
+                        Availability::Readable => {}
+                        Availability::OnDisk => {
+                            return Ok(self.wait_for(Needs::Values, spec, args));
+                        }
+                        Availability::TooLarge => return Err(Refused(TOO_MUCH_COLD_DATA)),
+                    }
+                }
                 // A script that has written goes on to its end, as in Redis.
                 let goes_on = self.state.wrote || self.state.allow_oom;
                 let asks = spec.flags.contains(Flags::DENYOOM) && !goes_on;
@@ -378,7 +396,10 @@ impl Run<'_> {
     ) -> Result<(), CommandError> {
         let (database, limits) = (self.state.database, self.limits);
         let many_keys = spec.merge.is_by_key() && args.len() > limits.elements_at_once_max;
-        if many_keys || spec.is_given_much(args, limits) {
+        if many_keys
+            || spec.is_given_much(args, limits)
+            || decompresses_much(self.store, spec, args, (database, limits))
+        {
             return Err(CommandError::Offload);
         }
         if spec.formed_keys.is_some() {
@@ -425,6 +446,13 @@ impl Run<'_> {
                         lookups.push(None);
                         continue;
                     }
+                }
+                let has_stubs = self.on_scratch.is_some_and(|it| it.has_stubs);
+                if (self.store.has_cold_values() && self.store.is_cold(&key))
+                    || (has_stubs && self.store.has_stub(&key))
+                {
+                    // The lanes look the keys up, and can wait for the disk meanwhile.
+                    return Err(CommandError::Offload);
                 }
                 let found = look_up(self.store, &key, field.map(|field| &field[..]));
                 lookups.push(found);

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use ringlane_base::{Database, Slot};
+use ringlane_command::cold::meets_stub;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, FormedKeys, Merge, Run as Runs};
 
 use crate::listing::Listing;
@@ -20,6 +21,8 @@ pub type Named = (Database, Box<[u8]>);
 pub enum Needs {
     /// More time than its lane has: the command runs elsewhere.
     Time,
+    /// The cold values of the command's keys, on the script's own lane.
+    Values,
     /// These keys, on a scratch store.
     Keys(Vec<Named>),
     /// All slots of all lanes: the command is on whole databases, or forms names of keys.
@@ -80,6 +83,8 @@ pub struct OnScratch {
     keys: HashMap<Database, HashSet<Box<[u8]>>>,
     /// The slots of all lanes are locked.
     pub has_all_slots: bool,
+    /// Some keys have come without their cold values.
+    pub has_stubs: bool,
 }
 
 impl OnScratch {
@@ -228,7 +233,9 @@ impl Run<'_> {
             return Some(Needs::Everything);
         }
         let mut keys = self.keys_of(spec, args);
-        if keys.iter().all(|(database, key)| on_scratch.contains(*database, key)) {
+        if keys.iter().all(|(database, key)| on_scratch.contains(*database, key))
+            && !(on_scratch.has_stubs && meets_stub(self.store, spec, args, self.state.database))
+        {
             return None;
         }
         if let (Some(listing), Some(last)) = (&mut self.state.listing, keys.last()) {

@@ -10,18 +10,23 @@
 //! | `memory` | the slab allocator and memory accounting |
 //! | `expiry` | the timer wheels |
 //! | `eviction`, `pace`, `curve` | eviction, its coordination across lanes and nodes, and hit-ratio estimates |
+//! | `cold` | values that are spilled to a file instead of being evicted |
 //! | `metadata`, `caching` | versions, tags, leases, classes, outboxes and hot copies |
+//! | `compression` | compressed strings, and the training of their dictionaries |
 //! | `maintenance` | background work, done in bounded steps |
 //! | `replication` | the effect log, replay on replicas, full sync and shard roles |
 //! | `regions` | dots, version vectors and tombstones, and the states that regions exchange |
 //! | `loading` | loading a file, also with less memory or other lanes than its writer had |
+//! | `read_ahead` | the fetches of cold values for full syncs, snapshots, loads and other regions |
 //! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
 //!
 //! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
 //! another file, such as the part's `adapter` module, which sees its private fields.
 
 mod caching;
+mod cold;
 mod compare;
+mod compression;
 mod curve;
 mod databases;
 mod eviction;
@@ -34,6 +39,7 @@ mod notices;
 mod operations;
 mod options;
 mod pace;
+mod read_ahead;
 pub mod regions;
 mod replication;
 mod stats;
@@ -56,11 +62,27 @@ pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event, WritePolicy};
 pub use caching::tags::Usage;
+pub use cold::fetches::{FetchFor, FetchTicket, TicketId};
+pub use cold::in_flight::COLD_JOBS_MAX;
+pub use cold::job::{ColdIo, ColdJob};
+pub use cold::options::{
+    COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
+    COLD_VALUE_BYTES_MIN, ColdOptions,
+};
+pub use cold::record as cold_record;
+pub use cold::state::COPY_STALL_TIMEOUTS_MAX;
+pub use cold::status::{ColdHealth, ColdStats, ColdUsage, Spill, SpillRoom};
+pub use cold::test_disk::{DiskFaults, TestDisk};
+pub use compression::owned::OwnedCompressed;
+pub use compression::ratio::CompressedSizes;
+pub use compression::shared::Dictionaries;
+pub use compression::state::CompressionStats;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use databases::DATABASES_MAX;
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
 pub use loading::shedding::{LoadPressure, Shedding};
+pub use loading::spilling::Spilling;
 pub use memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
@@ -74,11 +96,12 @@ pub use metadata::{
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until};
-pub use operations::snapshot::KeyState;
+pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};
 pub use pace::pacer::{HolderId, Pacer};
-pub use pace::{Demand, LAP, Laps, Ledger, Outlook, Supply};
+pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
+pub use read_ahead::TaskStatus;
 pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};
 pub use replication::full_sync::{Copied, SyncId};
 pub use replication::groups::{GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in};
@@ -95,6 +118,6 @@ pub use types::{
 };
 pub use value::{
     BLOB_BYTES_MIN, CollectionView, EditError, Expiry, Exported, KEY_BYTES_MAX, Key, Misfit,
-    NewValue, ObjectInfo, OutOfMemory, OwnedCollection, OwnedKey, OwnedValue, Removal, TypeName,
-    Value, WrongType, integer_text_len,
+    NewValue, ObjectInfo, OutOfMemory, OwnedCollection, OwnedKey, OwnedValue, Removal, Shape,
+    TypeName, Value, WrongType, integer_text_len,
 };

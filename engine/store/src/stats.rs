@@ -1,5 +1,7 @@
 //! This module defines the counters of one store.
 
+use crate::cold::status::ColdStats;
+
 /// How often keys were asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Reads {
@@ -30,4 +32,5 @@ pub struct Stats {
     pub refused: u64,
     /// Writes that exceeded the limit because their script or transaction had already started.
     pub forced: u64,
+    pub cold: ColdStats,
 }

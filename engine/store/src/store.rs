@@ -6,6 +6,8 @@ use std::rc::Rc;
 use ringlane_base::{Database, Due, HashSeed, Now, SLOT_COUNT, Slot};
 
 use crate::caching::state::Caching;
+use crate::cold::state::Cold;
+use crate::compression::state::Compression;
 use crate::curve::Sampling;
 use crate::databases::Databases;
 use crate::eviction::{Eviction, Hands, queue_bits, weight_of};
@@ -24,11 +26,13 @@ use crate::regions::state::Regions;
 use crate::replication::groups::Groups;
 use crate::replication::log::Log;
 use crate::replication::shards::{Counted, Shards};
+use crate::replication::spills::Spills;
 use crate::table::entry::{self, Draft, Entry, Header, Payload};
 use crate::table::found::{Found, handle_at};
 use crate::table::hashing::Hashing;
 use crate::table::segment::TableMemory;
 use crate::table::slot_table::{Piece, Rehash, SlotTable};
+use crate::table::stored::PlainBuffer;
 use crate::table::trailer::Trailer;
 use crate::types::PackLimits;
 use crate::{
@@ -75,6 +79,7 @@ pub struct Store {
     /// The bits of the effect that was replayed last, if that was an `Effect::Usage`.
     pub(crate) next_usage: Option<u8>,
     pub(crate) shards: Shards,
+    pub(crate) spills: Spills,
     pub(crate) loading: Loading,
     pub(crate) pack_limits: PackLimits,
     /// Where packed blocks are changed.
@@ -93,6 +98,10 @@ pub struct Store {
     pub(crate) is_replaying: bool,
     pub(crate) caching: Caching,
     pub(crate) regions: Regions,
+    pub(crate) cold: Cold,
+    pub(crate) compression: Compression,
+    /// The last encoded value that a command has read.
+    pub(crate) plain_buffer: PlainBuffer,
 }
 
 // SAFETY: the only part that is not `Send` is the shared ownership of the slab, and all its owners
@@ -171,6 +180,7 @@ impl Store {
             groups: Groups::default(),
             next_usage: None,
             shards: Shards::default(),
+            spills: Spills::default(),
             loading: Loading::default(),
             pack_limits: PackLimits::default(),
             spare_block: Vec::new(),
@@ -181,7 +191,10 @@ impl Store {
             import_mode: false,
             is_replaying: false,
             caching: Caching::default(),
+            cold: Cold::default(),
             regions: Regions::new(&options.slots, options.hash_seed),
+            compression: Compression::default(),
+            plain_buffer: PlainBuffer::default(),
             slab,
         }
     }
@@ -213,6 +226,7 @@ impl Store {
     pub fn begin_turn(&mut self, now: Now) {
         self.now = now;
         self.wheels.advance(now);
+        self.compression.begin_turn();
     }
 
     #[inline]
@@ -361,7 +375,7 @@ impl Store {
 
     /// Finds the key, marks that it was used, counts the hit or miss.
     #[inline(always)]
-    fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
+    pub(crate) fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
         let place = match self.find_entry(key) {
             Some((_, entry)) if !entry.header().has_extras() && !entry.is_due(self.now) => {
                 entry.place()
@@ -411,7 +425,7 @@ impl Store {
 
     /// Marks that an entry was used, unless reads leave no trace.
     #[inline]
-    fn use_entry(&mut self, found: Found) -> Entry<'_> {
+    pub(crate) fn use_entry(&mut self, found: Found) -> Entry<'_> {
         if self.traces.used { self.mark(found) } else { self.entry(found) }
     }
 
@@ -441,21 +455,25 @@ impl Store {
     /// The value; a use, counted as a hit or a miss.
     #[inline]
     pub fn get(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
-        Some(self.find_used(key)?.value())
+        let place = self.find_used(key)?.place();
+        // SAFETY: it has just been found there.
+        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded_hit(key, place)) }
     }
 
     /// The value that is about to be changed; a use, but as in Redis no hit and no miss.
     #[inline]
     pub fn get_to_change(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let found = self.find_live(key)?;
-        Some(self.use_entry(found).value())
+        let place = self.use_entry(found).place();
+        // SAFETY: it has just been found there.
+        unsafe { self.read_at(key, place) }
     }
 
     /// The value, leaving no trace.
     #[inline]
     pub fn peek(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
         let found = self.find_live(key)?;
-        Some(self.entry(found).value())
+        self.read(key, found)
     }
 
     /// Whether the key exists; a use, counted as a hit or a miss.
@@ -572,7 +590,14 @@ impl Store {
     ) -> bool {
         let mut handle = handle_at(&mut self.slots, found);
         let header = Entry::of(&self.slab, handle).header();
-        if header.has_trailer() | self.caching.affects_writes() | self.traces.updated {
+        if header.has_trailer()
+            | self.caching.affects_writes()
+            | self.traces.updated
+            | self.compression.is_on()
+        {
+            if self.compression.is_on() && self.is_compressible(key, payload) {
+                return false;
+            }
             if !self.keeps_trailer(key, found) {
                 return self.caching.has_regions()
                     && self.write_value_and_dot(key, found, payload, expiry);
@@ -604,7 +629,23 @@ impl Store {
     }
 
     /// `write_over` of any value with any times.
+    #[inline(always)]
     pub(crate) fn write_entry(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        payload: Payload<'_>,
+        metadata: (Expiry, Option<&Trailer>),
+        room: Room,
+    ) -> Result<Written, OutOfMemory> {
+        if self.compression.is_on() {
+            return self.write_compressed(key, found, payload, metadata, room);
+        }
+        self.write_payload(key, found, payload, metadata, room)
+    }
+
+    /// `write_entry` of a value in the form in which it is stored.
+    pub(crate) fn write_payload(
         &mut self,
         key: &Key<'_>,
         found: Option<Found>,
@@ -642,6 +683,7 @@ impl Store {
         let handle = handle_at(&mut self.slots, found);
         match entry::overwrite(&self.slab, handle, draft) {
             Ok(()) => {
+                self.cold.entry_came(found.slot(), Entry::of(&self.slab, handle));
                 self.expiry_changed(found.slot(), physical, (old_expiry, expiry));
                 if let (Some(at), false) = (expiry, scheduled) {
                     self.schedule(key, at);
@@ -681,13 +723,9 @@ impl Store {
         let expiry = draft.expiry;
         let scheduled = scheduled && found.is_some();
         let handle = draft.place(&self.slab).map_err(|_| OutOfMemory)?;
+        self.count_encoded(&handle, 1);
         if let Some(found) = found {
-            self.forget(found);
-            let old = std::mem::replace(handle_at(&mut self.slots, found), handle);
-            if let Some(large) = entry::free(&self.slab, old) {
-                self.upkeep.bury_large(large);
-            }
-            self.remember(found);
+            self.replace_entry(found, handle);
         } else {
             self.add(key, handle);
         }
@@ -728,6 +766,7 @@ impl Store {
         self.make_room(draft.bytes(), draft.payload.charged(), 1)
             .or_else(|refusal| room.or(refusal))?;
         let handle = draft.place(&self.slab).map_err(|_| OutOfMemory)?;
+        self.count_encoded(&handle, 1);
         self.add(key, handle);
         self.notify(NoticeClasses::NEW, "new", key);
         if let Some(at) = expiry {
@@ -744,6 +783,7 @@ impl Store {
         let physical = self.databases.physical(key.database);
         let hash = Hashing::placed(key.hash, physical);
         let slot = self.slot_index(key.slot);
+        self.cold.entry_came(slot, entry);
         let is_own = self.count_in(slot, counted);
         self.occupied[slot / 64] |= u64::from(is_own) << (slot % 64);
         self.upkeep.stuck = false;
@@ -821,14 +861,22 @@ impl Store {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         self.caching.count(entry, -1, || -(weight_of(entry) as isize));
         let counted = Counted::of(entry);
+        self.cold.entry_went(found.slot(), entry);
+        if entry.header().is_spilled() {
+            self.count_marked(found, false);
+        }
         self.count_out(found.slot(), counted);
     }
 
     /// Undoes `forget` for an entry that has been replaced or reshaped.
-    fn remember(&mut self, found: Found) {
+    pub(crate) fn remember(&mut self, found: Found) {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         self.caching.count(entry, 1, || weight_of(entry) as isize);
         let counted = Counted::of(entry);
+        self.cold.entry_came(found.slot(), entry);
+        if entry.header().is_spilled() {
+            self.count_marked(found, true);
+        }
         self.count_in(found.slot(), counted);
     }
 
@@ -837,6 +885,7 @@ impl Store {
         let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
         let (bits, weight) = (queue_bits(entry), weight_of(entry));
         self.caching.count(entry, 0, || weight as isize - before as isize);
+        self.cold.entry_came(found.slot(), entry);
         self.weight_changed(found.slot(), (bits, before), (bits, weight));
     }
 
@@ -884,9 +933,7 @@ impl Store {
                     .record(&Effect::Remove { key: Name { database, bytes: entry.key() }, cause });
             }
         }
-        if let Some(large) = entry::free(&self.slab, handle) {
-            self.upkeep.bury_large(large);
-        }
+        self.free_entry(handle);
     }
 
     /// Sets, changes or (None) removes the expiry; whether there was such a key. One that is due
@@ -972,14 +1019,18 @@ impl Store {
     /// A copy of value and times; a blob is shared.
     pub fn export(&mut self, key: &Key<'_>) -> Option<Exported> {
         let found = self.find_live(key)?;
-        Some(self.exported(found))
+        self.exported(key, found)
     }
 
     /// Sets value and times to those of `exported`, whatever was there.
     pub fn import(&mut self, key: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
         let intent = Intent::Exact(exported.metadata.as_deref());
-        self.with_hidden_keys(|store| store.set_with(key, exported.value.as_new(), expiry, intent))
+        self.with_hidden_keys(|store| {
+            store.with_payload(&exported.value, |store, payload| {
+                store.put_with(key, payload, expiry, intent)
+            })
+        })
     }
 
     pub fn stats(&self) -> &Stats {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ringlane_base::wire::Malformed;
 use ringlane_base::{Database, Due, KeyHash, Slot};
 
+use crate::compression::owned::OwnedCompressed;
 use crate::metadata::Metadata;
 use crate::types::{Body, BodyView, Collection};
 
@@ -135,6 +136,7 @@ pub enum OwnedValue {
     Text(Box<[u8]>),
     Integer(i64),
     Blob(Bytes),
+    Compressed(Box<OwnedCompressed>),
     Collection(OwnedCollection),
 }
 
@@ -145,6 +147,7 @@ impl OwnedValue {
             Self::Text(text) => NewValue::Text(text),
             Self::Integer(integer) => NewValue::Integer(*integer),
             Self::Blob(blob) => NewValue::Blob(blob),
+            Self::Compressed(compressed) => NewValue::Blob(compressed.plain()),
             Self::Collection(collection) => NewValue::Collection(collection),
         }
     }
@@ -155,6 +158,10 @@ impl OwnedValue {
             Self::Text(text) => Value::Text(text),
             Self::Integer(integer) => Value::Integer(*integer),
             Self::Blob(blob) => Value::Blob(blob),
+            Self::Compressed(compressed) => match compressed.plain() {
+                blob if blob.len() >= BLOB_BYTES_MIN => Value::Blob(blob),
+                text => Value::Text(text),
+            },
             Self::Collection(collection) => Value::Collection(collection.view()),
         }
     }
@@ -164,7 +171,7 @@ impl OwnedValue {
     /// Copies shared data now, so that the first change does not have to.
     pub fn unshare(&mut self) {
         match self {
-            Self::Text(_) | Self::Integer(_) => {}
+            Self::Text(_) | Self::Integer(_) | Self::Compressed(_) => {}
             Self::Blob(blob) => *blob = Bytes::copy_from_slice(blob),
             Self::Collection(OwnedCollection { body, .. }) => match body {
                 Body::Packed(_) => {}
@@ -176,7 +183,7 @@ impl OwnedValue {
     /// How much `unshare` copies: elements, and the bytes that they take.
     pub fn shared(&self) -> (usize, usize) {
         match self {
-            Self::Text(_) | Self::Integer(_) => (0, 0),
+            Self::Text(_) | Self::Integer(_) | Self::Compressed(_) => (0, 0),
             Self::Blob(blob) => (1, blob.len()),
             Self::Collection(OwnedCollection { body, .. }) => match body {
                 Body::Packed(_) => (0, 0),
@@ -363,6 +370,14 @@ impl TypeName {
             other => unreachable!("no type has the number {other}"),
         }
     }
+}
+
+/// What is known of a value without decompressing or fetching it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shape {
+    pub type_name: TypeName,
+    /// The length, if it is a string.
+    pub text_len: Option<usize>,
 }
 
 /// What OBJECT and MEMORY USAGE report about a key.

@@ -1,10 +1,10 @@
 //! This module defines the server as loading and saving see it.
 
 use ringlane_base::{LaneId, Now, Owners};
-use ringlane_store::{Classes, Store};
+use ringlane_store::{Classes, Store, TaskStatus};
 
-/// Work for a lane, which calls it once a turn for as long as it returns true.
-pub type Task = Box<dyn FnMut(&mut Store) -> bool + Send>;
+/// Work for a lane, which calls it once a turn until it is done.
+pub type Task = Box<dyn FnMut(&mut Store) -> TaskStatus + Send>;
 
 /// The server has been told to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! This crate writes and reads the files in which keys outlive a restart. Its functions block, so no lane calls them.
+//! This crate writes and reads the files in which keys outlive a restart, and those of cold values. Its functions block,
+//! so a lane calls only those of `cold::ColdFile`.
 //!
 //! | module | contents |
 //! |---|---|
@@ -6,7 +7,9 @@
 //! | `journal` | the files of the journal |
 //! | `snapshot` | writing RDB files |
 //! | `load` | loading a journal or an RDB file at the start, and checking one |
+//! | `cold` | the cold files and their I/O threads |
 
+pub mod cold;
 mod host;
 pub mod journal;
 pub mod load;

@@ -7,7 +7,7 @@ import { document as ask } from './server.js'
 const REST = 5000
 const ALERTS_MAX = 10
 /** The formatter for each alert's value. All other values are counts. @type {Record<string, (value: number) => string>} */
-const FORMS = { latency: microseconds, 'hit-ratio': percent, memory: percent, evictions: percent, 'region-lag': span, 'region-tombstones': percent, certificate: seconds => seconds > 0 ? span(seconds) : 'expired' }
+const FORMS = { latency: microseconds, 'hit-ratio': percent, memory: percent, evictions: percent, 'cold-latency': seconds => microseconds(seconds * 1e6), 'region-lag': span, 'region-tombstones': percent, certificate: seconds => seconds > 0 ? span(seconds) : 'expired' }
 
 /** @typedef {{ name: string, state: 'ok' | 'pending' | 'firing', since_unix_ms: number, value: number | null, threshold: number, summary: string }} Alert */
 

@@ -2,7 +2,7 @@
 
 import { readable } from './bytes.js'
 import { element } from './elements.js'
-import { bytes, count, percent } from './forms.js'
+import { bytes, count, factor, percent } from './forms.js'
 import { Invalidate } from './invalidate.js'
 import { Panel } from './panel.js'
 import { Failure, document } from './server.js'
@@ -41,6 +41,7 @@ const CLASS_COLUMNS = [
   number('Hit ratio', hitRatio, false, percent),
   number('Keys', ({ stats }) => stats.keys, false),
   number('Memory', ({ stats }) => stats.bytes, false, bytes),
+  number('Compression', ({ stats }) => stats.stored_bytes > 0 ? stats.plain_bytes / stats.stored_bytes : -1, true, factor),
   number('Stale hits', ({ stats }) => stats.stale_hits),
   number('Evictions', ({ stats }) => stats.evictions),
   number('Leases', ({ stats }) => stats.leases),

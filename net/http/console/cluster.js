@@ -153,7 +153,7 @@ export class Cluster {
     const { capacity, layout } = status
     write(this.layout, layout ? `The layout is ${layout}.` : '')
     write(this.redundancy, redundancy(status))
-    write(this.capacity, capacity ? `The cluster holds up to ${bytes(capacity.bytes)} of data; the memory of ${capacity['limited-by']} limits it.` : '')
+    write(this.capacity, capacity ? `The cluster holds up to ${bytes(capacity.bytes)} of data; ${capacity['limited-by']} limits it.` : '')
     this.warnings.replaceChildren(...[...alone, ...status['zone-risks'] ?? [], ...status.troubles].map(text => element('li', {}, text)))
     this.table.update(this.rows)
     this.primaries = primaries(ranges)

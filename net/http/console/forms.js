@@ -41,6 +41,9 @@ export const perSecond = value => `${value > 0 && value < 10 ? short(value) : co
 /** @param {number} value a part of one */
 export const percent = value => `${(value * 100).toFixed(value > 0.9995 || value === 0 ? 0 : 1)}%`
 
+/** @param {number} value a compression ratio */
+export const factor = value => `${value.toFixed(2)}×`
+
 /** @param {number} value microseconds */
 export function microseconds (value) {
   if (value < 1000) return `${short(value)} µs`

@@ -22,6 +22,7 @@ import { Failure, Refusal, ask, denial } from './server.js'
 import { Settings } from './settings.js'
 import { listen } from './shortcuts.js'
 import { Slow } from './slow.js'
+import { ColdValues, Compression } from './storage.js'
 
 /** The polling interval in milliseconds. */
 const INTERVAL = 2000
@@ -36,7 +37,7 @@ const openKey = key => {
 }
 const overview = new Overview({
   cluster: cluster.line,
-  main: [new Regions(), new Lanes(), new Slow(8)],
+  main: [new ColdValues(), new Compression(), new Regions(), new Lanes(), new Slow(8)],
   aside: [new Curve(), new Prefixes(), new HotKeys(openKey)]
 })
 

@@ -65,6 +65,7 @@ const FILES: &[File] = &files! {
     "settings.js"
     "shortcuts.js"
     "slow.js"
+    "storage.js"
     "style.css"
     "table.js"
     "tracks.js"

@@ -17,6 +17,7 @@
 //! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
 //! | `caching/` | invalidation, classes, origins and hot copies |
 //! | `disk/` | loading, the journal and snapshots |
+//! | `cold/` | commands that wait for cold values, and the jobs for the cold file |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
 //! | `lanes.rs` | the interface to the lanes for other threads of the process |
@@ -27,6 +28,7 @@ mod access;
 mod admin;
 mod caching;
 mod clients;
+mod cold;
 mod disk;
 mod execute;
 mod io;

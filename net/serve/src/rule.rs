@@ -13,6 +13,8 @@ pub enum Rule {
     /// A postponed command with a large argument is encoded again, since the input no longer has
     /// that argument.
     EncodePostponedCommand,
+    /// A request waits behind the earlier ones of its connection that wait for cold values.
+    QueueBehindFetch,
     /// All messages of PUBLISH pass through one lane.
     PublishThroughOneLane,
     /// A connection is read even while its client does not read the replies.

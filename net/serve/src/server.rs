@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use ringlane_base::{HashSeed, Owners};
+use ringlane_disk::cold;
 use ringlane_settings::{Io, LiveSettings, Settings, StartSettings, UnixSocket};
 use ringlane_tls::{Handshakes, Listening};
 use tracing::{info, warn};
@@ -22,7 +23,7 @@ use crate::io::ring::{Depth, Way};
 use crate::io::session::PortKind;
 use crate::lane::thread::{self, Failure, LaneThread, Plan};
 use crate::lanes::Lanes;
-use crate::memory::controller;
+use crate::memory::{controller, trainer};
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::disk::Stage;
 use crate::message::lane_message::Envelope;
@@ -68,6 +69,8 @@ pub enum StartError {
     Thread(io::Error),
     /// The data could not be loaded.
     Load(String),
+    /// `cold-dir` or `cold-size` cannot be used.
+    Cold(cold::OpenError),
 }
 
 impl fmt::Display for StartError {
@@ -131,6 +134,7 @@ impl fmt::Display for StartError {
                 _ => write!(formatter, "io_uring could not be set up: {source}"),
             },
             Self::Load(reason) => formatter.write_str(reason),
+            Self::Cold(error) => error.fmt(formatter),
             Self::Lane(source) => write!(formatter, "a lane could not be started: {source}"),
             Self::Thread(source) if source.raw_os_error() == Some(libc::EAGAIN) => write!(
                 formatter,
@@ -231,12 +235,16 @@ pub fn start_unloaded(
     let hash_seed = hash_seed.unwrap_or_else(|| HashSeed(fastrand::u64(..)));
     let start = settings.start();
     let (plain, tls) = Ports::open(&start)?;
+    let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
     let (way, threads) = start_threads(&start)?;
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
     let shared = Arc::new(shared);
+    if let Some(files) = cold_files {
+        start_cold_threads(files, &shared).map_err(StartError::Thread)?;
+    }
     let paths = host::Paths::new(directory, &start);
     if settings.live().append_only || paths.journal.exists() || paths.rdb.is_file() {
         shared.disk.status().orders.stage = Stage::Loading;
@@ -246,6 +254,7 @@ pub fn start_unloaded(
         DiskThread::start(Arc::clone(&shared), Arc::clone(settings)).map_err(StartError::Thread)?;
     let offloads = OffloadHelpers::start(&shared, start.databases).map_err(StartError::Thread)?;
     let backer = Backer::start(start.lanes).map_err(StartError::Thread)?;
+    trainer::start(&shared).map_err(StartError::Thread)?;
     // Before the first key can come.
     controller::share(&shared, settings.live().maxmemory);
     controller::start(&shared, settings).map_err(StartError::Thread)?;
@@ -438,6 +447,31 @@ fn wait_for_outboxes(shared: &Shared, is_saved: bool) {
         }
         std::thread::sleep(Duration::from_millis(2));
     }
+}
+
+fn open_cold_files(start: &StartSettings) -> Result<Option<cold::Files>, StartError> {
+    let Some(settings) = &start.cold else { return Ok(None) };
+    let options = cold::Options {
+        directory: &settings.directory,
+        bytes: settings.bytes,
+        lanes: start.lanes,
+        is_sparse: start.test_values.cold,
+    };
+    cold::Files::open(options).map(Some).map_err(StartError::Cold)
+}
+
+fn start_cold_threads(files: cold::Files, shared: &Arc<Shared>) -> io::Result<()> {
+    // The threads end when `Shared` is dropped, so they must not keep it alive.
+    let weak = Arc::downgrade(shared);
+    let files = cold::start(files, move |lane| {
+        if let Some(shared) = weak.upgrade() {
+            shared.wake_if_asleep(lane);
+        }
+    })?;
+    for (line, file) in shared.lines.iter().zip(files) {
+        line.cold_file.get_or_init(|| file);
+    }
+    Ok(())
 }
 
 fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartError> {

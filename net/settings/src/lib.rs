@@ -9,6 +9,7 @@
 //! ```
 
 mod catalog;
+mod cold;
 mod conf;
 mod definitions;
 mod file;
@@ -30,6 +31,7 @@ mod users;
 mod web_address;
 
 pub use catalog::Catalog;
+pub use cold::{ColdSettings, TestValues};
 pub use conf::{INCLUDE, words};
 pub use file::RewriteError;
 pub use inert::INERT;

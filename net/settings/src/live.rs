@@ -9,6 +9,7 @@ use ringlane_access::{PubsubDefault, Users};
 use ringlane_store::{Classes, NoticeClasses, PackLimits, Policy};
 use ringlane_tls::TlsOptions;
 
+use crate::cold::{ColdSettings, TestValues};
 use crate::kind::{AUTO, BindAddress, BufferLimits, Value};
 use crate::origin::OriginSettings;
 use crate::persistence::{self, DamagedFiles, Fsync, RdbFlavour};
@@ -92,6 +93,8 @@ pub struct LiveSettings {
     /// Bytes of resident memory. None: no limit.
     pub maxmemory: Option<u64>,
     pub policy: Policy,
+    /// How long the disk may make no progress before fetches fail.
+    pub cold_read_timeout_ms: u32,
     /// What all clients' buffers may take; see `clients_bytes_max`.
     pub maxmemory_clients: Bound,
     pub maxclients: usize,
@@ -120,6 +123,8 @@ pub struct LiveSettings {
     /// At most two. With none, the node port takes `requirepass`.
     pub cluster_passwords: Vec<Secret>,
     pub failure_timeout_ms: u32,
+    /// Whether data for other nodes and regions is compressed.
+    pub link_compression: bool,
     /// 0 means never.
     pub forget_after_seconds: u32,
     pub scale_hit_percent: u8,
@@ -260,6 +265,9 @@ pub struct StartSettings {
     /// The name of Redis's directory of append-only files, which is only read.
     pub append_directory_name: String,
     pub damaged_files: DamagedFiles,
+    /// With None, no value is spilled to disk.
+    pub cold: Option<ColdSettings>,
+    pub test_values: TestValues,
     /// None: standard error.
     pub logfile: Option<PathBuf>,
     pub daemonize: bool,
@@ -410,6 +418,9 @@ pub struct AlertSettings {
     pub zones: u64,
     pub nodes: u64,
     pub persistence: u64,
+    pub cold_disk: u64,
+    pub cold_evictions: u64,
+    pub cold_latency_us: u64,
     pub certificate_days: u64,
     pub region_links: u64,
     pub region_lag_ms: u64,
@@ -438,6 +449,9 @@ impl AlertSettings {
             zones: number(Id::AlertZones),
             nodes: number(Id::AlertNodes),
             persistence: number(Id::AlertPersistence),
+            cold_disk: number(Id::AlertColdDisk),
+            cold_evictions: number(Id::AlertColdEvictions),
+            cold_latency_us: number(Id::AlertColdLatency),
             certificate_days: number(Id::AlertCertificate),
             region_links: number(Id::AlertRegionLinks),
             region_lag_ms: number(Id::AlertRegionLag),
@@ -509,6 +523,7 @@ impl LiveSettings {
         Self {
             maxmemory: Some(values.bytes(Id::Maxmemory)).filter(|bytes| *bytes > 0),
             policy: Policy::parse(values.choice(Id::MaxmemoryPolicy)).expect("a choice of Policy"),
+            cold_read_timeout_ms: values.integer(Id::ColdReadTimeout) as u32,
             maxmemory_clients: values.bound(Id::MaxmemoryClients),
             maxclients: values.integer(Id::Maxclients) as usize,
             timeout_seconds: seconds(Id::Timeout),
@@ -530,6 +545,7 @@ impl LiveSettings {
                 .map(Secret)
                 .collect(),
             failure_timeout_ms: values.integer(Id::FailureTimeout) as u32,
+            link_compression: values.flag(Id::LinkCompression),
             forget_after_seconds: values.integer(Id::ForgetAfter) as u32,
             scale_hit_percent: values.integer(Id::ScaleHitRatio) as u8,
             scale_window_seconds: values.integer(Id::ScaleWindow) as u32,
@@ -662,6 +678,8 @@ impl StartSettings {
             append_file_name: persistence::file_name(values, Id::Appendfilename),
             append_directory_name: persistence::file_name(values, Id::Appenddirname),
             damaged_files: DamagedFiles::of(values),
+            cold: ColdSettings::of(values),
+            test_values: values.test_switch,
             cluster: ClusterSettings::of(values),
             sentinel: SentinelSettings::of(values),
             directory: values.text(Id::Dir).into(),

@@ -11,6 +11,7 @@ use ringlane_store::{Classes, NoticeClasses};
 use ringlane_tls::Certificates;
 
 use crate::catalog::Catalog;
+use crate::cold::TestValues;
 use crate::definitions::Definitions;
 use crate::file::{self, Part, RewriteError};
 use crate::kind::{BufferLimits, Invalid, Value};
@@ -30,6 +31,7 @@ pub(crate) struct Values {
     rows: Vec<Value>,
     pub definitions: Definitions,
     pub users: UserTable,
+    pub test_switch: TestValues,
 }
 
 impl Values {
@@ -42,6 +44,7 @@ impl Values {
             rows: all_rows().map(value).collect(),
             definitions: Definitions::default(),
             users: UserTable::default(),
+            test_switch: TestValues::default(),
         }
     }
 

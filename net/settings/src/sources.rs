@@ -4,6 +4,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::cold::TestValues;
 use crate::conf::{self, INCLUDE};
 use crate::definitions::{Definitions, is_definition};
 use crate::file::{self, Entry};
@@ -162,7 +163,18 @@ impl Sources {
         }
         values.definitions = definitions?;
         values.users = UserTable::new(&lines::declarations(&entries, values)?, values);
+        values.test_switch = self.test_values()?;
         Ok(differing)
+    }
+
+    fn test_values(&self) -> Result<TestValues, SourceError> {
+        let variable = self.variables.iter().find(|(name, _)| name == TestValues::VARIABLE);
+        TestValues::parse(variable.map_or("", |(_, text)| text)).ok_or_else(|| {
+            SourceError::Definition {
+                origin: Origin::Variable(TestValues::VARIABLE.to_owned()),
+                reason: "the value must be `compressed`, `cold` or `compressed,cold`".to_owned(),
+            }
+        })
     }
 
     /// Variables with our prefix that no setting and none of our tools has: most likely a typing error.
@@ -180,11 +192,12 @@ impl Sources {
 }
 
 /// What the tests and the measuring tools read, which start servers: no settings.
-const TOOL_VARIABLES: [&str; 5] = [
+const TOOL_VARIABLES: [&str; 6] = [
     "RINGLANE_BINARY",
     "RINGLANE_PERF_BINARIES",
     "RINGLANE_PERF_PASSWORD",
     "RINGLANE_TEST_STRIPES",
+    TestValues::VARIABLE,
     "RINGLANE_TRACES",
 ];
 

@@ -278,6 +278,8 @@ settings! {
         "Sets the password of the node port, which other nodes and `ringlane cluster` must give. If it is empty, `requirepass` is used. To rotate it, give two passwords: the node accepts either, and tries them in order when it connects to other nodes";
     FailureTimeout "failure-timeout" Cluster Live Integer { min: 1000, max: 60_000 }, Fixed("2500"),
         "Sets the milliseconds without contact after which a node stops serving and its shards fail over. CONFIG SET at any node changes it for the whole cluster. A value given at startup applies only if the cluster has none yet";
+    LinkCompression "link-compression" Cluster Live Flag, Fixed("no"),
+        "Compresses the data that this server replicates to other nodes and regions. It costs CPU time, and is worthwhile where bandwidth is scarce or billed, such as between zones";
     DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "replica", "causal"]), Fixed("primary"),
         "Selects how new connections to this node's main port and HTTP port read, as `CLIENT READS` does. With `replica` or `causal`, a read may miss recent writes of other connections, including those of the same connection pool";
     ReadsMaxLag "reads-max-lag" Cluster Live Integer { min: 1, max: READS_LAG_MS_MAX }, Fixed("1000"),
@@ -307,6 +309,12 @@ settings! {
         "Selects which keys are evicted when `maxmemory` is reached. `noeviction` refuses writes instead, and is the default with a configuration file in Redis's format. Symfony's tag-aware cache needs `noeviction` or a volatile policy such as `volatile-lru`";
     MaxmemoryClients "maxmemory-clients" Memory Live MemoryOrShare, Fixed("0"),
         "Limits the total memory of all client buffers, as a size or a percentage of `maxmemory`. Above the limit, the clients that use the most are disconnected. 0 means no limit";
+    ColdSize "cold-size" Memory Start Memory { min: 0, max: u64::MAX }, Fixed("0"),
+        "Sets the disk space for cold values, which is divided equally among the lanes. A string that would be evicted then moves to `cold-dir`, and its key stays in memory. 0 disables this";
+    ColdDir "cold-dir" Memory Start Text, Fixed(""),
+        "Sets the directory for cold values, which should be on an SSD and must support direct I/O. The files have no names and vanish when the server exits. A relative path begins at `dir`, which is also the default";
+    ColdReadTimeout "cold-read-timeout" Memory Live Integer { min: 10, max: 600_000 }, Fixed("1000"),
+        "Sets how many milliseconds the disk may make no progress before a read of a cold value fails. Its key is then evicted, and the client sees a miss";
     OutboxMax "outbox-max" Memory Live Memory { min: 0, max: u64::MAX }, Fixed("0"),
         "Limits the memory of writes that have not yet reached their origin. The limit is divided equally among origins and lanes, and writes above it get an OOM error. 0 means one eighth of `maxmemory`, or 256mb if `maxmemory` is 0";
     KeepLastUpdated "keep-last-updated" Memory Live Flag, Fixed("no"),
@@ -464,6 +472,12 @@ settings! {
         "Raises an alert when this many nodes are missing, which means that they should hold replicas but have none in sync. 0 disables the alert";
     AlertPersistence "alert-persistence" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when persistence has this many problems, such as a failed save, a journal that cannot be written or a damaged file. 0 disables the alert";
+    AlertColdDisk "alert-cold-disk" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many lanes find the disk for cold values full, failing or stalled. 0 disables the alert";
+    AlertColdEvictions "alert-cold-evictions" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1000"),
+        "Raises an alert when this many keys were evicted within five minutes because the disk could not take their values. 0 disables the alert";
+    AlertColdLatency "alert-cold-latency" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("10000"),
+        "Raises an alert when the mean latency of reading cold values over five minutes reaches this many microseconds. 0 disables the alert";
     AlertCertificate "alert-certificate-days" Alerts Live Integer { min: 0, max: 3650 }, Fixed("14"),
         "Raises an alert when a TLS certificate of this server expires within this many days. 0 disables the alert";
     AlertRegionLinks "alert-region-links" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
@@ -486,7 +500,7 @@ settings! {
     Pidfile "pidfile" Process Start Text, Fixed(""),
         "Sets the file that holds the process id while the server runs. If it is empty, no file is written";
     Dir "dir" Process Start Text, Fixed("./"),
-        "Sets the directory for snapshots and the journal, and for relative paths in `logfile`, `pidfile`, `unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
+        "Sets the directory for snapshots and the journal, and for relative paths in `cold-dir`, `logfile`, `pidfile`, `unixsocket`, `aclfile` and the TLS settings. With `join`, the node stores its snapshots, journal and cluster state in the subdirectory `cluster-PORT`";
     ShutdownTimeout "shutdown-timeout" Process Live CappedInteger { min: 0, max: SECONDS_MAX }, Fixed("10"),
         "Sets how many seconds a cluster node may take at shutdown to hand over its primaries and to make sure that other nodes have all its data. With 0 it stops at once";
 
@@ -495,7 +509,7 @@ settings! {
     Dbfilename "dbfilename" Persistence Start Text, Fixed("dump.rdb"),
         "Sets the name of the snapshot in `dir`. A standalone server loads this file at startup, even without `save`. Only the last component of a path is used, and an empty name means the default";
     Rdbcompression "rdbcompression" Persistence Live Flag, Fixed("yes"),
-        "Compresses the strings in a snapshot with LZF";
+        "Compresses the strings in a snapshot with LZF, and the large frames of the journal with zstd";
     RdbFlavour "rdb-flavour" Persistence Live Choice(|| vec!["auto", "redis", "valkey"]), Fixed(AUTO),
         "Selects whether Redis or Valkey can load a snapshot that has hashes with expiring fields. Both load any other snapshot. `auto` follows the file that was loaded at startup, and otherwise means `redis`";
     StopWritesOnBgsaveError "stop-writes-on-bgsave-error" Persistence Live Flag, Fixed("no"),

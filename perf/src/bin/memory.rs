@@ -199,7 +199,7 @@ fn measure_collection(
     let shape = Shape {
         keys: options.collection_keys,
         key_bytes: options.key_size,
-        value_bytes: ValueSizes { min: 1, max: 1 },
+        value_bytes: ValueSizes::between(1, 1),
     };
     shape.check().map_err(anyhow::Error::msg)?;
     let mut client = server.client()?;
@@ -254,7 +254,7 @@ fn measure(
         shape: Shape {
             keys: options.items,
             key_bytes: options.key_size,
-            value_bytes: ValueSizes { min: value_bytes, max: value_bytes },
+            value_bytes: ValueSizes::between(value_bytes, value_bytes),
         },
         work: Work::Preload,
         pace: Pace::Closed,

@@ -263,7 +263,7 @@ impl<'a> Replay<'a> {
         let shape = Shape {
             keys: u64::from(trace.keys),
             key_bytes: KEY_BYTES,
-            value_bytes: ValueSizes { min: 1, max: largest as usize },
+            value_bytes: ValueSizes::between(1, largest as usize),
         };
         Ok(Self {
             lanes: (0..options.connections).map(|_| lane()).collect::<Result<_>>()?,

@@ -20,11 +20,12 @@ struct Options {
 }
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 15] = [
+const TOOLS: [(&str, &str); 16] = [
     ("compare", "Speed compared with other servers"),
     ("compare-replicated", "Three nodes compared with Valkey"),
     ("compare-persistence", "Persistence compared with Valkey"),
     ("compare-security", "TLS and users compared with Valkey"),
+    ("compare-capacity", "Compression and cold storage"),
     ("memory", "Memory per item"),
     ("memory-collections", "Memory of small collections"),
     ("plan", "Capacity plans compared with real runs"),

@@ -45,7 +45,7 @@ pub struct Traffic {
     /// Key size in bytes
     #[arg(long, default_value_t = 16)]
     pub key_size: usize,
-    /// Value size in bytes, or a range such as 16-1024, in which case the size follows from the key
+    /// Value size in bytes; a range such as 16-1024, in which the size follows from the key; or `sessions` for 375 bytes of JSON
     #[arg(long, default_value = "32")]
     pub value_size: ValueSizes,
     /// Share of GETs, 0 to 1
@@ -79,7 +79,7 @@ pub enum Limit {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Work {
-    /// Sets every key once, in order.
+    /// Sets every key once, in order. With `Pace::Open`, it needs a single endpoint.
     Preload,
     /// Gets and sets of drawn keys.
     Mixed { read_share: f64, popularity: Popularity, limit: Limit, warm_up_seconds: f64 },

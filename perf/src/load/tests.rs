@@ -134,7 +134,7 @@ fn reply(
 fn plan(address: SocketAddr, protocol: Protocol) -> Plan {
     Plan {
         target: Target { protocol, ..Target::new(address) },
-        shape: Shape { keys: 500, key_bytes: 16, value_bytes: ValueSizes { min: 1, max: 300 } },
+        shape: Shape { keys: 500, key_bytes: 16, value_bytes: ValueSizes::between(1, 300) },
         work: Work::Preload,
         pace: Pace::Closed,
         lifetimes: Lifetimes { min_ms: 50_000, max_ms: 60_000 },
@@ -169,6 +169,13 @@ fn loads_and_verifies_in_every_protocol() {
         assert!((0.75..0.85).contains(&share), "{share}");
         assert!(outcome.timeline.iter().map(|second| second.operations).sum::<u64>() == 5000);
     }
+}
+
+#[test]
+fn a_paced_preload_sets_every_key() {
+    let plan = plan(serve(Protocol::Resp2, Behaviour::Right), Protocol::Resp2);
+    let pace = Pace::Open { per_second: 5000.0, poisson: false };
+    assert_eq!(run(&Plan { pace, ..plan }, None, None).unwrap().operations, 500);
 }
 
 #[test]

@@ -213,6 +213,7 @@ impl Worker {
             };
             self.schedule.turn = (index + 1) % count;
             if !self.push_request(index, due_ns) {
+                self.schedule.exhausted |= self.plan.work == Work::Preload;
                 break;
             }
             self.schedule.advance(&mut self.random);
@@ -266,7 +267,7 @@ impl Worker {
     fn is_done(&self, now_ns: u64) -> bool {
         let over = match self.plan.work {
             // Closed loop: a connection without anything in flight found nothing more to send.
-            Work::Preload => true,
+            Work::Preload => self.plan.pace == Pace::Closed || self.schedule.exhausted,
             Work::Mixed { .. } => {
                 self.schedule.exhausted
                     || self.schedule.closes_ns.is_some_and(|closes| now_ns >= closes)

@@ -332,6 +332,35 @@ test('the overview shows the links to other regions and their errors', async () 
   }, { at: us }).finally(() => Promise.all([us.stop(), eu.stop()]))
 })
 
+test('cold values and compression are shown once they are in use', async () => {
+  await visit(async page => {
+    await page.locator('#lanes').waitFor()
+    assert.equal(await page.locator('#cold:visible, #compression:visible').count(), 0)
+  })
+  const small = await start({ maxmemory: '16mb', loglevel: 'nothing', 'cold-size': '256mb', 'cold-read-timeout': 60_000 })
+  const field = async name => Number((await info(small)).fields[name])
+  const repeat = (length, command) => commands(small, Array.from({ length }, (_, index) => command(index)))
+  await visit(async page => {
+    await commands(small, [['CLASS', 'SET', 'page', 'page:', 'compression', 'yes']])
+    while (await field('compressed_keys') === 0) await repeat(2000, index => ['SET', `page:${index}`, `<li>item ${index}</li>`.repeat(20)])
+    await page.locator('#compression [data-field=compression_ratio]').getByText('×').waitFor()
+    await page.getByRole('link', { name: 'Classes' }).click()
+    await page.locator('table[aria-label=Classes] tr', { hasText: 'page:' }).getByText(/^[\d.]+×$/).waitFor()
+    await page.getByRole('link', { name: 'Overview' }).click()
+
+    for (let round = 0; await field('cold_fetches') === 0; round++) {
+      await repeat(100, index => ['SET', `${round}:${index}`, 'x'.repeat(10_000)])
+      await repeat(round + 1, index => ['GET', `${index}:${round % 100}`])
+    }
+    for (const name of ['cold_hits', 'memory_hits', 'cold_file_bytes']) {
+      assert.ok(await field(name) > 0, name)
+      await page.locator(`#cold [data-field=${name}][value="${await field(name)}"]`).waitFor()
+    }
+    await page.setViewportSize({ width: 360, height: 740 })
+    assert.ok(await page.locator('#cold').evaluate(panel => panel.scrollWidth <= panel.clientWidth))
+  }, { at: small }).finally(() => small.stop())
+})
+
 test('keys are invalidated after a confirmation', async () => {
   await commands(server, [['CLASS', 'SET', 'item', 'i:']])
   await visit(async page => {
@@ -494,7 +523,7 @@ test('the cluster view shows the nodes and the primaries of the shards', async (
       await page.getByRole('link', { name: 'Cluster' }).click()
       const primaries = await page.locator('table[aria-label=Nodes] tbody tr td:nth-child(3)').allTextContents()
       assert.equal(primaries.map(Number).reduce((sum, count) => sum + count), 1024, `${primaries}`)
-      await page.getByText(/^The cluster holds up to .+ of data; the memory of 127\.0\.0\.1:\d+ limits it\.$/).waitFor()
+      await page.getByText(/^The cluster holds up to .+ of data; 127\.0\.0\.1:\d+ limits it\.$/).waitFor()
       await page.locator('table[aria-label=Nodes] tbody td:nth-child(6)', { hasText: / of / }).nth(1).waitFor()
       await page.locator('.shards').hover()
       await page.getByText(/^Slots \d+ to \d+ have their primary on 127\.0\.0\.1:\d+\.$/).waitFor()

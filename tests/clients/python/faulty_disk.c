@@ -130,12 +130,13 @@ ssize_t pread64(int descriptor, void *bytes, size_t length, off64_t offset) {
     return read_fails(descriptor) ? -1 : syscall(SYS_pread64, descriptor, bytes, length, offset);
 }
 
-// The operation "change" is everything that a read-only file system refuses.
+// The operation "change" is everything that a read-only file system refuses. "tmpfile" opens a nameless file.
 int open64(const char *path, int flags, ...) {
     va_list rest;
     va_start(rest, flags);
     int mode = (flags & O_CREAT) || (flags & O_TMPFILE) == O_TMPFILE ? va_arg(rest, int) : 0;
     va_end(rest);
+    if ((flags & O_TMPFILE) == O_TMPFILE && fails("tmpfile", path)) return -1;
     if ((flags & O_ACCMODE) != O_RDONLY && fails("change", path)) return -1;
     return syscall(SYS_openat, AT_FDCWD, path, flags, mode);
 }

@@ -30,8 +30,8 @@ class Server:
         self.command = [binary, *arguments]
         for name, value in settings.items():
             self.command += [f"--{name.replace('_', '-')}", str(value)]
-        # The tests go both ways: by io_uring, and with this variable by epoll.
-        own = {"RINGLANE_IO"}
+        # These variables run the same tests with epoll, and with compressed or cold values.
+        own = {"RINGLANE_IO", "RINGLANE_TEST_VALUES"}
         inherited = {k: v for k, v in os.environ.items() if k in own or not k.startswith("RINGLANE_")}
         self.environment = inherited | (environment or {})
         self.expected_code = 0

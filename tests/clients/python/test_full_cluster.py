@@ -81,7 +81,7 @@ def test_unequal_nodes_keep_new_keys_within_their_memory(tmp_path, policy):
         for node in status["nodes"]:
             assert node["memory"]["maxmemory"] == limits[int(node["address"].split(":")[1])] * MB
             assert node["memory"]["primary-keys"] > 0
-        assert f"the memory of 127.0.0.1:{small} limits it" in cluster.page()
+        assert f"127.0.0.1:{small} limits it" in cluster.page()
 
 
 def test_full_nodes_that_cannot_evict_take_no_replicas_and_say_so(tmp_path):

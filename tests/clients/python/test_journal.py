@@ -10,7 +10,7 @@ from cluster import until
 from deployment import KEYS
 from faulty_disk import journal_files
 from ledger import Ledger
-from persistence import BACKENDS, check_file, refused, rewrite, wait_until_idle
+from persistence import BACKENDS, Instance, check_file, refused, rewrite, wait_until_idle
 
 KILLS = int(os.environ.get("TEST_KILLS", "8"))
 POLICIES = ["always", "everysec", "no"]
@@ -80,6 +80,41 @@ def test_a_rewrite_leaves_one_small_file(instance):
     assert check_file(file).returncode == 0
     assert not instance.rdb.exists()
     assert instance.start().get("k") == value
+
+
+def test_only_large_frames_that_shrink_are_compressed(instance):
+    client, values = instance.start(appendonly="yes"), {}
+    (file,) = journal_files(instance.directory)
+    for setting, value, is_plain in [
+        ("yes", b"a" * 3000, True),
+        ("yes", random.randbytes(50_000), True),
+        ("no", b"b" * 50_000, True),
+        ("yes", b"c" * (9 << 20), True),
+        ("yes", b"d" * 50_000, False),
+    ]:
+        until(lambda: instance.info("aof_buffer_length") == 0)
+        client.config_set("rdbcompression", setting)
+        client.set(key := len(values), value)
+        values[key] = value
+        assert (value in file.read_bytes()) == is_plain
+    assert (
+        instance.info("aof_compression_input_bytes") > 50_000 > instance.info("aof_compression_output_bytes")
+    )
+    assert check_file(file).returncode == 0
+    assert instance.restart().mget(values) == list(values.values())
+
+
+def test_a_writer_that_lags_does_not_compress(disk):
+    value = b"v" * (1 << 20)
+    with Instance(disk.data, disk.environment) as instance:
+        client = instance.start(appendonly="yes")
+        with disk.stalled("write"):
+            for key in range(16):
+                instance.caller().connection.send_command("SET", key, value)
+            until(lambda: instance.info("aof_buffer_length") > 16 * len(value))
+        client.set("last", 1)
+        assert 6 < instance.info("aof_compression_input_bytes") / len(value) < 10
+        assert instance.restart().mget(range(16)) == [value] * 16
 
 
 def test_a_journal_is_rewritten_when_it_has_grown(instance):

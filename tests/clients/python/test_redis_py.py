@@ -6,6 +6,7 @@ import time
 import pytest
 import redis
 
+from cold import switch
 from server import Server, lanes, ttls_since
 
 
@@ -238,7 +239,8 @@ def test_connections_are_spread_over_the_lanes(server):
 @pytest.mark.standalone
 def test_memory_keeps_to_its_limit():
     # The limit covers the whole process only if it is at least three times the size of the empty process.
-    with Server(maxmemory="96mb") as server, redis.Redis(port=server.port) as client:
+    # The numbers of keys are those of plain values.
+    with Server(maxmemory="96mb", environment=switch("")) as server, redis.Redis(port=server.port) as client:
         value = b"x" * 1000
         for batch in range(200):
             with client.pipeline(transaction=False) as pipeline:

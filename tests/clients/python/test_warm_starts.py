@@ -16,7 +16,7 @@ from persistence import FORMATS, check_file, refused, rewrite
 from samples import content, fill
 
 DATA = pathlib.Path(__file__).parent / "data"
-SAMPLES = {"journal": DATA / "journal-1", "rdb": DATA / "rdb-1"}
+SAMPLES = [("journal", 1), ("journal", 2), ("rdb", 1)]
 # Nothing in a stored sample may expire.
 YEAR_2100 = 4_102_444_800_000
 SIZES = (3, 600)
@@ -127,9 +127,10 @@ def test_every_kind_of_state_survives_a_kill_and_a_shutdown(instance, kind, orig
     assert instance.call("META sliding")["sliding"] == HOUR
 
 
-def test_the_stored_sample_is_loaded(instance, kind, origin):
+@pytest.mark.parametrize(("kind", "version"), SAMPLES, indirect=["kind"])
+def test_the_stored_sample_is_loaded(instance, kind, version, origin):
     """RINGLANE_WRITE=1 writes a missing sample. A released sample must never be replaced."""
-    sample = SAMPLES[kind]
+    sample = DATA / f"{kind}-{version}"
     if os.environ.get("RINGLANE_WRITE") and not sample.exists():
         write_everything(instance, kind)
         crash(instance, kind)
@@ -139,6 +140,7 @@ def test_the_stored_sample_is_loaded(instance, kind, origin):
     target = instance.directory / "journal" if kind == "journal" else instance.directory
     shutil.copytree(sample, target, dirs_exist_ok=True)
     assert {check_file(target / file.name).returncode for file in sample.iterdir()} == {0}
+    assert kind == "rdb" or f"journal version {version}" in check_file(target).stdout
     check_everything(instance, origin)
 
 

@@ -1,12 +1,13 @@
 //! This check requires that verifying a file of the journal agrees with reading it, and that a changed byte is never
-//! read. The input is used both as a file and as the records of a frame, so that checksums do not mask other faults.
+//! read. The input is used as a file and as the content of a plain and a compressed frame, so that checksums do not mask
+//! other faults.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io::Cursor;
 
 use ringlane_base::Now;
 use ringlane_base::wire::{Reader, Wire, bytes_of, read_whole};
-use ringlane_journal::{Fault, FileHeader, FileId, FileReader, FrameHeader, Record};
+use ringlane_journal::{Cause, Fault, FileHeader, FileId, FileReader, FrameHeader, Record};
 
 /// Panics if the reader contradicts itself or the writer.
 pub fn check(data: &[u8]) {
@@ -18,6 +19,7 @@ pub fn check(data: &[u8]) {
     let (id, now) = (FileId(hasher.finish()), Now::default());
     let mut file = FileHeader { id, created_at: now, predecessor: None }.encode();
     let start = file.len() as u64;
+    read(&[&file[..], &FrameHeader::compressed(data, start, now).encode(id, start), data].concat());
     file.extend(FrameHeader::new(&[data], start, now).encode(id, start));
     file.extend(data);
     let end = file.len() as u64;
@@ -37,9 +39,16 @@ fn open(file: &[u8]) -> Result<FileReader<Cursor<&[u8]>>, Fault> {
 /// Returns the frames before any torn tail, or `None` if the file is damaged.
 fn read(file: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (mut reader, mut frames) = (open(file).ok()?, Vec::new());
-    while let Ok(Some(records)) = reader.next_frame() {
-        check_records(&records);
-        frames.push(records);
+    loop {
+        match reader.next_frame() {
+            Ok(Some(records)) => {
+                check_records(&records);
+                frames.push(records);
+            }
+            // Verification looks only at checksums.
+            Err(Fault { cause: Cause::BadCompression, .. }) => return None,
+            Ok(None) | Err(_) => break,
+        }
     }
     match open(file).and_then(FileReader::verify) {
         Ok(summary) => {

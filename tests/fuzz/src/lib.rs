@@ -3,6 +3,8 @@
 //! under libFuzzer.
 
 pub mod acl;
+pub mod codec;
+pub mod cold;
 pub mod journal;
 pub mod lanes;
 pub mod parser;
@@ -18,6 +20,16 @@ mod tests {
     #[test]
     fn fuzz_seeds_of_acl_pass() {
         replay_fuzz_seeds("acl", super::acl::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_codec_pass() {
+        replay_fuzz_seeds("codec", super::codec::check);
+    }
+
+    #[test]
+    fn fuzz_seeds_of_cold_pass() {
+        replay_fuzz_seeds("cold", super::cold::check);
     }
 
     #[test]

@@ -104,6 +104,7 @@ impl Region {
             b'i' => store.end_incarnation(Shard::FIRST),
             b'g' => store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone()),
             b'u' => self.protocol.set_slice_units(argument.into()),
+            b'c' => self.protocol.set_compression(argument % 2 == 1),
             b'f' => {
                 store.flush(None);
                 set_local_key(store);
@@ -220,8 +221,16 @@ fn set_local_key(store: &mut Store) {
 fn no_changed_byte_of_a_session_does_harm() {
     for round in b'1'..=b'4' {
         for position in 0..=u8::MAX {
-            for bits in [1, 0x80] {
-                check(&[b"s0e0h3d1s2S2.", &[round, b'x', position, bits][..], b".4s0s2"].concat());
+            for (bits, compresses) in [(1, 0), (0x80, 0), (1, 1)] {
+                check(
+                    &[
+                        &[b'c', compresses][..],
+                        b"s0e0h3d1s2S2.",
+                        &[round, b'x', position, bits][..],
+                        b".4s0s2",
+                    ]
+                    .concat(),
+                );
             }
         }
     }

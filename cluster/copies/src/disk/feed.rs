@@ -45,6 +45,8 @@ pub enum CopyEnd {
     Nothing,
     /// The copy has to begin again.
     Lost,
+    /// The save has failed, because the disk with the cold values is stalled.
+    Stalled,
 }
 
 impl Piece {

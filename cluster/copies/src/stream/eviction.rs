@@ -55,12 +55,14 @@ impl Evictor for AllLanes<'_> {
 }
 
 fn sum(a: Supply, b: Supply) -> Supply {
-    let add = |a: [u64; 2], b: [u64; 2]| [a[0] + b[0], a[1] + b[1]];
+    let add = |a: [u64; 3], b: [u64; 3]| std::array::from_fn(|hand| a[hand] + b[hand]);
     Supply {
-        done: [a.done[0].min(b.done[0]), a.done[1].min(b.done[1])],
+        done: std::array::from_fn(|hand| a.done[hand].min(b.done[hand])),
         lap_bytes: add(a.lap_bytes, b.lap_bytes),
         lap_bytes_max: add(a.lap_bytes_max, b.lap_bytes_max),
         evictable_bytes: a.evictable_bytes + b.evictable_bytes,
+        spillable_bytes: a.spillable_bytes + b.spillable_bytes,
+        key_bytes: a.key_bytes + b.key_bytes,
         probation_bytes: a.probation_bytes + b.probation_bytes,
         probation_share_bytes: a.probation_share_bytes + b.probation_share_bytes,
     }

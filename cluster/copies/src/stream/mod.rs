@@ -46,6 +46,7 @@ use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::{Member, Topology};
 use ringlane_store::{Listener, Store};
 
+use crate::Replicas;
 use eviction::SupplyReports;
 use hub::Hub;
 use message::{Body, Confirmation, Outbox, Piece, RoleStep, Term, ToHub, ToLane};
@@ -401,7 +402,17 @@ impl Stream {
         }
     }
 
+    /// Notes that this lane's data differs from the primary's.
+    fn diverge(&mut self, replicas: &mut Replicas) {
+        self.has_diverged = true;
+        replicas.rounds.withdraw(STREAM_ROW);
+        self.outbox.send_to_hub(ToHub::Misfit);
+    }
+
     fn handle_local(&mut self, context: &mut Context<'_>) {
+        if self.is_on() && context.replicas.losses.take(context.store, |_| STREAM_ROW).is_some() {
+            self.diverge(context.replicas);
+        }
         while let Some(StreamMessage { term, body }) = self.outbox.local.pop_front() {
             let is_current = term == self.outbox.term;
             match (body, &mut self.hub) {
@@ -433,12 +444,11 @@ impl Stream {
                 replicas.rounds.note_change(STREAM_ROW);
                 if store.follow_whole(&group.bytes, &positions, group.made_at).is_err() && !may_lack
                 {
-                    self.has_diverged = true;
-                    replicas.rounds.withdraw(STREAM_ROW);
-                    self.outbox.send_to_hub(ToHub::Misfit);
+                    self.diverge(replicas);
                 }
             }
             ToLane::Empty => {
+                replicas.losses.note_replaced(STREAM_ROW);
                 self.has_diverged = false;
                 replicas.rounds.withdraw(STREAM_ROW);
                 store.empty_whole();

@@ -372,6 +372,9 @@ impl Stream {
         };
         copy.is_blocked = copied == Copied::Waits;
         let end = match copied {
+            Copied::Waits if !copy.order.is_for_journal && store.is_too_stalled_to_save() => {
+                Some(CopyEnd::Stalled)
+            }
             Copied::Some | Copied::Waits if changes.is_empty() => return None,
             Copied::Some | Copied::Waits => None,
             Copied::All => Some(copy.end),

@@ -7,6 +7,7 @@
 mod support;
 mod world;
 
+mod cold;
 mod encoding;
 mod lanes;
 mod random;

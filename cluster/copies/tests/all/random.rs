@@ -5,11 +5,13 @@
 use ringlane_base::{HashSeed, SLOT_COUNT, Slot};
 use ringlane_cluster_core::{Member, Step};
 use ringlane_command::HandlerLimits;
-use ringlane_store::{Detail, Limits, Listener, Options, Policy, Store, Traces};
+use ringlane_store::{
+    ColdOptions, Detail, FetchFor, Limits, Listener, Options, Policy, Spill, Store, Traces,
+};
 
 use crate::support::Lane;
 use crate::support::lines::{random_line, stream_line};
-use crate::world::{Ahead, DATABASE, World, shard_of};
+use crate::world::{Ahead, DATABASE, Storage, World, shard_of};
 
 /// The names of a tag are of one slot, each of another shard.
 const TAGS: [&str; 3] = ["a", "b", "c"];
@@ -32,6 +34,7 @@ struct CheckedOut {
     by: Member,
     tag: usize,
     elsewhere: Lane,
+    ticket: ringlane_store::FetchTicket,
 }
 
 impl Run {
@@ -97,7 +100,12 @@ impl Run {
             (self.random.usize(..self.world.nodes.len()), self.random.usize(..TAGS.len()));
         let names = self.names(tag);
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let line = line(&mut self.random, &names);
+        let is_on_strings = self.world.nodes[0].storage.cold.is_some() && self.random.bool();
+        let line = if is_on_strings {
+            string_line(&mut self.random, &names)
+        } else {
+            line(&mut self.random, &names)
+        };
         // Some clients have it kept when they write.
         let traces = Traces { updated: self.random.u8(..6) == 0, ..Traces::default() };
         if let Some(checked_out) = self
@@ -115,11 +123,29 @@ impl Run {
                 node.lane.say("FLUSHALL");
             }
             node.lane.store.set_traces(traces);
-            node.lane.say(&line);
+            node.say(&names, &line);
             if self.random.bool() {
                 node.lane.store.end_group();
             }
         }
+    }
+
+    /// Spills or promotes a value on its primary, and returns whether it is cold now.
+    fn move_value(&mut self) -> bool {
+        let name = &self.names[self.random.usize(..TAGS.len())][self.random.usize(..NAMES_PER_TAG)];
+        let Some(at) = self.world.primary(shard_of(name)) else { return false };
+        let node = &mut self.world.nodes[at];
+        node.disk.faults.delay_steps_max = self.random.u32(..4);
+        let ticket = node.fetch(&[name], FetchFor::Copy);
+        let store = &mut node.lane.store;
+        let key = store.key(DATABASE, name.as_bytes());
+        let is_cold = if store.is_cold(&key) {
+            !store.promote(&key)
+        } else {
+            store.spill(&key) == Spill::Done
+        };
+        store.release_ticket(ticket);
+        is_cold
     }
 
     fn try_step(&mut self, tag: usize, step: Step) {
@@ -166,6 +192,7 @@ impl Run {
         let tag = self.random.usize(..TAGS.len());
         let Some(at) = self.world.primary(shard_of(TAGS[tag])) else { return };
         let by = self.world.member(at);
+        let ticket = self.world.nodes[at].fetch(&self.names[tag], FetchFor::Client);
         let store = &mut self.world.nodes[at].lane.store;
         let options = Options {
             hash_seed: HashSeed(7),
@@ -182,11 +209,12 @@ impl Run {
             elsewhere.store.give_back(&key, store.check_out(&key));
         }
         elsewhere.store.listen(Listener::Replicas, store.listening());
-        self.checked_out = Some(CheckedOut { at, by, tag, elsewhere });
+        self.checked_out = Some(CheckedOut { at, by, tag, elsewhere, ticket });
     }
 
     fn give_back(&mut self) {
-        let Some(CheckedOut { at, by, tag, mut elsewhere }) = self.checked_out.take() else {
+        let Some(CheckedOut { at, by, tag, mut elsewhere, ticket }) = self.checked_out.take()
+        else {
             return;
         };
         let node = &mut self.world.nodes[at];
@@ -201,6 +229,7 @@ impl Run {
             store.give_back(&key, elsewhere.store.check_out(&key));
         }
         store.record_effects(&effects);
+        store.release_ticket(ticket);
         store.end_group();
         store.unpin(Slot::of(TAGS[tag].as_bytes()));
     }
@@ -248,6 +277,19 @@ fn line(random: &mut fastrand::Rng, names: &[&str]) -> String {
     }
 }
 
+/// A command whose effect may build on a string.
+fn string_line(random: &mut fastrand::Rng, names: &[&str]) -> String {
+    let mut name = || names[random.usize(..names.len())];
+    let (one, other) = (name(), name());
+    match random.u8(..6) {
+        0 => format!("APPEND {one} +"),
+        1 => format!("SETRANGE {one} 1 v"),
+        2 => format!("RENAME {one} {other}"),
+        3 => format!("COPY {one} {other} REPLACE"),
+        _ => format!("SET {one} {}", "v".repeat([5, 5, 5, 70_000][random.usize(..4)])),
+    }
+}
+
 /// Runs seeds, in which all must have happened that is looked for.
 fn check(seeds: std::ops::Range<u64>, nodes: usize) {
     let (mut equal, mut late, mut replaced) = (0, 0, 0);
@@ -278,4 +320,31 @@ fn a_replica_that_has_caught_up_equals_its_primary() {
 #[test]
 fn two_nodes_hold_the_same() {
     check(100..106, 2);
+}
+
+/// No replica ever needs a value from its disk, which the world would report as a misfit. `RINGLANE_SEEDS` runs more seeds.
+#[test]
+fn replicas_with_cold_values_equal_their_primaries() {
+    let mut spilled = 0;
+    for seed in 0..std::env::var("RINGLANE_SEEDS").map_or(3, |it| it.parse().unwrap()) {
+        println!("seed {seed}");
+        let mut run = Run::new(seed, 2 + seed as usize % 3);
+        run.world.upgrade();
+        // A fourth node has no file.
+        for node in run.world.nodes.iter_mut().take(3) {
+            let options = ColdOptions {
+                spills_all: true,
+                memory_bytes: 4 << 20,
+                read_timeout_ms: 600_000,
+                ..ColdOptions::new(32 << 20)
+            };
+            node.set_storage(Storage { cold: Some(options), limit: None });
+        }
+        for _ in 0..STEPS {
+            spilled += usize::from(run.move_value());
+            run.step();
+        }
+        run.heal();
+    }
+    assert!(spilled > STEPS / 10, "{spilled}");
 }

@@ -111,6 +111,20 @@ impl<P: Payload> Replica<P> {
         }
     }
 
+    /// Asks for a full sync until one begins. A replica can lose a cold value while its primary has nothing to send.
+    pub(super) fn report_divergence(&mut self, now: Millis, out: &mut Outputs<P>) {
+        if self.has_diverged
+            && self.building.is_none()
+            && self.seen == self.row.epoch
+            && self.divergence_told_at.is_none_or(|at| now.since(at) >= super::RESEND_MS)
+            && let Some(primary) =
+                self.row.primary.filter(|it| *it != self.me && !self.context.gone.contains(it))
+        {
+            self.divergence_told_at = Some(now);
+            self.report_progress((primary, self.row.epoch), Beat::default(), now, out);
+        }
+    }
+
     /// Reports this replica's progress to a primary.
     pub(super) fn report_progress(
         &self,

@@ -173,6 +173,8 @@ pub struct Replica<P> {
     failed_sync: (Epoch, SyncNumber),
     /// A group could not be applied to the complete data, which has therefore diverged.
     has_diverged: bool,
+    /// When the primary was last told so without having asked.
+    divergence_told_at: Option<Millis>,
     primary: Option<Primary<P>>,
     /// The epoch under which it served last.
     served: Epoch,
@@ -216,6 +218,7 @@ impl<P: Payload> Replica<P> {
             building: None,
             failed_sync: Default::default(),
             has_diverged: false,
+            divergence_told_at: None,
             primary: None,
             served: Epoch::default(),
             handed_over: None,
@@ -303,7 +306,7 @@ impl<P: Payload> Replica<P> {
             (Some(primary), Some(log)) => {
                 !self.resigns && primary.is_calm(log.last().number, &self.row)
             }
-            _ => self.row.primary.is_some(),
+            _ => self.row.primary.is_some() && !self.has_diverged,
         }
     }
 
@@ -561,6 +564,7 @@ impl<P: Payload> Replica<P> {
             return primary.turn(&shard, now, out);
         }
         self.report_sync(now, out);
+        self.report_divergence(now, out);
         let waits =
             self.row.primary.is_none() && self.row.in_sync().any(|member| member == self.me);
         if let (true, Some(last)) = (waits, self.last())

@@ -111,11 +111,18 @@ impl Link {
         self.progress.synced = self.progress.synced - *lost;
     }
 
-    pub fn on_answer(&mut self, id: SessionId, payload: Vec<u8>, now: Now) -> Result<(), Failure> {
+    pub fn on_answer<T>(
+        &mut self,
+        id: SessionId,
+        payload: Vec<u8>,
+        now: Now,
+        out: &mut Outputs<T>,
+    ) -> Result<(), Failure> {
         self.progress.counts.bytes_received += payload.len() as u64;
-        self.queued_bytes += payload.len();
-        let session = self.sessions.iter_mut().find(|session| session.id == id);
-        session.map_or(Ok(()), |session| session.on_answer(payload, now))
+        if let Some(session) = self.sessions.iter_mut().find(|session| session.id == id) {
+            self.queued_bytes += session.on_answer(payload, now, &mut self.progress, out)?;
+        }
+        Ok(())
     }
 
     /// Closes all sessions. The next step opens new ones.

@@ -5,16 +5,19 @@ use std::collections::VecDeque;
 
 use ringlane_base::wire::{Malformed, Reader, Wire, bytes_of};
 use ringlane_base::{Millis, Now, Shard, ShardSet};
+use ringlane_codec::BlockReader;
 use ringlane_store::regions::CLOCK_AHEAD_MS_MAX;
 
 use super::credit::{Credit, clock_difference_ms};
 use super::merging::{Applied, Merging};
 use super::progress::Progress;
 use super::subscriptions::Subscriptions;
+use crate::compression::Decompressing;
 use crate::failure::Failure;
 use crate::format::{
-    ANSWER_BYTES_MAX, Answer, AnswerHead, Ending, HEARTBEAT_MS_MAX, HEARTBEAT_MS_MIN, Instruction,
-    Item, RETRY_MS, RequestHead, decode, encode,
+    ANSWER_BYTES_MAX, Answer, AnswerHead, COMPRESSED_VERSION, Ending, HEARTBEAT_MS_MAX,
+    HEARTBEAT_MS_MIN, Instruction, Item, PLAIN_VERSION, RETRY_MS, RequestHead, decode, encode_as,
+    has_compressed_version,
 };
 use crate::output::{Output, Outputs, SessionId};
 use crate::turn::Turn;
@@ -35,6 +38,9 @@ pub struct Session {
     pub offered: ShardSet,
     pub subscriptions: Subscriptions,
     pub credit: Credit,
+    /// The instructions of the first request, until it is answered. A sender that refuses its version gets them again.
+    opening: Option<Vec<u8>>,
+    blocks: BlockReader,
     queue: VecDeque<Queued>,
     pub blocked_on: Option<Shard>,
     pub heard_at: Millis,
@@ -49,9 +55,18 @@ struct Queued {
     arrived: Now,
     payload: Vec<u8>,
     item_bytes: usize,
-    /// Where the first item begins that has not been applied completely.
+    /// Where the next block begins, or the first item that has not been applied completely.
     position: usize,
+    /// Its result replaces the payload.
+    decompressing: Option<Decompressing>,
     merging: Merging,
+}
+
+impl Queued {
+    /// Its memory, including what decompression will take.
+    fn bytes(&self) -> usize {
+        self.payload.len() + self.decompressing.as_ref().map_or(0, Decompressing::item_bytes)
+    }
 }
 
 impl Session {
@@ -64,6 +79,7 @@ impl Session {
         now: Millis,
         out: &mut Outputs<T>,
     ) -> Self {
+        let opening = bytes_of(&Instruction::Open { region: name.as_bytes(), route });
         let mut session = Self {
             id,
             route,
@@ -71,27 +87,37 @@ impl Session {
             offered: ShardSet::default(),
             subscriptions: Subscriptions::default(),
             credit: Credit::default(),
+            opening: Some(opening.clone()),
+            blocks: BlockReader::default(),
             queue: VecDeque::new(),
             blocked_on: None,
             heard_at: now,
             expected_at: now.plus(HEARTBEAT_MS_MIN.into()),
             lag_ms: 0,
         };
-        session.pull(
-            &bytes_of(&Instruction::Open { region: name.as_bytes(), route }),
-            progress,
-            now,
-            out,
-        );
+        session.pull(&opening, progress, now, out);
         session
     }
 
-    pub fn on_answer(&mut self, payload: Vec<u8>, now: Now) -> Result<(), Failure> {
-        let (head, item_bytes) = match decode(&payload, ANSWER_BYTES_MAX)? {
-            (Answer::Items(head), items) => (head, items.left()),
+    /// Returns the bytes that it has added to the queue.
+    pub fn on_answer<T>(
+        &mut self,
+        payload: Vec<u8>,
+        now: Now,
+        progress: &mut Progress,
+        out: &mut Outputs<T>,
+    ) -> Result<usize, Failure> {
+        let opening = self.opening.take();
+        let (head, mut items) = match decode(&payload, ANSWER_BYTES_MAX)? {
+            (Answer::Items(head), items) => (head, items),
             (Answer::Ended(Ending::Restart), _) => return Err(Failure::Interrupted),
             (Answer::Ended(Ending::Malformed), _) => return Err(Failure::MalformedRequest),
-            (Answer::Ended(Ending::OtherFormatVersion), _) => return Err(Failure::FormatRefused),
+            (Answer::Ended(Ending::OtherFormatVersion), _) => {
+                let opening = opening.ok_or(Failure::FormatRefused)?;
+                self.credit = Credit::default();
+                self.pull(&opening, progress, now.steady, out);
+                return Ok(0);
+            }
         };
         if self.credit.expected(self.queue.len()) != Some(head.number) {
             return Err(Failure::Interrupted);
@@ -107,9 +133,15 @@ impl Session {
             merged_bytes: 0,
             invalidated: head.invalidated.clone(),
         };
-        let position = payload.len() - item_bytes;
-        self.queue.push_back(Queued { head, arrived: now, payload, item_bytes, position, merging });
-        Ok(())
+        let decompressing =
+            has_compressed_version(&payload).then(|| Decompressing::new(&mut items)).transpose()?;
+        let item_bytes = decompressing.as_ref().map_or(items.left(), Decompressing::item_bytes);
+        let position = payload.len() - items.left();
+        let answer =
+            Queued { head, arrived: now, payload, item_bytes, position, decompressing, merging };
+        let bytes = answer.bytes();
+        self.queue.push_back(answer);
+        Ok(bytes)
     }
 
     /// Whether the first answer has been applied.
@@ -118,7 +150,7 @@ impl Session {
     }
 
     pub fn queued_bytes(&self) -> usize {
-        self.queue.iter().map(|answer| answer.payload.len()).sum()
+        self.queue.iter().map(Queued::bytes).sum()
     }
 
     pub fn lag_ms(&self, now: Millis) -> u64 {
@@ -196,8 +228,9 @@ impl Session {
         now: Millis,
         out: &mut Outputs<T>,
     ) {
-        let payload =
-            encode(&RequestHead { session: self.id, number: self.credit.send(now) }, instructions);
+        let version = if self.opening.is_some() { COMPRESSED_VERSION } else { PLAIN_VERSION };
+        let head = RequestHead { session: self.id, number: self.credit.send(now) };
+        let payload = encode_as(version, &head, instructions);
         progress.counts.bytes_sent += payload.len() as u64;
         out.push_back(Output::Pull { session: self.id, shard: self.route, payload });
     }
@@ -221,6 +254,18 @@ impl Session {
         progress: &mut Progress,
         turn: &mut Turn<'_>,
     ) -> Result<Applied, Failure> {
+        if let Some(decompressing) = &mut answer.decompressing {
+            let mut blocks = Reader::new(&answer.payload[answer.position..]);
+            let items = decompressing.step(
+                &mut blocks,
+                &mut self.blocks,
+                turn.codec,
+                &mut turn.allowance,
+            )?;
+            answer.position = answer.payload.len() - blocks.left();
+            let Some(items) = items else { return Ok(Applied::Partly) };
+            (answer.payload, answer.position, answer.decompressing) = (items, 0, None);
+        }
         let mut items = Reader::new(&answer.payload[answer.position..]);
         if self.lane.is_none() {
             self.welcome(&mut items, link, turn)?;

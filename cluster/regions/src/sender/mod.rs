@@ -10,7 +10,7 @@ use ringlane_base::{Millis, SHARD_COUNT, Shard, ShardSet};
 use ringlane_store::Store;
 
 use crate::forgetting::Report;
-use crate::format::{Ending, REQUEST_BYTES_MAX, RequestHead, decode};
+use crate::format::{Ending, REQUEST_BYTES_MAX, RequestHead, decode, has_compressed_version};
 use crate::output::Outputs;
 use crate::turn::Turn;
 use feed::Buffers;
@@ -66,6 +66,7 @@ impl<T> Sender<T> {
             Ok(session) => session,
             Err(ending) => return refuse(ticket, ending, out),
         };
+        session.may_compress |= has_compressed_version(payload);
         if let Err(ending) = session.on_pull(ticket, head.number, instructions, primaries, now) {
             self.end_if(|session| session.id == head.session, ending, out);
         }

@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 
 use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_codec::BlockWriter;
 use ringlane_store::check_name;
 use ringlane_store::regions::{Sent, VersionVector};
 
 use super::feed::{Buffers, Feed, ScanJob};
+use crate::compression::Compressing;
 use crate::format::{
     Answer, AnswerHead, CREDIT_MAX, CREDIT_MIN, Ending, HEARTBEAT_MS_MAX, HEARTBEAT_MS_MIN,
     Instruction, Item, PULLS_MAX, REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
@@ -28,6 +30,11 @@ pub struct Session<T> {
     /// The shard by which the requests find this lane.
     pub route: Shard,
     pub heard_at: Millis,
+    /// The receiver can read compressed answers.
+    pub may_compress: bool,
+    blocks: BlockWriter,
+    /// The last answer, until it has been compressed. No other is made meanwhile.
+    unfinished: Option<(T, Compressing)>,
     /// The unanswered requests, with the times of their arrival.
     held: VecDeque<(T, Millis)>,
     answers: u64,
@@ -74,6 +81,9 @@ impl<T> Session<T> {
             region: region.to_owned(),
             route,
             heard_at: now,
+            may_compress: false,
+            blocks: BlockWriter::default(),
+            unfinished: None,
             held: VecDeque::new(),
             answers: 0,
             answered_at: now,
@@ -118,6 +128,9 @@ impl<T> Session<T> {
     }
 
     pub fn end(&mut self, ending: Ending, out: &mut Outputs<T>) {
+        if let Some((ticket, _)) = self.unfinished.take() {
+            refuse(ticket, ending, out);
+        }
         self.held.drain(..).for_each(|(ticket, _)| refuse(ticket, ending, out));
     }
 
@@ -142,7 +155,9 @@ impl<T> Session<T> {
     }
 
     pub fn is_abandoned(&self, now: Millis) -> bool {
-        self.held.is_empty() && now.since(self.answered_at) >= ABANDONED_MS
+        self.held.is_empty()
+            && self.unfinished.is_none()
+            && now.since(self.answered_at) >= ABANDONED_MS
     }
 
     pub fn is_blocked_on(&self, shard: Shard) -> bool {
@@ -158,7 +173,9 @@ impl<T> Session<T> {
     }
 
     pub fn due(&self, now: Millis) -> Millis {
-        if self.held.is_empty() {
+        if self.unfinished.is_some() {
+            now
+        } else if self.held.is_empty() {
             self.answered_at.plus(ABANDONED_MS)
         } else if self.has_work() || self.held.len() > CREDIT_MAX {
             now
@@ -178,6 +195,9 @@ impl<T> Session<T> {
         buffers: &mut Buffers,
         out: &mut Outputs<T>,
     ) {
+        if self.unfinished.is_some() {
+            return self.finish_answer(turn, out);
+        }
         self.blocked = ShardSet::default();
         if self.held.is_empty() || self.due(turn.now) > turn.now {
             return;
@@ -201,6 +221,15 @@ impl<T> Session<T> {
             self.send_heartbeat(turn, out);
         }
         buffers.clear();
+        self.finish_answer(turn, out);
+    }
+
+    fn finish_answer(&mut self, turn: &mut Turn<'_>, out: &mut Outputs<T>) {
+        let Some((ticket, mut answer)) = self.unfinished.take() else { return };
+        match answer.step(&mut self.blocks, turn.codec, &mut turn.allowance) {
+            Some(payload) => out.push_back(Output::Answer { ticket, payload }),
+            None => self.unfinished = Some((ticket, answer)),
+        }
     }
 
     /// An instruction may concern a shard that was dropped while it was on its way.
@@ -375,6 +404,11 @@ impl<T> Session<T> {
             },
         };
         (self.answers, self.answered_at) = (self.answers + 1, turn.now);
-        out.push_back(Output::Answer { ticket, payload: encode(&Answer::Items(head), items) });
+        let head = Answer::Items(head);
+        if self.may_compress && turn.codec.should_compress(items) {
+            self.unfinished = Some((ticket, Compressing::new(&head, items)));
+        } else {
+            out.push_back(Output::Answer { ticket, payload: encode(&head, items) });
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! These tests connect one sending lane with one receiving lane. `cluster/sim` tests whole regions under faults.
 
+mod compression;
 mod limits;
 mod refusals;
 mod sample;

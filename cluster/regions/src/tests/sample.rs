@@ -1,5 +1,5 @@
-//! `tests/data/format-1` holds the requests and the answers of one session in format version 1, which every later
-//! release must understand. If the file is missing, `RINGLANE_WRITE=1` records it.
+//! `tests/data` holds the requests and the answers of one session in each format version, which every later
+//! release must understand. If the newest file is missing, `RINGLANE_WRITE=1` records it.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -22,6 +22,7 @@ fn key(store: &Store, name: &'static str) -> Key<'static> {
 
 fn record() -> Vec<u8> {
     let mut pair = Pair::new();
+    pair.sender.regions.set_compression(true);
     pair.sender.set(KEY, b"scanned");
     pair.sender.store.end_incarnation(super::shard());
     pair.run_for(200);
@@ -44,15 +45,17 @@ fn record() -> Vec<u8> {
 }
 
 #[test]
-fn a_session_of_format_1_is_understood_at_both_ends() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-1");
+fn a_session_of_each_format_is_understood_at_both_ends() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-2");
     if env::var_os("RINGLANE_WRITE").is_some() && !path.exists() {
         fs::write(&path, record()).unwrap();
     }
-    let bytes = fs::read(path).unwrap();
-    let (requests, answers): (Payloads<'_>, Payloads<'_>) = read_whole(&bytes).unwrap();
-    check_requests(&requests);
-    check_answers(&answers);
+    for name in ["format-1", "format-2"] {
+        let bytes = fs::read(path.with_file_name(name)).unwrap();
+        let (requests, answers): (Payloads<'_>, Payloads<'_>) = read_whole(&bytes).unwrap();
+        check_requests(&requests);
+        check_answers(&answers);
+    }
 }
 
 fn check_requests(requests: &[&[u8]]) {

@@ -79,7 +79,10 @@ impl Trace {
             region.knowledge = Some(Knowledge::default());
             region.skew_ms = pick(&mut random, &[0, 0, HOUR_MS, -HOUR_MS]);
             let units = pick(&mut random, &[4, 20, usize::MAX]);
-            region.lanes.iter_mut().for_each(|lane| lane.protocol.set_slice_units(units));
+            for lane in &mut region.lanes {
+                lane.protocol.set_slice_units(units);
+                lane.protocol.set_compression(seed.is_multiple_of(3));
+            }
         }
         world.link_all();
         let severity = [Severity::Calm, Severity::Evicting, Severity::Rough, Severity::Rough]

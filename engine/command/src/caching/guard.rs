@@ -117,7 +117,7 @@ fn check_key(
 pub(crate) fn check_condition(store: &mut Store, key: &Key<'_>) -> Result<(), CommandError> {
     let terms = LeaseTerms { holder: Holder::Origin, lease_ms: 0, stale_ms: 0, only_looks: true };
     if store.classes().write_mode(key.database, key.bytes) == WriteMode::No
-        || store.peek(key).is_some()
+        || store.peek_shape(key).is_some()
         || store.lease(key, terms) == Lookup::Absent
     {
         return Ok(());

@@ -18,7 +18,7 @@ commands! { CACHING;
         Generic "1.0.0" "Depends on the subcommand" "Removes cached values from all nodes." of INVALIDATE;
     "lease.end" AtLeast(3) Write First Single => Store(leases::end),
         "key token [ABSENT milliseconds]"
-        [FAST NOSCRIPT NO_MULTI NEEDS_UPGRADE CACHE_ONLY] [STRING] ["RW delete"] []
+        [FAST NOSCRIPT NO_MULTI NEEDS_UPGRADE CACHE_ONLY NO_VALUE] [STRING] ["RW delete"] []
         String "1.0.0" "O(1)" "Gives up a lease, or reports that no value exists.";
     "lease.get" AtLeast(3) Read First Single => Store(leases::get),
         "key lease-ms [WAIT milliseconds] [STALE milliseconds]"
@@ -29,7 +29,7 @@ commands! { CACHING;
         "key token value [IFVERSION version] \
          [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | KEEPTTL] \
          [SLIDING] [VERSIONED] [TAGS numtags tag [tag ...]]"
-        [DENYOOM NOSCRIPT NO_MULTI NEEDS_UPGRADE CACHE_ONLY] [STRING] ["OW update"] []
+        [DENYOOM NOSCRIPT NO_MULTI NEEDS_UPGRADE CACHE_ONLY NO_VALUE] [STRING] ["OW update"] []
         String "1.0.0" "O(N) in the tags" "Stores a computed value, unless its lease is void.";
     "lock" AtLeast(3) Write First Single => Store(locks::lock),
         "key milliseconds [WAIT milliseconds]"
@@ -45,7 +45,7 @@ commands! { CACHING;
         Generic "1.0.0" "O(N) in the tags" "Returns the version, times, tags, class and node of a key.";
     "tag.add" AtLeast(3) Write First Single => Store(metadata::add_tags),
         "key tag [tag ...]"
-        [DENYOOM NEEDS_UPGRADE CACHE_ONLY KEEPS_INTEGERS] [KEYSPACE] ["RW update"] []
+        [DENYOOM NEEDS_UPGRADE CACHE_ONLY KEEPS_INTEGERS NO_VALUE] [KEYSPACE] ["RW update"] []
         Generic "1.0.0" "O(N) in the tags" "Adds tags to a key of any type.";
     "unlock" Exactly(3) Write First Single => Store(locks::unlock),
         "key token"
@@ -96,7 +96,7 @@ commands! { INVALIDATE;
         Generic "1.0.0" "O(1)" "Prints this help.";
     "invalidate|keys" AtLeast(3) Write From(2) Together => Store(invalidate::keys),
         "key [key ...]"
-        [NEEDS_UPGRADE QUORUM INVALIDATES] [KEYSPACE] ["RM delete"] []
+        [NEEDS_UPGRADE QUORUM INVALIDATES NO_VALUE] [KEYSPACE] ["RM delete"] []
         Generic "1.0.0" "O(N) in the keys" "Removes keys from the cache, but not from their origins.";
     "invalidate|match" Exactly(3) Write None SpreadSum => Store(invalidate::refuse_job),
         "pattern"

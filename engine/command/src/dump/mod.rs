@@ -47,7 +47,7 @@ const FOOTER_BYTES: usize = 10;
 pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let now = context.store.now();
-    let found = context.store.peek(&key).is_some();
+    let found = context.store.peek_shape(&key).is_some();
     context.store.looked_up(&key, found);
     let Some(value) = context.store.peek(&key).filter(|value| !is_spent(*value, now)) else {
         context.reply.null();
@@ -164,7 +164,7 @@ impl<'a> Options<'a> {
 pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     let options = Options::parse(context.args.from(4))?;
     let key = context.new_key(1)?;
-    if !options.replace && context.store.peek(&key).is_some() {
+    if !options.replace && context.store.peek_shape(&key).is_some() {
         return Err(CommandError::Fixed("BUSYKEY Target key name already exists."));
     }
     let ttl = parse::integer(&context.args[2])?;

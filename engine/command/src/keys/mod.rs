@@ -78,7 +78,7 @@ pub fn rename(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn renamenx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (from, to) = (context.key(1), context.new_key(2)?);
     context.store.expiry(&from).ok_or(CommandError::NoSuchKey)?;
-    let free = from.bytes != to.bytes && context.store.peek(&to).is_none();
+    let free = from.bytes != to.bytes && context.store.peek_shape(&to).is_none();
     if free {
         check_carried(context.store, &from, &to)?;
         context.store.rename(&from, &to)?;
@@ -103,7 +103,7 @@ pub fn move_key(context: &mut Context<'_>) -> Result<(), CommandError> {
     let from = context.key(1);
     let to = Key { database, ..from };
     check_carried(context.store, &from, &to)?;
-    let moved = context.store.peek(&to).is_none() && context.store.rename(&from, &to)?;
+    let moved = context.store.peek_shape(&to).is_none() && context.store.rename(&from, &to)?;
     if moved {
         context.notify(NoticeClasses::GENERIC, "move_from", &from);
         context.notify(NoticeClasses::GENERIC, "move_to", &to);
@@ -147,7 +147,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
     let exported = context.store.export(&from);
     context.store.looked_up(&from, exported.is_some());
     let copied = match exported {
-        Some(exported) if replace || context.store.peek(&to).is_none() => {
+        Some(exported) if replace || context.store.peek_shape(&to).is_none() => {
             check_carried(context.store, &from, &to)?;
             let (elements, bytes) = exported.value.shared();
             context.limits.claim_of(elements, (elements, bytes))?;

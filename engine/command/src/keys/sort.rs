@@ -16,6 +16,7 @@ use ringlane_store::{
     Store, TypeName, Value,
 };
 
+use crate::cold::TOO_MUCH_COLD_DATA;
 use crate::lookups::{Elements, FormedKeys, Lookups, Pattern, Stage, look_up, pattern_slot};
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
@@ -226,6 +227,9 @@ fn await_found(
     lookups: &mut Lookups,
     here: bool,
 ) -> Result<(), CommandError> {
+    if lookups.is_refused() {
+        return Err(TOO_MUCH_COLD_DATA);
+    }
     if lookups.next().is_some() && !here {
         return Err(CommandError::LooksUp);
     }
@@ -233,6 +237,10 @@ fn await_found(
     while let Some(index) = lookups.next() {
         let field = lookups.name(index, &mut name);
         let key = context.store.key(context.database, &name);
+        if context.store.has_cold_values() && context.store.is_cold(&key) {
+            // The lane looks the keys up, and can wait for the disk meanwhile.
+            return Err(CommandError::Offload);
+        }
         let found = look_up(context.store, &key, field.map(|field| &field[..]));
         bytes += found.as_ref().map_or(0, Bytes::len);
         context.limits.claim_bytes(bytes)?;

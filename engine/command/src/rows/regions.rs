@@ -28,7 +28,7 @@ commands! { REGION;
         "Internal: applies the invalidations that travel between regions on all lanes.";
     "region|pull" Exactly(4) Read Second Single => Store(refuse_job),
         "key payload"
-        [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE PRIMARY_ONLY UNCLASSED LONG_POLL] [] ["RO access"] []
+        [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE PRIMARY_ONLY UNCLASSED LONG_POLL NO_VALUE] [] ["RO access"] []
         Server "1.0.0" "O(N) in the keys that are sent"
         "Internal: waits for the changes that another region lacks. The key only routes the command.",
         needs ReadAllKeys;

@@ -237,7 +237,7 @@ commands! { MEMORY;
         Server "4.0.0" "O(1)" "Returns a breakdown of memory usage.";
     "memory|usage" AtLeast(3) Read Second Single => Store(object::memory_usage),
         "key [SAMPLES count]"
-        [] [] ["RO"] []
+        [VALUE_SIZE] [] ["RO"] []
         Server "4.0.0" "O(1)" "Returns the number of bytes that a key and its value use.";
 }
 

@@ -33,8 +33,8 @@ pub(crate) fn allows(
             check_upgraded(store)?;
             return Ok(store.stamp(key).map_or(expected.0 == 0, |it| it == Some(expected)));
         }
-        Condition::Absent => return Ok(store.peek(key).is_none()),
-        Condition::Present => return Ok(store.peek(key).is_some()),
+        Condition::Absent => return Ok(store.peek_shape(key).is_none()),
+        Condition::Present => return Ok(store.peek_shape(key).is_some()),
         Condition::Equals(text) | Condition::DigestEquals(text) => (text, true),
         Condition::Differs(text) | Condition::DigestDiffers(text) => (text, false),
     };

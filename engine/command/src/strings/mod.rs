@@ -111,7 +111,7 @@ fn put_past(
     value: NewValue<'_>,
     expiry: Expiry,
 ) -> Result<(), CommandError> {
-    let was_there = context.store.peek(key).is_some();
+    let was_there = context.store.peek_shape(key).is_some();
     context.store.set(key, value, expiry)?;
     context.store.queue_for_origin(key, Some(value));
     if was_there {
@@ -142,7 +142,7 @@ pub fn getex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let option = options::parse_getex(context.args)?;
     let key = context.key(1);
     // As Redis does it: the option's form, the key and its type, then the time.
-    let found = context.store.peek(&key).is_some();
+    let found = context.store.peek_shape(&key).is_some();
     context.store.looked_up(&key, found);
     if !found {
         context.reply.null();
@@ -182,7 +182,7 @@ pub fn getset(context: &mut Context<'_>) -> Result<(), CommandError> {
     put(context, &key, value, Expiry::Never)?;
     match before {
         None => context.reply.null(),
-        Some(before) => write_owned(context.reply, &before)?,
+        Some(before) => write_value(context.reply, Some(before.as_value()))?,
     }
     Ok(())
 }
@@ -193,16 +193,6 @@ fn owned_string(value: Option<Value<'_>>) -> Result<Option<OwnedValue>, CommandE
         Some(Value::Collection(_)) => Err(CommandError::WrongType),
         value => Ok(value.map(Value::to_owned)),
     }
-}
-
-fn write_owned(reply: &mut dyn Reply, value: &OwnedValue) -> Result<(), CommandError> {
-    let value = match value {
-        OwnedValue::Text(text) => Value::Text(text),
-        OwnedValue::Integer(integer) => Value::Integer(*integer),
-        OwnedValue::Blob(blob) => Value::Blob(blob),
-        OwnedValue::Collection(collection) => Value::Collection(collection.view()),
-    };
-    write_value(reply, Some(value))
 }
 
 /// `GETRANGE key start end`, `SUBSTR key start end`
@@ -242,7 +232,11 @@ fn resolve_range(start: i64, end: i64, length: usize) -> std::ops::Range<usize> 
 /// `STRLEN key`
 pub fn strlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let length = length_of(context.store.get(&key))?;
+    let length = context
+        .store
+        .get_shape(&key)
+        .map_or(Some(0), |shape| shape.text_len)
+        .ok_or(CommandError::WrongType)?;
     context.reply.integer(length as i64);
     Ok(())
 }
@@ -307,7 +301,7 @@ fn set_with_options(
         }
     }
     match before {
-        Some(before) => write_owned(context.reply, &before)?,
+        Some(before) => write_value(context.reply, Some(before.as_value()))?,
         None if allowed && !options.get => context.reply.simple("OK"),
         None => context.reply.null(),
     }
@@ -317,7 +311,7 @@ fn set_with_options(
 /// `SETNX key value`
 pub fn setnx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
-    let absent = context.store.peek(&key).is_none();
+    let absent = context.store.peek_shape(&key).is_none();
     if absent {
         check_condition(context.store, &key)?;
         put(context, &key, new_value(context.args, 2), Expiry::Never)?;
@@ -359,7 +353,7 @@ pub fn mset(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn msetnx(context: &mut Context<'_>) -> Result<(), CommandError> {
     for index in (1..context.args.len()).step_by(2) {
         let key = context.key(index);
-        if context.store.peek(&key).is_some() {
+        if context.store.peek_shape(&key).is_some() {
             context.reply.integer(0);
             return Ok(());
         }

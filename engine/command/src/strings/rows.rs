@@ -14,7 +14,7 @@ commands! { STRINGS;
         String "1.0.0" "O(1)" "Decrements an integer by a number.";
     "delex" AtLeast(2) Write First Single => Store(conditional::delex),
         "key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest | IFVERSION version]"
-        [FAST REACHES_ORIGIN KEEPS_INTEGERS] [STRING] ["RW delete variable_flags"] []
+        [FAST REACHES_ORIGIN KEEPS_INTEGERS NO_VALUE] [STRING] ["RW delete variable_flags"] []
         String "8.4.0" "O(1), and O(N) in the bytes of a digest"
         "Deletes a key if it holds, or does not hold, a value.",
         by conditional::delex_key_flags;
@@ -62,36 +62,36 @@ commands! { STRINGS;
         [FAST AWAITS_FILL] [STRING] ["RO access"] [MULTI_SHARD]
         String "1.0.0" "O(N) in the keys" "Returns the values of several keys.";
     "mset" AtLeast(3) Write Pairs Together => Store(strings::mset), "key value [key value ...]"
-        [DENYOOM REACHES_ORIGIN SETS_NEXT] [STRING] ["OW update"] [MULTI_SHARD SUCCEEDED]
+        [DENYOOM REACHES_ORIGIN SETS_NEXT NO_VALUE] [STRING] ["OW update"] [MULTI_SHARD SUCCEEDED]
         String "1.0.1" "O(N) in the keys" "Sets several keys at once.";
     "msetex" AtLeast(4) Write CountedPairs(1) Together => Store(conditional::msetex),
         "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | \
          EXAT unix-seconds | PXAT unix-milliseconds | KEEPTTL]"
-        [DENYOOM SETS_NEXT] [STRING] ["OW update"] [MULTI_SHARD SUCCEEDED]
+        [DENYOOM SETS_NEXT NO_VALUE] [STRING] ["OW update"] [MULTI_SHARD SUCCEEDED]
         String "8.4.0" "O(N) in the keys" "Sets several keys at once, with one condition and expiry.";
     "msetnx" AtLeast(3) Write Pairs Together => Store(strings::msetnx), "key value [key value ...]"
-        [DENYOOM SETS_NEXT] [STRING] ["OW insert"] []
+        [DENYOOM SETS_NEXT NO_VALUE] [STRING] ["OW insert"] []
         String "1.0.1" "O(N) in the keys" "Sets several keys if none of them exists.";
     "psetex" Exactly(4) Write First Single => Store(strings::psetex), "key milliseconds value"
-        [DENYOOM REACHES_ORIGIN SETS_LAST] [STRING] ["OW update"] []
+        [DENYOOM REACHES_ORIGIN SETS_LAST NO_VALUE] [STRING] ["OW update"] []
         String "2.6.0" "O(1)" "Sets a string with a time to live in milliseconds.", instead "2.6.12" "`SET` with `PX`";
     "set" AtLeast(3) Write First Single => Store(strings::set),
         "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest | IFVERSION version] [GET] \
          [EX seconds | PX milliseconds | EXAT unix-seconds | PXAT unix-milliseconds | KEEPTTL] \
          [SLIDING] [VERSIONED] [TAGS numtags tag [tag ...]]"
-        [DENYOOM REACHES_ORIGIN SETS_NEXT] [STRING] ["RW access update variable_flags"] []
+        [DENYOOM REACHES_ORIGIN SETS_NEXT NO_VALUE] [STRING] ["RW access update variable_flags"] []
         String "1.0.0" "O(1)" "Sets a key to a string value.", by strings::set_key_flags;
     "setex" Exactly(4) Write First Single => Store(strings::setex), "key seconds value"
-        [DENYOOM REACHES_ORIGIN SETS_LAST] [STRING] ["OW update"] []
+        [DENYOOM REACHES_ORIGIN SETS_LAST NO_VALUE] [STRING] ["OW update"] []
         String "2.0.0" "O(1)" "Sets a string with a time to live in seconds.", instead "2.6.12" "`SET` with `EX`";
     "setnx" Exactly(3) Write First Single => Store(strings::setnx), "key value"
-        [DENYOOM FAST REACHES_ORIGIN SETS_NEXT] [STRING] ["OW insert"] []
+        [DENYOOM FAST REACHES_ORIGIN SETS_NEXT NO_VALUE] [STRING] ["OW insert"] []
         String "1.0.0" "O(1)" "Sets a string if the key does not exist.", instead "2.6.12" "`SET` with `NX`";
     "setrange" Exactly(4) Write First Single => Store(strings::setrange), "key offset value"
         [DENYOOM] [STRING] ["RW update"] []
         String "2.2.0" "O(M) in the bytes written" "Overwrites a part of a string.";
     "strlen" Exactly(2) Read First Single => Store(strings::strlen), "key"
-        [FAST] [STRING] ["RO"] []
+        [FAST VALUE_SIZE] [STRING] ["RO"] []
         String "2.2.0" "O(1)" "Returns the length of a string.";
     "substr" Exactly(4) Read First Single => Store(strings::getrange), "key start end"
         [] [STRING] ["RO access"] []

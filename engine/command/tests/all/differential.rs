@@ -6,6 +6,7 @@ use ringlane_command::forks::Origin;
 use ringlane_command::{Group, table};
 
 use crate::support::peer::{Server, seeds, wall_clock};
+use crate::support::values::each_seed;
 use crate::support::{self, Lane, show};
 
 /// Commands that are left out of the random runs, or whose answers are compared in another way, with the
@@ -276,9 +277,8 @@ fn answers_are_those_of_redis() {
             .map(|spec| spec.name)
             .filter(|name| !left_out.contains(name))
             .collect();
-        for seed in seeds() {
+        each_seed(|seed, lane| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
             server.run(&[b"FLUSHALL"]);
             let mut history = Vec::new();
             for step in 0..4_000 {
@@ -302,7 +302,7 @@ fn answers_are_those_of_redis() {
                     "seed {seed}, step {step}: {words:?}; before it {recent:?}"
                 );
             }
-        }
+        });
     }
 }
 
@@ -330,9 +330,8 @@ fn random_number(random: &mut fastrand::Rng) -> String {
 #[test]
 fn sums_of_fractions_are_those_of_redis() {
     for mut server in Server::all() {
-        for seed in seeds() {
+        each_seed(|seed, lane| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
             server.run(&[b"FLUSHALL"]);
             let mut finite = 0;
             for step in 0..2_000 {
@@ -349,16 +348,15 @@ fn sums_of_fractions_are_those_of_redis() {
                 finite += usize::from(ours[0] == b'$');
             }
             assert!(finite > 500, "most are numbers: {finite}");
-        }
+        });
     }
 }
 
 #[test]
 fn subsequences_and_ranges_are_those_of_redis() {
     for mut server in Server::all() {
-        for seed in seeds() {
+        each_seed(|seed, lane| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
             for step in 0..400 {
                 let letters = random.u8(1..6);
                 for key in [b"a", b"b"] {
@@ -383,7 +381,7 @@ fn subsequences_and_ranges_are_those_of_redis() {
                     assert_eq!(ours, theirs, "seed {seed}, step {step}: {command:?}");
                 }
             }
-        }
+        });
     }
 }
 

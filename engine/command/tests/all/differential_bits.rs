@@ -2,8 +2,9 @@
 //! The test is skipped if the servers are not installed. A failure prints its seed, and `RINGLANE_SEED=…` replays
 //! it.
 
-use crate::support::peer::{Server, seeds};
-use crate::support::{Lane, show};
+use crate::support::peer::Server;
+use crate::support::show;
+use crate::support::values::each_seed;
 
 const KEYS: [&str; 4] = ["a", "b", "c", "none"];
 
@@ -105,9 +106,8 @@ fn saturates_the_wrong_way(words: &[String]) -> bool {
 #[test]
 fn bitmaps_are_those_of_redis() {
     for mut server in Server::all() {
-        for seed in seeds() {
+        each_seed(|seed, lane| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
             server.run(&[b"FLUSHALL"]);
             for step in 0..5_000 {
                 let words = command(&mut random);
@@ -127,16 +127,15 @@ fn bitmaps_are_those_of_redis() {
                     assert_eq!(show(&lane.run(&get)), show(&server.run(&get)), "{case}");
                 }
             }
-        }
+        });
     }
 }
 
 #[test]
 fn sketches_are_those_of_redis_byte_by_byte() {
     for mut server in Server::all() {
-        for seed in seeds() {
+        each_seed(|seed, lane| {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
             server.run(&[b"FLUSHALL"]);
             let mut dense = 0;
             for step in 0..600 {
@@ -176,6 +175,6 @@ fn sketches_are_those_of_redis_byte_by_byte() {
                 }
             }
             assert!(dense > 100, "both forms are met: {dense}");
-        }
+        });
     }
 }

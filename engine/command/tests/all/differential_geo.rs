@@ -2,7 +2,8 @@
 //! is skipped if the servers are not installed. A failure prints its seed, and `RINGLANE_SEED=…` replays it.
 
 use crate::support::peer::{Server, seeds};
-use crate::support::{Lane, show};
+use crate::support::show;
+use crate::support::values::switched_lane;
 
 fn pick<'a>(random: &mut fastrand::Rng, words: &[&'a str]) -> &'a str {
     words[random.usize(..words.len())]
@@ -174,7 +175,7 @@ fn geographic_indices_are_those_of_redis() {
         for seed in seeds() {
             let mut found = 0;
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             server.run(&[b"FLUSHALL"]);
             for step in 0..3_000 {
                 let words = command(&mut random);

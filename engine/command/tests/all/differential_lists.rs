@@ -3,7 +3,8 @@
 //! it.
 
 use crate::support::peer::{Server, seeds};
-use crate::support::{Lane, show};
+use crate::support::show;
+use crate::support::values::switched_lane;
 
 const KEYS: [&str; 5] = ["a", "b", "{t}c", "s", "none"];
 
@@ -149,7 +150,7 @@ fn answers_and_elements_are_those_of_redis() {
     for mut server in Server::all() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             server.run(&[b"FLUSHALL"]);
             // Chunks of a few elements make long lists of short ones.
             let size = ["-2", "-1", "8", "3", "128"][seed as usize % 5];

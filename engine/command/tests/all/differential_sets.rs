@@ -5,6 +5,7 @@
 use ringlane_command::{Group, table};
 
 use crate::support::peer::{Server, seeds};
+use crate::support::values::switched_lane;
 use crate::support::{Lane, show, sorted};
 
 /// Hashes, then sets, then what is neither.
@@ -250,7 +251,7 @@ fn answers_are_those_of_redis() {
         let (mut large, mut packed) = (0, 0);
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             server.run(&[b"FLUSHALL"]);
             let mut both = |lane: &mut Lane, words: &[String], case: &str| {
                 let args: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
@@ -330,7 +331,7 @@ fn walks_show_what_redis_shows() {
     for mut server in Server::all() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             server.run(&[b"FLUSHALL"]);
             for count in [5, 90, 1500] {
                 let (hash, set) = (format!("h{count}"), format!("s{count}"));

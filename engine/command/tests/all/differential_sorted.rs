@@ -5,6 +5,7 @@
 use ringlane_command::{Access, table};
 
 use crate::support::peer::{Server, seeds};
+use crate::support::values::switched_lane;
 use crate::support::{Lane, show};
 
 /// `l` holds members of one score only: ranges by members have a meaning there.
@@ -283,7 +284,7 @@ fn sorted_sets_are_those_of_redis() {
     for mut server in Server::all() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             // Half of the runs have large sets nearly always.
             let packed = if seed % 2 == 0 { "128" } else { "8" };
             let set: [&[u8]; 4] =

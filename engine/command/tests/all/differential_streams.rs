@@ -3,7 +3,8 @@
 //! it.
 
 use crate::support::peer::{Server, seeds, wall_clock};
-use crate::support::{Lane, show};
+use crate::support::show;
+use crate::support::values::switched_lane;
 
 fn pick<'a>(random: &mut fastrand::Rng, words: &[&'a str]) -> &'a str {
     words[random.usize(..words.len())]
@@ -290,7 +291,7 @@ fn streams_are_those_of_redis() {
     for mut server in Server::all() {
         for seed in seeds() {
             let mut random = fastrand::Rng::with_seed(seed);
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             let mut top = 40;
             server.run(&[b"FLUSHALL"]);
             for command in [

@@ -4,6 +4,7 @@ use ringlane_command::dump::with_footer;
 use ringlane_store::TypeName;
 
 use crate::support::peer::Server;
+use crate::support::values::switched_lane;
 use crate::support::{Lane, bulk, run_on, show, words};
 
 /// Commands that make values of every type and form, small and large, plain and odd.
@@ -145,7 +146,7 @@ fn values_travel_to_redis_and_back() {
             }
             let theirs = ask(&mut |args| redis.run(args));
             let payload = bulk(&redis.run(&[b"DUMP", b"k"]));
-            let mut lane = Lane::default();
+            let mut lane = switched_lane();
             assert_eq!(lane.run(&[b"RESTORE", b"k", b"0", &payload]), b"+OK\r\n", "{name}");
             assert_eq!(ask(&mut |args| lane.run(args)), theirs, "{name} of {} lines", lines.len());
             let ours = bulk(&lane.run(&[b"DUMP", b"k"]));

@@ -9,7 +9,9 @@ mod tests;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 
 use ringlane_base::Now;
+use ringlane_codec::Decompressor;
 
+use crate::compression::decompress_records;
 use crate::{Cause, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, Fault, FileHeader, FrameHeader};
 
 /// How much of a file is in memory at a time while it is verified.
@@ -19,6 +21,7 @@ const WINDOW_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub struct Summary {
     pub header: FileHeader,
+    pub version: u8,
     /// The end of the last good frame.
     pub end: u64,
     /// How far the frames say that the file was synced.
@@ -35,17 +38,26 @@ pub struct Summary {
 pub struct FileReader<R> {
     input: BufReader<R>,
     header: FileHeader,
+    version: u8,
     offset: u64,
     size: u64,
+    decompressor: Decompressor,
 }
 
 impl<R: Read + Seek> FileReader<R> {
     /// Reads the header. The reader takes the file to end after `size` bytes.
     pub fn new(mut input: R, size: u64) -> Result<Self, Fault> {
         let header = read_array(&mut input, size).and_then(|bytes| FileHeader::decode(&bytes));
-        let header = header.map_err(|cause| cause.at(0))?;
+        let (header, version) = header.map_err(|cause| cause.at(0))?;
         let input = BufReader::with_capacity(size.min(WINDOW_BYTES as u64) as usize, input);
-        Ok(Self { input, header, offset: FILE_HEADER_BYTES as u64, size })
+        Ok(Self {
+            input,
+            header,
+            version,
+            offset: FILE_HEADER_BYTES as u64,
+            size,
+            decompressor: Decompressor::default(),
+        })
     }
 
     pub fn header(&self) -> FileHeader {
@@ -62,10 +74,11 @@ impl<R: Read + Seek> FileReader<R> {
         if self.offset == self.size {
             return Ok(None);
         }
-        self.read_frame().map(Some).map_err(|cause| cause.at(self.offset))
+        let offset = self.offset;
+        self.read_frame().map(Some).map_err(|cause| cause.at(offset))
     }
 
-    /// Checks every frame in constant memory.
+    /// Checks the checksums of every frame in constant memory.
     pub fn verify(mut self) -> Result<Summary, Fault> {
         let (mut synced, mut sealed_at, mut torn_tail) = (0, None, None);
         let mut written_at = self.header.created_at;
@@ -86,6 +99,7 @@ impl<R: Read + Seek> FileReader<R> {
         }
         Ok(Summary {
             header: self.header,
+            version: self.version,
             end: self.offset,
             synced,
             sealed_at,
@@ -100,7 +114,11 @@ impl<R: Read + Seek> FileReader<R> {
         let length = usize::try_from(frame.length).unwrap_or(usize::MAX);
         records.try_reserve_exact(length).map_err(|_| Cause::NoMemory(frame.length))?;
         self.read_records(&frame, |part| records.extend_from_slice(part))?;
-        Ok(records)
+        if frame.is_compressed {
+            decompress_records(&records, &mut self.decompressor)
+        } else {
+            Ok(records)
+        }
     }
 
     fn skip_frame(&mut self) -> Result<FrameHeader, Cause> {

@@ -1,7 +1,10 @@
 use std::io::Cursor;
 
+use ringlane_codec::Compressor;
+
 use super::*;
-use crate::FileId;
+use crate::compression::{RECORDS_BYTES_MAX, RECORDS_BYTES_MIN};
+use crate::{FileId, compress_records};
 
 const ID: FileId = FileId(0x0123_4567_89AB_CDEF);
 const FIRST: u64 = FILE_HEADER_BYTES as u64;
@@ -61,10 +64,10 @@ fn a_length_is_checked_against_the_file_before_memory_is_taken() {
 fn an_unknown_flag_is_never_a_torn_tail() {
     let mut bytes = file(&[b""]);
     let frame = &mut bytes[FILE_HEADER_BYTES..];
-    frame[40] = 1;
+    frame[40] = 4;
     let checksum = crc32fast::hash(&[&frame[..45], &FIRST.to_le_bytes()].concat());
     frame[45..].copy_from_slice(&checksum.to_le_bytes());
-    assert!(matches!(open(&bytes).unwrap().verify().unwrap_err().cause, Cause::UnknownFlags(1)));
+    assert!(matches!(open(&bytes).unwrap().verify().unwrap_err().cause, Cause::UnknownFlags(4)));
 }
 
 #[test]
@@ -75,4 +78,37 @@ fn a_stored_file_of_version_1_stays_readable() {
     assert_eq!((summary.header.id, summary.header.predecessor), (ID, Some(predecessor)));
     assert_eq!((summary.written_at.wall.0, summary.written_at.steady.0), (2_000, 20));
     assert_eq!(summary.sealed_at, Some(bytes.len() as u64));
+}
+
+fn compressed_file(content: &[u8]) -> Vec<u8> {
+    [
+        &file(&[])[..],
+        &FrameHeader::compressed(content, 0, Now::default()).encode(ID, FIRST),
+        content,
+    ]
+    .concat()
+}
+
+#[test]
+fn only_records_within_the_limits_are_compressed() {
+    let compressor = &mut Compressor::default();
+    for length in [RECORDS_BYTES_MIN - 1, RECORDS_BYTES_MAX + 1] {
+        assert_eq!(compress_records(&vec![7; length], compressor), None);
+    }
+    for records in [vec![7; RECORDS_BYTES_MIN], vec![7; RECORDS_BYTES_MAX]] {
+        let bytes = compressed_file(&compress_records(&records, compressor).unwrap());
+        assert_eq!(open(&bytes).unwrap().next_frame().unwrap(), Some(records));
+    }
+}
+
+#[test]
+fn a_compressed_frame_with_a_wrong_or_excessive_length_is_damage() {
+    for (stated, real) in
+        [(4999, 5000), (5001, 5000), (RECORDS_BYTES_MAX + 1, RECORDS_BYTES_MAX + 1)]
+    {
+        let mut content = (stated as u32).to_le_bytes().to_vec();
+        assert!(Compressor::default().compress(&vec![7; real], &[], &mut content));
+        let fault = open(&compressed_file(&content)).unwrap().next_frame().unwrap_err();
+        assert!(matches!(fault, Fault { offset: FIRST, cause: Cause::BadCompression }));
+    }
 }

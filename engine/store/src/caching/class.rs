@@ -18,7 +18,7 @@ pub const LEASE_MS_MAX: u64 = 3_600_000;
 const ABSENT_TTL_MS: u64 = 1000;
 
 /// The names of the options, in the order in which they are shown.
-pub const CLASS_OPTIONS: [&str; 17] = [
+pub const CLASS_OPTIONS: [&str; 18] = [
     "ttl",
     "ttl-max",
     "jitter",
@@ -36,6 +36,7 @@ pub const CLASS_OPTIONS: [&str; 17] = [
     "stale-on-error",
     "regions",
     "home",
+    "compression",
 ];
 
 /// The lowest consistency level of the commands on a class's keys.
@@ -94,6 +95,7 @@ const MODES: [(&str, WriteMode); 3] =
 
 /// `docs/caching.md` describes the options. A duration or percentage of 0 turns its option off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Class {
     tag: String,
     prefix: String,
@@ -115,6 +117,7 @@ pub struct Class {
     pub regions: RegionMode,
     /// The only region that takes writes.
     pub home: Option<Arc<str>>,
+    pub is_compressed: bool,
 }
 
 impl Class {
@@ -174,6 +177,7 @@ impl Class {
                 self.regions = parse_choice(value, &RegionMode::ALL.map(|it| (it.name(), it)))?;
             }
             "home" => self.home = Some(check_name("region", value).map(|()| value.into())?),
+            "compression" => self.is_compressed = parse_choice(value, &FLAGS)?,
             _ => unreachable!("it is one of CLASS_OPTIONS"),
         }
         Ok(())
@@ -223,6 +227,7 @@ impl Class {
             format_duration(self.stale_on_error_ms),
             self.regions.name().to_owned(),
             self.home.as_deref().unwrap_or_default().to_owned(),
+            format_choice(&self.is_compressed, &FLAGS),
         ]
     }
 

@@ -279,7 +279,8 @@ mod tests {
     #[test]
     fn every_option_survives_encoding() {
         let words = "a a: ttl 90s ttl-max 2h jitter 10% stale 1500ms lease 2s tags x,u:{1} versions yes share 5% evict no \
-                     consistency strong origin db write behind absent-ttl 0 stale-on-error 1d regions copy home eu";
+                     consistency strong origin db write behind absent-ttl 0 stale-on-error 1d regions copy home eu \
+                     compression yes";
         let class = Class::parse(&words.split(' ').collect::<Vec<_>>()).unwrap();
         assert_eq!(class.words().join(" "), words);
         let classes = Classes::default().with(class).unwrap();

@@ -130,6 +130,9 @@ impl Caching {
     pub fn count(&mut self, entry: Entry<'_>, keys: isize, weight: impl FnOnce() -> isize) {
         if entry.header().has_extras() {
             self.tags.count(entry.extras(), keys, weight());
+            if entry.header().is_encoded() {
+                self.tags.count_compressed(entry, keys);
+            }
         }
     }
 

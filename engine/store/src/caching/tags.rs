@@ -12,6 +12,7 @@ use ringlane_base::{SHARD_COUNT, Shard, ShardSet};
 use smallvec::SmallVec;
 
 use super::classes::{CLASSES_MAX, ClassIndex, Classes};
+use crate::compression::ratio::CompressedSizes;
 use crate::memory::account::size_class;
 use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
 use crate::table::entry::Entry;
@@ -104,6 +105,8 @@ pub struct Tags {
     /// The entries of each class's live records.
     classes: Vec<Usage>,
     heap_bytes: usize,
+    /// The compressed values of the first records. Only those of classes have any.
+    compressed: Vec<CompressedSizes>,
     /// The cutoffs of the first records, or zero for those without one.
     cutoffs: Vec<Stamp>,
     /// An upper bound of the entries in each shard that have fallen below a cutoff since its last sweep began.
@@ -253,6 +256,20 @@ impl Tags {
         }
     }
 
+    /// Adds an entry to the compressed values of its class, if it is one.
+    #[inline(never)]
+    pub fn count_compressed(&mut self, entry: Entry<'_>, keys: isize) {
+        if let Some(RecordId(id)) =
+            entry.extras().records().next().filter(|it| self.is_of_class(*it))
+            && let Some((codec, block_bytes)) = entry.stored().compression()
+        {
+            if id as usize >= self.compressed.len() {
+                self.compressed.resize(id as usize + 1, CompressedSizes::default());
+            }
+            self.compressed[id as usize].count(codec, block_bytes, keys);
+        }
+    }
+
     #[inline]
     pub fn has_unused(&self) -> bool {
         !self.unused.is_empty()
@@ -302,9 +319,11 @@ impl Tags {
         }
         self.states.truncate(self.chunks.len() * CHUNK_RECORDS);
         self.cutoffs.truncate(self.states.len());
+        self.compressed.truncate(self.states.len());
         if self.states.len() < self.states.capacity() / 4 {
             self.states.shrink_to_fit();
             self.cutoffs.shrink_to_fit();
+            self.compressed.shrink_to_fit();
             self.chunks.shrink_to_fit();
         }
     }
@@ -486,6 +505,16 @@ impl Tags {
             .sum()
     }
 
+    /// The compressed values of the class with this tag in the chosen shards.
+    pub fn compressed(&self, name: &[u8], is_chosen: impl Fn(Shard) -> bool) -> CompressedSizes {
+        let records = if self.compressed.is_empty() { &[] } else { self.records_of(name) };
+        records
+            .iter()
+            .filter(|it| is_chosen(it.0))
+            .filter_map(|it| self.compressed.get(it.1.0 as usize).copied())
+            .sum()
+    }
+
     /// Gives the records of classes their positions in a new set.
     pub fn renumber_classes(&mut self, old: &Classes, new: &Classes) {
         let usage = new.all().iter().map(|class| {
@@ -520,6 +549,7 @@ impl Tags {
                 + self.by_name.bytes()
                 + self.states.capacity()
                 + self.cutoffs.capacity() * size_of::<Stamp>()
+                + self.compressed.capacity() * size_of::<CompressedSizes>()
         }
     }
 }

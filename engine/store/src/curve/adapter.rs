@@ -39,7 +39,9 @@ impl Store {
         }
         let found = if act == Act::Miss { None } else { self.find(key) };
         let (weight, due) = match found.map(|found| self.entry(found)) {
-            Some(entry) if !self.is_gone(entry) => (weight_of(entry), entry.expiry()),
+            Some(entry) if !self.is_gone(entry) => {
+                (weight_of(entry) + entry.cold().map_or(0, |it| it.len as usize), entry.expiry())
+            }
             Some(_) | None => (0, None),
         };
         self.sampling.seen.push(Seen {
@@ -80,7 +82,13 @@ impl Store {
                 if factor < 1.0 { (self.used_bytes() as f64 * factor) as usize } else { usize::MAX }
             })
         });
-        model.set_limits(self.limits.policy, rooms.map(|room| self.key_room(room)));
+        // The cold file is taken to grow and shrink with the memory, as it does with the number of nodes.
+        self.survey_values();
+        let cold = self.usable_cold_bytes(rooms[MEMORY_FACTORS.len() / 2]) as f64;
+        model.set_limits(
+            self.limits.policy,
+            std::array::from_fn(|at| self.key_room(rooms[at]) + cold * MEMORY_FACTORS[at]),
+        );
         let most = most.min(self.sampling.seen.len());
         for seen in self.sampling.seen.drain(..most) {
             if seen.hash < model.bound() {

@@ -4,6 +4,7 @@ use ringlane_base::Millis;
 
 use crate::memory::prefetch;
 use crate::memory::slab::Slab;
+use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::slot_table::{Position, SlotTable};
 
@@ -37,6 +38,8 @@ pub struct Entries<'a> {
     pub slots: &'a [SlotTable],
     /// `Store::occupied`.
     pub occupied: &'a [u64],
+    /// The number of cold entries in each slot. The hand skips cold entries unless this is empty.
+    pub cold: &'a [u32],
     pub slab: &'a Slab,
     /// By the steady clock.
     pub now: Millis,
@@ -67,7 +70,12 @@ impl Hand {
             let slot_table = &entries.slots[self.slot];
             // The slot may belong to a shard for which the store is not primary.
             let is_there = entries.occupied[self.slot / WORD_SLOTS] >> (self.slot % WORD_SLOTS) & 1;
-            let Some(piece) = slot_table.at(self.position).filter(|_| is_there == 1) else {
+            let cold = entries.cold.get(self.slot).map_or(0, |count| *count as usize);
+            let is_all_cold =
+                cold > 0 && self.position == Position::default() && cold == slot_table.len();
+            let Some(piece) =
+                slot_table.at(self.position).filter(|_| is_there == 1 && !is_all_cold)
+            else {
                 words += self.leave(entries);
                 continue;
             };
@@ -78,7 +86,10 @@ impl Hand {
                 if let Some(ahead) = table.get_bucket(bucket + LOOKAHEAD) {
                     prefetch(entries.slab.pointer(ahead).as_ptr());
                 }
-                if table.get_bucket(bucket).is_some() {
+                if table
+                    .get_bucket(bucket)
+                    .is_some_and(|it| cold == 0 || !Entry::of(entries.slab, it).header().is_cold())
+                {
                     self.position.bucket = bucket as u32 + 1;
                     return Some(Found::new(self.slot, piece, bucket));
                 }

@@ -30,6 +30,9 @@ pub const USES: u8 = 3;
 /// In `queue_bits`: the entry is never evicted, and has no expiry or has one.
 const KEPT: u8 = 16;
 const KEPT_EXPIRING: u8 = 32;
+/// The same for a cold entry that is not kept.
+const COLD: u8 = 48;
+const COLD_EXPIRING: u8 = 64;
 /// The wider counter of lfu and fifo.
 pub const LEVEL: u8 = 7;
 
@@ -55,13 +58,15 @@ pub struct Queue {
     pub bytes: usize,
 }
 
-/// Both queues, and the entries that are in neither because they are never evicted.
+/// Both queues, and the entries that are in neither because they are never evicted or are cold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Queues {
     pub probation: Queue,
     pub main: Queue,
     pub kept: Queue,
     pub kept_expiring: Queue,
+    pub cold_persistent: Queue,
+    pub cold_expiring: Queue,
 }
 
 impl Queues {
@@ -70,12 +75,21 @@ impl Queues {
             ..MAIN => &mut self.probation,
             MAIN..KEPT => &mut self.main,
             KEPT => &mut self.kept,
-            _ => &mut self.kept_expiring,
+            KEPT_EXPIRING => &mut self.kept_expiring,
+            COLD => &mut self.cold_persistent,
+            _ => &mut self.cold_expiring,
         }
     }
 
-    fn each(&mut self) -> [&mut Queue; 4] {
-        [&mut self.probation, &mut self.main, &mut self.kept, &mut self.kept_expiring]
+    fn each(&mut self) -> [&mut Queue; 6] {
+        [
+            &mut self.probation,
+            &mut self.main,
+            &mut self.kept,
+            &mut self.kept_expiring,
+            &mut self.cold_persistent,
+            &mut self.cold_expiring,
+        ]
     }
 
     #[inline]
@@ -100,13 +114,26 @@ impl Queues {
     }
 
     pub fn entries(&self) -> usize {
+        self.resident_entries() + self.cold().entries
+    }
+
+    /// The entries that a hand passes in one lap.
+    pub fn resident_entries(&self) -> usize {
         self.evictable().entries + self.kept.entries + self.kept_expiring.entries
     }
 
     /// What all entries count for.
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.evictable().bytes + self.kept.bytes + self.kept_expiring.bytes
+        self.evictable().bytes + self.kept.bytes + self.kept_expiring.bytes + self.cold().bytes
+    }
+
+    #[inline]
+    pub fn cold(&self) -> Queue {
+        Queue {
+            entries: self.cold_persistent.entries + self.cold_expiring.entries,
+            bytes: self.cold_persistent.bytes + self.cold_expiring.bytes,
+        }
     }
 
     #[inline]
@@ -154,7 +181,9 @@ pub fn weight_of(entry: Entry<'_>) -> usize {
 #[inline]
 pub fn queue_bits(entry: Entry<'_>) -> u8 {
     match (entry.is_kept() && holds(Rule::NeverEvictKept), entry.header().has_expiry()) {
-        (false, _) => entry.header().clock(),
+        (false, _) if !entry.header().is_cold() => entry.header().clock(),
+        (false, false) => COLD,
+        (false, true) => COLD_EXPIRING,
         (true, false) => KEPT,
         (true, true) => KEPT_EXPIRING,
     }
@@ -211,7 +240,8 @@ impl Eviction {
     fn newborn_adaptive(&mut self, hash: u64, stats: &mut Stats) -> u8 {
         let Some(origin) = self.ghosts.take(hash) else { return FRESH };
         stats.ghost_hits += 1;
-        let step = (SHARE_STEP / self.entries().max(1)).clamp(1, SHARE_STEP_MAX) as u32;
+        let step =
+            (SHARE_STEP / self.queues.resident_entries().max(1)).clamp(1, SHARE_STEP_MAX) as u32;
         self.share = match origin {
             Origin::Probation => (self.share + step).min(SHARE_MAX),
             Origin::Main => self.share.saturating_sub(step).max(SHARE_MIN),

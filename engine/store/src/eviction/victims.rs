@@ -2,8 +2,9 @@
 
 use ringlane_base::{Clock, Due, Shard};
 
+use crate::cold::status::{Relief, Spill};
 use crate::eviction::ghosts::Origin;
-use crate::eviction::{Entries, Eviction, LEVEL, MAIN, USES, weight_of};
+use crate::eviction::{Entries, Eviction, LEVEL, MAIN, USES, queue_bits, weight_of};
 use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::memory::classes::PAGE_BYTES;
@@ -27,6 +28,9 @@ const VOLATILE_SHARE: usize = 8;
 /// whole large value.
 const DEBT_SHARE: usize = 32;
 
+/// Beyond that debt, a write frees this many times its size while the cold file lags.
+const REPAID_TIMES: usize = 2;
+
 /// A running script or transaction may exceed the limit by this fraction before anything is evicted for it, because the
 /// victim might be a key that it has just written.
 const GOES_ON_SHARE: usize = 8;
@@ -39,7 +43,7 @@ pub(crate) const RESERVE_BYTES_MAX: usize = 4 << 20;
 const VICTIMS_AT_ONCE: usize = 8;
 
 /// Evicting this many bytes outside the slab pays for one unit of defragmentation, if that is enabled.
-const DEFRAG_BYTES_UNIT: usize = 64;
+pub(crate) const DEFRAG_BYTES_UNIT: usize = 64;
 
 /// Units of eviction and compaction that a write in debt does itself.
 const DEBT_UNITS: usize = 500;
@@ -137,7 +141,7 @@ impl Store {
     /// Whether a write would be refused: the memory limit is reached and nothing can be evicted.
     /// Evicts to find out.
     pub fn is_full(&mut self) -> bool {
-        self.is_replica_full || self.make_room(PAGE_BYTES, 0, 0).is_err()
+        self.is_replica_full || (!self.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err())
     }
 
     /// Sets whether the current command is on a shard that has a replica without free memory. If so, the command is
@@ -159,7 +163,7 @@ impl Store {
             return true;
         }
         let Some(max) = self.limits.bytes_max else { return false };
-        self.used_bytes() > max && self.make_bytes(0, 0, max).is_err()
+        self.used_bytes() > max && self.make_bytes(0, 0, max).is_err() && !self.has_spillable()
     }
 
     /// What the write would add to what is resident.
@@ -180,7 +184,7 @@ impl Store {
         while let Some(max) = self.limits.entries_max
             && self.databases.entries() + entries > max
         {
-            if !self.evict_one() {
+            if !self.evict_one() && !self.evict_cold(None) {
                 return Err(OutOfMemory);
             }
         }
@@ -198,16 +202,12 @@ impl Store {
         {
             return Ok(());
         }
-        if outside == 0 && !self.has_flushed() {
-            // As a rule one of the next victims leaves a cell of the right class.
-            for _ in 0..VICTIMS_AT_ONCE {
-                if self.slab.has_cell(cell) || !self.evict_one() {
-                    break;
-                }
-            }
-        }
+        let over_before = self.used_bytes().saturating_sub(max);
+        let repaid = self.occupied_bytes().saturating_sub(REPAID_TIMES * (cell + outside));
+        self.take_spill_units();
+        let mut units = if outside == 0 && !self.has_flushed() { self.free_cell(cell) } else { 0 };
         let debt_max = max / DEBT_SHARE;
-        let (mut units, mut has_swept) = (0, false);
+        let mut has_swept = false;
         loop {
             let over = (self.used_bytes() + self.needed(cell, outside)).saturating_sub(max);
             if over == 0 || (over <= debt_max && units >= DEBT_UNITS) {
@@ -230,9 +230,16 @@ impl Store {
                     continue;
                 }
             }
-            if self.evict_one() {
-                units += 2;
-                continue;
+            // A write leaves the rest to a lagging disk if it can go into debt, or has reduced an older excess.
+            let is_urgent =
+                over > debt_max && (over > over_before || self.occupied_bytes() > repaid);
+            match self.relieve_one(is_urgent) {
+                Relief::Freed => {
+                    units += 2 + self.take_spill_units();
+                    continue;
+                }
+                Relief::Waits if !is_urgent => return Ok(()),
+                Relief::Waits | Relief::Stays => {}
             }
             if !std::mem::replace(&mut has_swept, true) && self.begin_sweep() {
                 continue;
@@ -256,6 +263,22 @@ impl Store {
         }
     }
 
+    /// Takes a few victims, because as a rule one of them leaves a cell of the right class. Returns the units that spills used.
+    #[inline]
+    fn free_cell(&mut self, cell: usize) -> usize {
+        let mut units = 0;
+        for _ in 0..VICTIMS_AT_ONCE {
+            if self.slab.has_cell(cell)
+                || units >= DEBT_UNITS
+                || self.relieve_one(false) != Relief::Freed
+            {
+                break;
+            }
+            units += self.take_spill_units();
+        }
+        units
+    }
+
     /// The largest write that is accepted. Under a policy that evicts, this is not bounded by the store's own share,
     /// which may be small for a moment; the excess is evicted afterwards.
     fn alone_max(&self, max: usize) -> usize {
@@ -263,33 +286,73 @@ impl Store {
         whole.saturating_sub(self.fixed_bytes())
     }
 
+    /// Spills or evicts the policy's next victim. `is_urgent` means that a write cannot wait for the disk.
+    pub(crate) fn relieve_one(&mut self, is_urgent: bool) -> Relief {
+        if !self.cold.is_on() {
+            return if self.evict_one() { Relief::Freed } else { Relief::Stays };
+        }
+        if self.is_passive() || self.loading.is_on() {
+            return Relief::Stays;
+        }
+        if self.import_mode {
+            return match self.spill_any() {
+                Spill::Done => Relief::Freed,
+                Spill::Lagging => Relief::Waits,
+                Spill::Unfit | Spill::NoRoom => Relief::Stays,
+            };
+        }
+        let policy = match self.limits.policy {
+            Policy::NoEviction if self.has_spillable() => Policy::Adaptive,
+            policy => policy,
+        };
+        // A search that is bound to end in waiting would only age the entries that it passes.
+        if !is_urgent && self.is_cold_lagging() && self.has_spillable() {
+            self.refuse_spill();
+            return Relief::Waits;
+        }
+        if let Some(victim) = self.unpinned_victim(policy) {
+            self.forget_spill_credit();
+            return self.relieve(victim, is_urgent);
+        }
+        // Victims in pinned slots will soon free far more than cold keys do.
+        let victims = if policy.is_volatile() {
+            self.volatile_entries()
+        } else {
+            self.eviction.queues().evictable().entries
+        };
+        if (victims == 0 || is_urgent) && self.evict_cold(None) {
+            Relief::Freed
+        } else {
+            Relief::Stays
+        }
+    }
+
     /// Evicts the policy's next victim. Returns false if there is none.
     pub(crate) fn evict_one(&mut self) -> bool {
         if self.is_passive() || self.holds_keys() {
             return false;
         }
-        let mut tries = PINNED_TRIES_MAX;
-        let found = loop {
-            let Some(found) = self.victim() else { return false };
+        self.unpinned_victim(self.limits.policy).map(|found| self.evict(found)).is_some()
+    }
+
+    fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
+        for _ in 0..PINNED_TRIES_MAX {
+            let found = self.victim(policy)?;
             if !self.is_pinned(found.slot()) {
-                break found;
+                return Some(found);
             }
-            tries -= 1;
-            if tries == 0 {
-                return false;
-            }
-        };
-        self.evict(found);
-        true
+        }
+        None
     }
 
     pub(crate) fn evict(&mut self, found: Found) {
         let header = self.entry(found).header();
-        if self.limits.policy == Policy::Adaptive {
+        if header.is_cold() {
+            self.stats.cold.evicted_for_space += u64::from(!self.is_dead(self.entry(found)));
+        } else if self.limits.policy == Policy::Adaptive {
             let origin = if header.clock() & MAIN == 0 { Origin::Probation } else { Origin::Main };
             let hash = self.hashing.of_entry(self.entry(found));
-            let entries = self.databases.entries();
-            self.eviction.ghosts.fit(entries);
+            self.eviction.ghosts.fit(self.eviction.queues().resident_entries());
             self.eviction.ghosts.put(hash, origin);
         }
         let cause = self.why_gone(found).unwrap_or(Removal::Evicted);
@@ -300,8 +363,7 @@ impl Store {
         self.defrag_slice(outside / DEFRAG_BYTES_UNIT);
     }
 
-    fn victim(&mut self) -> Option<Found> {
-        let policy = self.limits.policy;
+    fn victim(&mut self, policy: Policy) -> Option<Found> {
         if policy == Policy::NoEviction || self.eviction.queues().evictable().entries == 0 {
             return None;
         }
@@ -322,27 +384,36 @@ impl Store {
         }
     }
 
-    /// The next entry of a hand; None if there are no entries.
+    /// The next entry of a hand that is not cold; None if there is none.
     pub(crate) fn step(&mut self, main: bool) -> Option<Found> {
         let hand = if main { &mut self.hands.main } else { &mut self.hands.probation };
         let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
-        hand.next(Entries { slots, occupied, slab, now: self.now.steady })
+        hand.next(Entries {
+            slots,
+            occupied,
+            cold: self.cold.slot_counts(0..slots.len()),
+            slab,
+            now: self.now.steady,
+        })
     }
 
     pub(crate) fn set_clock(&mut self, found: Found, clock: u8) {
         let entry = self.entry(found);
         let (header, weight) = (entry.header(), weight_of(entry));
-        let before = header.clock();
+        let before = queue_bits(entry);
         let handle = handle_at(&mut self.slots, found);
         entry::set_header(&self.slab, handle, header.with_clock(clock));
-        if (before ^ clock) & MAIN != 0 {
+        // Kept and cold entries are in neither queue.
+        if before == header.clock() && (before ^ clock) & MAIN != 0 {
             self.weight_changed(found.slot(), (before, weight), (clock, weight));
         }
     }
 
-    /// Entries that were flushed, have expired or were invalidated are removed before any other.
+    /// Entries that were flushed, have expired or were invalidated are removed before any other. In import mode, an expired key
+    /// may still get a new expiry.
     pub(crate) fn is_dead(&self, entry: Entry<'_>) -> bool {
-        self.databases.logical(entry.header().physical()).is_none() || self.is_gone(entry)
+        self.databases.logical(entry.header().physical()).is_none()
+            || (self.is_gone(entry) && !(self.import_mode && entry.is_due(self.now)))
     }
 
     /// Calls `next` until it returns an entry that may be evicted.
@@ -357,9 +428,12 @@ impl Store {
         None
     }
 
-    /// The number of keys that a volatile policy may evict.
+    /// The number of keys in memory that a volatile policy may evict.
     pub(crate) fn volatile_entries(&self) -> usize {
-        self.databases.expiring_entries() - self.eviction.queues().kept_expiring.entries
+        let queues = self.eviction.queues();
+        self.databases.expiring_entries()
+            - queues.kept_expiring.entries
+            - queues.cold_expiring.entries
     }
 
     fn adaptive_victim(&mut self) -> Option<Found> {
@@ -411,25 +485,35 @@ impl Store {
         least.map(|(_, found)| found)
     }
 
-    /// The entry after the last random one.
+    /// The entry after the last random one, which may be cold.
     pub(crate) fn next_entry(&mut self) -> Option<Found> {
-        self.step(true)
+        let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
+        self.hands.main.next(Entries { slots, occupied, cold: &[], slab, now: self.now.steady })
     }
 
-    /// An entry by chance; every slot, then every bucket alike.
+    /// A random entry that is not cold.
     pub(crate) fn random_entry(&mut self) -> Option<Found> {
+        self.jump_at_random().then(|| self.step(true))?
+    }
+
+    pub(crate) fn random_entry_or_cold(&mut self) -> Option<Found> {
+        self.jump_at_random().then(|| self.next_entry())?
+    }
+
+    /// Moves the main hand to a random bucket of a random slot. Returns false if there are no entries.
+    fn jump_at_random(&mut self) -> bool {
         if self.databases.entries() == 0 {
-            return None;
+            return false;
         }
         let slot = self.rng.usize(..self.slots.len());
         self.hands.main.jump(slot);
         self.hands.main.jump_bucket(&self.slots, &mut self.rng);
-        self.step(true)
+        true
     }
 
     /// Whether so many keys have an expiry that a hand finds them faster than the wheel.
     pub(crate) fn are_expiries_frequent(&self) -> bool {
-        self.volatile_entries() * VOLATILE_SHARE >= self.databases.entries()
+        self.volatile_entries() * VOLATILE_SHARE >= self.eviction.queues().resident_entries()
     }
 
     pub(crate) fn volatile_victim(&mut self, policy: Policy) -> Option<Found> {
@@ -445,6 +529,12 @@ impl Store {
             if found.is_some() {
                 return found;
             }
+        }
+        // The wheel names cold keys too, which may be nearly all.
+        if self.cold.is_on()
+            && let Some(found) = self.spillable_victim()
+        {
+            return Some(found);
         }
         if let Some(found) = self.sampled_victim(policy) {
             return Some(found);
@@ -495,7 +585,9 @@ impl Store {
                     Policy::VolatileLfu | Policy::VolatileFifo => u64::from(bits & LEVEL),
                     _ => 0,
                 };
-                let is_spared = self.dials.spares(Shard::of(item.slot)) || self.is_spared(found);
+                let is_spared = self.dials.spares(Shard::of(item.slot))
+                    || self.is_spared(found)
+                    || self.entry(found).header().is_cold();
                 let rank = if is_spared { rank.saturating_add(u64::MAX / 2) } else { rank };
                 let mine = (at, *item);
                 let (at, item) = match best {
@@ -513,7 +605,12 @@ impl Store {
                 self.wheels.schedule(at, item);
             }
         }
-        best.map(|(_, found, _)| found)
+        let (_, found, (at, item)) = best?;
+        if self.cold.is_on() {
+            // The key stays if it is spilled, or another value is in its place.
+            self.wheels.schedule(at, item);
+        }
+        Some(found)
     }
 
     /// The entry that an item of this clock's wheel names, and when it is due first by that clock.

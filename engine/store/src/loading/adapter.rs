@@ -9,7 +9,7 @@ use super::skipped::is_kept_by_name;
 use crate::metadata::{Marks, Metadata};
 use crate::replication::whole::{EFFECTS_TOGETHER, reader_ahead};
 use crate::table::segment::SEGMENT_ENTRIES_MAX;
-use crate::{Effect, Key, Misfit, Removal, Store};
+use crate::{Effect, Key, Misfit, Removal, Store, TaskStatus};
 
 /// The bytes of a string, and of the changes of a collection, that count as one unit of work.
 const TEXT_BYTES_UNIT: usize = 128;
@@ -30,6 +30,7 @@ impl Store {
     /// Stops expiry, eviction, the marking of classes and the delivery of outboxes until `end_loading`. `has_edits` means
     /// that the file is a journal.
     pub fn begin_loading(&mut self, has_edits: bool) {
+        std::mem::take(&mut self.loading.ahead).release_all(self);
         self.loading = Loading { is_on: true, has_edits, ..Loading::default() };
         self.next_usage = None;
     }
@@ -38,9 +39,22 @@ impl Store {
     /// changes have effects, so a journal that continues the loaded one must be listening. Does nothing unless the store is
     /// loading.
     pub fn end_loading(&mut self) {
-        if std::mem::take(&mut self.loading).is_on {
+        let loading = std::mem::take(&mut self.loading);
+        if loading.is_on {
+            loading.ahead.release_all(self);
             self.upkeep.stuck = false;
             self.note_role(None, true);
+        }
+    }
+
+    /// Does about `units` of the work that has to be done before further keys are loaded.
+    pub fn prepare_load(&mut self, units: usize) -> TaskStatus {
+        if self.is_compression_lagging() {
+            if self.has_compression_work() { TaskStatus::Busy } else { TaskStatus::Waiting }
+        } else if self.has_cold_file() {
+            self.spill_if_crowded(units)
+        } else {
+            TaskStatus::Done
         }
     }
 
@@ -61,7 +75,7 @@ impl Store {
         .then_some(self.loading.slot_keys)
     }
 
-    /// Whether a key was left out that the journal has later protected from eviction.
+    /// Whether a key was left out that must not be evicted, as the journal may reveal only later.
     pub fn lacks_protected_key(&self) -> bool {
         self.loading.lacks_protected_key
     }
@@ -74,7 +88,7 @@ impl Store {
 
     /// Applies the first of these encoded effects until `units` are used up, and returns their length in bytes. Adding
     /// `ahead_ms` to their steady times gives times of this store. An effect that does not fit its key is no error, because
-    /// a later slice has that key.
+    /// a later slice has that key. If effects and units are left, the next effect needs `fetch_for_effects`.
     pub fn load_effects(
         &mut self,
         encoded: &[u8],
@@ -83,7 +97,23 @@ impl Store {
     ) -> Result<usize, Unloadable> {
         let (mut reader, mut effects) = (reader_ahead(encoded, ahead_ms), ArrayVec::new());
         while !reader.is_empty() && *units > 0 {
-            read_batch(&mut reader, units, &mut effects)?;
+            let (before, units_before) = (reader, *units);
+            read_batch(&mut reader, units, self.has_cold_file(), &mut effects)?;
+            if self.has_cold_values()
+                && let Some(first) = effects.first()
+                && let Some(source) = first.source()
+            {
+                if self.unreadable_source(first).is_some() {
+                    (reader, *units) = (before, units_before);
+                    break;
+                }
+                self.check_loadable(first)?;
+                let entry = self.find_entry(&self.key(source.database, source.bytes));
+                let bytes = entry
+                    .filter(|it| it.1.header().is_cold())
+                    .and_then(|it| it.1.stored().text_len());
+                *units = units.saturating_sub(bytes.unwrap_or(0) / TEXT_BYTES_UNIT);
+            }
             let mut keys = self.prefetch_effects(&effects);
             self.replaying(|store| {
                 let mut keys = keys.iter();
@@ -93,7 +123,12 @@ impl Store {
             })?;
             // A tombstone may name a database that the store lacks.
             keys.retain(|key| key.database.0 < self.databases());
-            self.skip_cold(&keys);
+            self.note_loaded(&keys);
+            if self.has_cold_file()
+                && let Some(Effect::Rename { key, .. }) = effects.first()
+            {
+                self.count_spillable(&[self.key(key.database, key.bytes)]);
+            }
             effects.clear();
         }
         Ok(encoded.len() - reader.left())
@@ -216,17 +251,20 @@ impl Store {
     }
 }
 
-/// Reads the effects that are prefetched together. A value stays with its metadata, which may forbid its eviction.
+/// Reads the effects that are prefetched together. A value stays with its metadata, which may forbid its eviction. With
+/// `may_be_cold`, only the first effect may depend on a string.
 #[inline]
 fn read_batch<'a>(
     reader: &mut Reader<'a>,
     units: &mut usize,
+    may_be_cold: bool,
     effects: &mut ArrayVec<Effect<'a>, EFFECTS_TOGETHER>,
 ) -> Result<(), Unloadable> {
     while !reader.is_empty() && !effects.is_full() {
         let before = *reader;
         let effect = Effect::read(reader).map_err(|_| Unloadable::Malformed)?;
-        if (*units == 0 || effects.remaining_capacity() == 1)
+        let must_lead = may_be_cold && !effects.is_empty() && effect.source().is_some();
+        if (*units == 0 || effects.remaining_capacity() == 1 || must_lead)
             && !matches!(effect, Effect::Metadata { .. })
         {
             *reader = before;

@@ -131,7 +131,11 @@ impl Store {
                 header.with_physical(self.databases.physical(key.database)),
             );
             self.add(&key, handle);
-            self.schedule_found(self.find(&key).expect("it has just been added"));
+            let found = self.find(&key).expect("it has just been added");
+            self.schedule_found(found);
+            if header.is_spilled() {
+                self.count_marked(found, true);
+            }
         }
     }
 

@@ -5,19 +5,22 @@
 
 use ringlane_base::{Now, SLOT_COUNT};
 
-use super::Ceiling;
 use super::skipped::{Skipped, is_kept_by_name};
+use super::spilling::headroom;
+use super::{Ceiling, HEAT_MAX};
 use crate::eviction::{FRESH, LEVEL, MAIN, USES};
 use crate::memory::classes::PAGE_BYTES;
 use crate::memory::slab::RELEASE_UNITS;
+use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::{Key, Policy, Removal, Store};
 
-const HEAT_MAX: u8 = 1 + LEVEL;
 /// A store sheds this fraction of its memory at a time.
 const SHED_PART: usize = 64;
 /// Memory is no longer short once this fraction of the limit is free.
 const RELAXED_PART: usize = 8;
+/// Cold keys are shed only while they take more than this fraction of the memory of all keys.
+const COLD_KEYS_PART: usize = 2;
 /// The Bloom filters of all stores take this fraction of the limit.
 const FILTER_PART: usize = 32;
 /// The units of work that removing a key counts for.
@@ -29,7 +32,10 @@ pub struct LoadPressure {
     /// The bytes by which the store exceeds its limit. They are negative while it has room.
     pub excess: i64,
     /// The lowest heat of the keys that it may still shed.
-    pub coldest: Option<u8>,
+    pub shed_heat: Option<u8>,
+    /// The same two for spilling, which begins before the limit is reached.
+    pub spill_excess: i64,
+    pub spill_heat: Option<u8>,
 }
 
 /// The progress of `Store::shed`.
@@ -51,13 +57,15 @@ impl Store {
         self.loading.skipped_keys
     }
 
-    /// Returns None if the store loads everything, because it has no limit or must not evict.
+    /// Returns None if the store has no limit.
     pub fn load_pressure(&self) -> Option<LoadPressure> {
-        let max = self.limits.bytes_max.filter(|_| self.limits.policy != Policy::NoEviction)?;
+        let (max, may_evict) = (self.limits.bytes_max?, self.limits.policy != Policy::NoEviction);
         let excess = self.used_bytes() as i64 - i64::try_from(max).ok()?;
         Some(LoadPressure {
             excess,
-            coldest: Some(self.loading.coldest).filter(|it| *it <= HEAT_MAX),
+            shed_heat: Some(self.loading.lowest_heat).filter(|it| may_evict && *it <= HEAT_MAX),
+            spill_excess: excess + headroom(max) as i64,
+            spill_heat: self.spill_heat(),
         })
     }
 
@@ -75,20 +83,20 @@ impl Store {
                 return true;
             }
             match self.reclaim(units - used) {
-                0 if self.loading.coldest > heat => break,
+                0 if self.loading.lowest_heat > heat => break,
                 0 => used += self.shed_segment(heat),
                 cost => used += cost,
             }
         }
         // If that took no key, the memory was only held by flushed data.
-        if self.loading.coldest > 0 {
+        if self.loading.lowest_heat > 0 {
             self.loading.ceiling = Some(Ceiling { heat, bytes: self.eviction.bytes() });
         }
         false
     }
 
     /// Frees memory that no key needs, and returns the units used.
-    fn reclaim(&mut self, units: usize) -> usize {
+    pub(super) fn reclaim(&mut self, units: usize) -> usize {
         if self.slab.pool_pages() > 0 {
             self.slab.release(0, units.div_ceil(RELEASE_UNITS)) * RELEASE_UNITS
         } else if self.has_flushed() {
@@ -107,30 +115,35 @@ impl Store {
         let (next, units) = self.replaying(|store| {
             store.visit_segment(hand, |store, found| {
                 skipped += usize::from(
-                    store.eviction.bytes() >= enough && store.skip_if_cold(found, heat, now),
+                    store.eviction.bytes() >= enough && store.skip_unless_hotter(found, heat, now),
                 );
             })
         });
         if self.eviction.bytes() >= enough {
             self.loading.hand = next.unwrap_or_default();
-            self.loading.coldest += u8::from(next.is_none());
+            self.loading.lowest_heat += u8::from(next.is_none());
         }
         units + skipped * SKIP_UNITS
     }
 
-    /// Removes those of the keys that have just been loaded which are too cold for the memory that is left.
+    /// Notes that these keys have just been loaded, and removes those that are used too little for the memory that is left.
     #[inline]
-    pub fn skip_cold(&mut self, keys: &[Key<'_>]) {
+    pub fn note_loaded(&mut self, keys: &[Key<'_>]) {
         if let Some(ceiling) = self.loading.ceiling {
             self.keep_below(ceiling, keys);
+        }
+        if self.has_cold_file() {
+            self.count_spillable(keys);
         }
     }
 
     fn keep_below(&mut self, ceiling: Ceiling, keys: &[Key<'_>]) {
         let relaxed = self.used_bytes() + self.whole_limit() / RELAXED_PART;
-        if self.load_pressure().is_none() || self.limits.bytes_max.is_some_and(|max| relaxed < max)
+        if self.limits.policy == Policy::NoEviction
+            || self.limits.bytes_max.is_none_or(|max| relaxed < max)
         {
-            (self.loading.ceiling, self.loading.coldest, self.loading.hand) = Default::default();
+            (self.loading.ceiling, self.loading.lowest_heat, self.loading.hand) =
+                Default::default();
             return;
         }
         let now = self.now;
@@ -138,7 +151,7 @@ impl Store {
             for key in keys {
                 if store.eviction.bytes() > ceiling.bytes
                     && let Some(found) = store.find(key)
-                    && store.skip_if_cold(found, ceiling.heat, now)
+                    && store.skip_unless_hotter(found, ceiling.heat, now)
                 {
                     store.tidy(found.slot(), found.piece());
                 }
@@ -147,7 +160,7 @@ impl Store {
     }
 
     /// How much an entry deserves to stay. Returns None if it must stay.
-    fn heat_of(&self, found: Found, now: Now) -> Option<u8> {
+    pub(super) fn heat_of(&self, found: Found, now: Now) -> Option<u8> {
         use Policy::{AllkeysFifo, AllkeysLfu, VolatileFifo, VolatileLfu};
         let (entry, policy) = (self.entry(found), self.limits.policy);
         let bits = entry.header().clock();
@@ -168,12 +181,12 @@ impl Store {
     }
 
     /// Removes an entry of at most this heat without changing the layout of its table, and returns whether it did.
-    fn skip_if_cold(&mut self, found: Found, heat: u8, now: Now) -> bool {
+    fn skip_unless_hotter(&mut self, found: Found, heat: u8, now: Now) -> bool {
         let entry = self.entry(found);
         let Some(database) = self.databases.logical(entry.header().physical()) else {
             return false;
         };
-        if self.heat_of(found, now).is_none_or(|it| it > heat) {
+        if self.stays_for_disk(entry) || self.heat_of(found, now).is_none_or(|it| it > heat) {
             return false;
         }
         if self.loading.has_edits {
@@ -183,6 +196,12 @@ impl Store {
         self.loading.skipped_keys += 1;
         self.take_found(found, Removal::Evicted);
         true
+    }
+
+    /// Whether an entry is or can become cold, so that its removal would free next to no memory.
+    fn stays_for_disk(&self, entry: Entry<'_>) -> bool {
+        (entry.header().is_cold() || (self.expects_to_spill() && self.is_spillable(entry)))
+            && self.eviction.queues().cold().bytes <= self.eviction.bytes() / COLD_KEYS_PART
     }
 
     pub(super) fn remember_skipped(&mut self, key: &Key<'_>) {

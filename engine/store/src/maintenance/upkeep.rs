@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringlane_base::Clock;
 
+use crate::cold::status::Relief;
 use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::eviction::weight_of;
 use crate::expiry::soonest;
@@ -34,6 +35,8 @@ const STALE_ITEMS_MIN: usize = 4096;
 const SCATTERED_SHARE_FULL: usize = 20;
 const SCATTERED_SHARE_IDLE: usize = 8;
 const SCATTERED_BYTES_MIN: usize = 1 << 20;
+/// With cold values it is gathered sooner, because spilling as much at once would overrun the write buffers.
+const SCATTERED_SHARE_COLD: usize = 128;
 
 /// Free pages that stay backed for the next writes.
 const POOL_PAGES: usize = 16;
@@ -52,6 +55,9 @@ const SPARE_UNITS: usize = 200;
 impl Store {
     /// Sets the limits and the policy. What is too much goes as writes and upkeep find it.
     pub fn set_limits(&mut self, limits: Limits) {
+        if limits.policy != self.limits.policy && !self.is_empty() {
+            self.cold.reconsider(0..self.slots.len());
+        }
         self.limits = limits;
         self.upkeep.stuck = false;
         self.eviction.policy = limits.policy;
@@ -79,7 +85,8 @@ impl Store {
         self.passes_limit
     }
 
-    /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, wheels and ghosts.
+    /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, dictionaries, the buffers of the
+    /// cold file, wheels and ghosts.
     #[inline]
     pub(crate) fn fixed_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
@@ -87,6 +94,8 @@ impl Store {
             + self.wide_bytes
             + self.caching.bytes()
             + self.regions.bytes()
+            + self.compression.bytes()
+            + self.cold.bytes()
             + self.slab.metadata_bytes()
             + self.wheels.bytes()
             + self.eviction.ghosts.bytes()
@@ -173,6 +182,8 @@ impl Store {
             || self.upkeep.leaving.is_some()
             || self.defrag_is_due()
             || self.has_region_work()
+            || self.has_cold_work()
+            || self.is_spill_backlog_due()
             || (self.has_caching_work() && !self.loading.is_on())
             || self.slab.pool_pages() > self.pool_pages_max()
             || self.has_spare_ghosts()
@@ -181,7 +192,7 @@ impl Store {
 
     /// Whether ghosts take memory for more entries than there are since many were deleted.
     fn has_spare_ghosts(&self) -> bool {
-        self.eviction.ghosts.has_spare(self.databases.entries())
+        self.eviction.ghosts.has_spare(self.eviction.queues().resident_entries())
     }
 
     fn lacks_spare_slots(&self) -> bool {
@@ -212,6 +223,12 @@ impl Store {
         if used < budget {
             used += self.drain(budget - used);
         }
+        if used < budget && self.has_cold_work() {
+            used += self.work_on_cold(budget - used);
+        }
+        if used < budget && self.is_spill_backlog_due() {
+            used += self.work_on_spill_backlog(budget - used);
+        }
         if used < budget {
             used += self.evict_ahead(budget - used);
         }
@@ -229,7 +246,7 @@ impl Store {
             used += self.slab.release(self.pool_pages_max(), pages) * RELEASE_UNITS;
         }
         while used < budget && self.has_spare_ghosts() {
-            self.eviction.ghosts.shrink(self.databases.entries());
+            self.eviction.ghosts.shrink(self.eviction.queues().resident_entries());
             used += RELEASE_UNITS;
         }
         if used < budget && self.lacks_spare_slots() {
@@ -349,9 +366,7 @@ impl Store {
             let charged = entry.charged();
             self.outside_bytes -= charged;
             used += 1 + charged / OUTSIDE_BYTES_UNIT;
-            if let Some(large) = entry::free(&self.slab, handle) {
-                self.upkeep.bury_large(large);
-            }
+            self.free_entry(handle);
         }
         used
     }
@@ -456,18 +471,19 @@ impl Store {
 
     /// Evicts and gathers until there is room for the next writes.
     fn evict_ahead(&mut self, budget: usize) -> usize {
+        self.take_spill_units();
         let mut used = 0;
         while used < budget && self.reserve_is_low() {
             self.upkeep.restoring = true;
             let moved = if self.free_space_is_due(true) { self.compact(budget - used) } else { 0 };
             used += moved;
             if moved == 0 {
-                if !self.evict_one() {
+                if self.relieve_one(false) != Relief::Freed {
                     // Nothing may go. Until something comes there is nothing to do.
                     self.upkeep.stuck = true;
                     break;
                 }
-                used += 2;
+                used += 2 + self.take_spill_units();
             }
         }
         if used < budget {
@@ -480,6 +496,10 @@ impl Store {
     pub(crate) fn free_space_is_due(&self, full: bool) -> bool {
         let share = if full { SCATTERED_SHARE_FULL } else { SCATTERED_SHARE_IDLE };
         let scattered = self.slab.scattered_bytes();
+        if full && self.has_cold_values() {
+            let bytes_min = self.slab.resident_bytes() / SCATTERED_SHARE_COLD;
+            return scattered > bytes_min && self.slab.gatherable_bytes() > bytes_min;
+        }
         scattered > self.slab.resident_bytes() / share && scattered > SCATTERED_BYTES_MIN
     }
 

@@ -9,6 +9,7 @@ use crate::metadata::Intent;
 use crate::store::{Room, Store};
 use crate::table::entry::{self, Draft, Payload};
 use crate::table::found::{Found, handle_at};
+use crate::table::stored::{PlainBuffer, Stored};
 use crate::types::{Body, Collection};
 use crate::{Exported, Key, OwnedValue, Removal, Value};
 
@@ -21,13 +22,20 @@ impl Store {
             self.is_pinned(found.slot()) || self.is_excerpt(),
             "a checked-out slot is pinned"
         );
-        let exported = self.exported(found);
+        let exported = self.exported(key, found)?;
         match &exported.value {
-            OwnedValue::Text(_) | OwnedValue::Integer(_) => {}
+            OwnedValue::Text(_) | OwnedValue::Integer(_) | OwnedValue::Compressed(_) => {}
             OwnedValue::Blob(_) => {
+                let header = self.entry(found).header();
+                if header.is_spilled() && !header.is_cold() {
+                    // The placeholder keeps the mark, but has no bytes.
+                    self.count_marked(found, false);
+                }
                 let handle = handle_at(&mut self.slots, found);
-                let (_, charged) = entry::take_outside(&self.slab, handle).expect("a long string");
-                entry::recharge(&self.slab, handle, charged);
+                // A cold string has been copied.
+                if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {
+                    entry::recharge(&self.slab, handle, charged);
+                }
             }
             OwnedValue::Collection(collection) => match collection.body {
                 Body::Packed(_) => {}
@@ -52,7 +60,9 @@ impl Store {
     /// key.
     pub fn give_back(&mut self, key: &Key<'_>, state: Option<Exported>) {
         if let Some(state) = &state {
-            self.make_room_for(key, state);
+            if !self.stays_cold(key, state) {
+                self.make_room_for(key, state);
+            }
         } else if self.regions.is_used()
             && let Some(found) = self.find(key)
         {
@@ -60,6 +70,7 @@ impl Store {
             self.retire_dot(found);
             self.retire_counter(found);
         }
+        let was_spilled = self.is_spilled(key);
         let was_invalidated = self.replaying(|store| {
             let found = store.find(key);
             let was_invalidated =
@@ -67,20 +78,36 @@ impl Store {
             store.restore(key, found, state);
             was_invalidated
         });
+        if was_spilled {
+            self.note_returned_spill(key);
+        }
         self.note_given_back(key, was_invalidated);
         self.sample_write(key);
         let passes = self.limits.bytes_max.is_some_and(|max| self.used_bytes() > max);
         self.stats.forced += u64::from(passes);
     }
 
+    /// Whether a cold value has come back unchanged, and so needs no room.
+    fn stays_cold(&mut self, key: &Key<'_>, state: &Exported) -> bool {
+        self.has_cold_values()
+            && self.is_cold(key)
+            && (state.is_stub()
+                || self.find(key).is_some_and(|found| self.stands_as(found, &state.value)))
+    }
+
     /// Evicts enough for the value, beyond the memory that its placeholder is already charged.
     fn make_room_for(&mut self, key: &Key<'_>, state: &Exported) {
         let found = self.find(key);
         let kept = found.map_or(0, |found| self.entry(found).charged());
+        let payload = if let OwnedValue::Compressed(value) = &state.value {
+            Payload::Compressed(value.as_stored())
+        } else {
+            Payload::of(state.value.as_new())
+        };
         let draft = Draft {
             physical: self.databases.physical(key.database),
             key: key.bytes,
-            payload: Payload::of(state.value.as_new()),
+            payload,
             expiry: state.expiry,
             trailer: None,
             clock: 0,
@@ -95,6 +122,9 @@ impl Store {
         let (found, Exported { value, expiry, metadata }) = match (found, state) {
             (None, None) => return,
             (Some(found), None) => return self.remove_found(found, Removal::Deleted),
+            (_, Some(state)) if self.has_cold_file() && state.is_stub() => {
+                return self.restore_stub(key, &state);
+            }
             (found, Some(state)) => (found, state),
         };
         let (to, intent) = (
@@ -107,12 +137,13 @@ impl Store {
             let (expiry, trailer) = self.plan(key, Some(found), to, intent);
             return self.rewrite(key, found, expiry, &trailer);
         }
-        let payload = Payload::of(value.as_new());
-        let written = if metadata.is_some() || self.needs_plan(found) {
-            self.write_with(key, found, payload, (to, intent), Room::Forced)
-        } else {
-            self.write_over(key, found, payload, to, Room::Forced)
-        };
+        let written = self.with_payload(&value, |store, payload| {
+            if metadata.is_some() || store.needs_plan(found) {
+                store.write_with(key, found, payload, (to, intent), Room::Forced)
+            } else {
+                store.write_over(key, found, payload, to, Room::Forced)
+            }
+        });
         if written.expect("the system is out of memory for a slab cell").is_there() {
             self.schedule_fields_of(key);
         }
@@ -121,10 +152,15 @@ impl Store {
     /// Whether the entry holds this value, or does now: a large collection takes its old place.
     fn stands_as(&mut self, found: Found, value: &OwnedValue) -> bool {
         let entry = self.entry(found);
-        match (entry.value(), value) {
+        if let Stored::Compressed(stored) = entry.stored() {
+            return self.is_export_of(stored, value);
+        }
+        let mut buffer = PlainBuffer::default();
+        let Some(old) = self.value_of(entry, &mut buffer) else { return false };
+        match (old, value) {
             (Value::Collection(stand_in), OwnedValue::Collection(collection)) => {
                 let (Some(_), Body::Large(large)) = (stand_in.large, &collection.body) else {
-                    return entry.value() == value.as_value();
+                    return old == value.as_value();
                 };
                 if stand_in.type_name != collection.type_name {
                     return false;

@@ -14,9 +14,7 @@ use crate::types::{
     Body, BodyView, Changes, Collection, CollectionType, Edit, Hash, HashTable, PackLimits,
     Structure,
 };
-use crate::{
-    EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, Value, WrongType,
-};
+use crate::{EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, WrongType};
 
 /// Fields of a hash that go in one step of upkeep when their time has come.
 const FIELDS_STEP: usize = 64;
@@ -32,17 +30,15 @@ fn next_field_expiry_in(large: &Collection) -> Soonest {
 
 #[inline]
 fn view_of<T: CollectionType>(
-    value: Option<Value<'_>>,
+    entry: Option<Entry<'_>>,
     now: Now,
 ) -> Result<Option<T::View<'_>>, WrongType> {
-    match value {
+    match entry {
         None => Ok(None),
-        Some(Value::Collection(view)) if view.type_name == T::TYPE => {
-            Ok(Some(T::view(view.body, now)))
+        Some(entry) if entry.header().type_name() == T::TYPE => {
+            Ok(Some(T::view(entry.collection().body, now)))
         }
-        Some(Value::Text(_) | Value::Integer(_) | Value::Blob(_) | Value::Collection(_)) => {
-            Err(WrongType)
-        }
+        Some(_) => Err(WrongType),
     }
 }
 
@@ -81,7 +77,7 @@ impl Store {
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
         let now = self.expiry_now();
-        view_of::<T>(self.get(key), now)
+        view_of::<T>(self.find_used(key), now)
     }
 
     /// The same of one that is about to be changed: a use, but as in Redis no hit and no miss.
@@ -93,7 +89,7 @@ impl Store {
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
         let now = self.expiry_now();
-        view_of::<T>(self.get_to_change(key), now)
+        view_of::<T>(self.find_live(key).map(|found| self.use_entry(found)), now)
     }
 
     /// The collection, or None if the key does not exist or has expired. This counts no use, hit or miss and removes
@@ -105,17 +101,8 @@ impl Store {
         &self,
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
-        let Some(found) = self.find(key) else { return Ok(None) };
-        let entry = self.entry(found);
-        match entry.value() {
-            _ if self.is_gone(entry) => Ok(None),
-            Value::Collection(view) if view.type_name == T::TYPE => {
-                Ok(Some(T::view(view.body, self.expiry_now())))
-            }
-            Value::Text(_) | Value::Integer(_) | Value::Blob(_) | Value::Collection(_) => {
-                Err(WrongType)
-            }
-        }
+        let entry = self.find_entry(key).map(|(_, entry)| entry);
+        view_of::<T>(entry.filter(|it| !self.is_gone(*it)), self.expiry_now())
     }
 
     /// Takes what an edit has cut off a collection, to be freed in slices (`work`).
@@ -347,7 +334,7 @@ mod tests {
     use super::*;
     use crate::tests::small_store as store;
     use crate::types::{Changes, End, List, ListChange};
-    use crate::{Budget, Detail, Effect, Listener, NewValue};
+    use crate::{Budget, Detail, Effect, Listener, NewValue, Value};
 
     fn elements(store: &mut Store, name: &[u8]) -> Vec<Vec<u8>> {
         let key = store.key(Database(0), name);

@@ -117,8 +117,11 @@ impl Store {
         while key.is_none() && left > 0 && self.databases.keys(database) > 0 {
             tries += 1;
             left -= 1;
-            let found =
-                if tries <= RANDOM_TRIES { self.random_entry()? } else { self.next_entry()? };
+            let found = if tries <= RANDOM_TRIES {
+                self.random_entry_or_cold()?
+            } else {
+                self.next_entry()?
+            };
             let entry = self.entry(found);
             if entry.header().physical() == physical && !self.is_gone(entry) && accepts(entry.key())
             {
@@ -163,7 +166,9 @@ impl Store {
         let old = self.take_slots();
         self.upkeep.bury(old);
         self.databases.forget_all();
+        self.cold.slots_emptied(0..self.slots.len());
         self.shards.forget_all();
+        self.spills.forget(None);
         self.eviction.forget_all();
         self.wheels.clear();
         self.upkeep.forget_wheels();
@@ -233,11 +238,15 @@ impl Store {
     pub fn object(&mut self, key: &Key<'_>) -> Option<ObjectInfo> {
         let found = self.find_live(key)?;
         let entry = self.entry(found);
-        let encoding = match entry.value() {
-            Value::Integer(_) => "int",
-            Value::Text(text) if text.len() <= EMBEDDED_BYTES_MAX => "embstr",
-            Value::Text(_) | Value::Blob(_) => "raw",
-            Value::Collection(view) => crate::types::encoding(view.type_name, view.body),
+        let encoding = match entry.plain() {
+            Some(Value::Integer(_)) => "int",
+            Some(Value::Text(_)) | None
+                if entry.stored().text_len() <= Some(EMBEDDED_BYTES_MAX) =>
+            {
+                "embstr"
+            }
+            Some(Value::Text(_) | Value::Blob(_)) | None => "raw",
+            Some(Value::Collection(view)) => crate::types::encoding(view.type_name, view.body),
         };
         let clock = entry.header().clock();
         let frequency = match self.limits.policy {

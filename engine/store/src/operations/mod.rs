@@ -3,12 +3,14 @@
 //!
 //! | File | Contents |
 //! |---|---|
+//! | `values.rs` | reading and re-encoding values that may be compressed or cold |
 //! | `edit.rs` | reading and changing collections in place |
 //! | `strings.rs` | APPEND, SETRANGE and counters |
 //! | `rename.rs` | RENAME, MOVE and COPY |
 //! | `keyspace.rs` | counting, flushing and swapping databases, random keys and OBJECT |
 //! | `scan.rs` | SCAN and its cursor |
 //! | `check_out.rs` | handing a value to another thread and taking it back |
+//! | `stubs.rs` | doing so with a cold entry, without its value |
 //! | `snapshot.rs` | visiting all keys for a snapshot, and restoring them |
 //! | `prefetch.rs` | loading memory for several commands before they run |
 
@@ -20,3 +22,5 @@ mod rename;
 pub mod scan;
 pub mod snapshot;
 pub mod strings;
+mod stubs;
+mod values;

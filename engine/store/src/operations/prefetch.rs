@@ -118,7 +118,7 @@ impl Store {
     /// places in the tables, the entries. As far as the entries of the first `KEYS_AHEAD`, which come while the caller
     /// adds further keys.
     #[inline]
-    pub fn fetch<K>(
+    pub fn fetch_first<K>(
         &self,
         asked: &mut Asked,
         keys: &[K],
@@ -181,6 +181,13 @@ impl Store {
         ask_together(next(&mut asked.tables), |(table, hash)| {
             Some(table.plain(hash).1.lines_of(hash))
         });
+        if self.compression.is_on() {
+            // A compressed entry typically has three or four lines, and its class is in the last.
+            return ask_together(next(&mut asked.entries), |(table, hash)| {
+                let [start, _] = self.likely_entry(table, hash)?.lines();
+                Some([0, 64, 128, 176].map(|offset| start.wrapping_add(offset)))
+            });
+        }
         ask_together(next(&mut asked.entries), |(table, hash)| {
             self.likely_entry(table, hash).map(Entry::lines)
         });
@@ -278,7 +285,7 @@ mod tests {
             assert_eq!(store.wide_bytes > 0, stored > 10);
             for count in 0..stored.min(70) {
                 let (mut asked, place) = (Asked::default(), |key: &Key<'_>| (key.slot, key.hash));
-                store.fetch(&mut asked, &keys[..count / 2], place);
+                store.fetch_first(&mut asked, &keys[..count / 2], place);
                 store.fetch_rest(&mut asked, &keys[..count], place);
                 assert_eq!([asked.slots, asked.tables, asked.entries], [count; 3]);
             }

@@ -1,5 +1,5 @@
 //! This module implements RENAME, MOVE and COPY. If both keys are in one slot, a replica has both, so the effect names
-//! the source key instead of carrying the value.
+//! the source key instead of carrying the value, unless the replica may hold that on its disk.
 
 use crate::metadata::Intent;
 use crate::store::{Room, Written};
@@ -14,10 +14,11 @@ impl Store {
     pub fn rename(&mut self, from: &Key<'_>, to: &Key<'_>) -> Result<bool, OutOfMemory> {
         let Some(exported) = self.export(from) else { return Ok(false) };
         self.bring(to, &exported)?;
+        let is_readable = !self.is_spilled(from);
         // Making room may have evicted it, which is already recorded.
         let was_there = self.replaying(|store| store.remove(from, Removal::Deleted));
         self.note_written(from);
-        if was_there && from.slot == to.slot {
+        if was_there && is_readable && from.slot == to.slot {
             self.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
             self.record_new_metadata(to, Written::Elsewhere);
             self.publish_planned(to, Written::Elsewhere);
@@ -40,7 +41,7 @@ impl Store {
         // Else the first change of either key would copy all of it.
         exported.value.unshare();
         self.bring(to, &exported)?;
-        if from.slot == to.slot && self.exists(from) {
+        if from.slot == to.slot && self.exists(from) && !self.is_spilled(from) {
             self.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
             self.record_new_metadata(to, Written::Elsewhere);
             self.publish_planned(to, Written::Elsewhere);

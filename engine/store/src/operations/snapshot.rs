@@ -1,13 +1,19 @@
 //! This module shows every key of a store to a snapshot, and restores the keys of a snapshot exactly as they were.
 
+use std::ops::Range;
+
 use ringlane_base::{Database, Due, Now, Shard};
 
 use crate::eviction::MAIN;
 use crate::memory::prefetch;
+use crate::read_ahead::ReadAhead;
 use crate::store::Store;
 use crate::table::entry::Entry;
 use crate::table::slot_table::Position;
-use crate::{Expiry, Intent, Key, Metadata, Misfit, NewValue, Removal, Role, Value};
+use crate::table::stored::PlainBuffer;
+use crate::{
+    Expiry, Intent, Key, Metadata, Misfit, NewValue, OwnedKey, Removal, Role, TaskStatus, Value,
+};
 
 /// The number of entries whose memory is being loaded while one is visited.
 const ENTRIES_AHEAD: usize = 16;
@@ -28,28 +34,105 @@ impl KeyState {
     }
 }
 
+/// The progress of `Store::visit_fetched`.
+#[derive(Default)]
+pub struct SnapshotWalk {
+    next_slot: usize,
+    /// The cold keys of the last slot that are not being fetched yet.
+    waiting: Vec<OwnedKey>,
+    ahead: ReadAhead,
+}
+
 impl Store {
-    /// Visits the keys of the store's own shards that are alive at `now`, until `visit` fails. No slot may be pinned.
+    /// Visits the keys of the store's own shards that are alive at `now`, until `visit` fails. No value may be checked out or
+    /// cold.
     pub fn visit_live<E>(
         &self,
         now: Now,
         mut visit: impl FnMut(Database, &[u8], Value<'_>, &KeyState) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut show = |entry: Entry<'_>| {
-            let header = entry.header();
-            let Some(database) = self.databases.logical(header.physical()) else { return Ok(()) };
-            if entry.is_due(now) || self.caching.is_invalidated(entry) {
-                return Ok(());
+        debug_assert!(!self.has_cold_values(), "cold values need `visit_fetched`");
+        let mut buffer = PlainBuffer::default();
+        self.visit_entries(0..self.slots.len(), now, |database, entry| {
+            self.show(database, entry, &mut buffer, &mut visit)
+        })
+    }
+
+    /// Does the same for a store with cold values, until it has to wait for the disk. No command may run until the walk has
+    /// ended. All slots are pinned meanwhile, so that the only change is the eviction of a value that cannot be read.
+    pub fn visit_fetched<E>(
+        &mut self,
+        walk: &mut SnapshotWalk,
+        now: Now,
+        mut visit: impl FnMut(Database, &[u8], Value<'_>, &KeyState) -> Result<(), E>,
+    ) -> Result<TaskStatus, E> {
+        let (SnapshotWalk { next_slot, waiting, ahead }, mut buffer) =
+            (walk, PlainBuffer::default());
+        self.pinned.fill(u64::MAX);
+        loop {
+            let has_room = ahead.is_empty() || ahead.has_room(self);
+            if has_room && let Some(key) = waiting.pop() {
+                ahead.push(self, key);
+            } else if has_room && *next_slot < self.slots.len() {
+                *next_slot += 1;
+                self.visit_entries(*next_slot - 1..*next_slot, now, |database, entry| {
+                    if self.is_entry_readable(entry) {
+                        return self.show(database, entry, &mut buffer, &mut visit);
+                    }
+                    waiting.push(self.key(database, entry.key()).into());
+                    Ok(())
+                })?;
+            } else if let Some(key) = ahead.first() {
+                if let Some((_, entry)) = self.find_entry(&key.as_key()) {
+                    if !self.is_entry_readable(entry) {
+                        return Ok(TaskStatus::Waiting);
+                    }
+                    self.show(key.database, entry, &mut buffer, &mut visit)?;
+                }
+                ahead.release(self, 0);
+            } else {
+                return Ok(TaskStatus::Done);
             }
-            let state = KeyState {
-                expiry: entry.expiry(),
-                eviction_bits: Some(header.clock()),
-                metadata: header.has_trailer().then(|| self.metadata_of(entry)),
-            };
-            visit(database, entry.key(), entry.value(), &state)
+        }
+    }
+
+    /// Ends a walk that is complete or has failed.
+    pub fn end_snapshot(&mut self, walk: SnapshotWalk) {
+        walk.ahead.release_all(self);
+        self.pinned.fill(0);
+    }
+
+    #[inline]
+    fn show<E>(
+        &self,
+        database: Database,
+        entry: Entry<'_>,
+        buffer: &mut PlainBuffer,
+        visit: &mut impl FnMut(Database, &[u8], Value<'_>, &KeyState) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let state = KeyState {
+            expiry: entry.expiry(),
+            eviction_bits: Some(entry.header().clock()),
+            metadata: entry.header().has_trailer().then(|| self.metadata_of(entry)),
+        };
+        self.value_of(entry, buffer)
+            .map_or(Ok(()), |value| visit(database, entry.key(), value, &state))
+    }
+
+    /// Visits the entries of these slots that belong in a snapshot.
+    fn visit_entries<E>(
+        &self,
+        slots: Range<usize>,
+        now: Now,
+        mut visit: impl FnMut(Database, Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut show = |entry: Entry<'_>| {
+            let is_alive = !entry.is_due(now) && !self.caching.is_invalidated(entry);
+            let database = self.databases.logical(entry.header().physical());
+            database.filter(|_| is_alive).map_or(Ok(()), |database| visit(database, entry))
         };
         let (mut ahead, mut count) = ([None; ENTRIES_AHEAD], 0);
-        for (index, table) in self.slots.iter().enumerate() {
+        for (index, table) in slots.clone().zip(&self.slots[slots]) {
             let is_own = self.role(Shard::of(self.slot_at(index))) == Role::Own;
             let mut position = is_own.then(Position::default);
             while let Some(piece) = position.and_then(|position| table.at(position)) {

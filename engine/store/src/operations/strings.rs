@@ -116,7 +116,10 @@ impl Store {
         count: impl FnOnce(Option<Value<'_>>) -> Result<i64, E>,
     ) -> Result<Result<i64, E>, OutOfMemory> {
         let found = self.find_live(key);
-        let integer = match count(found.map(|found| self.entry(found).value())) {
+        let value = found.and_then(|found| self.read(key, found));
+        // A key whose value is not readable has been evicted.
+        let found = value.and(found);
+        let integer = match count(value) {
             Ok(integer) => integer,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -148,13 +151,15 @@ impl Store {
 
     /// The length of the string; a collection has been refused by the caller.
     fn text_len(&mut self, key: &Key<'_>) -> usize {
-        self.peek(key).and_then(|value| value.text_len()).unwrap_or(0)
+        self.peek_shape(key).and_then(|shape| shape.text_len).unwrap_or(0)
     }
 
     /// The value, or an empty one, with this written to it; returns the new length.
     pub(crate) fn patch(&mut self, key: &Key<'_>, patch: Patch<'_>) -> Result<usize, OutOfMemory> {
+        let is_spilled = self.is_spilled(key);
         if let Some(found) = self.find_live(key)
-            && let Value::Blob(blob) = self.entry(found).value()
+            && !is_spilled
+            && let Some(Value::Blob(blob)) = self.entry(found).plain()
         {
             let len = blob.len();
             return self.patch_outside(key, found, len, patch);
@@ -167,7 +172,7 @@ impl Store {
                 debug_assert!(integer_text_len(integer) <= INTEGER_TEXT_MAX);
                 digits.format(integer).as_bytes()
             }
-            Some(Value::Blob(_)) => unreachable!("handled above"),
+            Some(Value::Blob(decoded)) => decoded,
             Some(Value::Collection(_)) => unreachable!("the caller refuses collections"),
         };
         let text = patch.onto(old);
@@ -180,7 +185,11 @@ impl Store {
             Payload::Outside(Bytes::from(text), charged)
         };
         let written = self.write(key, payload, Expiry::Keep, Room::Beside)?;
-        self.record_patch(key, patch, written);
+        if is_spilled {
+            self.record_written(key, written);
+        } else {
+            self.record_patch(key, patch, written);
+        }
         Ok(len)
     }
 

@@ -6,9 +6,10 @@ use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
 
 use super::ledger::scale;
 use super::state::{Dial, Yield};
-use super::{LAP, Laps, MAIN, PROBATION, Supply};
+use super::{COLD, LAP, Laps, MAIN, PROBATION, SpillState, Supply};
+use crate::cold::status::Relief;
 use crate::eviction::victims::LOOKS_MAX;
-use crate::eviction::{self, Entries, Eviction, Hands, LEVEL, Queues, USES, weight_of};
+use crate::eviction::{self, Entries, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
 use crate::table::found::Found;
 use crate::{Policy, Role, Store};
 
@@ -20,6 +21,14 @@ const YIELD_PART_MIN: u64 = 8;
 
 /// The units of a budget that an eviction counts for. Passing an entry counts for one.
 const EVICTION_UNITS: usize = 5;
+
+/// How pressing the need for memory is.
+#[derive(Clone, Copy)]
+pub(super) struct Urgency {
+    pub do_writes_wait: bool,
+    /// The bytes that are removed rather than left waiting for a disk that lags.
+    pub overdue_bytes: usize,
+}
 
 /// How a policy finds its victims.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,13 +45,15 @@ enum Method {
 
 impl Store {
     fn method(&self) -> Option<Method> {
-        if self.is_passive() || self.holds_keys() {
+        // Import mode removes no key, but values may move to the cold file.
+        if self.is_passive() || self.loading.is_on() || (self.import_mode && !self.has_spillable())
+        {
             return None;
         }
         let counter = |mask, is_volatile| Method::Counter { mask, is_volatile };
         Some(match self.limits.policy {
-            Policy::NoEviction => return None,
-            Policy::Adaptive => Method::Queues,
+            Policy::NoEviction if !self.has_spillable() => return None,
+            Policy::Adaptive | Policy::NoEviction => Method::Queues,
             Policy::AllkeysLru => counter(USES, false),
             Policy::AllkeysLfu | Policy::AllkeysFifo => counter(LEVEL, false),
             Policy::AllkeysRandom => Method::Random,
@@ -74,20 +85,54 @@ impl Store {
         (all, expiring)
     }
 
-    /// The bytes of the keys of which this store is the primary.
+    /// The bytes of the cold values of the store's own keys in these shards, or in all.
+    pub(super) fn own_cold_bytes(&self, shards: Option<&ShardSet>) -> usize {
+        if !self.has_cold_values() || self.is_passive() {
+            return 0;
+        }
+        let Some(first) = self.first_shard() else { return self.cold_usage().live_bytes as usize };
+        let own = shards.unwrap_or(&ShardSet::ALL).iter().filter(|it| self.role(*it) == Role::Own);
+        own.map(|shard| self.spills.cold_bytes(shard.index() - first.index())).sum()
+    }
+
+    /// The bytes of the keys of which this store is the primary, in memory and in the cold file.
     pub fn primary_bytes(&self) -> u64 {
-        self.own_keys_in(None).0.bytes() as u64
+        (self.own_keys_in(None).0.bytes() + self.own_cold_bytes(None)) as u64
     }
 
     /// The part of `primary_bytes` that the policy may not evict. It is an estimate under a volatile policy.
     pub fn unevictable_bytes(&self) -> u64 {
-        self.primary_bytes().saturating_sub(self.supply_of(None, Laps::default()).evictable_bytes)
+        let supply = self.supply_of(None, Laps::default());
+        supply.key_bytes.saturating_sub(supply.evictable_bytes + supply.lap_bytes_max[COLD])
     }
 
     /// What eviction can free in these shards, or in all.
     pub(super) fn supply_of(&self, shards: Option<&ShardSet>, done: Laps) -> Supply {
-        let Some(method) = self.method() else { return Supply { done, ..Supply::default() } };
-        let (queues, expiring) = self.own_keys_in(shards);
+        let ((queues, expiring), cold_bytes) =
+            (self.own_keys_in(shards), self.own_cold_bytes(shards) as u64);
+        let in_memory =
+            self.method().map(|method| self.supply_in_memory(method, &queues, expiring));
+        let mut supply = Supply {
+            done,
+            key_bytes: queues.bytes() as u64 + cold_bytes,
+            ..in_memory.unwrap_or_default()
+        };
+        if !self.may_evict() {
+            supply.spillable_bytes = std::mem::take(&mut supply.evictable_bytes);
+        } else if cold_bytes > 0 {
+            let cold = self.evictable_cold(&queues);
+            let bytes = scale(cold_bytes, cold.entries as u64, queues.cold().entries as u64);
+            (supply.lap_bytes[COLD], supply.lap_bytes_max[COLD]) = (bytes, bytes);
+            supply.evictable_bytes += cold.bytes as u64;
+        }
+        supply
+    }
+
+    fn evictable_cold(&self, queues: &Queues) -> Queue {
+        if self.limits.policy.is_volatile() { queues.cold_expiring } else { queues.cold() }
+    }
+
+    fn supply_in_memory(&self, method: Method, queues: &Queues, expiring: usize) -> Supply {
         let (bytes, yields) = (queues.evictable().bytes as u64, self.dials.yields);
         let expected = |hand: usize, bytes_max: u64| {
             let Yield { bytes, freed_bytes, .. } = yields[hand];
@@ -96,12 +141,12 @@ impl Store {
         if method == Method::Queues {
             let (probation, main) = (queues.probation.bytes as u64, queues.main.bytes as u64);
             return Supply {
-                done,
-                lap_bytes: [expected(PROBATION, probation), expected(MAIN, main)],
-                lap_bytes_max: [probation, main],
+                lap_bytes: [expected(PROBATION, probation), expected(MAIN, main), 0],
+                lap_bytes_max: [probation, main, 0],
                 evictable_bytes: bytes,
                 probation_bytes: probation,
                 probation_share_bytes: self.eviction.probation_share_of(bytes),
+                ..Supply::default()
             };
         }
         let evictable_bytes = if self.limits.policy.is_volatile() {
@@ -112,9 +157,9 @@ impl Store {
         } else {
             bytes
         };
-        let (lap_bytes, lap_bytes_max) =
-            ([expected(PROBATION, evictable_bytes); 2], [evictable_bytes; 2]);
-        Supply { done, lap_bytes, lap_bytes_max, evictable_bytes, ..Supply::default() }
+        let [lap_bytes, lap_bytes_max] =
+            [expected(PROBATION, evictable_bytes), evictable_bytes].map(|it| [it, it, 0]);
+        Supply { lap_bytes, lap_bytes_max, evictable_bytes, ..Supply::default() }
     }
 
     /// The dials of the store's own keys in these shards, or of all.
@@ -140,10 +185,14 @@ impl Store {
             self.dials.pending.clear();
             // Each starts at another fraction, or all shards with one entry would pass it at the same time.
             let mut phase = || self.rng.u64(..LAP);
-            let new = |_| Dial {
-                hands: Hands::new(SLOTS_PER_SHARD),
-                due: [phase(), phase()],
-                lead: [0; 2],
+            let new = |_| {
+                let (probation, main) = (phase(), phase());
+                Dial {
+                    hands: Hands::new(SLOTS_PER_SHARD),
+                    due: [probation, main, main],
+                    lead: Laps::default(),
+                    removes: false,
+                }
             };
             self.dials.all = (0..count).map(new).collect();
         }
@@ -153,7 +202,7 @@ impl Store {
     /// Has the hands of a dial move on at the common pace, less what they are ahead.
     pub(super) fn keep_pace(&mut self, dial: usize, laps: Laps) {
         let has_two = self.method() == Some(Method::Queues);
-        let laps = if has_two { laps } else { [laps[PROBATION] + laps[MAIN], 0] };
+        let laps = if has_two { laps } else { [laps[PROBATION] + laps[MAIN], 0, laps[COLD]] };
         for (hand, laps) in laps.into_iter().enumerate().filter(|(_, laps)| *laps > 0) {
             let lead = &mut self.dial(dial).lead[hand];
             let ahead = laps.min(*lead);
@@ -162,11 +211,27 @@ impl Store {
         }
     }
 
-    /// Has a hand of a dial move ahead of the pace. False if it is as far ahead as it may be.
-    pub(super) fn run_ahead(&mut self, dial: usize, laps: u64) -> bool {
+    /// Has the victims of a dial removed instead of spilled, until its hands have passed what is due.
+    pub(super) fn remove_victims_of(&mut self, dial: usize) {
+        self.dial(dial).removes = true;
+    }
+
+    /// Has a hand of a dial move ahead of the pace, for a holder in this state. False if it is as far ahead as it may be.
+    pub(super) fn run_ahead(&mut self, dial: usize, laps: u64, spilling: SpillState) -> bool {
         let Some(method) = self.method() else { return false };
-        let is_main = method == Method::Queues && !self.eviction.probation_is_over();
-        let hand = if is_main { MAIN } else { PROBATION };
+        let hand = if spilling == SpillState::Full {
+            COLD
+        } else if method == Method::Queues && !self.eviction.probation_is_over() {
+            MAIN
+        } else {
+            PROBATION
+        };
+        self.dial(dial).removes |= matches!(spilling, SpillState::Lags | SpillState::Fails);
+        if spilling == SpillState::Lags {
+            // That node counts on its disk, so it asks for no laps that would make up for these.
+            self.advance(dial, hand, laps);
+            return true;
+        }
         let lead = &mut self.dial(dial).lead[hand];
         let laps = laps.min(LEAD_MAX - *lead);
         *lead += laps;
@@ -180,7 +245,13 @@ impl Store {
             Some(shard) => self.own_account(shard).unwrap_or_default(),
             None => self.own_keys_in(None),
         };
-        let entries = if method == Method::Wheel { expiring } else { queues.entries() };
+        let entries = if hand == COLD {
+            self.evictable_cold(&queues).entries
+        } else if method == Method::Wheel {
+            expiring
+        } else {
+            queues.resident_entries()
+        };
         let due = &mut self.dial(dial).due[hand];
         let was_due = *due >= LAP;
         *due += laps * entries as u64;
@@ -190,15 +261,38 @@ impl Store {
         self.dials.asked.extend(shard);
     }
 
-    /// Passes entries that are due. `is_urgent`: writes wait for it. Returns the units used.
-    pub(super) fn move_hands(&mut self, budget: usize, is_urgent: bool) -> usize {
-        let mut used = 0;
+    /// Whether the hand that is next has to wait until the disk takes values again.
+    #[inline]
+    pub(super) fn do_hands_wait(&self) -> bool {
+        let spills = |&(dial, hand): &(usize, usize)| hand != COLD && !self.removes_from(dial);
+        self.is_cold_lagging()
+            && self.dials.pending.last().is_some_and(spills)
+            && self.has_spillable()
+    }
+
+    fn removes_from(&self, dial: usize) -> bool {
+        self.dials.all[dial].removes && self.may_evict()
+    }
+
+    /// Passes entries that are due. Returns the units used.
+    pub(super) fn move_hands(&mut self, budget: usize, urgency: Urgency) -> usize {
+        let (mut used, enough) = (0, self.eviction.bytes().saturating_sub(urgency.overdue_bytes));
+        self.take_spill_units();
         while used < budget
             && let Some(&(dial, hand)) = self.dials.pending.last()
         {
-            let passed =
-                self.method().and_then(|method| self.pass((dial, hand), method, is_urgent));
-            used += passed.unwrap_or(1);
+            let overdue_bytes = self.eviction.bytes().saturating_sub(enough);
+            if overdue_bytes == 0 && self.do_hands_wait() {
+                break;
+            }
+            let passed = if hand == COLD {
+                self.evict_cold(self.shard_of_dial(dial)).then_some(EVICTION_UNITS)
+            } else {
+                self.method().and_then(|method| {
+                    self.pass((dial, hand), method, Urgency { overdue_bytes, ..urgency })
+                })
+            };
+            used += passed.unwrap_or(1) + self.take_spill_units();
             let due = &mut self.dials.all[dial].due[hand];
             *due = if passed.is_some() { *due - LAP } else { *due % LAP };
             if *due < LAP {
@@ -207,6 +301,9 @@ impl Store {
         }
         if !self.dials.is_due() {
             self.dials.asked = ShardSet::default();
+            if self.has_cold_file() {
+                self.dials.all.iter_mut().for_each(|dial| dial.removes = false);
+            }
         }
         used
     }
@@ -216,7 +313,7 @@ impl Store {
         &mut self,
         (dial, hand): (usize, usize),
         method: Method,
-        is_urgent: bool,
+        urgency: Urgency,
     ) -> Option<usize> {
         let found = match method {
             Method::Wheel => self.volatile_victim(self.limits.policy)?,
@@ -246,18 +343,25 @@ impl Store {
             Method::Counter { mask, .. } => (clock & mask > 0).then(|| (clock - 1, clock & mask)),
             Method::Random | Method::Wheel => None,
         };
-        let spared = spared.filter(|(_, level)| !self.is_last_resort(*level, is_urgent));
+        let spared =
+            spared.filter(|(_, level)| !self.is_last_resort(*level, urgency.do_writes_wait));
         let goes = spared.is_none() && !self.is_pinned(found.slot());
         self.dials.yields[hand].note(weight, goes);
         if goes {
             self.dials.spared = (0, LEVEL);
-            self.evict(found);
+            if self.removes_from(dial) {
+                self.stats.cold.evicted_unspilled +=
+                    u64::from(self.is_spillable(self.entry(found)));
+                self.evict(found);
+            } else if self.relieve(found, urgency.overdue_bytes > 0) != Relief::Freed {
+                return Some(1);
+            }
             return Some(EVICTION_UNITS);
         }
         match spared {
             Some((next, _)) => self.set_clock(found, next),
             // Drawing it has taken it out of the wheel.
-            None if method == Method::Wheel => self.schedule_found(found),
+            None if method == Method::Wheel && !self.has_cold_file() => self.schedule_found(found),
             None => {}
         }
         Some(1)
@@ -287,8 +391,13 @@ impl Store {
         if jumps {
             hand.jump_to_entry(slots, &mut self.rng);
         }
-        let entries =
-            Entries { slots, occupied: &occupied, slab: &self.slab, now: self.now.steady };
+        let entries = Entries {
+            slots,
+            occupied: &occupied,
+            cold: self.cold.slot_counts(first..first + SLOTS_PER_SHARD),
+            slab: &self.slab,
+            now: self.now.steady,
+        };
         hand.next(entries)
             .map(|found| Found::new(first + found.slot(), found.piece(), found.bucket()))
     }

@@ -4,8 +4,9 @@
 
 use ringlane_base::{Millis, ShardSet};
 
+use super::dials::Urgency;
 use super::ledger::scale;
-use super::{Account, Demand, HANDS, LAP, Laps, Ledger, Outlook, Supply};
+use super::{Account, COLD, Demand, HANDS, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 use crate::caching::classes::ClassSet;
 use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::{Budget, Store};
@@ -18,6 +19,9 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 /// The lane's keys are compared with the room of their holders whenever they have changed by so many bytes.
 const LOOK_BYTES: usize = 16 << 10;
 
+/// A lane with a cold file settles this often, because the file changes while the memory does not.
+const FILE_INTERVAL_MS: u64 = 20;
+
 /// How long requests wait at a time for room that others have to make.
 pub const WAIT_MS_MAX: u64 = 25;
 
@@ -27,6 +31,9 @@ const BEHIND_MAX: u64 = LAP;
 /// How far hands run ahead at a time, at least and at most.
 const AHEAD_MIN: u64 = LAP / 2048;
 const AHEAD_MAX: u64 = LAP / 32;
+
+/// Cold keys are removed ahead of the pace only if they take this multiple of what has to go, since the lead is limited.
+const COLD_MULTIPLE_MIN: u64 = 16;
 
 /// A node, or a lane of one, that holds keys of this lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +66,8 @@ pub struct Pacer {
     settled_bytes: usize,
     settled_total: usize,
     step_bytes: usize,
+    settled_at: Millis,
+    is_compressing: bool,
     has_news: bool,
     /// The bytes of the lane's keys at the last look at the ceilings.
     looked_bytes: usize,
@@ -73,6 +82,12 @@ fn kept_bytes(store: &Store) -> usize {
     store.occupied_bytes() - store.flushed_bytes()
 }
 
+/// The memory that the store's keys in these shards take on a holder, give or take a constant.
+fn bytes_at(store: &Store, shards: Option<&ShardSet>, spilling: SpillState) -> usize {
+    store.own_keys_in(shards).0.bytes()
+        + if spilling == SpillState::Works { 0 } else { store.own_cold_bytes(shards) }
+}
+
 impl Pacer {
     /// Whether the lane's account has to be settled, with so many bytes in its buffers.
     #[inline]
@@ -80,6 +95,9 @@ impl Pacer {
         self.has_news
             || (kept_bytes(store) + buffers).abs_diff(self.settled_bytes) >= self.step_bytes
             || store.used_bytes().abs_diff(self.settled_total) >= self.step_bytes
+            || (store.has_cold_file()
+                && store.now().steady.since(self.settled_at) >= FILE_INTERVAL_MS)
+            || store.is_compression_lagging() != self.is_compressing
     }
 
     /// Whether it has to be settled whatever the lane's memory is.
@@ -109,25 +127,59 @@ impl Pacer {
         if !store.is_passive() {
             supplies.push(own.unwrap_or_else(|| store.supply_of(None, self.outlook.demand.laps)));
         }
+        let (own_count, own_bytes) =
+            (supplies.len(), supplies.first().map_or(0, |it| it.key_bytes));
         supplies.extend(primaries);
+        store.survey_values();
+        let file = store.file_account();
+        let replica_bytes = (kept_bytes(store).saturating_sub(store.slab.table_bytes()) as u64
+            + file.live)
+            .saturating_sub(own_bytes);
+        let primary_bytes =
+            supplies[own_count..].iter().map(|it| it.key_bytes).fold(0, u64::saturating_add);
+
         let (flushed, fixed) = (store.flushed_bytes(), store.memory().fixed);
         let reclaimable = store.reclaimable_bytes() + flushed;
         let returning = store.upkeep.large_bytes + flushed;
         let handed_over = account.handed_over.min(buffers);
-        *account =
-            Account { store: total, reclaimable, returning, fixed, buffers, handed_over, supplies };
+        let is_compressing = store.is_compression_lagging();
+        self.is_compressing = is_compressing;
+        *account = Account {
+            store: total,
+            reclaimable,
+            returning,
+            fixed,
+            buffers,
+            handed_over,
+            is_compressing,
+            file,
+            replica_bytes,
+            primary_bytes,
+            supplies,
+        };
+        if let Some(ratio) = ledger.size_ratio() {
+            ledger.account(lane).supplies[own_count..].iter_mut().for_each(|it| ratio.convert(it));
+        }
         ledger.balance(pool);
         self.outlook = ledger.outlook();
         let limit = total.saturating_add_signed(self.outlook.store_room);
         // A store evicts by itself once it is within its reserve.
         let reserve = (limit / RESERVE_SHARE).min(RESERVE_BYTES_MAX);
         self.store_bytes_max = limit + if self.outlook.sharing.overdraft > 0 { reserve } else { 0 };
-        store.sharing = Some(self.outlook.sharing);
+        let mut sharing = self.outlook.sharing;
+        sharing.waits_for_disk |=
+            self.holders.iter().any(|it| it.demand.spilling == SpillState::Lags);
+        store.sharing = Some(sharing);
         self.settled_bytes = kept_bytes(store) + buffers;
         self.settled_total = total;
+        self.settled_at = store.now().steady;
         self.step_bytes = (pool / STEP_PART).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         self.has_news = false;
         self.hear(HolderId::OWN_NODE, None, self.outlook.demand, false, store);
+        // A wait must also end on a lane that settles in each of its turns.
+        if self.must_wait() {
+            self.look_closely(store);
+        }
     }
 
     /// The store keeps to its own limit again.
@@ -165,7 +217,13 @@ impl Pacer {
         is_behind: bool,
         store: &Store,
     ) {
-        let bytes = store.own_keys_in(shards.as_ref()).0.bytes();
+        // The store itself decides what becomes of a victim that its own disk cannot take.
+        let demand = if id == HolderId::OWN_NODE {
+            Demand { spilling: SpillState::Works, ..demand }
+        } else {
+            demand
+        };
+        let bytes = bytes_at(store, shards.as_ref(), demand.spilling);
         let ceiling = bytes.saturating_add(usize::try_from(demand.room).unwrap_or(usize::MAX));
         let at = self.holders.iter().position(|holder| holder.id == id).unwrap_or_else(|| {
             let laps = demand.laps;
@@ -181,7 +239,10 @@ impl Pacer {
             self.holders.len() - 1
         });
         let holder = &mut self.holders[at];
-        let is_renewed = holder.shards != shards || (demand.room > 0 && !is_behind);
+        let has_new_state = holder.demand.spilling != demand.spilling;
+        self.has_news |= has_new_state;
+        let is_renewed =
+            holder.shards != shards || has_new_state || (demand.room > 0 && !is_behind);
         holder.ceiling = if is_renewed { ceiling } else { ceiling.min(holder.ceiling) };
         holder.over = if demand.refuses_writes { 0 } else { bytes.saturating_sub(holder.ceiling) };
         let laps = HANDS.map(|hand| demand.laps[hand].max(holder.demand.laps[hand]));
@@ -209,7 +270,7 @@ impl Pacer {
     /// What the lane can free for a holder, and how much of its demand it has met.
     pub fn supply(&self, id: HolderId, store: &Store) -> Option<Supply> {
         let holder = self.holders.iter().find(|holder| holder.id == id)?;
-        Some(store.supply_of(holder.shards.as_ref(), holder.done))
+        Some(holder.supply(store))
     }
 
     /// How much of a holder's demand the lane has met.
@@ -248,7 +309,7 @@ impl Pacer {
         // Reads wait too, so after a while the lane goes on until it has added something again.
         let has_waited = self.over_since.is_some_and(|since| now.since(since) >= WAIT_MS_MAX);
         for holder in self.holders.iter_mut().filter(|holder| !holder.demand.refuses_writes) {
-            let bytes = store.own_keys_in(holder.shards.as_ref()).0.bytes();
+            let bytes = bytes_at(store, holder.shards.as_ref(), holder.demand.spilling);
             if has_waited {
                 holder.ceiling = holder.ceiling.max(bytes);
             }
@@ -263,10 +324,21 @@ impl Pacer {
     /// Whether `work` has something to do.
     #[inline]
     pub fn is_due(&self, store: &Store) -> bool {
-        store.dials.is_due()
-            || self.holders.iter().any(|holder| {
-                holder.done != holder.demand.laps || (holder.is_pressing() && !self.is_ahead)
-            })
+        if store.dials.is_due() {
+            return !store.do_hands_wait() || self.overdue_bytes(store) > 0;
+        }
+        self.holders.iter().any(|holder| {
+            holder.done != holder.demand.laps || (holder.is_pressing() && !self.is_ahead)
+        })
+    }
+
+    /// By how much writes have overfilled a node, if keys may be removed for them.
+    fn overdue_bytes(&self, store: &Store) -> usize {
+        let full = self.holders.iter().filter(|holder| holder.demand.room == 0);
+        full.map(|holder| holder.over)
+            .max()
+            .filter(|_| store.may_evict() && store.cold.is_written())
+            .unwrap_or(0)
     }
 
     /// Moves the hands, within a budget.
@@ -283,7 +355,10 @@ impl Pacer {
                 self.run_ahead(store);
             }
         }
-        store.move_hands(budget, self.must_wait());
+        store.move_hands(
+            budget,
+            Urgency { do_writes_wait: self.must_wait(), overdue_bytes: self.overdue_bytes(store) },
+        );
         if !store.dials.is_due() {
             for holder in &mut self.holders {
                 let done = std::mem::replace(&mut holder.done, holder.begun);
@@ -300,9 +375,14 @@ impl Pacer {
             let laps = HANDS.map(|hand| (holder.begun[hand] - begun[hand]).min(BEHIND_MAX));
             for dial in store.dials_of(holder.shards.as_ref()) {
                 paces[dial] = HANDS.map(|hand| paces[dial][hand].max(laps[hand]));
+                if holder.cannot_spill() && laps[..COLD] != [0; COLD] {
+                    store.remove_victims_of(dial);
+                }
             }
         }
-        for (dial, laps) in paces.into_iter().enumerate().filter(|(_, laps)| *laps != [0; 2]) {
+        for (dial, laps) in
+            paces.into_iter().enumerate().filter(|(_, laps)| *laps != Laps::default())
+        {
             store.keep_pace(dial, laps);
         }
         self.is_ahead = false;
@@ -311,11 +391,27 @@ impl Pacer {
     fn run_ahead(&mut self, store: &mut Store) {
         let mut has_moved = false;
         for holder in self.holders.iter().filter(|holder| holder.is_pressing()) {
-            let shards = holder.shards.as_ref();
-            let evictable = store.supply_of(shards, holder.done).evictable_bytes;
+            let (shards, supply) = (holder.shards.as_ref(), holder.supply(store));
+            let cold = supply.lap_bytes_max[COLD];
+            let in_memory =
+                supply.lap_bytes_max[..COLD].iter().sum::<u64>().min(supply.evictable_bytes);
+            let (spilling, evictable) = match holder.demand.spilling {
+                SpillState::Works => (SpillState::Works, in_memory + supply.spillable_bytes),
+                // Promotions alone must not cost a key.
+                SpillState::Lags | SpillState::Fails | SpillState::Full
+                    if store.has_cold_file() && !store.cold.is_written() =>
+                {
+                    continue;
+                }
+                SpillState::Lags => (SpillState::Lags, in_memory),
+                SpillState::Full if cold >= COLD_MULTIPLE_MIN * holder.over as u64 => {
+                    (SpillState::Full, cold)
+                }
+                SpillState::Fails | SpillState::Full => (SpillState::Fails, in_memory),
+            };
             let laps = scale(LAP, 2 * holder.over as u64, evictable).clamp(AHEAD_MIN, AHEAD_MAX);
             for dial in store.dials_of(shards) {
-                has_moved |= evictable > 0 && store.run_ahead(dial, laps);
+                has_moved |= evictable > 0 && store.run_ahead(dial, laps, spilling);
             }
         }
         self.is_ahead = !has_moved;
@@ -323,6 +419,18 @@ impl Pacer {
 }
 
 impl Holder {
+    fn cannot_spill(&self) -> bool {
+        self.demand.spilling >= SpillState::Fails
+    }
+
+    fn supply(&self, store: &Store) -> Supply {
+        let supply = store.supply_of(self.shards.as_ref(), self.done);
+        if self.cannot_spill() && !store.may_evict() {
+            return Supply { done: self.done, key_bytes: supply.key_bytes, ..Supply::default() };
+        }
+        supply
+    }
+
     /// Whether the lane has to evict for it without being asked.
     fn is_pressing(&self) -> bool {
         self.over > 0 && self.demand.is_nearly_full

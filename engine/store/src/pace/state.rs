@@ -1,6 +1,6 @@
 //! This module holds a store's dials: the position of their hands, and what those have freed lately.
 
-use ringlane_base::{Shard, ShardSet};
+use ringlane_base::{Millis, Shard, ShardSet};
 
 use super::Laps;
 use crate::eviction::Hands;
@@ -15,6 +15,17 @@ pub(super) struct Dial {
     pub(super) due: Laps,
     /// How far each hand is ahead of the pace.
     pub(super) lead: Laps,
+    /// The victims that are due are removed, for a node that cannot spill them.
+    pub(super) removes: bool,
+}
+
+/// A sample of the entries in memory, each weighted by the entries of its slot.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Survey {
+    pub(super) slot: usize,
+    pub(super) at: Millis,
+    pub(super) entries: f64,
+    pub(super) spillable_bytes: f64,
 }
 
 /// The entries that a hand has looked at lately.
@@ -36,6 +47,7 @@ pub(crate) struct Dials {
     pub(super) yields: [Yield; 2],
     /// The entries that were spared since the last victim, and the lowest counter among them.
     pub(super) spared: (usize, u8),
+    pub(super) survey: Survey,
 }
 
 impl Dials {

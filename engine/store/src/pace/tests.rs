@@ -4,7 +4,7 @@ use ringlane_base::{Database, Due, HashSeed, Millis, Now, Shard, ShardSet};
 
 use super::pacer::{HolderId, Pacer, WAIT_MS_MAX};
 use super::*;
-use crate::{Budget, Expiry, Limits, NewValue, Options, Policy, Store};
+use crate::{Budget, ColdOptions, Expiry, Limits, NewValue, Options, Policy, Store, TestDisk};
 
 const POOL: usize = 16 << 20;
 const VALUE: [u8; 500] = [b'v'; 500];
@@ -17,6 +17,8 @@ struct Node {
     policy: Policy,
     now: Millis,
     peak: usize,
+    disks: Vec<TestDisk>,
+    value: Vec<u8>,
 }
 
 fn store(seed: u64) -> Store {
@@ -32,9 +34,34 @@ impl Node {
     fn new(lanes: usize, policy: Policy) -> Self {
         let ledger = Ledger::new(lanes);
         let lanes = (0..lanes).map(|lane| (store(lane as u64), Pacer::default())).collect();
-        let mut node = Self { lanes, ledger, policy, now: Millis(1), peak: 0 };
+        let mut node = Self {
+            lanes,
+            ledger,
+            policy,
+            now: Millis(1),
+            peak: 0,
+            disks: Vec::new(),
+            value: VALUE.into(),
+        };
         node.turn();
         node
+    }
+
+    /// Two lanes with ample cold files, to which values of this length are written.
+    fn with_files(policy: Policy, value_bytes: usize) -> Self {
+        let mut node = Self { value: vec![b'v'; value_bytes], ..Self::new(2, policy) };
+        for (store, _) in &mut node.lanes {
+            store.enable_cold(ColdOptions {
+                memory_bytes: POOL / 2,
+                ..ColdOptions::new(4 * POOL as u64)
+            });
+            node.disks.push(TestDisk::new(1));
+        }
+        node
+    }
+
+    fn sum(&self, of: impl Fn(&Store) -> usize) -> usize {
+        self.lanes.iter().map(|(store, _)| of(store)).sum()
     }
 
     fn turn(&mut self) {
@@ -48,6 +75,9 @@ impl Node {
                 pacer.work(store, Budget { units: 1000 });
             }
             store.work(Budget { units: 400 });
+            if let Some(disk) = self.disks.get_mut(lane) {
+                disk.step(store);
+            }
         }
         self.peak = self.peak.max(self.lanes.iter().map(|(it, _)| it.memory().total()).sum());
     }
@@ -62,7 +92,7 @@ impl Node {
         let at = Due::at(self.now.plus(1_000_000));
         let expiry = if expires { Expiry::At(at) } else { Expiry::Never };
         let is_set =
-            store.set(&store.key(Database(0), key.as_bytes()), NewValue::Text(&VALUE), expiry);
+            store.set(&store.key(Database(0), key.as_bytes()), NewValue::Text(&self.value), expiry);
         pacer.look(store);
         if pacer.has_news(store, 0) {
             self.turn();
@@ -139,7 +169,7 @@ fn a_shard_moves_at_the_greatest_pace_of_its_holders_and_others_stand_still() {
     };
     let before = [keys(&store, 0), keys(&store, 1)];
     for (holder, laps) in [(1, 0), (2, 0), (1, LAP / 10), (2, LAP / 5)] {
-        let demand = Demand { laps: [laps, 0], room: u64::MAX, ..Demand::default() };
+        let demand = Demand { laps: [laps, 0, 0], room: u64::MAX, ..Demand::default() };
         pacer.hear(HolderId(holder), Some(lower), demand, false, &store);
     }
     while pacer.is_due(&store) {
@@ -147,7 +177,7 @@ fn a_shard_moves_at_the_greatest_pace_of_its_holders_and_others_stand_still() {
     }
     assert!(keys(&store, 0).abs_diff(before[0] * 4 / 5) < 50, "{}", keys(&store, 0));
     assert_eq!(keys(&store, 1), before[1]);
-    assert_eq!(pacer.done(HolderId(1)), Some([LAP / 10, 0]));
+    assert_eq!(pacer.done(HolderId(1)), Some([LAP / 10, 0, 0]));
 }
 
 #[test]
@@ -199,4 +229,79 @@ fn a_flush_makes_room_at_every_lane_before_its_memory_is_freed() {
     let large = NewValue::Text(&large);
     assert!(store.set(&store.key(Database(0), b"large"), large, Expiry::Never).is_ok());
     assert!(!store.refuses_writes());
+}
+
+#[test]
+fn lanes_with_cold_files_keep_every_key_under_each_policy() {
+    for policy in [
+        Policy::Adaptive,
+        Policy::NoEviction,
+        Policy::AllkeysRandom,
+        Policy::VolatileLru,
+        Policy::VolatileTtl,
+    ] {
+        let mut node = Node::with_files(policy, 8000);
+        for key in 0..5000 {
+            assert!(node.set(key % 2, &format!("key:{key}"), true), "{policy:?}");
+        }
+        assert_eq!(node.sum(Store::total_len), 5000, "{policy:?}");
+        assert!(node.peak < POOL * 105 / 100, "{policy:?}: {}", node.peak);
+    }
+}
+
+#[test]
+fn cold_keys_take_at_most_half_of_the_memory_of_a_node() {
+    let mut node = Node::with_files(Policy::Adaptive, 2000);
+    for key in 0..12_000 {
+        assert!(node.set(key % 2, &format!("{key:1000}"), false));
+    }
+    let cold = node.sum(|store| store.eviction.queues().cold().bytes);
+    let memory = POOL - node.sum(|store| store.memory().fixed);
+    assert!((memory * 45 / 100..memory * 51 / 100).contains(&cold), "{cold} of {memory}");
+}
+
+#[test]
+fn a_file_adds_no_capacity_for_values_that_cannot_be_spilled() {
+    let mut node = Node::with_files(Policy::NoEviction, 400);
+    let stored =
+        (0..100_000).take_while(|key| node.set(key % 2, &format!("key:{key}"), false)).count();
+    assert!((20_000..40_000).contains(&stored), "{stored}");
+    assert!(node.peak < POOL * 105 / 100 && node.ledger.outlook().data_max < POOL);
+}
+
+#[test]
+fn the_pace_does_not_depend_on_how_well_a_primary_compresses() {
+    let (mut store, _) = sharded();
+    let bytes = store.primary_bytes();
+    Shard::all().for_each(|shard| store.set_role(shard, crate::Role::Replica));
+    let pool = store.memory().total() - store.reclaimable_bytes() - (16 << 10);
+    let [equal, smaller, larger] = [bytes, bytes / 4, bytes * 4].map(|it| {
+        let supply = Supply {
+            lap_bytes: [it, it, 0],
+            lap_bytes_max: [it, it, 0],
+            evictable_bytes: it,
+            key_bytes: it,
+            ..Supply::default()
+        };
+        let mut ledger = Ledger::new(1);
+        Pacer::default().settle(&mut store, (&mut ledger, 0, pool), 0, [supply].into_iter());
+        ledger.outlook().demand
+    });
+    for demand in [smaller, larger] {
+        assert!(
+            demand.laps[MAIN].abs_diff(equal.laps[MAIN]) < equal.laps[MAIN] / 10,
+            "{demand:?} {equal:?}"
+        );
+    }
+    assert!(smaller.room < equal.room / 3);
+}
+
+#[test]
+fn writes_are_refused_when_they_have_outrun_a_lagging_disk_for_too_long() {
+    let mut node = Node::with_files(Policy::NoEviction, 8000);
+    node.disks.clear();
+    let stored =
+        (0..5000).take_while(|key| node.set(key % 2, &format!("key:{key}"), false)).count();
+    assert_eq!(node.sum(Store::total_len), stored);
+    assert!((POOL..POOL * 115 / 100).contains(&node.peak), "{}", node.peak);
 }

@@ -55,7 +55,7 @@ pub enum Sent {
     All,
     /// The allowance is spent.
     More,
-    /// A slot is pinned, or the shard is being reset.
+    /// A slot is pinned, a value is being fetched, or the shard is being reset.
     Waits,
 }
 

@@ -13,6 +13,7 @@ use super::slices::{Building, Encoding, Scan, Unfinished};
 use super::vector::{Dot, Incarnation, VersionVector};
 use crate::caching::class::RegionMode;
 use crate::metadata::Stamp;
+use crate::read_ahead::ReadAhead;
 
 /// The numbers of one store. The sizes include the shards of which it is a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,6 +133,10 @@ pub struct Regions {
     pub(super) invalidations: Invalidations,
     pub(super) encodings: Unfinished<Encoding>,
     pub(super) buildings: Unfinished<Building>,
+    /// The fetches of the cold values that are about to be sent.
+    pub(super) fetches: ReadAhead,
+    /// Since when each received value has found the cold file lagging.
+    pub(super) lagging_since: Option<Millis>,
     /// The sizes in it are not kept up to date.
     pub(super) stats: RegionStats,
 }
@@ -159,6 +164,8 @@ impl Regions {
             invalidations: Invalidations::default(),
             encodings: Unfinished::default(),
             buildings: Unfinished::default(),
+            fetches: ReadAhead::default(),
+            lagging_since: None,
             stats: RegionStats::default(),
         }
     }

@@ -78,6 +78,8 @@ choices! {
         23 Progress { shard: Shard, step: Step }
         /// Other regions must learn of this change. This effect only goes from a scratch store to the key's lane.
         24 Published { key: Name<'a>, change: Change }
+        /// The primary has spilled the key's value. It sends a whole value before any `Patch`, `Rename` or `Copy` of it.
+        25 Spill { key: Name<'a> }
         /// The copied values of this shard that have the tag and a lower version are invalid.
         31 Cutoff { shard: Shard, tag: &'a [u8], below: Stamp }
     }
@@ -153,6 +155,7 @@ impl<'a> Effect<'a> {
             | Self::Updated { .. }
             | Self::Metadata { .. }
             | Self::Slide { .. }
+            | Self::Spill { .. }
             | Self::Invalidate { .. }
             | Self::Cutoff { .. }
             | Self::Clock { .. }
@@ -189,6 +192,17 @@ impl<'a> Effect<'a> {
         Ok(())
     }
 
+    /// The key whose string a replica has to read in order to apply the effect.
+    #[inline]
+    pub fn source(&self) -> Option<Name<'a>> {
+        let (Self::Patch { key: from, .. } | Self::Rename { from, .. } | Self::Copy { from, .. }) =
+            *self
+        else {
+            return None;
+        };
+        Some(from)
+    }
+
     /// The keys that have changed: none, if whole databases have.
     #[inline]
     pub fn keys(&self) -> impl Iterator<Item = Name<'a>> + use<'a> {
@@ -206,11 +220,12 @@ impl<'a> Effect<'a> {
 pub(crate) fn write_entry(
     key: Name<'_>,
     entry: Entry<'_>,
+    value: Value<'_>,
     changes: &mut Changes,
     out: &mut Vec<u8>,
 ) {
     let expiry = entry.expiry();
-    match entry.value() {
+    match value {
         Value::Text(text) => Effect::Text { key, text, expiry }.write(out),
         Value::Blob(blob) => Effect::Text { key, text: blob, expiry }.write(out),
         Value::Integer(integer) => Effect::Integer { key, integer, expiry }.write(out),
@@ -255,8 +270,14 @@ impl Effects {
     }
 
     /// What makes the key what it is; see `write_entry`.
-    pub(crate) fn push_entry(&mut self, key: Name<'_>, entry: Entry<'_>, changes: &mut Changes) {
-        write_entry(key, entry, changes, &mut self.0);
+    pub(crate) fn push_entry(
+        &mut self,
+        key: Name<'_>,
+        entry: Entry<'_>,
+        value: Value<'_>,
+        changes: &mut Changes,
+    ) {
+        write_entry(key, entry, value, changes, &mut self.0);
     }
 
     pub fn append(&mut self, others: &Self) {

@@ -4,16 +4,18 @@
 //! to a value between two parts, and it waits for pinned slots, whose values may be checked out.
 //!
 //! Short values are sent as their slots are scanned. Long values follow, each in parts (`LiveCopy`), and so do the
-//! targets of renames and copies whose sources the replica may have lacked.
+//! targets of renames and copies whose sources the replica may have lacked. Cold values follow too, and are fetched ahead
+//! across the slots of the shard.
 
 mod adapter;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::{Database, Shard, Slot};
 
+use crate::read_ahead::ReadAhead;
 use crate::replication::effect::PART_BYTES;
 use crate::table::slot_table::Position;
 use crate::types::rebuild::LiveCopy;
@@ -35,7 +37,7 @@ pub struct SyncId(u64);
 pub enum Copied {
     /// There is more.
     Some,
-    /// This part is empty, because all remaining slots are pinned.
+    /// This part is empty, because all remaining slots are pinned or the next value is being fetched.
     Waits,
     All,
     /// The store does not know the full sync, which must restart.
@@ -47,8 +49,10 @@ struct FullSync {
     shard: Shard,
     /// The slots that remain to be scanned, each with its position.
     walks: VecDeque<Walk>,
-    /// The keys whose values wait to be sent separately.
-    keys: BTreeSet<(Database, Box<[u8]>)>,
+    /// The keys whose values wait to be sent separately, and whether each has been added to `ahead`.
+    keys: BTreeMap<(Database, Box<[u8]>), bool>,
+    /// The fetch for `long`, and those for the keys that are sent next.
+    ahead: ReadAhead,
     names_bytes: usize,
     long: Option<Long>,
     /// The bytes of all names with which renames and copies have held up the sync. Its parts grow with them, so that
@@ -133,7 +137,7 @@ impl FullSync {
         }
         let source = (from.database, from.bytes.into());
         let mut is_incomplete =
-            if is_rename { self.remove_key(&source) } else { self.keys.contains(&source) };
+            if is_rename { self.remove_key(&source) } else { self.keys.contains_key(&source) };
         is_incomplete |=
             self.walks.iter().any(|it| it.slot == slot && it.position != Position::default());
         match self.long.as_mut().filter(|long| long.is(from)) {
@@ -164,8 +168,8 @@ impl FullSync {
                 database
             }
         };
-        let keys = std::mem::take(&mut self.keys).into_iter();
-        self.keys = keys.map(|(database, key)| (swapped(database), key)).collect();
+        let keys = std::mem::take(&mut self.keys).into_keys();
+        self.keys = keys.map(|(database, key)| ((swapped(database), key), false)).collect();
         if let Some(long) = &mut self.long {
             long.database = swapped(long.database);
         }
@@ -181,13 +185,13 @@ impl FullSync {
     }
 
     fn add_key(&mut self, key: Name<'_>) {
-        if self.keys.insert((key.database, key.bytes.into())) {
+        if self.keys.insert((key.database, key.bytes.into()), false).is_none() {
             self.names_bytes += key.bytes.len() + NAME_BYTES;
         }
     }
 
     fn remove_key(&mut self, key: &(Database, Box<[u8]>)) -> bool {
-        let was_waiting = self.keys.remove(key);
+        let was_waiting = self.keys.remove(key).is_some();
         self.names_bytes -= usize::from(was_waiting) * (key.1.len() + NAME_BYTES);
         was_waiting
     }
@@ -205,6 +209,10 @@ impl Long {
     fn observe(&mut self, effect: &Effect<'_>) {
         if let Effect::Flush { database } = *effect {
             self.is_replaced |= database.is_none_or(|it| it == self.database);
+        }
+        if matches!(*effect, Effect::Spill { key } if self.is(key)) {
+            // The replica spills the portion that it has, and cannot patch it then.
+            self.copy.restart();
         }
         // The last key of a rename is its target.
         if !effect.keys().last().is_some_and(|key| self.is(key)) {

@@ -7,7 +7,7 @@ use crate::replication::effect::Changed;
 use crate::replication::full_sync::Syncs;
 use crate::table::entry::Entry;
 use crate::types::Changes;
-use crate::{Effect, Effects, Name, Removal};
+use crate::{Effect, Effects, Name, Removal, Value};
 
 /// A reader of the effect log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl Log {
     }
 
     /// Records the key's current value.
-    pub fn record_entry(&mut self, key: Name<'_>, entry: Entry<'_>) {
+    pub fn record_entry(&mut self, key: Name<'_>, entry: Entry<'_>, value: Value<'_>) {
         if self.detail == Detail::Keys {
             return self.record_touched(key);
         }
@@ -176,7 +176,11 @@ impl Log {
             // A full sync only needs to know that the old value is gone.
             self.syncs.observe(&Effect::Remove { key, cause: Removal::Deleted });
         }
-        self.effects.push_entry(key, entry, &mut self.spare);
+        self.effects.push_entry(key, entry, value, &mut self.spare);
+    }
+
+    pub fn syncs_in_progress(&self) -> &Syncs {
+        &self.syncs
     }
 
     pub fn syncs(&mut self) -> &mut Syncs {

@@ -10,6 +10,7 @@
 //! | `full_sync.rs` | how a whole shard is sent to a replica while it is in use |
 //! | `plain_strings.rs` | which effects a snapshot need not replay |
 //! | `whole.rs` | how a replica of the whole store applies its part of a group |
+//! | `spills.rs` | the cold values of replicas |
 //! | `shards.rs` | the store's role for each shard, and the counts per shard |
 
 pub mod effect;
@@ -19,4 +20,5 @@ pub mod log;
 pub mod plain_strings;
 mod replay;
 pub mod shards;
+pub mod spills;
 pub mod whole;

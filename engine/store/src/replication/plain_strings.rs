@@ -73,6 +73,7 @@ impl<'a> PlainStrings<'a> {
                     );
                 }
                 Effect::Remove { key, .. } => self.set(key, State::Removed),
+                Effect::Spill { .. } => {}
                 other => self.note_other(&other),
             }
         }

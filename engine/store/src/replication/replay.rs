@@ -159,19 +159,15 @@ impl Store {
             | Effect::Cutoff { .. }
             | Effect::Progress { .. }
             | Effect::Record { .. } => self.replay_on_shard(effect, &slots)?,
+            Effect::Spill { key } => self.replay_spill(&key_of(self, key)?),
             Effect::Clock { stamp, .. } => self.raise_clock(stamp),
             // It may have gone by itself where both are asked for their keys.
             Effect::Remove { key, cause } => {
                 self.remove(&key_of(self, key)?, cause);
             }
             Effect::Rename { from, key } | Effect::Copy { from, key } => {
-                let (from, to) = (key_of(self, from)?, key_of(self, key)?);
                 let moves = matches!(effect, Effect::Rename { .. });
-                let is_there = from != to
-                    && if moves { self.rename(&from, &to)? } else { self.copy(&from, &to)? };
-                if !is_there {
-                    return Err(Misfit::Differs);
-                }
+                self.replay_transfer(&key_of(self, from)?, &key_of(self, key)?, moves)?;
             }
             Effect::Flush { database } => {
                 database.map_or(Ok(()), |database| self.check_database(database))?;
@@ -228,7 +224,15 @@ impl Store {
         Ok(())
     }
 
+    fn replay_transfer(&mut self, from: &Key<'_>, to: &Key<'_>, moves: bool) -> Result<(), Misfit> {
+        self.check_source(from)?;
+        let is_there =
+            from != to && if moves { self.rename(from, to)? } else { self.copy(from, to)? };
+        if is_there { Ok(()) } else { Err(Misfit::Differs) }
+    }
+
     fn replay_patch(&mut self, key: &Key<'_>, offset: u64, bytes: &[u8]) -> Result<(), Misfit> {
+        self.check_source(key)?;
         let end = offset.checked_add(bytes.len() as u64);
         let is_text = !matches!(self.peek(key), Some(Value::Collection(_)));
         if !is_text || end.is_none_or(|end| end > TEXT_BYTES_MAX) {

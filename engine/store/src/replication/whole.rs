@@ -30,6 +30,7 @@ impl<'a> Effect<'a> {
         if let Self::Updated { key, .. }
         | Self::Metadata { key, .. }
         | Self::Slide { key, .. }
+        | Self::Spill { key }
         | Self::Absent { key }
         | Self::Record { key, .. }
         | Self::Published { key, .. }

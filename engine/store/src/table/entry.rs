@@ -5,12 +5,13 @@
 //! | trailer, if any |
 //! header, low bits first:
 //! | value length 16 | key length 24 | database 8 | type 4 | encoding 3 |
-//! | has expiry 1 | in the wheel 1 | colour 1 | clock 4 | has stamp 1 | has extras 1 |
+//! | has expiry 1 | in the wheel 1 | spilled 1 | clock 4 | has stamp 1 | has extras 1 |
 //! ```
 //! The trailer comes last, so that reading a value does not depend on it.
 //!
 //! An integer takes 1, 2, 4 or 8 bytes, and never more than its text would. A small collection is a packed block that
-//! is stored inline like a string. A large collection is a structure outside the slab.
+//! is stored inline like a string. A large collection is a structure outside the slab. `stored.rs` describes the inline
+//! bytes of compressed and cold strings.
 
 use std::marker::PhantomData;
 use std::ptr::NonNull;
@@ -25,6 +26,7 @@ use crate::memory::classes::{Class, PAGE_BYTES};
 use crate::memory::slab::{CellPlace, Handle, Slab};
 use crate::metadata::{Marks, Stamp};
 use crate::regions::vector::Dot;
+use crate::table::stored::{Codec, ColdValue, Compressed, Stored};
 use crate::table::trailer::{Extras, HEAD_BYTES, STAMP_BYTES, Trailer};
 use crate::types::{Body, BodyView, Collection};
 use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
@@ -65,6 +67,7 @@ const ENCODING_MASK: u64 = 7 << ENCODING_SHIFT;
 const VALUE_LEN_MASK: u64 = 0xFFFF;
 const HAS_EXPIRY: u64 = 1 << 55;
 const IN_WHEEL: u64 = 1 << 56;
+const SPILLED: u64 = 1 << 57;
 const CLOCK_SHIFT: u32 = 58;
 const CLOCK_MASK: u64 = 15 << CLOCK_SHIFT;
 const HAS_STAMP: u64 = 1 << 62;
@@ -82,6 +85,8 @@ enum Encoding {
     Integer4 = 3,
     Integer8 = 4,
     Outside = 5,
+    Compressed = 6,
+    Cold = 7,
 }
 
 impl Header {
@@ -93,8 +98,27 @@ impl Header {
             2 => Encoding::Integer2,
             3 => Encoding::Integer4,
             4 => Encoding::Integer8,
-            _ => Encoding::Outside,
+            5 => Encoding::Outside,
+            6 => Encoding::Compressed,
+            _ => Encoding::Cold,
         }
+    }
+
+    /// Whether the value is compressed or cold.
+    #[inline]
+    pub fn is_encoded(self) -> bool {
+        matches!(self.encoding(), Encoding::Compressed | Encoding::Cold)
+    }
+
+    #[inline]
+    pub fn is_cold(self) -> bool {
+        self.encoding() == Encoding::Cold
+    }
+
+    /// Whether the value counts somewhere besides its cell, because it is outside, encoded or marked as spilled.
+    #[inline]
+    fn has_reference(self) -> bool {
+        self.0 & (ENCODING_MASK | SPILLED) >= (Encoding::Outside as u64) << ENCODING_SHIFT
     }
 
     #[inline]
@@ -117,6 +141,18 @@ impl Header {
     #[must_use]
     pub fn with_in_wheel(self, in_wheel: bool) -> Self {
         Self(if in_wheel { self.0 | IN_WHEEL } else { self.0 & !IN_WHEEL })
+    }
+
+    /// Whether replicas may hold the value cold. It lasts until the value is replaced.
+    #[inline]
+    pub fn is_spilled(self) -> bool {
+        self.0 & SPILLED != 0
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn with_spilled(self, is_spilled: bool) -> Self {
+        Self(if is_spilled { self.0 | SPILLED } else { self.0 & !SPILLED })
     }
 
     /// The four bits that eviction keeps.
@@ -206,6 +242,8 @@ pub enum Payload<'a> {
     Packed(TypeName, &'a [u8]),
     /// A collection's structure, with what it is charged.
     Large(Arc<Collection>, usize),
+    Compressed(Compressed<'a>),
+    Cold(ColdValue),
 }
 
 impl<'a> Payload<'a> {
@@ -251,13 +289,19 @@ impl<'a> Payload<'a> {
             Self::Text(_) | Self::Packed(..) => Encoding::Text,
             Self::Integer(integer) => integer_encoding(*integer),
             Self::Outside(..) | Self::Large(..) => Encoding::Outside,
+            Self::Compressed(_) => Encoding::Compressed,
+            Self::Cold(_) => Encoding::Cold,
         }
     }
 
     #[inline]
     pub fn type_name(&self) -> TypeName {
         match self {
-            Self::Text(_) | Self::Integer(_) | Self::Outside(..) => TypeName::String,
+            Self::Text(_)
+            | Self::Integer(_)
+            | Self::Outside(..)
+            | Self::Compressed(_)
+            | Self::Cold(_) => TypeName::String,
             Self::Packed(type_name, _) => *type_name,
             Self::Large(large, _) => large.type_name(),
         }
@@ -269,6 +313,8 @@ impl<'a> Payload<'a> {
             Self::Text(text) | Self::Packed(_, text) => text.len(),
             Self::Integer(integer) => integer_len(integer_encoding(*integer)),
             Self::Outside(..) | Self::Large(..) => 0,
+            Self::Compressed(compressed) => Codec::BYTES + compressed.block.len(),
+            Self::Cold(_) => ColdValue::BYTES,
         }
     }
 
@@ -276,7 +322,11 @@ impl<'a> Payload<'a> {
     #[inline]
     pub fn charged(&self) -> usize {
         match self {
-            Self::Text(_) | Self::Integer(_) | Self::Packed(..) => 0,
+            Self::Text(_)
+            | Self::Integer(_)
+            | Self::Packed(..)
+            | Self::Compressed(_)
+            | Self::Cold(_) => 0,
             Self::Outside(_, charged) | Self::Large(_, charged) => *charged,
         }
     }
@@ -318,7 +368,7 @@ fn integer_len(encoding: Encoding) -> usize {
         Encoding::Integer2 => 2,
         Encoding::Integer4 => 4,
         Encoding::Integer8 => 8,
-        Encoding::Text | Encoding::Outside => 0,
+        Encoding::Text | Encoding::Outside | Encoding::Compressed | Encoding::Cold => 0,
     }
 }
 
@@ -403,6 +453,12 @@ unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: 
                 let place = start.add(header.outside_offset()).cast::<Outside>();
                 place.write(Outside { apart: Apart::Large(large), charged });
             }
+            Payload::Compressed(Compressed { codec, block }) => {
+                assert!(block.len() <= Compressed::BLOCK_BYTES_MAX, "its length fits the header");
+                value.cast::<[u8; Codec::BYTES]>().write(codec.to_bytes());
+                value.add(Codec::BYTES).copy_from_nonoverlapping(block.as_ptr(), block.len());
+            }
+            Payload::Cold(cold) => value.cast::<[u8; ColdValue::BYTES]>().write(cold.to_bytes()),
         }
         if let Some(trailer) = draft.trailer {
             write_trailer(start.add(header.trailer_offset()), trailer);
@@ -555,6 +611,15 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// Where its value is, if that is cold.
+    #[inline]
+    pub fn cold(self) -> Option<ColdValue> {
+        match self.header().is_cold().then(|| self.stored())? {
+            Stored::Cold(value) => Some(value),
+            Stored::Plain(_) | Stored::Compressed(_) => None,
+        }
+    }
+
     /// Whether it must not be evicted.
     #[inline]
     pub fn is_kept(self) -> bool {
@@ -566,16 +631,34 @@ impl<'a> Entry<'a> {
         self.expiry().is_some_and(|expiry| expiry.is_due(now))
     }
 
+    #[inline]
+    pub fn stored(self) -> Stored<'a> {
+        if let Some(value) = self.plain() {
+            return Stored::Plain(value);
+        }
+        let header = self.header();
+        // SAFETY: the header says what is where, and an array of bytes needs no alignment.
+        unsafe {
+            let value = self.start.add(header.key_offset() + header.key_len());
+            if header.is_cold() {
+                return Stored::Cold(ColdValue::from_bytes(value.cast().read()));
+            }
+            let bytes = std::slice::from_raw_parts(value.as_ptr(), header.value_len());
+            Stored::Compressed(Compressed::from_bytes(bytes))
+        }
+    }
+
+    /// The value, unless it is encoded. Integers and collections never are.
     #[inline(always)]
-    pub fn value(self) -> Value<'a> {
+    pub fn plain(self) -> Option<Value<'a>> {
         let header = self.header();
         if header.0 & TYPE_MASK != 0 {
-            return Value::Collection(self.collection());
+            return Some(Value::Collection(self.collection()));
         }
         // SAFETY: the header says what is where; integers are read byte-wise.
         unsafe {
             let value = self.start.add(header.key_offset() + header.key_len());
-            match header.encoding() {
+            Some(match header.encoding() {
                 Encoding::Text => {
                     Value::Text(std::slice::from_raw_parts(value.as_ptr(), header.value_len()))
                 }
@@ -591,7 +674,8 @@ impl<'a> Entry<'a> {
                     Apart::Blob(bytes) => Value::Blob(bytes),
                     Apart::Large(_) => unreachable!("a string is no collection"),
                 },
-            }
+                Encoding::Compressed | Encoding::Cold => return None,
+            })
         }
     }
 
@@ -657,7 +741,7 @@ pub fn set_header(slab: &Slab, handle: &mut Handle, header: Header) {
     let start = slab.pointer(handle);
     debug_assert_eq!(
         (header.0 ^ Entry::of(slab, handle).header().0)
-            & !(CLOCK_MASK | IN_WHEEL | 0xFF << DATABASE_SHIFT),
+            & !(CLOCK_MASK | IN_WHEEL | SPILLED | 0xFF << DATABASE_SHIFT),
         0,
         "the shape of an entry is changed by writing it anew"
     );
@@ -691,12 +775,12 @@ pub fn set_dot(slab: &Slab, handle: &mut Handle, dot: Dot) {
 }
 
 /// Writes a new value (and expiry) over an entry, in its cell, if the class stays the same and no
-/// value outside is involved, and it counts for the same tags. Gives the draft back if not.
+/// outside or encoded value is involved, and it counts for the same tags. Gives the draft back if not.
 #[inline]
 pub fn overwrite<'d>(slab: &Slab, handle: &mut Handle, draft: Draft<'d>) -> Result<(), Draft<'d>> {
     let entry = Entry::of(slab, handle);
     let (old, new) = (entry.header(), draft.header());
-    if old.is_outside() || new.is_outside() || !is_same_class(entry.bytes(), draft.bytes()) {
+    if old.has_reference() || new.has_reference() || !is_same_class(entry.bytes(), draft.bytes()) {
         return Err(draft);
     }
     if (old.has_extras() || new.has_extras()) && !counts_alike(entry, &draft) {
@@ -735,11 +819,15 @@ pub fn overwrite_string(
             digits = integer.to_le_bytes();
             &digits[..payload.inline_len()]
         }
-        Payload::Outside(..) | Payload::Packed(..) | Payload::Large(..) => return false,
+        Payload::Outside(..)
+        | Payload::Packed(..)
+        | Payload::Large(..)
+        | Payload::Compressed(_)
+        | Payload::Cold(_) => return false,
     };
     let entry = Entry::of(slab, handle);
     let old = entry.header();
-    if old.0 & TYPE_MASK != 0 || old.is_outside() {
+    if old.0 & TYPE_MASK != 0 || old.has_reference() {
         return false;
     }
     let offset = old.key_offset() + old.key_len();
@@ -840,6 +928,33 @@ fn take_apart(slab: &Slab, handle: &Handle) -> Option<Arc<Collection>> {
         Apart::Blob(_) => None,
         Apart::Large(large) => Some(large),
     }
+}
+
+/// Copies a string's entry into a new cell, with another string as its value. Returns None if memory is out.
+pub fn with_value(slab: &Slab, entry: Entry<'_>, payload: Payload<'_>) -> Option<Handle> {
+    let old = entry.header();
+    debug_assert!(old.type_name() == TypeName::String && payload.type_name() == TypeName::String);
+    let draft = Draft {
+        physical: old.physical(),
+        key: entry.key(),
+        payload,
+        expiry: entry.expiry(),
+        trailer: None,
+        clock: old.clock(),
+        in_wheel: old.in_wheel(),
+    };
+    let new = Header(draft.header().0 | old.0 & (HAS_TRAILER | SPILLED));
+    let trailer_bytes = entry.bytes() - old.trailer_offset();
+    let handle = slab.allocate(new.trailer_offset() + trailer_bytes)?;
+    let start = slab.pointer(&handle);
+    // SAFETY: the new cell has room for the draft and the trailer, and overlaps nothing.
+    unsafe {
+        write(start, new, draft, true);
+        start
+            .add(new.trailer_offset())
+            .copy_from_nonoverlapping(entry.start.add(old.trailer_offset()), trailer_bytes);
+    }
+    Some(handle)
 }
 
 /// Moves an entry to another cell of its class; false, and nothing happened, if memory is out.

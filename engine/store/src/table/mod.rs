@@ -4,6 +4,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `entry.rs` | the bytes of one key with its value |
+//! | `stored.rs` | the forms of a value: plain, compressed or cold |
 //! | `trailer.rs` | the metadata that may follow the value |
 //! | `hashing.rs` | the hash functions that place an entry |
 //! | `segment.rs` | one hash table of bounded size |
@@ -17,4 +18,5 @@ pub mod found;
 pub mod hashing;
 pub mod segment;
 pub mod slot_table;
+pub mod stored;
 pub mod trailer;

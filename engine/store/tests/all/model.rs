@@ -75,6 +75,7 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
         | Effect::EndOf { .. }
         | Effect::Updated { .. }
         | Effect::Slide { .. }
+        | Effect::Spill { .. }
         | Effect::Invalidate { .. }
         | Effect::Cutoff { .. }
         | Effect::Clock { .. }

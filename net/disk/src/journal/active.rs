@@ -120,6 +120,12 @@ impl ActiveFile {
         self.write(FrameHeader::new(parts, self.shared.synced.load(Ordering::Acquire), now), parts)
     }
 
+    pub fn append_compressed(&mut self, content: &[u8], now: Now) -> io::Result<()> {
+        self.written_at = now;
+        let synced = self.shared.synced.load(Ordering::Acquire);
+        self.write(FrameHeader::compressed(content, synced, now), &[content])
+    }
+
     fn write(&mut self, frame: FrameHeader, parts: &[&[u8]]) -> io::Result<()> {
         let header = frame.encode(self.header.id, self.bytes);
         let mut slices: Vec<_> =
@@ -142,7 +148,7 @@ impl ActiveFile {
     }
 }
 
-/// Work for another thread. Only `append` and `bytes` may be called until it has ended.
+/// Work for another thread. Until it has ended, the journal may only be appended to.
 pub struct SyncJob {
     file: io::Result<Arc<Shared>>,
     bytes: u64,

@@ -117,6 +117,11 @@ impl Chain {
         self.files.last().expect("a chain has a file")
     }
 
+    /// The format version of the last file.
+    pub fn version(&self) -> u8 {
+        self.last().summary.version
+    }
+
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.summary.end).sum()
     }

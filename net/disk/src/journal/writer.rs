@@ -83,6 +83,11 @@ impl Journal {
         self.current.as_mut().ok_or_else(no_file)?.append(parts, now)
     }
 
+    /// Writes what `compress_records` has made as one frame.
+    pub fn append_compressed(&mut self, content: &[u8], now: Now) -> io::Result<()> {
+        self.current.as_mut().ok_or_else(no_file)?.append_compressed(content, now)
+    }
+
     /// Returns the job of syncing what has been appended. Later frames record its success.
     pub fn sync_job(&self) -> SyncJob {
         self.current.as_ref().map_or_else(|| SyncJob::failed(no_file()), ActiveFile::sync_job)

@@ -6,7 +6,9 @@ use std::ops::Range;
 use ringlane_base::wire::{Reader, Wire, bytes_of};
 use ringlane_base::{LaneId, Owners, Shard, ShardSet};
 use ringlane_store::regions::Step;
-use ringlane_store::{DatabaseChange, Effect, Scope, ShardWalk, Store, Unloadable, visit_effects};
+use ringlane_store::{
+    DatabaseChange, Effect, Scope, ShardWalk, Store, TaskStatus, Unloadable, visit_effects,
+};
 
 use super::LoadError;
 use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
@@ -56,8 +58,7 @@ impl Batch {
         self.effects.len() >= BATCH_BYTES || self.runs.len() >= RUNS_MAX
     }
 
-    /// Applies some effects, and returns whether there are more.
-    fn apply_some(&mut self, store: &mut Store) -> Result<bool, LoadError> {
+    fn apply_some(&mut self, store: &mut Store) -> Result<TaskStatus, LoadError> {
         let mut units = UNITS_A_CALL;
         while units > 0
             && let Some(run) = self.runs.front_mut()
@@ -67,9 +68,11 @@ impl Batch {
             run.bytes.start += loaded.map_err(|cause| run.place.error(cause))?;
             if run.bytes.is_empty() {
                 self.runs.pop_front();
+            } else if units > 0 {
+                return Ok(store.fetch_for_effects(&self.effects[run.bytes.start..]));
             }
         }
-        Ok(!self.runs.is_empty())
+        Ok(TaskStatus::busy_if(!self.runs.is_empty()))
     }
 }
 
@@ -140,7 +143,10 @@ impl<'l> Sorter<'l> {
                 self.send(lane)?;
                 let (mut walk, place) = (ShardWalk::new(change, common), source.place.clone());
                 self.lanes.run(lane, move |store| {
-                    store.change_shards(&mut walk, UNITS_A_CALL).map_err(|it| place.error(it))
+                    store
+                        .change_shards(&mut walk, UNITS_A_CALL)
+                        .map(TaskStatus::busy_if)
+                        .map_err(|it| place.error(it))
                 })?;
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringlane_base::wire::{self, Wire, bytes_of};
 use ringlane_base::{Database, Due, LaneId, ShardSet, Slot};
 use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restorer};
-use ringlane_store::{Misfit, Name, Store, TypeName, Unloadable};
+use ringlane_store::{Misfit, Name, Store, TaskStatus, TypeName, Unloadable};
 
 use super::effects::{Sorter, Source};
 use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
@@ -146,7 +146,7 @@ impl Loader<'_> {
         };
         self.lanes.run(lane, move |store| {
             store.expect_keys(expected_keys);
-            batch.restore_some(store)
+            batch.restore_some(store).map(TaskStatus::busy_if)
         })
     }
 }
@@ -182,7 +182,7 @@ impl Batch {
                     })
                 })?;
             }
-            store.skip_cold(&keys);
+            store.note_loaded(&keys);
             keys.clear();
         }
         self.restored = self.encoded.len() - from.left();

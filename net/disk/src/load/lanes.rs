@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ringlane_base::LaneId;
-use ringlane_store::{Shedding, Stamp, Store, Unloadable};
+use ringlane_store::{LoadPressure, Shedding, Spilling, Stamp, Store, TaskStatus, Unloadable};
 
 use super::{LoadError, Loaded, Options};
 use crate::Host;
@@ -101,6 +101,14 @@ impl<'h> Lanes<'h> {
         result
     }
 
+    /// Whether keys have been left out or lost that must not be evicted.
+    pub fn lack_protected_keys(&self) -> Result<bool, LoadError> {
+        let needs_all = !self.may_skip_keys.get();
+        let answers =
+            self.ask(move |it| it.lacks_protected_key() || (needs_all && it.skipped_keys() > 0))?;
+        Ok(answers.contains(&true))
+    }
+
     /// Empties the stores for another reading of a journal, which leaves no key out.
     pub fn restart_without_limit(&self) -> Result<(), LoadError> {
         self.may_skip_keys.set(false);
@@ -134,11 +142,11 @@ impl<'h> Lanes<'h> {
         (0..self.host.lanes()).map(LaneId)
     }
 
-    /// Has a lane call `step` until it returns false. The error may be that of any earlier task.
+    /// Has a lane call `step` until it is done. The error may be that of any earlier task.
     pub fn run(
         &self,
         lane: LaneId,
-        mut step: impl FnMut(&mut Store) -> Result<bool, LoadError> + Send + 'static,
+        mut step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
     ) -> Result<(), LoadError> {
         let (taken, returned) = &self.permits[lane.index()];
         taken.send(()).expect("the receiver is kept with the sender");
@@ -147,13 +155,22 @@ impl<'h> Lanes<'h> {
         if self.signals.lacks_memory.load(Ordering::Relaxed) {
             self.make_room()?;
         }
+        let may_skip_keys = self.may_skip_keys.get();
         let task = move |store: &mut Store| {
             let _held = &permit;
-            let result = step(store).map_err(|error| signals.failure.set(error));
-            if store.load_pressure().is_some_and(|it| it.excess > 0 && it.coldest.is_some()) {
+            let result = match store.prepare_load(UNITS_A_CALL) {
+                TaskStatus::Done => step(store).map_err(|error| signals.failure.set(error)),
+                status @ (TaskStatus::Busy | TaskStatus::Waiting) => Ok(status),
+            };
+            // A store that has nothing to spill may still get memory from the others.
+            let lacks_memory = |it: LoadPressure| {
+                (it.spill_excess > 0 && store.has_cold_file())
+                    || (it.excess > 0 && may_skip_keys && it.shed_heat.is_some())
+            };
+            if store.load_pressure().is_some_and(lacks_memory) {
                 signals.lacks_memory.store(true, Ordering::Relaxed);
             }
-            result.unwrap_or(false)
+            result.unwrap_or(TaskStatus::Done)
         };
         Ok(self.host.run(lane, Box::new(task))?)
     }
@@ -186,20 +203,28 @@ impl<'h> Lanes<'h> {
             let (mut step, sender) = (create(), sender.clone());
             self.host.run(
                 lane,
-                Box::new(move |store| step(store).map(|it| sender.send(it)).is_none()),
+                Box::new(move |store| {
+                    TaskStatus::busy_if(step(store).map(|it| sender.send(it)).is_none())
+                }),
             )?;
         }
         drop(sender);
         self.all().map(|_| answers.recv().map_err(|_| LoadError::Stopped)).collect()
     }
 
-    /// Sheds the coldest keys of all lanes until they fit their limits together, or have nothing that may be evicted. The
-    /// lanes share their memory, so one that was loaded early must make room for the hotter keys of another.
+    /// Runs a task on every lane, and waits until all are done.
+    fn complete<F: FnMut(&mut Store) -> TaskStatus + Send + 'static>(
+        &self,
+        create: impl Fn() -> F,
+    ) -> Result<(), LoadError> {
+        self.all().try_for_each(|lane| self.host.run(lane, Box::new(create())))?;
+        self.wait()
+    }
+
+    /// Spills or else sheds the least used keys of all lanes until they fit their limits together, or nothing more can go.
+    /// The lanes share their memory, so one that was loaded early must make room for the hotter keys of another.
     fn make_room(&self) -> Result<(), LoadError> {
-        if !self.may_skip_keys.get() {
-            return Ok(());
-        }
-        self.wait()?;
+        self.complete(|| |store: &mut Store| store.prepare_load(UNITS_A_CALL))?;
         loop {
             // A lane updates its store's limit between two turns.
             let pressures = self.poll(|| {
@@ -208,13 +233,28 @@ impl<'h> Lanes<'h> {
                     std::mem::replace(&mut has_waited, true).then(|| store.load_pressure())
                 }
             })?;
-            let excess: i128 = pressures.iter().flatten().map(|it| i128::from(it.excess)).sum();
-            let coldest = pressures.iter().flatten().filter_map(|it| it.coldest).min();
-            let Some(heat) = coldest.filter(|_| excess > 0) else { break };
-            self.poll(|| {
-                let mut shedding = Shedding::new(heat);
-                move |store: &mut Store| (!store.shed(&mut shedding, UNITS_A_CALL)).then_some(())
-            })?;
+            let heat_to_free = |of: fn(&LoadPressure) -> (i64, Option<u8>)| {
+                let all = pressures.iter().flatten().map(of);
+                let excess: i128 = all.clone().map(|it| i128::from(it.0)).sum();
+                all.filter_map(|it| it.1).min().filter(|_| excess > 0)
+            };
+            if let Some(heat) = heat_to_free(|it| (it.spill_excess, it.spill_heat)) {
+                self.complete(|| {
+                    let mut spilling = Spilling::new(heat);
+                    move |store: &mut Store| store.spill_loaded(&mut spilling, UNITS_A_CALL)
+                })?;
+            } else if self.may_skip_keys.get()
+                && let Some(heat) = heat_to_free(|it| (it.excess, it.shed_heat))
+            {
+                self.complete(|| {
+                    let mut shedding = Shedding::new(heat);
+                    move |store: &mut Store| {
+                        TaskStatus::busy_if(store.shed(&mut shedding, UNITS_A_CALL))
+                    }
+                })?;
+            } else {
+                break;
+            }
         }
         self.signals.lacks_memory.store(false, Ordering::Relaxed);
         Ok(())

@@ -73,14 +73,19 @@ impl From<Stopped> for LoadError {
 pub fn journal(chain: &Chain, host: &dyn Host, options: Options) -> Result<Loaded, LoadError> {
     Lanes::load(host, options, true, |lanes| {
         let loaded = records::load(chain, lanes)?;
-        if !lanes.ask(|store| store.lacks_protected_key())?.contains(&true) {
+        if !lanes.lack_protected_keys()? {
             return Ok(loaded);
         }
         tracing::warn!(
-            "Some keys that were left out must not be evicted, so the journal is loaded again, beyond maxmemory."
+            "Some keys that were left out must not be evicted, so the journal is loaded again, beyond maxmemory if need be."
         );
         lanes.restart_without_limit()?;
-        records::load(chain, lanes)
+        let loaded = records::load(chain, lanes)?;
+        if lanes.lack_protected_keys()? {
+            let reason = "the journal cannot be loaded, because the disk of cold-dir loses values";
+            return Err(LoadError::Unusable(reason.to_owned()));
+        }
+        Ok(loaded)
     })
 }
 

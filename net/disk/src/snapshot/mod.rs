@@ -19,4 +19,4 @@ mod tests;
 pub use files::{nameless_file, replace_file};
 pub use output::Options;
 pub use spool::{Control, Spool};
-pub use stores::write_stores;
+pub use stores::{stalled_error, write_stores};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use flume::{RecvTimeoutError, Sender};
 use ringlane_base::LaneId;
 use ringlane_command::dump::file::{Batch, Encoder};
-use ringlane_store::Stamp;
+use ringlane_store::{SnapshotWalk, Stamp, Store, TaskStatus};
 
 use super::output::Options;
 use crate::{Host, Task};
@@ -23,7 +23,7 @@ enum Delivery {
     End(io::Result<Stamp>),
 }
 
-/// Has all lanes write their keys at once, each in one turn, and returns their number. No slot may be locked.
+/// Has all lanes write their keys at once, and returns their number. No slot may be locked.
 pub fn write_stores(host: &dyn Host, file: &File, options: &Options) -> io::Result<u64> {
     write_within(host, file, options, SILENCE_MAX)
 }
@@ -57,13 +57,63 @@ pub(super) fn write_within(
     writer.finish(clock)
 }
 
-fn encoding_task(mut encoder: Encoder, sender: Sender<Delivery>) -> Task {
+/// Why a save is given up that would otherwise lack all cold keys.
+pub fn stalled_error() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        "the cold values cannot be read, because the disk of cold-dir is stalled",
+    )
+}
+
+fn encoding_task(encoder: Encoder, sender: Sender<Delivery>) -> Task {
+    let mut save = StoreSave { encoder, walk: SnapshotWalk::default(), lost_before: None };
     Box::new(move |store| {
         // Sending fails only if the writer has given up, and that reports its own error.
-        let result = encoder.encode(store, &mut |batch| {
+        let result = save.encode_some(store, &mut |batch| {
             sender.send(Delivery::Batch(batch)).map_err(|_| io::ErrorKind::BrokenPipe.into())
         });
-        let _ = sender.send(Delivery::End(result.map(|()| store.clock())));
-        false
+        if let Ok(status @ (TaskStatus::Busy | TaskStatus::Waiting)) = result {
+            return status;
+        }
+        store.end_snapshot(std::mem::take(&mut save.walk));
+        let _ = sender.send(Delivery::End(result.map(|_| store.clock())));
+        TaskStatus::Done
     })
+}
+
+/// The save of one store. It takes a single turn unless there are cold values.
+struct StoreSave {
+    encoder: Encoder,
+    walk: SnapshotWalk,
+    /// The store's count of lost values when the walk began.
+    lost_before: Option<u64>,
+}
+
+impl StoreSave {
+    fn encode_some(
+        &mut self,
+        store: &mut Store,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<TaskStatus> {
+        if store.is_too_stalled_to_save() {
+            return Err(stalled_error());
+        }
+        if self.lost_before.is_none() {
+            if !store.has_cold_values() {
+                return self.encoder.encode(store, emit).map(|()| TaskStatus::Done);
+            }
+            self.encoder.encode_regions(store, emit)?;
+        }
+        let lost_before = *self.lost_before.get_or_insert(store.stats().cold.lost);
+        let status = self.encoder.encode_fetched(store, &mut self.walk, emit)?;
+        let lost = store.stats().cold.lost.saturating_sub(lost_before);
+        if status == TaskStatus::Done && lost > 0 {
+            tracing::warn!(
+                "{lost} keys are not saved, because their cold values could not be read."
+            );
+            // Their evictions have left tombstones.
+            self.encoder.encode_regions(store, emit)?;
+        }
+        Ok(status)
+    }
 }

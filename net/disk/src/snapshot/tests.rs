@@ -17,7 +17,7 @@ use ringlane_store::types::{End, List};
 use ringlane_store::{
     Annotations, Budget, Class, Classes, CollectionType, Copied, DATABASES_MAX, Detail, Effect,
     Event, Expiry, GROUP_HEAD_BYTES, Intent, KeyState, Listener, Name, NewValue, Removal, Store,
-    TypeName, Value,
+    TaskStatus, TypeName, Value,
 };
 use ringlane_testing::{Client, Origin, Peer};
 
@@ -41,7 +41,7 @@ impl Host for Lanes {
     }
     fn run(&self, lane: LaneId, mut task: Task) -> Result<(), Stopped> {
         let store = Arc::clone(&self.0[usize::from(lane.0)]);
-        std::thread::spawn(move || while task(&mut store.lock().unwrap()) {});
+        std::thread::spawn(move || while task(&mut store.lock().unwrap()) != TaskStatus::Done {});
         Ok(())
     }
     fn now(&self) -> Now {

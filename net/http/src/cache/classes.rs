@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ringlane_resp::Value;
-use ringlane_store::CLASS_OPTIONS;
+use ringlane_store::{CLASS_OPTIONS, CompressedSizes};
 use serde::{Deserialize, Serialize};
 
 use crate::body;
@@ -71,6 +71,14 @@ struct ClassStats {
     loads: u64,
     /// The writes that the origin has not accepted yet.
     undelivered: u64,
+    /// The keys whose values are compressed.
+    compressed_keys: u64,
+    /// The length of those values before compression.
+    plain_bytes: u64,
+    /// Their length after compression.
+    stored_bytes: u64,
+    /// The quotient of the two lengths, or 1 if no value is compressed.
+    compression_ratio: f64,
 }
 
 /// The health of an origin, as this node sees it.
@@ -111,6 +119,11 @@ impl Class {
             .collect();
         let numbers = field(all_stats, &name);
         let number = |name| count(field(numbers, name)).unwrap_or(0);
+        let compressed = CompressedSizes {
+            keys: number("compressed_keys"),
+            plain_bytes: number("plain_bytes"),
+            stored_bytes: number("stored_bytes"),
+        };
         let stats = ClassStats {
             keys: number("keys"),
             bytes: number("bytes"),
@@ -121,6 +134,10 @@ impl Class {
             leases: number("leases"),
             loads: number("loads"),
             undelivered: number("undelivered"),
+            compressed_keys: compressed.keys,
+            plain_bytes: compressed.plain_bytes,
+            stored_bytes: compressed.stored_bytes,
+            compression_ratio: compressed.ratio(),
         };
         Some(Self { name, policy: Policy { prefix, options }, stats })
     }

@@ -74,6 +74,8 @@ fn percent(of: u64) -> f64 {
 const READS: &[&str] = &["keyspace_hits", "keyspace_misses"];
 /// The minimum number of commands or reads, so that a few slow commands or misses trigger no alert.
 const ENOUGH: u64 = 1000;
+/// The same for reads of cold values, of which a slow disk finishes few.
+const ENOUGH_FETCHES: u64 = 100;
 
 #[rustfmt::skip]
 pub const ALERTS: &[Alert] = &[
@@ -103,6 +105,12 @@ pub const ALERTS: &[Alert] = &[
         "Some shards have all their in-sync replicas in one zone, and would be lost with it."),
     row("persistence", Now("persistence_problems"), AtLeast(|it| it.persistence as f64), 0,
         "Data could not be saved or loaded; INFO persistence gives the cause."),
+    row("cold-disk", Now("cold_disk_problems"), AtLeast(|it| it.cold_disk as f64), 0,
+        "The disk for cold values is full, failing or stalled; INFO cold gives the cause."),
+    row("cold-evictions", Growth("cold_evicted_unspilled"), AtLeast(|it| it.cold_evictions as f64), 0,
+        "Keys were evicted because the disk for cold values did not keep up with the writes."),
+    row("cold-latency", Share("cold_fetch_seconds", &["cold_fetches"], ENOUGH_FETCHES), AtLeast(|it| it.cold_latency_us as f64 / 1e6), 15,
+        "The mean latency of reading cold values, in seconds, is high."),
     row("certificate", CertificateExpiry, Below(|it| it.certificate_days as f64 * 86_400.0), 0,
         "A TLS certificate expires soon or has expired; the value is the seconds left."),
     row("region-links", Now("region_links_down"), AtLeast(|it| it.region_links as f64), 30,

@@ -3,7 +3,7 @@
 use ringlane_command::caching::no_such_class;
 use ringlane_command::{Args, CommandError, Reply};
 use ringlane_settings::{OriginKind, OriginSettings};
-use ringlane_store::{Class, WriteMode};
+use ringlane_store::{Class, CompressedSizes, WriteMode};
 
 use crate::caching::adapter::classes;
 use crate::caching::class_changes::{Change, refusal};
@@ -91,8 +91,12 @@ fn finish_stats(_: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'
     reply.map(classes.len());
     for (name, numbers) in classes {
         reply.bulk(name.as_bytes());
-        reply.map(numbers.len());
+        reply.map(numbers.len() + 1);
         write_numbers(reply, CLASS_FIELDS.into_iter().zip(numbers));
+        let [.., keys, plain_bytes, stored_bytes] = numbers;
+        let ratio = CompressedSizes { keys, plain_bytes, stored_bytes }.ratio();
+        reply.bulk(b"compression_ratio");
+        reply.double((ratio * 100.0).round() / 100.0);
     }
 }
 

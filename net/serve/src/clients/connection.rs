@@ -10,6 +10,7 @@ use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
 use crate::clients::waits::{Lists, WaitsFor};
+use crate::cold::replies::Window;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::{ConnectionId, GENERATION_MASK};
 use crate::io::session::{DataUse, Session};
@@ -84,6 +85,7 @@ pub struct Connection {
     pub counted: Footprint,
     /// Buffers were short when the connection was last counted: little output may wait.
     pub thrifty: bool,
+    pub window: Window,
     /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
     /// owed.
     pub forwarded: usize,
@@ -136,6 +138,7 @@ impl Connection {
             cancelled: false,
             counted: Footprint::default(),
             thrifty: false,
+            window: Window::UNLIMITED,
             forwarded: 0,
             busy_slots: 0,
             loading_slots: 0,
@@ -361,7 +364,14 @@ impl Connection {
     #[inline]
     pub fn is_owed_enough(&self) -> bool {
         let places_max = if self.thrifty { PLACES_MAX_THRIFTY } else { PLACES_MAX.get() };
-        self.replies.places_waiting() >= places_max || self.waits_for_its_reader()
+        self.replies.places_waiting() >= places_max
+            || self.has_full_window()
+            || self.waits_for_its_reader()
+    }
+
+    #[inline]
+    pub fn has_full_window(&self) -> bool {
+        self.window.is_filled_by(self.replies.places_waiting())
     }
 
     /// True if no input or output is pending, so that the connection may move to another lane.

@@ -209,6 +209,16 @@ impl Replies {
         self.fill_place(sequence, reply, stretch);
     }
 
+    /// Takes the beginning of a long reply before its place is filled, unless an earlier reply is still owed.
+    pub fn take_beginning(&mut self, sequence: u32, reply: &mut ReplyBuffer) {
+        if sequence == self.first_place {
+            if matches!(self.places.front(), Some(LateReply::Waiting)) {
+                self.output.append_all(reply);
+            }
+            reply.clear();
+        }
+    }
+
     /// Whether the replies of so many places after the first are written.
     fn are_held(&self, following: usize) -> bool {
         self.places.range(1..=following).all(|place| match place {

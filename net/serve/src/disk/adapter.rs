@@ -6,6 +6,7 @@ use flume::TryRecvError;
 use ringlane_base::Shard;
 use ringlane_command::{Reply, table};
 use ringlane_resp::Version;
+use ringlane_store::TaskStatus;
 
 use crate::clients::waits::WaitsFor;
 use crate::disk::waits::Awaited;
@@ -95,10 +96,15 @@ pub fn has_news(state: &LaneState) -> bool {
 #[inline]
 pub fn is_due(state: &LaneState) -> bool {
     state.disk.is_active
-        && (has_news(state)
-            || state.disk.task.is_some()
-            || state.stream.is_due(&state.store)
-            || (state.disk.orders.stage != Stage::Serving && !line(state).tasks.1.is_empty()))
+        && (has_news(state) || state.stream.is_due(&state.store) || is_task_due(state))
+}
+
+#[inline]
+fn is_task_due(state: &LaneState) -> bool {
+    match state.disk.task {
+        Some(_) => !state.disk.is_task_waiting,
+        None => state.disk.orders.stage != Stage::Serving && !line(state).tasks.1.is_empty(),
+    }
 }
 
 /// Passes this turn's changes to the disk thread, before any of its replies or messages leaves.
@@ -144,13 +150,16 @@ fn feed(state: &mut LaneState) {
 
 fn run_task(state: &mut LaneState) {
     let is_idle = !state.locks.any()
+        && state.fetches.is_idle()
         && state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0;
     line(state).is_idle.store(is_idle, Ordering::SeqCst);
     if is_idle
         && let Some(mut task) =
             state.disk.task.take().or_else(|| line(state).tasks.1.try_recv().ok())
     {
-        state.disk.task = task(&mut state.store).then_some(task);
+        let status = task(&mut state.store);
+        state.disk.task = (status != TaskStatus::Done).then_some(task);
+        state.disk.is_task_waiting = status == TaskStatus::Waiting;
     }
 }
 

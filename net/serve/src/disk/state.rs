@@ -34,6 +34,8 @@ pub struct LaneDisk {
     /// The lane has set `DiskLine::waits`.
     pub(super) is_waiting: bool,
     pub(super) task: Option<Task>,
+    /// The task waits for another thread, which will wake the lane.
+    pub(super) is_task_waiting: bool,
     pub(super) changes: ChangeCounts,
     pub(super) waits: DiskWaits,
     is_overfull: bool,

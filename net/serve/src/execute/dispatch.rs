@@ -21,6 +21,7 @@ use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
+use crate::execute::cold;
 use crate::execute::counted::Counted;
 use crate::execute::disk_checks::{check_disk, waits_for_disk};
 use crate::execute::plain::Course;
@@ -123,7 +124,9 @@ impl LaneState {
     fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &course.batch.commands[index];
-        if self.disk.restricts() && waits_for_disk(self, call) {
+        if (self.disk.restricts() && waits_for_disk(self, call))
+            || (self.store.encodes_values() && cold::delays_write(self, call))
+        {
             return self.cut_before(command, course.batch, course.ring);
         }
         if self.gate.role() != Role::Unrestricted && !self.disk.is_loading() {
@@ -210,6 +213,7 @@ impl LaneState {
                                 | ServeCommand::WaitAof
                         )
                     )
+                    || cold::may_overtake_fetch(self, spec)
                     || self.allows_undeclared_keys(spec, args)
                     || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
             }
@@ -518,7 +522,7 @@ impl LaneState {
             let key_of = self.store.key(options.database, pair[0]);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
-            let request = Request::new(return_to, spec, Some(routed), options);
+            let request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
             let lane = self.owners.lane_of(key_of.slot);
             if lane == self.lane {
                 local.push(request, pair, args.blobs());
@@ -544,7 +548,7 @@ impl LaneState {
             let key_of = self.store.key(options.database, key);
             let routed = RoutedKey::new(first, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Part { gather, part: part as u32 };
-            let mut request = Request::new(return_to, spec, Some(routed), options);
+            let mut request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
             let holder =
                 options.at_replica.and_then(|age| self.replica_reads.nearest(key_of.slot, age));
             request.at_replica = holder.and(options.at_replica);
@@ -646,13 +650,14 @@ impl LaneState {
 
     /// Runs the requests of a parcel from `next` on. If another lane's parcel exceeds the time budget of a batch, the
     /// rest is kept until the next turn, and further messages from that lane wait for it.
-    fn run_requests(&mut self, from: LaneId, mut parcel: Box<Parcel>, next: usize) {
+    pub(super) fn run_requests(&mut self, from: LaneId, mut parcel: Box<Parcel>, next: usize) {
         let requests = std::mem::take(&mut parcel.requests);
         let mut replies = std::mem::take(&mut parcel.replies);
         let mut answers = std::mem::take(&mut parcel.answers);
         let mut ticks = clock::ticks();
         let begun = ticks;
         let mut left = None;
+        let may_fetch = self.store.encodes_values() && !std::mem::take(&mut parcel.is_fetched);
         for (position, request) in requests.iter().enumerate().skip(next) {
             if position > next && from != self.lane && ticks.wrapping_sub(begun) > self.batch_ticks
             {
@@ -683,11 +688,13 @@ impl LaneState {
                 self.tell_late(from, request.return_to);
                 continue;
             }
-            if request.spec.merge == Merge::SpreadJoin
-                || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
-                || request.level != Level::Async
-                || writes_through(self.store.classes(), request.spec, args, request.database)
+            if may_fetch
+                && !holds
+                && cold::queue_request(self, (from, request, args), parcel.left_ms)
             {
+                continue;
+            }
+            if leaves_parcel(self, request, args) {
                 run_alone(self, (from, request, args), parcel.left_ms);
                 ticks = clock::ticks();
                 continue;
@@ -697,11 +704,8 @@ impl LaneState {
                 if request.spec.flags.contains(Flags::AWAITS_FILL) {
                     run_alone(self, (from, request, args), parcel.left_ms);
                 } else {
-                    self.begin_offload(Offload::of_request(
-                        from,
-                        Parcel::of_one(*request, args),
-                        None,
-                    ));
+                    let alone = Parcel::of_one(*request, args);
+                    self.begin_offload(Offload::of_request(from, alone, None));
                     self.tell_late(from, request.return_to);
                 }
                 continue;
@@ -856,7 +860,13 @@ impl LaneState {
                 self.fill_place(connection, sequence, replies, stretch);
             }
             ReturnTo::Part { gather, part } => {
-                self.gathers.get(gather).add_reply(part, replies, stretch);
+                if self.store.has_cold_file()
+                    && let Some(refusal) = cold::refusal_of_part(self, gather)
+                {
+                    self.gathers.get(gather).add_reply(part, &refusal, refusal.whole());
+                } else {
+                    self.gathers.get(gather).add_reply(part, replies, stretch);
+                }
                 self.finish_gather(gather);
             }
             ReturnTo::Slice { bulk, part, .. } => {
@@ -936,6 +946,15 @@ fn authorize(
     forbidden(connection, call.spec).map_or(Ok(()), Err)
 }
 
+/// Whether a request runs alone, because its reply may come late.
+#[inline]
+fn leaves_parcel(state: &LaneState, request: &Request, args: Args<'_>) -> bool {
+    request.spec.merge == Merge::SpreadJoin
+        || request.spec.flags.intersects(Flags::BLOCKING | Flags::JOB | Flags::LONG_POLL)
+        || request.level != Level::Async
+        || writes_through(state.store.classes(), request.spec, args, request.database)
+}
+
 /// True if the command publishes a message, which may join the messages just before it.
 fn joins_run(action: &Action) -> bool {
     match action {
@@ -978,7 +997,9 @@ fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) {
         || (LaneChecks::of(state).has_locks && state.touches_held_slot(spec, args))
     {
         state.execute_here_later(call, options);
-    } else if state.execute_here(call, options) == Outcome::Offload {
+    } else if !(state.store.encodes_values() && cold::queue_call(state, call, options))
+        && state.execute_here(call, options) == Outcome::Offload
+    {
         if spec.flags.contains(Flags::AWAITS_FILL) {
             state.execute_here_later(call, options);
         } else {

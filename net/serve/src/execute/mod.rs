@@ -9,6 +9,7 @@ mod alone;
 pub mod batch;
 pub mod call;
 mod checks;
+pub mod cold;
 pub mod counted;
 mod disk_checks;
 pub mod dispatch;

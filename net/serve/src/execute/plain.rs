@@ -5,6 +5,7 @@
 
 use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_copies::Level;
+use ringlane_command::cold::{ValueUse, value_use};
 use ringlane_command::{Args, CommandSpec, Flags, Reply, RoutedKey};
 use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key, Store, Traces};
 
@@ -12,6 +13,9 @@ use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::cold::fetches::Fetches;
+use crate::cold::queues::QueueId;
+use crate::cold::writers::Write;
 use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
@@ -178,12 +182,12 @@ impl LaneState {
         options: &ExecOptions,
     ) -> usize {
         let Course { batch, ring, .. } = *course;
-        let first = &batch.commands[from];
+        let Planned { connection: id, source, .. } = batch.commands[from];
 
         let (batch_ticks, watch_ticks) = (self.batch_ticks, self.watch_ticks);
         let (keeps_latency, lenders) = (self.live.latency_tracking, lenders(self));
         let Self { store, connections, client_memory, stats, dirty, .. } = self;
-        let Some(connection) = connections.get(first.connection) else { return 0 };
+        let Some(connection) = connections.get(id) else { return 0 };
         client_memory.tell(connection);
         let router = concerns(&connection.session, &self.gate, self.nodes.is_some())
             .then(|| Router::new(&mut self.replica_reads, self.lane, &self.gate));
@@ -195,9 +199,10 @@ impl LaneState {
         // command it was.
         let together = if watch_ticks > batch_ticks { TIMED_TOGETHER_MAX } else { 1 };
         store.set_traces(options.traces);
-        let (source, mut room) = (first.source, ArgumentRoom::new());
+        let (mut next, mut interrupted, mut room) = (from, None, ArgumentRoom::new());
 
         let mut client = Client {
+            cold: ColdChecks::of(store, &self.fetches, self.lane, id),
             copies: self.caching.hot_copies(),
             lenders: if router.is_none() && options.traces.used { lenders } else { 0 },
             has_checks: has_checks(store.classes(), connection),
@@ -214,7 +219,7 @@ impl LaneState {
             input: batch.input(source, ring),
             spread: self.nodes.as_deref().filter(|_| self.is_spread),
         };
-        let (mut next, mut interrupted) = (from, None);
+
         while let rest @ [command, ..] = &batch.commands[next..]
             && command.source == source
             && let Some(spec) = command.plain()
@@ -270,6 +275,72 @@ impl LaneState {
     }
 }
 
+/// What a cold file and compressed values mean for the plain commands of a client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ColdChecks {
+    None,
+    /// There is no cold file, but decompression may use up the turn.
+    Time,
+    EachKey,
+    /// An earlier command waits for the disk on this lane.
+    Queued,
+}
+
+impl ColdChecks {
+    #[inline]
+    fn of(store: &Store, fetches: &Fetches, lane: LaneId, connection: ConnectionId) -> Self {
+        if !store.encodes_values() {
+            Self::None
+        } else if fetches.queues().contains(QueueId::of_connection(lane, connection)) {
+            Self::Queued
+        } else if store.has_cold_file() {
+            Self::EachKey
+        } else {
+            Self::Time
+        }
+    }
+
+    /// Whether a command may have to wait. `dispatch` decides whether it does.
+    #[inline(always)]
+    fn needs_dispatch(
+        self,
+        store: &mut Store,
+        connection: &Connection,
+        command: (&CommandSpec, Target, &Option<RoutedKey>),
+        words: &[&[u8]],
+    ) -> bool {
+        self != Self::None && self.may_wait(store, connection, command, words)
+    }
+
+    #[inline(never)]
+    fn may_wait(
+        self,
+        store: &mut Store,
+        connection: &Connection,
+        (spec, target, routed): (&CommandSpec, Target, &Option<RoutedKey>),
+        words: &[&[u8]],
+    ) -> bool {
+        // `dispatch` reads the clock after each command.
+        let lacks_time = store.is_compression_time_over();
+        if lacks_time || self == Self::Time {
+            return lacks_time;
+        }
+        let args = Args::new(words, &[]);
+        if Write::of(&connection.session, spec, args)
+            .is_some_and(|write| write.lags(store) || (write.is_import && store.has_cold_file()))
+        {
+            return true;
+        }
+        let (Target::Here, Some(RoutedKey { slot, hash, .. })) = (target, *routed) else {
+            return connection.has_full_window();
+        };
+        store.spill_all();
+        let key = Key { bytes: words[1], slot, hash, database: connection.session.database };
+        self == Self::Queued
+            || (value_use(spec, args) == ValueUse::Bytes && !store.is_readable(&key))
+    }
+}
+
 /// One client, with the parts of the lane that its plain commands need.
 struct Client<'a> {
     /// Set if the client reads from replicas.
@@ -279,6 +350,7 @@ struct Client<'a> {
     lenders: usize,
     /// Whether `needs_dispatch` has to look at each command.
     has_checks: bool,
+    cold: ColdChecks,
     store: &'a mut Store,
     connection: &'a mut Connection,
     stats: &'a mut LaneStats,
@@ -332,6 +404,9 @@ impl<'a> Client<'a> {
                     Placement::Replica(here, _) => target = here,
                     Placement::Waits => return before_it(End::NeedsMore),
                 }
+            }
+            if self.cold.needs_dispatch(store, connection, (spec, target, routed), words) {
+                return before_it(End::NeedsMore);
             }
             match target {
                 Target::Here => {}

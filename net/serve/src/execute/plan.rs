@@ -103,7 +103,7 @@ impl LaneState {
                 blobs: (first_blob as u32, blobs.len() as u32),
                 action,
             });
-            self.store.fetch(asked, keys, Named::place);
+            self.store.fetch_first(asked, keys, Named::place);
             // Any command of a connection that reads from replicas may have to come again.
             let is_long = blobs.len() > first_blob;
             if one_by_one || (is_long && reads_replicas) || self.holds_up(id, &action, is_long) {
@@ -152,7 +152,7 @@ impl LaneState {
                 blobs: (0, 0),
                 action: Action::Command { spec, target, routed },
             });
-            self.store.fetch(asked, keys, Named::place);
+            self.store.fetch_first(asked, keys, Named::place);
             from += length;
         }
         from
@@ -396,7 +396,10 @@ impl LaneState {
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
             return target == Target::Slices
                 || (is_long
-                    && (!self.gate.is_open() || self.store.classes().uses(ClassUses::FILLS)));
+                    && (!self.gate.is_open()
+                        || self.disk.restricts()
+                        || self.store.encodes_values()
+                        || self.store.classes().uses(ClassUses::FILLS)));
         }
         if is_long {
             return true; // It may have to come again (`cut_before`), with nothing parsed behind it.

@@ -101,9 +101,9 @@ pub fn use_keys(state: &mut LaneState, keys: Vec<(Database, Vec<u8>)>) {
         if database.0 < state.handler_limits.databases && key.len() <= KEY_BYTES_MAX {
             let key = state.store.key(database, &key);
             if state.owns(key.slot) && !state.locks.is_closed(key.slot) {
-                state.store.get_to_change(&key);
+                // This also extends a sliding expiry, which is a write.
                 if state.gate.is_open() {
-                    state.store.slide(&key);
+                    state.store.touch(&key);
                 }
             }
         }

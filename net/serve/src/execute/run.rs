@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ringlane_access::User;
 use ringlane_command::caching::check_write;
+use ringlane_command::compressed::decompresses_much;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::script::Scripts;
 use ringlane_command::{
@@ -228,7 +229,9 @@ fn run_whole(
     scripts: Scripts<'_>,
     out: &mut ReplyBuffer,
 ) -> Outcome {
-    if spec.is_given_much(args, options.limits) {
+    if spec.is_given_much(args, options.limits)
+        || decompresses_much(store, spec, args, (options.database, options.limits))
+    {
         return Outcome::Offload;
     }
     let reads = store.reads();

@@ -12,7 +12,7 @@ use ringlane_command::{CommandError, HandlerLimits};
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
 use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
 use ringlane_settings::{LiveSettings, Settings};
-use ringlane_store::{DATABASES_MAX, Options, Store};
+use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store};
 
 use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
@@ -20,6 +20,9 @@ use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::gate::Gate;
 use crate::clients::waits::{Lists, WaitsFor};
+use crate::cold::fetches::Fetches;
+use crate::cold::replies::cold_bytes_max;
+use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::execute::openings::Openings;
 use crate::io::clock;
@@ -100,6 +103,8 @@ pub(crate) struct LaneState {
     pub is_spread: bool,
     pub stream: Stream,
     pub disk: LaneDisk,
+    pub fetches: Fetches,
+    pub cold_writers: Writers,
     pub replica_reads: ReplicaReads,
     pub gate: Gate,
     pub logins: Logins,
@@ -232,7 +237,7 @@ fn store_of(shared: &Shared, databases: u8, slots: Range<u16>, now: Now) -> Stor
         Options { hash_seed: shared.hash_seed, random_seed: fastrand::u64(..), databases, slots };
     let mut store = Store::new(options);
     store.begin_turn(now);
-
+    store.enable_compression(Arc::clone(&shared.dictionaries));
     store
 }
 
@@ -244,10 +249,22 @@ impl LaneState {
         let nodes = shared.cluster_state.is_some().then(|| Box::new(Nodes::new(lane, lanes)));
         let (owners, slots) = owners_of(&shared, lane);
         let mut store = store_of(&shared, live.databases, slots, now);
+        if settings.start().test_values.compressed {
+            store.compress_everything();
+        }
         if nodes.is_none() {
             store.set_region_shards(
                 Shard::all().filter(|it| owners.lane_of_shard(*it) == lane).collect(),
             );
+        }
+        if let Some(file) = shared.lines[lane.index()].cold_file.get() {
+            store.enable_cold(ColdOptions {
+                file_bytes: file.bytes(),
+                block_bytes: file.alignment(),
+                memory_bytes: lane_memory(&live, lanes),
+                read_timeout_ms: live.cold_read_timeout_ms.into(),
+                spills_all: settings.start().test_values.cold,
+            });
         }
         let pubsub = PubSub::new(lane, lanes, Arc::clone(&shared.trackings));
         let mut scripts = scripts_of(&shared, &pubsub);
@@ -269,6 +286,8 @@ impl LaneState {
             logins: Logins::new(lane),
             stream,
             disk: LaneDisk::default(),
+            fetches: Fetches::default(),
+            cold_writers: Writers::default(),
             nodes,
             settings,
             replica_reads: ReplicaReads::new(lane, &shared),
@@ -372,6 +391,7 @@ impl LaneState {
                 value_bytes_max: self.live.proto_max_bulk_bytes,
                 databases: if is_spread { 1 } else { self.live.databases },
                 hll_sparse_bytes_max: self.live.hll_sparse_max_bytes,
+                cold_bytes_max: cold_bytes_max(self.live.maxmemory, self.shared.lanes()),
                 elements_at_once_max: self
                     .live
                     .offload_elements_max
@@ -388,11 +408,15 @@ impl LaneState {
                 undeclared: self.live.script_allow_undeclared_keys && !self.is_spread,
             });
             self.store.set_pack_limits(self.live.pack_limits);
+            self.store.set_cold_memory(lane_memory(&self.live, self.shared.lanes()));
+            self.store.set_cold_read_timeout(self.live.cold_read_timeout_ms.into());
             self.store.set_sampling(self.live.miss_ratio_curve);
             self.store.set_keeps_updated(self.live.keep_last_updated);
             self.regions.configure(&self.live.regions, &mut self.store);
-            if self.nodes.is_none() {
-                self.store.set_classes(&self.live.classes);
+            self.regions.set_compression(self.live.link_compression);
+            match &mut self.nodes {
+                Some(nodes) => nodes.set_compression(self.live.link_compression),
+                None => self.store.set_classes(&self.live.classes),
             }
             self.slow_ticks = self
                 .live
@@ -550,6 +574,7 @@ impl LaneState {
             connection.replies.fill_place(sequence, reply, stretch);
         }
         connection.note_answered();
+        connection.window.note_reply(reply, stretch);
         if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
             self.intake.answered(std::mem::take(&mut connection.forwarded));
         }
@@ -593,4 +618,9 @@ fn limits_of(live: &LiveSettings) -> Limits {
         blob_bytes_min: LARGE_ARGUMENT_BYTES.get(),
         ..Limits::authenticated(live.proto_max_bulk_bytes)
     }
+}
+
+/// A lane's even share of `maxmemory`, or 0 if there is no limit.
+fn lane_memory(live: &LiveSettings, lanes: usize) -> usize {
+    live.maxmemory.map_or(0, |bytes| bytes as usize / lanes)
 }

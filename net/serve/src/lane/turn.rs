@@ -45,6 +45,7 @@ use crate::clients::connection::Phase;
 use crate::clients::dials::Dials;
 use crate::clients::replies::SendState;
 use crate::clients::waits::{Lists, WaitsFor};
+use crate::cold::replies::Window;
 use crate::execute::batch::Batch;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
@@ -189,6 +190,7 @@ impl Lane {
         }
         lane.state.refresh_settings();
         own.memory.store(lane.state.store.memory().total(), Ordering::Relaxed);
+        own.reserved.store(lane.state.store.reserved_bytes(), Ordering::Relaxed);
         Ok(lane)
     }
 
@@ -292,6 +294,7 @@ impl Lane {
         if (self.has_messages() && !self.state.pacer.must_wait())
             || self.has_stream_messages()
             || crate::disk::adapter::has_news(&self.state)
+            || crate::cold::adapter::has_completions(&self.state)
             || self.state.regions.has_answers()
         {
             line.doze.awake();
@@ -471,6 +474,9 @@ impl Lane {
         line.connections.fetch_add(1, Ordering::Relaxed);
         let connection = self.state.connections.get(id).expect("just inserted");
         connection.receiving = true;
+        if self.state.store.has_cold_file() {
+            connection.window = Window::FIRST;
+        }
         self.ring.register_socket(id, descriptor);
         self.state.receive(id, &mut self.ring);
         self.take_early_input(id);

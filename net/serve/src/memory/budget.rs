@@ -49,6 +49,7 @@ impl LaneState {
         line.clients.store(clients.total(), Ordering::Relaxed);
         if limit.is_some() {
             line.memory.store(used, Ordering::Relaxed);
+            line.reserved.store(self.store.reserved_bytes(), Ordering::Relaxed);
             line.buffers.store(buffers, Ordering::Relaxed);
             self.shared.note_taken(self.lane, ringlane_store::thread_taken());
             self.stats.looks_awaited +=

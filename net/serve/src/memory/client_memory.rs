@@ -33,7 +33,7 @@ impl LaneState {
         if connection.thrifty {
             connection.is_owed_enough()
         } else {
-            connection.waits_for_its_reader()
+            connection.waits_for_its_reader() || connection.has_full_window()
         }
     }
 

@@ -143,7 +143,7 @@ fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (us
     let resident_bytes = || resident_bytes().map(|bytes| bytes.saturating_sub(scratch));
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
-    let counted: usize = shared.lines.iter().map(LaneLine::used).sum();
+    let counted: usize = shared.lines.iter().map(LaneLine::resident).sum();
     let counted = counted + shared.empty.get().map_or(0, |empty| empty.resident);
     let may_have_holes = resident.saturating_sub(counted) > bytes_max / HOLES_PART_LEFT;
     // Asked only when it matters: it takes every lock of the allocator for a moment.
@@ -215,7 +215,7 @@ pub fn claim(shared: &Shared, lane: LaneId, from: LaneId, bytes: usize) {
 /// Computes every lane's budget under a limit. `resident`: bytes that cannot be given back.
 fn share_rest(shared: &Shared, limit: usize, resident: usize) {
     let used: Vec<usize> = shared.lines.iter().map(LaneLine::used).collect();
-    let beside = resident.saturating_sub(used.iter().sum());
+    let beside = resident.saturating_sub(shared.lines.iter().map(LaneLine::resident).sum());
     let pool = pool(shared, limit, beside);
     for (pool, factor) in shared.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
@@ -292,7 +292,7 @@ pub fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
 
 /// Measures the memory of the empty process, before the first client connects. `machine` is the available memory.
 pub fn measure_empty(shared: &Shared, machine: u64) {
-    let stores = shared.lines.iter().map(|line| line.used() + FIRST_KEY_BYTES).sum();
+    let stores = shared.lines.iter().map(|line| line.resident() + FIRST_KEY_BYTES).sum();
     let resident = resident_bytes().unwrap_or(0);
     // The server starts only once.
     let _ = shared.empty.set(Empty { resident, stores, machine: bytes(machine) });
@@ -399,6 +399,10 @@ mod tests {
         shared.lines[1].buffers.store(40 << 20, Ordering::Relaxed);
         share_rest(&shared, limit, resident);
         assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART);
+        // A reserve that is not resident must not hide memory outside the lanes.
+        shared.lines[0].reserved.store(10 << 20, Ordering::Relaxed);
+        share_rest(&shared, limit, resident);
+        assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART - (10 << 20));
         // Far too little is left: the lanes get a quarter of the limit.
         shared.lines[0].memory.store(0, Ordering::Relaxed);
         shared.lines[1].buffers.store(0, Ordering::Relaxed);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::disk::{Feed, Found};
 use ringlane_cluster_copies::stream::{Number, TapOrders};
+use ringlane_codec::Totals;
 use ringlane_disk::Task;
 use ringlane_disk::snapshot::Control;
 use ringlane_settings::LiveSettings;
@@ -173,6 +174,8 @@ pub struct Status {
     pub has_journal: bool,
     pub journal_bytes: u64,
     pub base_bytes: u64,
+    /// It covers the compressed frames of the journal.
+    pub compression: Totals,
     pub late_syncs: u64,
     pub loaded_bytes: u64,
     pub total_bytes: u64,

@@ -30,7 +30,10 @@ impl Merged {
     pub fn add(&mut self, replies: &ReplyBuffer, part: Stretch, out: &mut ReplyBuffer) {
         let head = head_of(replies, part);
         // Clients would take an error among the elements of an MGET for a value.
-        let fails_all = replies.plain(part).starts_with(b"-ORIGIN ");
+        let fails_all = matches!(head, Some((Head::Error, _)))
+            && [&b"-ORIGIN "[..], b"-OOM "]
+                .iter()
+                .any(|code| replies.plain(part).starts_with(code));
         match if fails_all {
             self.merging.refuse()
         } else {

@@ -9,6 +9,7 @@ use ringlane_base::{Database, LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
+use ringlane_command::cold::Reading;
 use ringlane_command::{
     Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, slow,
 };
@@ -44,6 +45,12 @@ impl ReturnTo {
     }
 }
 
+/// Tells the connections of a lane apart. Two with the same tag only wait for each other's cold values.
+#[inline]
+pub fn client_tag(connection: ConnectionId) -> u16 {
+    connection.index as u16
+}
+
 /// One command for another lane, or for later.
 #[derive(Clone, Copy)]
 pub struct Request {
@@ -68,6 +75,8 @@ pub struct Request {
     pub user: Option<UserId>,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
+    /// The `client_tag` of its connection. It is not sent to other nodes.
+    pub client: u16,
 }
 
 const _: () = assert!(size_of::<Request>() <= 96);
@@ -97,7 +106,20 @@ impl Request {
             mark,
             user,
             epoch: Epoch(0),
+            client: return_to.connection().map_or(0, client_tag),
         }
+    }
+
+    /// The same request as a part of this connection's command.
+    #[inline]
+    #[must_use]
+    pub fn sent_by(self, connection: ConnectionId) -> Self {
+        Self { client: client_tag(connection), ..self }
+    }
+
+    #[inline]
+    pub fn reading<'a>(&self, args: Args<'a>, limits: HandlerLimits) -> Reading<'a> {
+        Reading { spec: self.spec, args, routed: self.routed, database: self.database, limits }
     }
 
     /// The same request, with the name as the client has written it.
@@ -192,6 +214,12 @@ pub struct Parcel {
     pub required_acks: Option<RequiredAcks>,
     /// How long its one request may go on waiting for a key, if it has waited elsewhere.
     pub left_ms: Option<u64>,
+    /// Its one request has waited for its cold values, and they are readable.
+    pub is_fetched: bool,
+    /// The length of the cold values that the writes of its transaction have read.
+    pub cold_bytes: usize,
+    /// For a share of a transaction, this lane's part of the replies to the earlier shares.
+    pub earlier_reply_bytes: usize,
 }
 
 impl Parcel {
@@ -293,6 +321,18 @@ impl Parcel {
         request.spec.visit_keys(args, request.database, databases, visit);
     }
 
+    /// Calls `look` with the request at this position.
+    pub fn with_reading<T>(
+        &self,
+        position: usize,
+        limits: HandlerLimits,
+        look: impl FnOnce(&Reading<'_>) -> T,
+    ) -> T {
+        let (request, mut words) = (&self.requests[position], Slices::new());
+        self.slices(request, &mut words);
+        look(&request.reading(Args::new(&words, &self.blobs), limits))
+    }
+
     /// Which keys a request's patterns may form.
     pub fn formed_keys(&self, request: &Request) -> FormedKeys {
         if request.spec.formed_keys.is_none() {
@@ -322,6 +362,7 @@ impl Parcel {
     /// Empties the parcel for the next batch.
     pub fn clear(&mut self) {
         (self.held_since, self.left_ms, self.required_acks) = (None, None, None);
+        (self.cold_bytes, self.earlier_reply_bytes) = (0, 0);
         self.clear_requests();
         self.replies.clear();
         self.answers.clear();

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
-use ringlane_store::{Classes, Ledger, MEMORY_FACTORS};
+use ringlane_disk::cold::ColdFile;
+use ringlane_store::{Classes, Dictionaries, Ledger, MEMORY_FACTORS};
 
 use crate::io::ring::Waker;
 use crate::message::alerts::SharedAlerts;
@@ -33,12 +34,16 @@ pub struct LaneLine {
     /// An eventfd by which other threads wake this lane. It is set once the lane runs.
     pub doorbell: OnceLock<Arc<OwnedFd>>,
     pub inbox: Inbox,
+    /// With `cold-size`, it is set before the lane starts.
+    pub cold_file: OnceLock<ColdFile>,
     /// Connections on the main port.
     pub main_connections: AtomicUsize,
     pub connections: AtomicUsize,
     pub keys: AtomicUsize,
     /// Bytes that the lane's store takes.
     pub memory: AtomicUsize,
+    /// The part of `memory` that is set aside, but not resident.
+    pub reserved: AtomicUsize,
     /// Bytes of the lane's connection buffers, and of large arguments on their way to other lanes.
     pub buffers: AtomicUsize,
     /// Bytes of the lane's connection buffers, with the values that their replies hold.
@@ -66,6 +71,11 @@ impl LaneLine {
     /// Bytes of its store and its buffers.
     pub fn used(&self) -> usize {
         self.memory.load(Ordering::Relaxed) + self.buffers.load(Ordering::Relaxed)
+    }
+
+    /// The part of `used` that is resident.
+    pub fn resident(&self) -> usize {
+        self.used().saturating_sub(self.reserved.load(Ordering::Relaxed))
     }
 
     /// Bytes that it has allocated since the controller last looked.
@@ -166,8 +176,13 @@ pub struct Shared {
     /// Whether gaps between small allocations take so much memory that lanes should move elements
     /// of large collections together (defragmentation).
     pub defragmenting: AtomicBool,
+    /// The number of lanes whose cold files take no value until the disk has caught up.
+    pub lagging_cold_files: AtomicUsize,
     /// The thread that waits for the server's end, once there is one.
     waiter: OnceLock<std::thread::Thread>,
+    /// The samples and dictionaries for compression, and the queue that wakes the thread which trains them.
+    pub dictionaries: Arc<Dictionaries>,
+    pub trainer: OnceLock<flume::Sender<()>>,
     /// The keeper: the thread that shares the memory among the lanes.
     keeper: OnceLock<std::thread::Thread>,
     /// The keeper has been woken and has not begun its look yet.
@@ -225,6 +240,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
+            dictionaries: Arc::new(Dictionaries::new(lane_ids.len())),
             region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
@@ -257,8 +273,10 @@ impl Shared {
             pause_until_ms: AtomicU64::new(0),
             pause_writes_only: AtomicBool::new(false),
             running: AtomicU8::new(Running::Serving as u8),
+            lagging_cold_files: AtomicUsize::new(0),
             defragmenting: AtomicBool::new(false),
             waiter: OnceLock::new(),
+            trainer: OnceLock::new(),
             keeper: OnceLock::new(),
             keeper_woken: AtomicBool::new(false),
             look_after: AtomicUsize::new(usize::MAX),

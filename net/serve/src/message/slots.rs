@@ -94,6 +94,17 @@ pub struct Wanted {
     /// True if the command may change the value, which is then checked out and returned whole. Otherwise the value is
     /// shared.
     pub check_out: bool,
+    pub need: Need,
+}
+
+/// What has to travel of a key whose value is cold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// The expiry and the metadata are enough.
+    Entry,
+    /// A script is likely to read the value next.
+    ReadAhead,
+    Value,
 }
 
 /// A checked-out key and its current value on their way back. None means that the key was deleted.
@@ -137,13 +148,29 @@ pub struct Grant {
     pub listens: Detail,
     /// The command's stamps must be greater than this one.
     pub clock: Stamp,
+    /// The number and the length of the cold values among the entries.
+    pub cold_values: u64,
+    pub cold_bytes: usize,
+    /// The cold values were too long. Stubs have come instead, and the commands must not run.
+    pub is_refused: bool,
 }
 
 impl Grant {
     /// An answer that brings no slots.
     pub fn of_nothing(holder: Holder, answer: Answer) -> Self {
         let (entries, listens) = (Vec::new(), Detail::Nothing);
-        Self { holder, answer, entries, touched: false, behind: false, listens, clock: Stamp(0) }
+        Self {
+            holder,
+            answer,
+            entries,
+            touched: false,
+            behind: false,
+            listens,
+            clock: Stamp(0),
+            cold_values: 0,
+            cold_bytes: 0,
+            is_refused: false,
+        }
     }
 }
 
@@ -179,6 +206,8 @@ pub struct LookUp {
     pub asked: Vec<Asked>,
     /// Values found so far, for the first of `asked`.
     pub found: Vec<Option<Bytes>>,
+    /// The length of the cold values among them.
+    pub cold_bytes: usize,
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl LaneReport {
             latencies: if histograms { latencies(state) } else { Vec::new() },
             databases: databases_of(state),
             memory: state.store.memory(),
+            cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
             client_bytes: (state.client_memory.sum().owned + connections) as u64,
             refused_writes: state.store.stats().refused,
             longest_turn_us: counted.longest_turn_us,
@@ -91,6 +92,9 @@ pub fn reset(state: &mut LaneState) {
     if state.lane == LaneId(0) {
         state.shared.denials.reset_counts();
         state.shared.http.reset();
+        if let Some(file) = state.shared.lines[0].cold_file.get() {
+            file.reset_stats();
+        }
         state.shared.rejected_clients.store(0, std::sync::atomic::Ordering::Relaxed);
     }
 }
@@ -179,12 +183,26 @@ fn classes(state: &LaneState) -> Vec<(String, ClassNumbers)> {
     all.map(|(index, class)| {
         let (ClassCounts { hits, misses, stale_hits, evictions, leases, loads }, usage) =
             state.store.class_stats(index);
+        let compressed = state.store.class_compression(index);
         let [keys, bytes, undelivered] =
             [usage.keys, usage.bytes, state.caching.deliveries().count_of(class.prefix())]
                 .map(|it| it as u64);
         (
             class.name().to_owned(),
-            [keys, bytes, hits, misses, stale_hits, evictions, leases, loads, undelivered],
+            [
+                keys,
+                bytes,
+                hits,
+                misses,
+                stale_hits,
+                evictions,
+                leases,
+                loads,
+                undelivered,
+                compressed.keys,
+                compressed.plain_bytes,
+                compressed.stored_bytes,
+            ],
         )
     })
     .collect()

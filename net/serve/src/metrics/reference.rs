@@ -89,6 +89,7 @@ fn write_row(page: &mut String, section: &Section, metric: &Metric) {
         | Source::Histogram
         | Source::Database(_)
         | Source::Class(_)
+        | Source::ClassCompression
         | Source::Event(_)
         | Source::Alert(_)
         | Source::Origin(_)

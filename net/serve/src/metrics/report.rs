@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::NodeId;
 use ringlane_command::{CommandCounts, ErrorCodes};
-use ringlane_store::Memory;
+use ringlane_store::{ColdHealth, Memory};
 
 use crate::io::clock;
 use crate::io::session::PortKind;
@@ -107,6 +107,8 @@ pub struct LaneReport {
     /// By the number of the database.
     pub databases: Vec<DatabaseCounts>,
     pub memory: Memory,
+    /// None if the lane has no cold file.
+    pub cold_health: Option<ColdHealth>,
     /// Bytes of all connections and their buffers together.
     pub client_bytes: u64,
     pub refused_writes: u64,
@@ -238,7 +240,7 @@ pub fn activities(reports: &[LaneReport]) -> BTreeMap<&'static str, SliceCounts>
 }
 
 /// The names of a class's numbers, in `CLASS STATS` and in the table of metrics.
-pub const CLASS_FIELDS: [&str; 9] = [
+pub const CLASS_FIELDS: [&str; 12] = [
     "keys",
     "bytes",
     "hits",
@@ -248,6 +250,9 @@ pub const CLASS_FIELDS: [&str; 9] = [
     "leases",
     "loads",
     "undelivered",
+    "compressed_keys",
+    "plain_bytes",
+    "stored_bytes",
 ];
 
 pub type ClassNumbers = [u64; CLASS_FIELDS.len()];

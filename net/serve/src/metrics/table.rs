@@ -96,6 +96,8 @@ pub(crate) enum Source {
     Alert(fn(&AlertState) -> Value),
     /// The number of each class that has this name in `report::CLASS_FIELDS`.
     Class(&'static str),
+    /// The compression ratio of each class.
+    ClassCompression,
     Origin(fn(&OriginQueue) -> u64),
     RegionLink(fn(&LinkStatus) -> Value),
     /// A value for each node that holds replicas of this node's primary shards.
@@ -124,6 +126,7 @@ impl Source {
             | Self::Event(_)
             | Self::Alert(_)
             | Self::Class(_)
+            | Self::ClassCompression
             | Self::Origin(_)
             | Self::RegionLink(_)
             | Self::ReplicaNode(_) => Value::Whole(0),
@@ -529,6 +532,10 @@ impl<'a> Facts<'a> {
                 let named = report::CLASS_FIELDS.iter().position(|name| *name == field);
                 numbers[named.expect("the row names a field")].into()
             }
+            (Source::ClassCompression, Item::Class(_)) => {
+                let bytes = |field| self.value(at, Source::Class(field), item).whole() as f64;
+                Value::compression_ratio(bytes("plain_bytes"), bytes("stored_bytes"))
+            }
             (Source::Origin(of), Item::Origin(origin)) => of(origin).into(),
             (Source::RegionLink(of), Item::RegionLink(link)) => of(link),
             (Source::ReplicaNode(of), Item::ReplicaNode(replica_node)) => of(self, replica_node),
@@ -546,6 +553,7 @@ impl<'a> Facts<'a> {
                 | Source::Event(_)
                 | Source::Alert(_)
                 | Source::Class(_)
+                | Source::ClassCompression
                 | Source::Origin(_)
                 | Source::RegionLink(_)
                 | Source::ReplicaNode(_),
@@ -622,6 +630,7 @@ mod tests {
                     Source::Class(field) => {
                         section.each == Each::Class && report::CLASS_FIELDS.contains(&field)
                     }
+                    Source::ClassCompression => section.each == Each::Class,
                     Source::Origin(_) => section.each == Each::Origin,
                     Source::RegionLink(_) => section.each == Each::RegionLink,
                     Source::ReplicaNode(_) => section.each == Each::ReplicaNode,

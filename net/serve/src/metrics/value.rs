@@ -19,6 +19,11 @@ impl Value {
         Self::Fraction(number, 2)
     }
 
+    /// The quotient of two sizes, or 1 if nothing is compressed.
+    pub fn compression_ratio(plain_bytes: f64, compressed_bytes: f64) -> Self {
+        Self::fraction(if compressed_bytes > 0.0 { plain_bytes / compressed_bytes } else { 1.0 })
+    }
+
     /// The number that this is, or that its text spells; `ok` and `up` are 1, and their opposites 0.
     pub fn number(&self) -> Option<f64> {
         match self {

@@ -8,11 +8,12 @@ use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::slow::FIRST_ARGS;
-use ringlane_command::{Access, Args, CommandError, CommandSpec, RoutedKey};
+use ringlane_command::{Access, Args, CommandError, CommandSpec, Merge, RoutedKey};
 use ringlane_store::{KEY_BYTES_MAX, WriteMode};
 
 use crate::access::check;
 use crate::clients::waits::WaitsFor;
+use crate::cold::replies::{STREAMED_BYTES_MIN, slice_keys_max};
 use crate::execute::batch::OwnedCommand;
 use crate::execute::refusals::CROSS_SLOT;
 use crate::io::clock;
@@ -94,6 +95,7 @@ impl LaneState {
             remaining: 0,
             reply,
             merged,
+            is_streamed: false,
             ticks: 0,
         });
         bulk.stage = user.map_or_else(
@@ -137,6 +139,9 @@ impl LaneState {
             Stage::Releasing(group, from, ticket) => {
                 return self.release_some(index, bulk, (group, from), ticket);
             }
+        }
+        if self.store.has_cold_file() && bulk.spec.merge == Merge::Ordered {
+            bulk.slice_keys = bulk.slice_keys.min(slice_keys_max(self.handler_limits));
         }
         let slice = bulk.slice();
         bulk.next = slice.end;
@@ -272,7 +277,8 @@ impl LaneState {
             let key_of = self.store.key(bulk.options.database, key);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
             let return_to = ReturnTo::Slice { bulk: index, part: part as u32, holds: false };
-            let request = Request::new(return_to, bulk.spec, Some(routed), bulk.options);
+            let request = Request::new(return_to, bulk.spec, Some(routed), bulk.options)
+                .sent_by(bulk.connection);
             let lane = self.owners.lane_of(key_of.slot);
             let (mut args, mut blobs) = (Vec::new(), Vec::new());
             bulk.add_words(number, &mut args, &mut blobs);
@@ -339,6 +345,17 @@ impl LaneState {
         }
         bulk.take_parts();
         if bulk.next < bulk.keys() && !bulk.merged.is_refused() {
+            // Encoded values may be far more than fits into memory, so they go out as fast as the client reads them.
+            if self.store.encodes_values()
+                && bulk.reply.len() >= STREAMED_BYTES_MIN.get()
+                && let Some(connection) =
+                    self.connections.get(bulk.connection).filter(|it| it.socket.is_some())
+            {
+                connection.replies.take_beginning(bulk.sequence, &mut bulk.reply);
+                bulk.is_streamed |= bulk.reply.is_empty();
+                Self::mark_dirty(&mut self.dirty, connection);
+                return self.bulk_commands.paused.push((index, bulk.connection));
+            }
             return self.bulk_commands.due.push_back(index);
         }
         bulk.merged.finish(&mut bulk.reply);
@@ -380,6 +397,10 @@ impl LaneState {
     /// Answers the command, and lets its connection go on.
     fn end_bulk(&mut self, index: u32, mut bulk: Box<BulkCommand>) {
         self.bulk_commands.under_way.end(index);
+        if bulk.is_streamed && bulk.merged.is_refused() {
+            // The error can no longer replace the answer.
+            self.close(bulk.connection);
+        }
         self.end_permit(&mut bulk.slot_acquire);
         let first = 0..FIRST_ARGS.min(bulk.command.args.len());
         let first: Vec<&[u8]> = first.map(|at| bulk.command.arg(at)).collect();

@@ -64,6 +64,8 @@ pub(super) struct BulkCommand {
     /// The answer, as far as the slices have brought it.
     pub(super) reply: ReplyBuffer,
     pub(super) merged: Merged,
+    /// The beginning of the answer has been sent.
+    pub(super) is_streamed: bool,
     /// Ticks that this lane has spent on the command.
     pub(super) ticks: u64,
 }
@@ -144,6 +146,8 @@ pub struct BulkCommands {
     pub(super) under_way: UnderWay<Box<BulkCommand>>,
     /// Commands that can go on.
     pub(super) due: VecDeque<u32>,
+    /// Commands that wait until their clients have read the beginning of the answer.
+    pub(super) paused: Vec<(u32, ConnectionId)>,
     /// Set by the command that is being executed, if it is a bulk command.
     pub(super) begun: Option<Begun>,
     /// Bulk commands that the present batch has begun, with their positions in it.
@@ -158,6 +162,18 @@ impl BulkCommands {
 
     pub fn is_due(&self) -> bool {
         !self.due.is_empty()
+    }
+
+    pub fn paused(&self) -> impl Iterator<Item = ConnectionId> {
+        self.paused.iter().map(|(_, connection)| *connection)
+    }
+
+    pub fn resume(&mut self, mut has_read: impl FnMut(ConnectionId) -> bool) {
+        self.due.extend(
+            self.paused
+                .extract_if(.., |(_, connection)| has_read(*connection))
+                .map(|(index, _)| index),
+        );
     }
 
     /// How many bulk commands are under way.

@@ -9,7 +9,7 @@ mod lookups;
 mod reads;
 mod scratch;
 mod shares;
-mod slots;
+pub mod slots;
 mod undeclared_keys;
 
 use std::collections::HashSet;
@@ -21,6 +21,7 @@ use ringlane_store::Effects;
 
 use self::scratch::Segment;
 use crate::clients::waits::WaitsFor;
+use crate::cold::loans::Loan;
 use crate::execute::call::Call;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
@@ -139,6 +140,10 @@ impl LaneState {
                     let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
                     return self.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
                 }
+                if Loan::is_needed(&mut self.store, &keys) {
+                    let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
+                    return self.on_lock_request(lane, Box::new(request), 0);
+                }
                 let entries = self.export(keys);
                 let listens = self.store.listening();
                 let coordinator = self.coordinators.under_way.get(index);
@@ -205,6 +210,7 @@ impl LaneState {
             Segment::Ended(end) => end,
         };
         coordinator.fetched = false;
+        coordinator.is_refused = false;
         if coordinator.heavy.is_some() {
             // Keys that a share has read are remembered on the lane that ran it.
             self.remember_coordinator(coordinator, coordinator.next..end);

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use ringlane_base::{LaneId, Slot};
 
+use crate::cold::queues::QueueId;
 use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::Parcel;
 use crate::message::slots::{Ask, LockRequest, SlotSet, WORDS};
@@ -25,6 +26,8 @@ pub enum Waiter {
     RemoteTransaction(LaneId, Box<RemoteTransaction>),
     /// Keys to watch: the command that holds the slot has not changed them yet.
     Watch(LaneId, Box<WatchRequest>),
+    /// Requests that have waited for cold values. The first of them needs this slot.
+    Queue(QueueId),
     /// A command that has the slots before `next` and wants this one.
     Lock { from: LaneId, request: Box<LockRequest>, next: usize },
 }

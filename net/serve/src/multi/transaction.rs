@@ -12,6 +12,7 @@ use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, Serve
 use crate::access::{check, login};
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
+use crate::execute::cold::lacks_values;
 use crate::execute::refusals::OF_ONE_SLOT;
 use crate::io::clock;
 use crate::io::reply::RespReply;
@@ -269,7 +270,7 @@ impl LaneState {
         });
     }
 
-    /// Runs the commands until one needs more time than is left. Returns the position of that one.
+    /// Runs the commands until one needs a cold value, or more time than is left. Returns the position of that one.
     fn run_some_in_place(&mut self, id: ConnectionId, commands: &Parcel) -> Option<usize> {
         let (slice_begun, slice_ticks) = (clock::ticks(), self.slice_ticks());
         let mut begun = slice_begun;
@@ -282,7 +283,11 @@ impl LaneState {
             let args = Args::new(&slices, &commands.blobs);
             let Request { spec, routed, .. } = *request;
             let call = Call { connection: id, spec, target: Target::Here, routed, args };
-            if self.execute_here(&call, request.options(self.handler_limits)) == Outcome::Offload {
+            if (self.store.has_cold_file()
+                && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
+                || self.execute_here(&call, request.options(self.handler_limits))
+                    == Outcome::Offload
+            {
                 return Some(position);
             }
             if self.monitors.any() {
@@ -409,7 +414,7 @@ impl LaneState {
         }
     }
 
-    /// Runs the commands on data of a parcel until one needs more time than is left. Returns the
+    /// Runs the commands on data of a parcel until one needs a cold value, or more time than is left. Returns the
     /// position of that one.
     fn run_some(&mut self, from: LaneId, commands: &mut Parcel) -> Option<usize> {
         let mut replies = std::mem::take(&mut commands.replies);
@@ -426,6 +431,8 @@ impl LaneState {
             let args = Args::new(&slices, &commands.blobs);
             let start = replies.mark();
             if ticks.wrapping_sub(begun) > self.slice_ticks()
+                || (self.store.has_cold_file()
+                    && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
                 || self.run_request(from, request, args, &mut replies, &mut ticks)
                     == Outcome::Offload
             {

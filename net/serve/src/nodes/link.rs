@@ -8,6 +8,7 @@ use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_codec::{Assembler, Backlog};
 
 use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
 use crate::io::socket::Socket;
@@ -84,6 +85,9 @@ pub struct Link {
     /// Received bytes. The first unread frame begins at `start`.
     input: Vec<u8>,
     start: usize,
+    assembler: Assembler,
+    /// Batches that go to `output` once they are compressed.
+    backlog: Backlog,
     output: Vec<u8>,
     held: HeldReplies,
     /// Bytes that the kernel is sending. They stay untouched until the send completes.
@@ -294,6 +298,18 @@ impl Link {
         &mut self.output
     }
 
+    pub fn backlog(&mut self) -> &mut Backlog {
+        &mut self.backlog
+    }
+
+    pub fn backlog_and_output(&mut self) -> (&mut Backlog, &mut Vec<u8>) {
+        (&mut self.backlog, &mut self.output)
+    }
+
+    pub fn assembler(&mut self) -> &mut Assembler {
+        &mut self.assembler
+    }
+
     /// Notes whether the frame that is about to be appended may wait for the output of later turns.
     pub fn allow_corking(&mut self, is_allowed: bool) {
         if !is_allowed {
@@ -317,7 +333,7 @@ impl Link {
 
     /// Bytes that the kernel has not taken yet.
     pub fn waiting(&self) -> usize {
-        self.output.len() + self.pending_send.len() - self.sent_bytes
+        self.backlog.bytes() + self.output.len() + self.pending_send.len() - self.sent_bytes
     }
 
     /// Returns the next bytes to send, which stay in place until `on_sent`. Returns None if there are none, or if a
@@ -371,14 +387,14 @@ impl Link {
         }
     }
 
-    /// Whether bytes wait for a send to begin.
+    /// Whether bytes wait to be compressed, or for a send to begin.
     fn has_output(&self) -> bool {
         let has_more = if self.is_sending {
             self.is_trying && !self.output.is_empty()
         } else {
             self.waiting() > 0
         };
-        has_more && !self.is_closing
+        (has_more || self.backlog.bytes() > 0) && !self.is_closing
     }
 }
 
@@ -434,6 +450,8 @@ impl Links {
             records: VecDeque::new(),
             input,
             start: 0,
+            assembler: Assembler::default(),
+            backlog: Backlog::default(),
             output: Vec::new(),
             held: HeldReplies::default(),
             pending_send: Vec::new(),

@@ -29,6 +29,7 @@
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
 //! | `link.rs` | the buffers and the life cycle of each connection |
+//! | `compression.rs` | compresses the batches on replication links |
 //! | `wire.rs` | the encoding of frames |
 //! | `notes.rs` | the encoding of notes for client-side caching and reads from replicas |
 //! | `reads.rs` | routes reads to the replicas on this node |
@@ -42,6 +43,7 @@
 
 mod adapter;
 mod blocking;
+mod compression;
 mod demand;
 mod everywhere;
 #[cfg(test)]

@@ -180,7 +180,7 @@ impl Replication {
         }
         self.is_due = std::mem::take(&mut self.outputs.more);
         for (to, message) in self.outputs.sends.drain(..) {
-            transport.send_replication(to, &message);
+            transport.send_replication(to, message, table);
         }
         if !self.outputs.reports.is_empty() {
             cluster_state.report(self.outputs.reports.drain(..));

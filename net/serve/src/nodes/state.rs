@@ -8,6 +8,7 @@ use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
+use ringlane_codec::Totals;
 use ringlane_store::{Store, Supply};
 
 use crate::io::ring::ConnectionId;
@@ -238,6 +239,15 @@ impl Nodes {
         self.transport.links_mut()
     }
 
+    pub fn set_compression(&mut self, is_on: bool) {
+        self.transport.compression_mut().set_on(is_on);
+    }
+
+    #[inline]
+    pub fn compress_batches(&mut self) {
+        self.transport.compress_batches();
+    }
+
     /// Returns the links that are to be probed or closed now, each with its peer.
     pub fn due_links(&mut self, now: Millis) -> Vec<(ConnectionId, LaneId, Due)> {
         self.transport.due_links(&self.table, now)
@@ -330,6 +340,10 @@ impl Nodes {
     /// Counts the bytes that wait to be sent to peers.
     pub fn link_bytes(&self) -> usize {
         self.all_links().iter().map(Link::waiting).sum()
+    }
+
+    pub fn compression_totals(&self) -> Totals {
+        self.transport.compression().totals()
     }
 
     /// Counts the replies that wait for acknowledgements from replicas.

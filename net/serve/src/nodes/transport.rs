@@ -13,9 +13,10 @@ use crate::io::ring::ConnectionId;
 use crate::io::socket::Socket;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::outbox::Outbox;
+use crate::nodes::compression::{LinkCompression, is_compressed_between};
 use crate::nodes::demand::{Need, Pair};
 use crate::nodes::in_flight::{self, Received};
-use crate::nodes::link::{Due, Link, Links, write_frame};
+use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::notes::shorten;
 use crate::nodes::outputs::Output;
 use crate::nodes::peers::Peers;
@@ -27,6 +28,7 @@ use crate::nodes::work::{self, Work};
 pub struct Transport {
     peers: Peers,
     links: Links,
+    compression: LinkCompression,
     traffic: Traffic,
     /// Replies wait for the journal.
     holds_replies: bool,
@@ -61,6 +63,7 @@ impl Transport {
         Self {
             peers: Peers::new(lanes),
             links: Links::default(),
+            compression: LinkCompression::default(),
             traffic: Traffic::default(),
             holds_replies: false,
         }
@@ -181,11 +184,29 @@ impl Transport {
 
     /// Writes a replication message. If the link is missing or full, the message is dropped, and replication sends it
     /// again.
-    pub fn send_replication(&mut self, to: Member, message: &[u8]) {
+    pub fn send_replication(&mut self, to: Member, message: Vec<u8>, table: &Table) {
         let link = self.peers.link_to(to, Carries::Shards).and_then(|place| self.links.at(place));
         if let Some(link) = link.filter(|link| !link.is_full()) {
-            write_frame(link.output(), |out| out.extend_from_slice(message));
+            self.compression.send(link, message, || {
+                let known = table.topology().zip(table.me());
+                known.is_some_and(|(it, me)| is_compressed_between(it, [me.node, to.node]))
+            });
         }
+    }
+
+    /// Compresses a turn's share of the replication messages that wait for that.
+    #[inline]
+    pub fn compress_batches(&mut self) {
+        if self.compression.is_due() {
+            self.compression.work(&mut self.links);
+        }
+    }
+
+    /// See `LinkCompression::receive`.
+    pub fn decompress(&mut self, from: LaneId, part: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+        let place = self.peers.get(from).and_then(|peer| peer.demand.link(Carries::Shards));
+        let link = place.and_then(|place| self.links.at(place));
+        link.map_or(Ok(None), |link| self.compression.receive(link, part))
     }
 
     /// Takes a frame from a peer's request link. Returns None if the lane has nothing to do.
@@ -247,6 +268,14 @@ impl Transport {
 
     pub fn links_mut(&mut self) -> &mut Links {
         &mut self.links
+    }
+
+    pub fn compression(&self) -> &LinkCompression {
+        &self.compression
+    }
+
+    pub fn compression_mut(&mut self) -> &mut LinkCompression {
+        &mut self.compression
     }
 
     pub fn traffic(&self) -> Traffic {

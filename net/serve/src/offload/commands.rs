@@ -4,12 +4,16 @@
 //! whole. A transaction of very many commands continues on the lane, one slice at a time.
 
 use ringlane_base::{LaneId, Now};
+use ringlane_command::cold::{Availability, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
 use ringlane_script::{Needs, PausedScript};
 
 use crate::clients::waits::WaitsFor;
+use crate::cold::fetches::Fetcher;
+use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::execute::visit::Visit;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -32,6 +36,8 @@ enum Slice {
     Ended,
     /// The time of the slice is over.
     More,
+    /// Cold values are being fetched.
+    Fetches,
     /// The next command goes to the helpers.
     CheckedOut(Box<Order>),
     /// The script turns to keys of other lanes, or needs the permit.
@@ -98,6 +104,10 @@ impl LaneState {
                 self.offloads.under_way.put(index, offload);
                 self.offloads.due.push_back(index);
             }
+            Slice::Fetches => {
+                self.fetches.wait(offload.hold.awaited(&self.store), Fetcher::Offload(index));
+                self.offloads.under_way.put(index, offload);
+            }
             Slice::CheckedOut(order) => {
                 self.offloads.under_way.put(index, offload);
                 self.order(order);
@@ -148,8 +158,19 @@ impl LaneState {
                 ticks = clock::ticks();
                 continue;
             }
+            let availability = if self.store.has_cold_values() {
+                offload.fetch_next(&mut self.store, self.handler_limits)
+            } else {
+                Availability::Readable
+            };
             let Offload { commands, replies, from, .. } = offload;
             let ran = match request.spec.run {
+                Run::Store(_) if availability == Availability::OnDisk => return Slice::Fetches,
+                Run::Store(_) if availability == Availability::TooLarge => {
+                    RespReply::new(replies, request.version).error_line(&TOO_MUCH_COLD_DATA);
+                    self.stats.failed(request.spec.id, &replies.bytes[start.bytes_before()..]);
+                    Some(Outcome::Failed)
+                }
                 Run::Serve(_) => None, // It runs when the others have been answered.
                 Run::Store(_) => {
                     let mut slices = Slices::new();
@@ -224,6 +245,10 @@ impl LaneState {
         self.hold_touched(offload);
         let is_request = offload.is_request();
         let script = offload.script.as_mut().expect("it was just paused");
+        if script.paused.heavy().is_some_and(|call| call.needs == Needs::Values) {
+            offload.fetch_call(&mut self.store, self.handler_limits);
+            return Slice::Fetches;
+        }
         if script.paused.heavy().is_some_and(|call| call.needs != Needs::Time) {
             if is_request {
                 return Slice::UsesUndeclaredKeys;
@@ -270,6 +295,14 @@ impl LaneState {
         let lookups = offload.lookups.as_mut().expect("looked by the caller");
         let call = offload.script.as_ref().map(|script| &*script.paused);
         match self.look_up_here((&request, call), lookups) {
+            Ok(false)
+                if self.store.has_cold_values()
+                    && offload.fetch_lookups(&mut self.store, |slot| {
+                        self.owners.lane_of(slot) == self.lane
+                    }) =>
+            {
+                Slice::Fetches
+            }
             Ok(false) => Slice::More,
             Ok(true) if offload.script.is_some() => self.after_pause(index, offload),
             Ok(true) => Slice::CheckedOut(self.check_out(index, offload)),
@@ -303,8 +336,13 @@ impl LaneState {
             let field = lookups.name(index, &mut name);
             let key = self.store.key(database, &name);
             script.map_or(Ok(()), |script| script.check_reach(&key))?;
+            if is_on_disk(&mut self.store, &key) {
+                return Ok(false);
+            }
+            let bytes = cold_bytes(&mut self.store, &key);
             let found = self.look_for(request.traces, &key, field.map(|field| &field[..]));
             lookups.push(found);
+            lookups.count_cold(bytes, self.handler_limits);
         }
         Ok(true)
     }
@@ -393,7 +431,9 @@ impl LaneState {
     /// Answers an offloaded command or transaction, frees its slots, and lets the connection go on.
     pub fn end_offload(&mut self, offload: Offload) {
         let writer = offload.commands.writer(offload.from);
-        let Offload { origin, from, mut commands, slots, replies, answers, waits, .. } = offload;
+        let Offload {
+            origin, from, mut commands, slots, replies, answers, waits, mut hold, ..
+        } = offload;
         // This precedes the replies, so that the acknowledgements that they wait for cover all changes.
         for slot in &slots {
             self.store.end_work(*slot);
@@ -416,6 +456,7 @@ impl LaneState {
         if !slots.is_empty() {
             self.on_release(Release { slots, writer, ..Release::default() });
         }
+        hold.release(&mut self.store);
         if let Some(id) = waits {
             self.resume_after_offload(id);
         }

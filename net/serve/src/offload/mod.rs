@@ -3,6 +3,7 @@
 //! Separate threads wait for disks (`disk_jobs`) and back pages with memory ahead of need (`backer`).
 
 pub mod backer;
+mod cold;
 pub mod commands;
 pub mod disk;
 pub mod disk_jobs;

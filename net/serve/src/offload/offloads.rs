@@ -4,10 +4,12 @@
 use std::collections::VecDeque;
 
 use ringlane_base::{LaneId, Slot};
-use ringlane_command::Lookups;
+use ringlane_command::{Flags, Lookups};
 use ringlane_script::PausedScript;
 use ringlane_store::Store;
 
+use crate::cold::hold::Hold;
+use crate::cold::loans::lend;
 use crate::execute::held::Held;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -15,7 +17,7 @@ use crate::message::ask::RunningFunction;
 use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
 use crate::message::returns::Whose;
-use crate::message::slots::{Returned, SlotSet};
+use crate::message::slots::{Need, Returned, SlotSet};
 use crate::message::under_way::UnderWay;
 use crate::offload::helpers::{OffloadHelpers, Order, Surroundings};
 use crate::offload::scripts::ScriptOffload;
@@ -49,6 +51,8 @@ pub struct Offload {
     /// Set if the next command, or the one that a script has called, has keys to look up that its
     /// patterns name: how far it has come with them.
     pub(super) lookups: Option<Box<Lookups>>,
+    /// The cold values of the next commands.
+    pub(super) hold: Hold,
 }
 
 impl Offload {
@@ -108,6 +112,7 @@ impl Offload {
             waits,
             script: None,
             lookups: None,
+            hold: Hold::default(),
         }
     }
 
@@ -206,14 +211,16 @@ impl Ordered {
     ) -> Box<Order> {
         let Self { whose, request, position, may_wait, called, keys, lookups } = self;
         let writes = request.spec.may_change_keys();
+        // The values that the command reads are readable. SORT comes back after its lookups, and only replaces a string then.
+        let need = if request.spec.flags.contains(Flags::NO_VALUE) || lookups.is_some() {
+            Need::Entry
+        } else {
+            Need::Value
+        };
         let mut entries = Vec::with_capacity(keys.len());
         for named in &keys {
             let key = store.key(named.0, &named.1);
-            let entry = if writes {
-                store.check_out(&key)
-            } else {
-                store.with_hidden_keys(|store| store.export(&key))
-            };
+            let entry = lend(store, &key, writes, need);
             entries.extend(entry.map(|entry| (named.clone(), entry)));
         }
         let checked_out = if writes { keys } else { Vec::new() };
@@ -282,6 +289,15 @@ impl Offloads {
 
     pub fn note_begun(&mut self) {
         self.begun = true;
+    }
+
+    /// Lets a command go on whose cold values have arrived.
+    pub fn resume(&mut self, index: u32) {
+        self.due.push_back(index);
+    }
+
+    pub fn has_fetching_script(&self) -> bool {
+        self.under_way.iter().any(|it| it.script.is_some() && it.hold.ticket().is_some())
     }
 
     /// The scripts that are paused.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_base::{LaneId, Now, Owners, Shard, ShardSet};
 use ringlane_cluster_regions::{Identity, Output, Regions, SessionId};
+use ringlane_codec::Totals;
 use ringlane_store::Store;
 
 use crate::message::parcel::ReturnTo;
@@ -85,6 +86,14 @@ impl LaneRegions {
         let names: Vec<String> =
             settings.links().iter().map(|link| link.name.to_string()).collect();
         self.protocol.set_links(&names, store.now());
+    }
+
+    pub fn set_compression(&mut self, is_on: bool) {
+        self.protocol.set_compression(is_on);
+    }
+
+    pub fn compression_totals(&self) -> Totals {
+        self.protocol.compression_totals()
     }
 
     /// Takes a `REGION PULL` of a client of the lane `from`.

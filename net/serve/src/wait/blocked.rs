@@ -4,11 +4,12 @@
 //! about the elements that they take.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
-use ringlane_command::{Args, Flags, Wait};
+use ringlane_command::{Args, Flags, HandlerLimits, Wait};
 use ringlane_store::{OwnedKey, Store};
 
 use crate::clients::connection::Phase;
 use crate::clients::waits::WaitsFor;
+use crate::cold::fetches::Fetches;
 use crate::execute::counted::Counted;
 use crate::execute::visit::Visit;
 use crate::io::reply::RespReply;
@@ -20,6 +21,7 @@ use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::{Number, UNBLOCKED, Unblock, Waits};
 use crate::multi::coordinator::coordinators::Coordinator;
+use crate::multi::locks::Locks;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::key_watchers::Watcher;
@@ -89,7 +91,7 @@ impl LaneState {
         if request.spec.flags.contains(Flags::QUORUM) {
             // If the lock has expired, the commands that wait for it come first.
             let key = self.store.key(request.database, &args[1]);
-            self.store.peek(&key);
+            self.store.peek_shape(&key);
             self.hand_out_changes();
         }
         let alone = Parcel::of_one(*request, args);
@@ -238,12 +240,17 @@ impl LaneState {
         }
     }
 
-    /// Whether another command holds the slot of a key that this blocked command would take from.
-    pub fn is_held(&self, number: Number) -> bool {
-        self.locks.any()
+    /// Whether another command holds the slot of a key that this blocked command would take from, or a
+    /// value has to be fetched first.
+    pub fn is_held(&mut self, number: Number) -> bool {
+        (self.locks.any() || self.store.has_cold_values())
             && self.blocked.waiters.get(&number).is_some_and(|waiter| {
-                matches!(waiter.runner, Runner::Here(..))
-                    && waiter.keys.iter().any(|key| self.locks.holds(key.slot))
+                is_held(
+                    (number, waiter),
+                    &self.locks,
+                    (&mut self.fetches, &mut self.store),
+                    self.handler_limits,
+                )
             })
     }
 
@@ -364,7 +371,16 @@ impl LaneState {
             .range(..=(now, Number::MAX))
             .map(|(_, number)| *number)
             // A command whose keys are held is looked at again with the next tick.
-            .filter(|number| !self.is_held(*number))
+            .filter(|number| {
+                self.blocked.waiters.get(number).is_none_or(|waiter| {
+                    !is_held(
+                        (*number, waiter),
+                        &self.locks,
+                        (&mut self.fetches, &mut self.store),
+                        self.handler_limits,
+                    )
+                })
+            })
             .take(ENDED_A_SLICE)
             .collect();
         for number in &due {
@@ -388,7 +404,7 @@ impl LaneState {
             // A key that has expired wakes its commands in their order, which their timers need not have.
             if let Some(waiter) = self.blocked.waiters.get(&number) {
                 for key in &waiter.keys {
-                    self.store.peek(&key.as_key());
+                    self.store.peek_shape(&key.as_key());
                 }
             }
             self.hand_out_changes();
@@ -407,9 +423,18 @@ impl LaneState {
     }
 
     /// Ends a blocked command.
-    fn unblock(&mut self, number: Number, how: Unblock) {
+    pub fn unblock(&mut self, number: Number, how: Unblock) {
         if self.blocked.coordinated.contains_key(&number) {
             return self.unblock_coordinated(number, how);
+        }
+        if how == Unblock::Timeout
+            && self.store.has_cold_values()
+            && self.is_held(number)
+            && let Some(waiter) = self.dequeue(number)
+        {
+            // Its timer makes the last attempt when the values are readable.
+            let times = Times { until: Some(self.store.now().steady), again: None };
+            return self.enqueue(number, Waiter { times, ..waiter });
         }
         let Some(Waiter { runner: Runner::Here(from, parcel), .. }) = self.dequeue(number) else {
             return;
@@ -504,17 +529,18 @@ impl LaneState {
         how: Unblock,
     ) {
         let place = ReturnTo::Place { connection, sequence };
+        let has_parked = self.locks.any() || !self.fetches.queues().is_empty();
         match self.blocked.find(from, place) {
             Some(number) => self.unblock(number, how),
             None if from == self.lane
                 && (self.end_wait(place) || self.disk.waits().cut_short(connection)) => {}
-            // The command has been answered meanwhile, or is still parked behind a held slot.
-            None if how == Unblock::Gone && self.locks.any() => {
+            // The command has been answered meanwhile, or is still parked behind a held slot or a fetch.
+            None if how == Unblock::Gone && has_parked => {
                 if self.blocked.gone.len() < GONE_MAX {
                     self.blocked.gone.insert((from, place));
                 }
             }
-            None if self.locks.any() => {}
+            None if has_parked => {}
             None => self.blocked.gone.clear(),
         }
     }
@@ -536,4 +562,16 @@ impl LaneState {
         }
         true
     }
+}
+
+/// See `LaneState::is_held`.
+fn is_held(
+    (number, waiter): (Number, &Waiter),
+    locks: &Locks,
+    (fetches, store): (&mut Fetches, &mut Store),
+    limits: HandlerLimits,
+) -> bool {
+    matches!(waiter.runner, Runner::Here(..))
+        && (waiter.keys.iter().any(|key| locks.holds(key.slot))
+            || fetches.delays_blocked(number, &waiter.keys, store, limits))
 }

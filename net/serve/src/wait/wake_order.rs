@@ -61,7 +61,7 @@ impl LaneState {
     /// does not exist, only those that need it are run, to be refused.
     fn walk(&mut self, key: &OwnedKey, mut walk: WakeOrder) {
         loop {
-            let is_there = self.store.peek(&key.as_key()).is_some();
+            let is_there = self.store.peek_shape(&key.as_key()).is_some();
             let Some(queue) = self.blocked.queues.get(key) else { return };
             let waiting = if is_there { &queue.all } else { &queue.needing };
             let Some(number) = waiting.range(walk.told + 1..).next().copied() else {

@@ -3,6 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ringlane_settings::TestValues;
+
 use crate::support::{Client, Running, encode};
 
 const LANES: [usize; 3] = [1, 2, 4];
@@ -353,7 +355,9 @@ fn whole_databases_go_before_or_after_a_script() {
 fn what_a_script_has_written_is_not_evicted_before_its_end() {
     let script = "for i = 1, 6 do redis.call('set', 'mine:' .. i, ARGV[1]) end local bytes = 0 \
                   for i = 1, 6 do bytes = bytes + redis.call('strlen', 'mine:' .. i) end return bytes";
-    let limits = [("maxmemory", "3mb"), ("maxmemory-policy", "allkeys-random")];
+    // Compressed or cold values would all fit.
+    let limits =
+        [("maxmemory", "3mb"), ("maxmemory-policy", "allkeys-random"), (TestValues::VARIABLE, "")];
     for lanes in LANES {
         let server = Running::with(lanes, &limits);
         let (mut client, mut other) = (server.client(), server.client());

@@ -136,7 +136,7 @@ fn fill(cluster: &Cluster, keys: u64, core: usize) -> Result<()> {
             password: Some(PASSWORD.to_owned()),
             ..Target::new(cluster.endpoints()[0])
         },
-        shape: Shape { keys, key_bytes: 16, value_bytes: ValueSizes { min: 100, max: 100 } },
+        shape: Shape { keys, key_bytes: 16, value_bytes: ValueSizes::between(100, 100) },
         work: Work::Preload,
         pace: Pace::Closed,
         lifetimes: Lifetimes::default(),

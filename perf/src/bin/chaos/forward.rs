@@ -111,7 +111,7 @@ fn plan(cluster: &Cluster, work: Work) -> Result<Plan> {
             password: Some(PASSWORD.to_owned()),
             ..Target::new(cluster.endpoints()[0])
         },
-        shape: Shape { keys: KEYS, key_bytes: 16, value_bytes: ValueSizes { min: 32, max: 32 } },
+        shape: Shape { keys: KEYS, key_bytes: 16, value_bytes: ValueSizes::between(32, 32) },
         work,
         pace: Pace::Closed,
         lifetimes: Lifetimes::default(),

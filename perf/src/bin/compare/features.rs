@@ -1,4 +1,4 @@
-//! This module holds what the measurements of single features share. Each compares Ringlane with itself.
+//! This module holds what the measurements of single features share.
 
 use std::{ops::Range, path::PathBuf};
 
@@ -50,7 +50,7 @@ impl<'a> Comparison<'a> {
     pub fn plan(&self, server: &Server, work: Work) -> Plan {
         let address = server.address;
         Plan {
-            target: Target::new(address),
+            target: Target { protocol: server.kind().protocol(), ..Target::new(address) },
             shape: Shape { keys: KEYS, ..self.options.shape() },
             work,
             pace: Pace::Closed,

@@ -9,6 +9,7 @@ use serde::Serialize;
 enum Goal {
     AtMost(f64),
     AtLeast(f64),
+    None,
 }
 
 use Goal::{AtLeast, AtMost};
@@ -76,6 +77,26 @@ impl Figure {
         Self("replicated SET in `spread`, against `node-tls no`, CPU ns", AtMost(1.15));
 }
 
+/// The figures of `--capacity`.
+impl Figure {
+    pub const SESSION_MEMORY: Self = Self("a compressed session, resident bytes", AtMost(0.4));
+    pub const SESSION_GET: Self = Self("GET of a session, 16 deep, CPU ns", AtMost(1.0));
+    pub const SESSION_SET: Self = Self("SET of a session, 16 deep, CPU ns", AtMost(1.5));
+    pub const COLD_MEMORY: Self = Self("a cold key, bytes of memory", AtMost(0.7));
+    pub const COLD_GET: [Self; 3] = [
+        Self("cold GETs a second, no pipeline", AtLeast(0.8)),
+        Self("cold GET, no pipeline, p99 in µs", AtMost(1.2)),
+        Self("cold GET, no pipeline, bytes read from the disk", Goal::None),
+    ];
+    pub const COLD_PIPELINE: [Self; 3] = [
+        Self("cold GETs a second, 16 deep", AtLeast(0.8)),
+        Self("cold GET, 16 deep, p99 in µs", AtMost(1.2)),
+        Self("cold GET, 16 deep, bytes read from the disk", Goal::None),
+    ];
+    pub const HOT_GET: Self =
+        Self("GET from memory, against Ringlane without `cold-size`, CPU ns", AtMost(1.1));
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Baseline,
@@ -97,16 +118,18 @@ impl Row {
         let ratios: Vec<f64> =
             self.ringlane.iter().zip(&self.baseline).map(|(own, base)| own / base).collect();
         let ratio = middle(&ratios);
-        let (relation, bound, is_met) = match self.goal {
-            AtMost(bound) => ("at most", bound, ratio <= bound),
-            AtLeast(bound) => ("at least", bound, ratio >= bound),
+        let verdict = |is_met| if is_met { "met" } else { "missed" };
+        let goal = match self.goal {
+            AtMost(bound) => format!("at most {bound:.2}, {}", verdict(ratio <= bound)),
+            AtLeast(bound) => format!("at least {bound:.2}, {}", verdict(ratio >= bound)),
+            Goal::None => String::new(),
         };
         [
             self.title.to_owned(),
             format!("{:.2}", middle(&self.baseline)),
             format!("{:.2}", middle(&self.ringlane)),
             format!("{ratio:.2}"),
-            format!("{relation} {bound:.2}, {}", if is_met { "met" } else { "missed" }),
+            goal,
         ]
     }
 }

@@ -1,6 +1,7 @@
 //! `perf/compare` measures Ringlane and other servers in alternating rounds of one run.
 
 mod caching;
+mod capacity;
 mod delay;
 mod features;
 mod figures;
@@ -87,6 +88,15 @@ struct Options {
         "distribution",
     ])]
     regions: bool,
+    /// Measure compression and cold storage, as perf/capacity does [default: 1 second]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "before", "keys",
+        "operations", "reads", "distribution", "key_size", "value_size",
+    ])]
+    capacity: bool,
+    /// Only this feature of --capacity
+    #[arg(long, value_enum, requires = "capacity")]
+    feature: Option<capacity::Feature>,
     /// Only these parts of --security
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "security")]
     part: Vec<security::Part>,
@@ -98,7 +108,7 @@ struct Options {
     starts: usize,
     /// Seconds to measure per server, scenario and round
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
-    #[arg(default_value_if("security", "true", "0.5"))]
+    #[arg(default_value_if("security", "true", "0.5"), default_value_if("capacity", "true", "1"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
@@ -244,6 +254,9 @@ fn run() -> Result<()> {
     }
     if options.regions {
         return regions::run(&Comparison::new(&options, &server_cores, &load_cores)?);
+    }
+    if options.capacity {
+        return capacity::run(&Comparison::new(&options, &server_cores, &load_cores)?);
     }
     if options.persistence {
         return persistence::run(&options, &server_cores, &load_cores);

@@ -160,7 +160,7 @@ impl Bench {
             shape: Shape {
                 keys: items,
                 key_bytes,
-                value_bytes: ValueSizes { min: value_bytes, max: value_bytes },
+                value_bytes: ValueSizes::between(value_bytes, value_bytes),
             },
             work,
             pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, poisson: true }),

@@ -153,7 +153,7 @@ fn what(options: &Options) -> String {
 }
 
 fn shape(options: &Options) -> Shape {
-    let value_bytes = ValueSizes { min: options.value_size, max: options.value_size };
+    let value_bytes = ValueSizes::between(options.value_size, options.value_size);
     Shape { keys: options.items + options.expiring, key_bytes: options.key_size, value_bytes }
 }
 

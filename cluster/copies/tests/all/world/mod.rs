@@ -2,6 +2,10 @@
 //! everything in order until they break. They have no latency, so times on the steady clock are equal everywhere,
 //! although no two clocks agree.
 
+mod storage;
+
+pub use storage::Storage;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::{Database, HashSeed, LaneId, Millis, Now, SLOT_COUNT, Shard, Slot};
@@ -15,7 +19,7 @@ use ringlane_cluster_core::{
     Entry, Epoch, Member, NodeFacts, NodeId, Row, Standing, Start, Step, Topology,
 };
 use ringlane_command::HandlerLimits;
-use ringlane_store::{Budget, Options, PackLimits, Store};
+use ringlane_store::{Budget, FetchFor, Options, PackLimits, Store, TestDisk};
 
 use crate::support::contents::{Contents, contents_ahead};
 use crate::support::{Lane, NOW};
@@ -40,6 +44,9 @@ pub struct Node {
     pub lane: Lane,
     pub replicas: Replicas,
     pub ahead: Ahead,
+    pub storage: Storage,
+    pub disk: TestDisk,
+    pub memory: storage::Memory,
     inbox: VecDeque<(Member, Vec<u8>)>,
     /// The table as it has read it.
     pub table: Topology,
@@ -89,7 +96,18 @@ impl Node {
         let limits = HandlerLimits { databases: 1, ..HandlerLimits::default() };
         let lane = Lane { store, limits, ..Lane::default() };
         let table = Topology::default();
-        let mut node = Self { me, lane, replicas, ahead, inbox: VecDeque::new(), table };
+        let ((storage, memory), disk) = (Default::default(), TestDisk::new(me.node.0));
+        let mut node = Self {
+            me,
+            lane,
+            replicas,
+            ahead,
+            storage,
+            disk,
+            memory,
+            inbox: VecDeque::new(),
+            table,
+        };
         node.begin_turn(now);
         node
     }
@@ -105,11 +123,13 @@ impl Node {
         let ahead = self.ahead;
         self.ahead.wall_ms = 0;
         self.begin_turn(now);
+        let ticket = self.fetch(names, FetchFor::Copy);
         let store = &mut self.lane.store;
         let held = names
             .iter()
             .map(|name| contents_ahead(store, DATABASE, name.as_bytes(), ahead.steady_ms));
         let held = held.collect();
+        self.lane.store.release_ticket(ticket);
         self.ahead = ahead;
         self.begin_turn(now);
         held
@@ -179,7 +199,9 @@ impl World {
         for other in 0..self.nodes.len() {
             self.break_link(at, other);
         }
+        let storage = self.nodes[at].storage;
         self.nodes[at] = Node::new(me, self.nodes[at].ahead, self.now);
+        self.nodes[at].set_storage(storage);
     }
 
     /// The link between two nodes breaks. There is another after this time.
@@ -236,6 +258,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.begin_turn(now);
         let mut outputs = Outputs::default();
+        node.disk.step(&mut node.lane.store);
         let Node { lane, replicas, inbox, table, .. } = node;
         if *table != self.table {
             table.clone_from(&self.table);
@@ -247,6 +270,7 @@ impl World {
         lane.store.work(Budget { units: 50 });
         replicas.turn(&mut lane.store, boot, &mut outputs);
         assert!(replicas.stats().misfits <= self.misfits);
+        node.keep_limit(boot, &mut outputs);
         self.grant(at, outputs);
     }
 

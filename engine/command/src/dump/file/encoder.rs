@@ -4,7 +4,7 @@ use std::io;
 
 use ringlane_base::wire::{Wire, bytes_of};
 use ringlane_base::{Database, Now};
-use ringlane_store::{KeyState, Name, PlainStrings, Store, Value};
+use ringlane_store::{KeyState, Name, PlainStrings, SnapshotWalk, Store, TaskStatus, Value};
 
 use super::format::{FREQ_OFFSET, Flavour, MetadataFields, aux, opcode, write_aux};
 use crate::dump::is_spent;
@@ -28,6 +28,8 @@ pub struct Batch {
     pub(super) bytes: Vec<u8>,
 }
 
+type Visit<'a> = dyn FnMut(Database, &[u8], Value<'_>, &KeyState) -> io::Result<()> + 'a;
+
 pub struct Encoder {
     encoding: Encoding,
     now: Now,
@@ -41,7 +43,7 @@ impl Encoder {
         Self { encoding, now, metadata: Vec::new() }
     }
 
-    /// Passes the live keys of the store to `emit`.
+    /// Passes the live keys of a store without cold values to `emit`.
     pub fn encode(
         &mut self,
         store: &Store,
@@ -58,14 +60,39 @@ impl Encoder {
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,
     ) -> io::Result<()> {
         self.encode_regions(store, emit)?;
-        let mut batches: Vec<Batch> = (0..store.databases()).map(|_| Batch::default()).collect();
+        let now = self.now;
+        self.encode_keys(store.databases(), emit, |visit| {
+            store.visit_live(now, &mut *visit)?;
+            strings.visit_live(now, visit)
+        })
+    }
+
+    /// Passes on the next keys of a store that may have cold values. `encode_regions` comes first.
+    pub fn encode_fetched(
+        &mut self,
+        store: &mut Store,
+        walk: &mut SnapshotWalk,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<TaskStatus> {
+        let now = self.now;
+        self.encode_keys(store.databases(), emit, |visit| store.visit_fetched(walk, now, visit))
+    }
+
+    #[inline]
+    fn encode_keys<R>(
+        &mut self,
+        databases: u8,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+        walk: impl FnOnce(&mut Visit<'_>) -> io::Result<R>,
+    ) -> io::Result<R> {
+        let mut batches: Vec<Batch> = (0..databases).map(|_| Batch::default()).collect();
         let mut emit_all = |batches: &mut [Batch]| {
             batches
                 .iter_mut()
                 .filter(|it| !it.bytes.is_empty())
                 .try_for_each(|it| emit(std::mem::take(it)))
         };
-        let (mut bytes, now) = (0, self.now);
+        let mut bytes = 0;
         let mut visit = |database: Database, key: &[u8], value: Value<'_>, state: &KeyState| {
             let batch = &mut batches[database.index()];
             if bytes == 0 {
@@ -82,12 +109,12 @@ impl Encoder {
             bytes = 0;
             emit_all(&mut batches)
         };
-        store.visit_live(now, &mut visit)?;
-        strings.visit_live(now, &mut visit)?;
-        emit_all(&mut batches)
+        let result = walk(&mut visit)?;
+        emit_all(&mut batches).map(|()| result)
     }
 
-    fn encode_regions(
+    /// Passes on what the store knows of other regions.
+    pub fn encode_regions(
         &self,
         store: &Store,
         emit: &mut dyn FnMut(Batch) -> io::Result<()>,

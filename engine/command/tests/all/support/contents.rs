@@ -24,6 +24,7 @@ pub fn contents_ahead(
     let exported = store.export(&store.key(database, name))?;
     let text = match exported.value {
         OwnedValue::Text(text) => text.into_vec(),
+        OwnedValue::Compressed(compressed) => compressed.plain().to_vec(),
         OwnedValue::Integer(integer) => integer.to_string().into_bytes(),
         OwnedValue::Blob(blob) => blob.to_vec(),
         OwnedValue::Collection(collection) => members(&collection, now, ahead_ms).into_bytes(),

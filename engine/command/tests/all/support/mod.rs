@@ -4,6 +4,7 @@
 pub mod contents;
 pub mod lines;
 pub mod peer;
+pub mod values;
 
 use bytes::Bytes;
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT};
@@ -103,6 +104,7 @@ pub struct Lane {
     pub limits: HandlerLimits,
     /// Whether a command may answer that it waits.
     pub may_block: bool,
+    pub switch: Option<values::Switch>,
 }
 
 impl Default for Lane {
@@ -114,13 +116,24 @@ impl Default for Lane {
             slots: 0..SLOT_COUNT as u16,
         });
         store.begin_turn(Now::both(NOW));
-        Self { store, database: Database(0), limits: HandlerLimits::default(), may_block: false }
+        Self {
+            store,
+            database: Database(0),
+            limits: HandlerLimits::default(),
+            may_block: false,
+            switch: None,
+        }
     }
 }
 
 impl Lane {
     /// The answer of a command, its name first.
     pub fn run(&mut self, args: &[&[u8]]) -> Vec<u8> {
+        if let Some(mut switch) = self.switch.take() {
+            let reply = switch.run(self, args);
+            self.switch = Some(switch);
+            return reply;
+        }
         let mut reply = Resp2::default();
         if let Err(error) = self.execute(args, &mut reply) {
             reply.bytes.clear();
@@ -243,7 +256,7 @@ const UNORDERED: [&str; 5] = ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"];
 /// Runs lines of `command => answer` on a fresh lane and on the servers that are installed, on each up to
 /// the first write that it does otherwise. Arrays that come in no order are given in that of their bytes.
 pub fn compared(lines: &str) {
-    let mut lane = Lane::default();
+    let mut lane = values::switched_lane();
     for (args, line, expected) in commands(lines) {
         assert_eq!(shown(&args, &lane.run(&slices(&args))), expected, "{line}");
     }

@@ -8,6 +8,7 @@ use crate::caching::classes::{ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_P
 use crate::caching::rule::{Rule, holds};
 use crate::caching::state::{ClassCounts, WritePolicy};
 use crate::caching::tags::Usage;
+use crate::compression::ratio::CompressedSizes;
 use crate::metadata::Marks;
 use crate::store::Store;
 use crate::table::entry::Entry;
@@ -48,6 +49,7 @@ impl Store {
                     .is_some_and(|it| it.regions == RegionMode::Invalidate)
         });
         self.revoke_copies();
+        self.update_compressed_classes(&old);
         let [old, new] = [&old, new].map(|it| {
             it.all()
                 .iter()
@@ -100,6 +102,13 @@ impl Store {
         (self.caching.counts[class], usage)
     }
 
+    /// The compressed values among the keys that `class_stats` counts.
+    pub fn class_compression(&self, class: ClassIndex) -> CompressedSizes {
+        self.caching.tags.compressed(self.classes().all()[class].tag(), |shard| {
+            self.first_shard().is_none() || self.is_primary_of(shard)
+        })
+    }
+
     /// Moves the hits and misses of classes from a scratch store to this one.
     pub fn take_class_counts(&mut self, scratch: &mut Self) {
         if self.classes().uses(ClassUses::ANY) && self.classes() == scratch.classes() {
@@ -130,6 +139,10 @@ impl Store {
         let over_share = self.caching.over_share;
         !over_share.is_empty()
             && self.caching.class_of(self.entry(found)).is_some_and(|class| over_share.has(class))
+    }
+
+    pub(crate) fn has_class_over_share(&self) -> bool {
+        !self.caching.over_share.is_empty()
     }
 
     /// Whether some keys may still lack the tag of their class.

@@ -9,6 +9,7 @@ use ringlane_base::Slot;
 use crate::caching::copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
 use crate::caching::rule::{Rule, holds};
 use crate::store::Store;
+use crate::table::stored::PlainBuffer;
 use crate::{Key, Value};
 
 /// A copy ends this long before its value is stale or expires, because the lanes read their clocks at different times.
@@ -33,7 +34,7 @@ impl Store {
         if entry.extras().sliding_ms().is_some() || self.is_stale(entry, margin_ms) {
             return None;
         }
-        let value = match entry.value() {
+        let value = match self.value_of(entry, &mut PlainBuffer::default())? {
             Value::Text(text) => Bytes::copy_from_slice(text),
             Value::Integer(integer) => integer.to_string().into(),
             Value::Blob(blob) if blob.len() <= COPY_BYTES_MAX => blob.clone(),

@@ -9,6 +9,7 @@ use crate::metadata::{Attributes, Marks, Metadata, Stamp, plain_tag, split_tags}
 use crate::store::{Store, Written};
 use crate::table::entry::Entry;
 use crate::table::found::Found;
+use crate::table::stored::Stored;
 use crate::table::trailer::Trailer;
 use crate::{Detail, Effect, Exported, Key, Name};
 
@@ -128,10 +129,15 @@ impl Store {
         tags
     }
 
-    pub(crate) fn exported(&self, found: Found) -> Exported {
+    pub(crate) fn exported(&mut self, key: &Key<'_>, found: Found) -> Option<Exported> {
+        let value = match self.entry(found).stored() {
+            Stored::Plain(value) => value.to_owned(),
+            Stored::Compressed(value) => self.export_compressed(value),
+            Stored::Cold(_) => self.read(key, found)?.to_owned(),
+        };
         let entry = self.entry(found);
         let metadata = entry.header().has_trailer().then(|| Box::new(self.metadata_of(entry)));
-        Exported { value: entry.value().to_owned(), expiry: entry.expiry(), metadata }
+        Some(Exported { value, expiry: entry.expiry(), metadata })
     }
 
     /// Makes a trailer of metadata from another store. `tags` is as in `Metadata`.

@@ -25,7 +25,17 @@ impl Store {
         expiry: Expiry,
         intent: Intent<'_>,
     ) -> Result<(), OutOfMemory> {
-        let (payload, found) = (Payload::of(value), self.find_live(key));
+        self.put_with(key, Payload::of(value), expiry, intent)
+    }
+
+    pub(crate) fn put_with(
+        &mut self,
+        key: &Key<'_>,
+        payload: Payload<'_>,
+        expiry: Expiry,
+        intent: Intent<'_>,
+    ) -> Result<(), OutOfMemory> {
+        let found = self.find_live(key);
         let is_hash = payload.type_name() == TypeName::Hash;
         let written = self.write_with(key, found, payload, (expiry, intent), Room::Asked)?;
         if is_hash && written.is_there() {

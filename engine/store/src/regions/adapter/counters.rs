@@ -13,6 +13,7 @@ use crate::regions::vector::{Dot, VersionVector};
 use crate::store::{Room, Store};
 use crate::table::entry::{Entry, Payload};
 use crate::table::found::Found;
+use crate::table::stored::PlainBuffer;
 use crate::{Expiry, Key, NoticeClasses, OwnedKey, Removal};
 
 impl Store {
@@ -30,7 +31,9 @@ impl Store {
             .find_entry(key)
             .map(|it| it.1)
             .filter(|it| self.region_mode_of(*it) == RegionMode::Sum);
-        let Some((entry, total)) = entry.and_then(|it| Some((it, it.value().integer()?))) else {
+        let Some((entry, total)) = entry
+            .and_then(|it| Some((it, self.value_of(it, &mut PlainBuffer::default())?.integer()?)))
+        else {
             return self.delete_counter(key, counter);
         };
         let before = counter.total();

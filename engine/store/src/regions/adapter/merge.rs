@@ -19,12 +19,14 @@ use crate::store::{Room, Store, Written};
 use crate::table::entry::Payload;
 use crate::table::found::Found;
 use crate::{
-    Asked, Effect, Expiry, Key, NewValue, NoticeClasses, OutOfMemory, OwnedCollection, Removal,
-    TypeName,
+    Asked, Effect, Expiry, Key, NewValue, NoticeClasses, OutOfMemory, OwnedCollection, Policy,
+    Removal, TypeName,
 };
 
 /// A stamp that is further ahead of the wall clock is refused, because all later stamps would have to exceed it.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 86_400_000;
+/// Received values wait this long for a cold file that lags, and then evict keys as the writes of clients do.
+const LAG_WAIT_MS_MAX: u64 = 100;
 /// The units of merging a state, and of each eviction that it causes.
 const MERGE_UNITS: usize = 4;
 /// The bytes of a counter that are joined in one unit.
@@ -39,7 +41,7 @@ pub enum Merged {
     Ignored,
     /// A large collection needs another slice. The same state must be passed again, from the same buffer.
     More,
-    /// The slot is pinned, the shard is being reset, or too many invalidations are queued.
+    /// The slot is pinned, the shard is being reset, the cold file lags, or too many invalidations are queued.
     /// The state must be passed again later.
     Waits,
 }
@@ -97,7 +99,10 @@ impl Store {
             return Err(Refusal::ClockAhead);
         } else if !self.owns_region_state(shard) || !self.slot_range().contains(&key.slot.index()) {
             return Err(Refusal::NotPrimary);
-        } else if self.is_pinned(self.slot_index(key.slot)) || self.is_resetting(shard) {
+        } else if self.is_pinned(self.slot_index(key.slot))
+            || self.is_resetting(shard)
+            || (self.has_cold_file() && self.waits_for_spills(state))
+        {
             return Ok(Merged::Waits);
         }
         self.raise_clock(state.dot.stamp);
@@ -117,6 +122,18 @@ impl Store {
         allowance.spend_bytes(key.bytes.len());
         self.regions.stats.merged += u64::from(merged == Merged::Applied);
         Ok(merged)
+    }
+
+    /// Whether a state has to wait for the disk. A scan can bring values faster than they are spilled.
+    fn waits_for_spills(&mut self, state: &State<'_>) -> bool {
+        if !self.is_cold_lagging() {
+            self.regions.lagging_since = None;
+            return false;
+        }
+        let since = *self.regions.lagging_since.get_or_insert(self.now.steady);
+        matches!(state.content, Content::Value(_))
+            && (self.limits.policy == Policy::NoEviction
+                || self.now.steady.since(since) < LAG_WAIT_MS_MAX)
     }
 
     pub(crate) fn merge_record(&mut self, shard: Shard, state: &State<'_>) -> Merged {

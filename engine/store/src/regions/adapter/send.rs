@@ -1,5 +1,6 @@
 //! This module writes the states that another region lacks, from the list of recent writes or by a scan. Neither counts
-//! as a use of a key, and both wait for pinned slots, whose values may be checked out.
+//! as a use of a key, and both wait for pinned slots, whose values may be checked out. At a cold value they start its fetch
+//! and those of the next few, and wait as well.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +10,7 @@ use ringlane_base::wire::Wire;
 
 use crate::caching::class::RegionMode;
 use crate::metadata::Marks;
+use crate::read_ahead::READS_AHEAD_MAX;
 use crate::regions::format::{Content, CopiedValue, Data, State, Subject, VALUE_BYTES_MAX};
 use crate::regions::recent::RecentCursor;
 use crate::regions::slices::{Allowance, Encoding, Scan, Sent, Unfinished};
@@ -17,8 +19,9 @@ use crate::store::Store;
 use crate::table::entry::Entry;
 use crate::table::segment::Segment;
 use crate::table::slot_table::Position;
+use crate::table::stored::PlainBuffer;
 use crate::types::{Changes, rebuild};
-use crate::{Asked, Key, Name, Value};
+use crate::{Asked, Key, Name, OwnedKey, Value};
 
 /// The records that a scan takes together.
 const RECORDS_STEP: usize = 128;
@@ -29,6 +32,10 @@ const ENCODING_BYTES_UNIT: usize = 32;
 const BUCKETS_AHEAD: u32 = 16;
 /// The recent writes whose entries are prefetched together.
 const WRITES_AHEAD: usize = 32;
+/// The most buckets that a scan searches for further values to fetch.
+const BUCKETS_SEARCHED_MAX: usize = 4 * READS_AHEAD_MAX;
+/// The units of work that a fetch counts for.
+const FETCH_UNITS: usize = 8;
 
 impl Store {
     /// Appends the present states of what the store has written to a shard since the cursor, and moves the cursor.
@@ -72,12 +79,39 @@ impl Store {
         write: impl FnOnce(&mut Writer<'_>) -> R,
     ) -> R {
         let encodings = std::mem::take(&mut self.regions.encodings);
-        let mut writer = Writer { store: self, allowance, out, encodings, oversized: 0 };
+        let (wanted, sent) = Default::default();
+        let mut writer =
+            Writer { store: self, allowance, out, encodings, oversized: 0, wanted, sent };
         let result = write(&mut writer);
-        let Writer { encodings, oversized, .. } = writer;
+        let Writer { encodings, oversized, wanted, sent, .. } = writer;
+        if !wanted.is_empty() || !sent.is_empty() {
+            self.update_fetches(wanted, sent, allowance);
+        }
         self.regions.encodings = encodings;
         self.regions.stats.oversized += oversized;
         result
+    }
+
+    #[cold]
+    fn update_fetches(
+        &mut self,
+        wanted: Vec<OwnedKey>,
+        sent: BTreeSet<usize>,
+        allowance: &mut Allowance,
+    ) {
+        let mut fetches = std::mem::take(&mut self.regions.fetches);
+        sent.into_iter().rev().for_each(|position| fetches.release(self, position));
+        let mut wanted = wanted.into_iter();
+        if let Some(first) = wanted.next() {
+            fetches.require(self, &first.as_key());
+        }
+        for key in wanted {
+            if fetches.has_room(self) && fetches.position(key.as_key().into()).is_none() {
+                allowance.spend(FETCH_UNITS);
+                fetches.push(self, key);
+            }
+        }
+        self.regions.fetches = fetches;
     }
 
     /// The index of the slot at which a scan stands, if the store has room for that slot.
@@ -88,6 +122,20 @@ impl Store {
 
     pub(super) fn is_blocked(&self, scan: &Scan) -> bool {
         self.scanned_slot(scan).is_some_and(|(slot, _)| self.is_pinned(slot))
+    }
+
+    /// The next few entries of a scan.
+    fn entries_ahead(&self, mut scan: Scan) -> impl Iterator<Item = Entry<'_>> {
+        let segments = std::iter::from_fn(move || {
+            let first = scan.keys?.1.bucket as usize;
+            let (segment, next) = self.scanned_segment(&scan);
+            scan.advance(next);
+            Some(
+                segment.map(|it| (first..it.table.num_buckets()).map(|at| it.table.get_bucket(at))),
+            )
+        });
+        let buckets = segments.flatten().flatten().take(BUCKETS_SEARCHED_MAX);
+        buckets.flatten().map(|handle| Entry::of(&self.slab, handle))
     }
 
     /// The segment at which a scan stands, and the position of the next one in its slot.
@@ -107,6 +155,10 @@ struct Writer<'a> {
     out: &'a mut Vec<u8>,
     encodings: Unfinished<Encoding>,
     oversized: u64,
+    /// The cold key at which the slice has stopped, and those that follow it.
+    wanted: Vec<OwnedKey>,
+    /// The positions of the fetches that are no longer needed.
+    sent: BTreeSet<usize>,
 }
 
 impl Writer<'_> {
@@ -130,7 +182,10 @@ impl Writer<'_> {
             } else if store.is_pinned(store.slot_index(key.slot)) {
                 return Some(Sent::Waits);
             } else if !self.present_state(subject, &key, behind.dot(), &mut ahead) {
-                return Some(Sent::More);
+                let later = store.regions.recent.after(shard, behind)?.take(READS_AHEAD_MAX);
+                return Some(
+                    self.pause(later.filter_map(|(_, key, _)| Some(store.find_entry(&key)?.1))),
+                );
             }
             *cursor = behind;
         }
@@ -170,7 +225,8 @@ impl Writer<'_> {
             }
             let (segment, next) = store.scanned_segment(scan);
             if segment.is_some_and(|it| !it.table.is_empty() && !self.segment(scan, it, wants)) {
-                return Sent::More;
+                let later = store.entries_ahead(scan.clone());
+                return self.pause(later.filter(|it| it.dot().is_some_and(wants)));
             }
             scan.advance(next);
         }
@@ -189,6 +245,25 @@ impl Writer<'_> {
         }
         self.allowance.spend(1);
         Sent::All
+    }
+
+    /// Ends a slice before its last state. If that starts a fetch, the cold values of these later entries are fetched too.
+    fn pause<'e>(&mut self, later: impl Iterator<Item = Entry<'e>>) -> Sent {
+        let (store, fetches) = (self.store, &self.store.regions.fetches);
+        let Some(first) = self.wanted.first() else { return Sent::More };
+        if (fetches.has_room(store) || !self.sent.is_empty())
+            && fetches.position(first.as_key().into()).is_none()
+        {
+            for entry in later.take(READS_AHEAD_MAX) {
+                self.allowance.spend(1);
+                if !store.is_entry_readable(entry)
+                    && let Some(database) = store.databases.logical(entry.header().physical())
+                {
+                    self.wanted.push(store.key(database, entry.key()).into());
+                }
+            }
+        }
+        Sent::Waits
     }
 
     /// Goes on through the segment at which the scan stands, and returns whether it has reached the end.
@@ -228,7 +303,7 @@ impl Writer<'_> {
         true
     }
 
-    /// Writes the state of an entry. Returns false if it is a collection that needs another slice.
+    /// Writes the state of an entry. Returns false if it is a collection that needs another slice, or must be fetched.
     fn entry(&mut self, key: Name<'_>, dot: Dot, entry: Entry<'_>) -> bool {
         let (mut state, extras) = (State::tombstone(Subject::Key, key, dot), entry.extras());
         if self.store.is_gone(entry)
@@ -238,8 +313,17 @@ impl Writer<'_> {
             self.write(&state);
             return true;
         }
+        if !self.store.is_entry_readable(entry) {
+            self.wanted.push(self.store.key(key.database, key.bytes).into());
+            return false;
+        }
+        let mut buffer = PlainBuffer::default();
+        let Some(value) = self.store.value_of(entry, &mut buffer) else {
+            self.write(&state);
+            return true;
+        };
         let changes;
-        let data = match entry.value() {
+        let data = match value {
             Value::Text(text) => Some(Data::Text(text)),
             Value::Blob(blob) => Some(Data::Text(blob)),
             Value::Integer(integer) => Some(Data::Integer(integer)),
@@ -288,6 +372,9 @@ impl Writer<'_> {
     #[inline]
     fn write(&mut self, state: &State<'_>) {
         let before = self.out.len();
+        if !self.store.regions.fetches.is_empty() {
+            self.sent.extend(self.store.regions.fetches.position(state.key));
+        }
         if state.subject == Subject::Counter {
             self.allowance.spend(state.content.record_bytes().len() / ENCODING_BYTES_UNIT);
             State { content: Content::Counter(&self.store.outgoing_counter(state)), ..*state }

@@ -82,12 +82,18 @@ impl Store {
                     || self.has_orphan_search()
                     || !regions.discarded.is_empty()
                     || regions.encodings.has_abandoned(self.now)
+                    || regions.fetches.abandoned(self.now.steady).is_some()
                     || (!self.loading.is_on() && self.next_reset().is_some())))
     }
 
     /// Does one slice of upkeep, and returns the units used.
     pub(crate) fn work_on_regions(&mut self, budget: usize) -> usize {
         self.regions.encodings.take_abandoned(self.now);
+        let mut fetches = std::mem::take(&mut self.regions.fetches);
+        while let Some(position) = fetches.abandoned(self.now.steady) {
+            fetches.release(self, position);
+        }
+        self.regions.fetches = fetches;
         if let Some(building) = self.regions.buildings.take_abandoned(self.now) {
             self.discard_body(building.body);
         }

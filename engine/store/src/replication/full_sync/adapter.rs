@@ -1,16 +1,18 @@
 //! This module holds the methods of `Store` that run a full sync, and the scan that writes its parts.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::wire::Wire;
-use ringlane_base::{Shard, Slot};
+use ringlane_base::{Database, Shard, Slot};
 
 use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
 use crate::caching::rule::{Rule, holds};
 use crate::eviction::FRESH;
+use crate::read_ahead::{READS_AHEAD_MAX, ReadAhead};
 use crate::replication::effect::{PART_BYTES, write_entry, write_part};
 use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
 use crate::table::entry::Entry;
+use crate::table::stored::PlainBuffer;
 use crate::types::Changes;
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
 
@@ -29,7 +31,8 @@ impl Store {
             id,
             shard,
             walks: VecDeque::new(),
-            keys: BTreeSet::new(),
+            keys: BTreeMap::new(),
+            ahead: ReadAhead::default(),
             names_bytes: 0,
             long: None,
             delaying_bytes: 0,
@@ -67,39 +70,64 @@ impl Store {
         }
         sync.walks.retain(|walk| self.slot_range().contains(&walk.slot.index()));
         let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
-        let how_far = match sync.go_on(self, bytes_max, &mut group) {
-            Copied::Waits if group.len() > GROUP_HEAD_BYTES => Copied::Some,
-            how_far => how_far,
-        };
+        let mut how_far = sync.go_on(self, bytes_max, &mut group);
+        let was_blocked = sync.needs_fetch(self);
+        if how_far != Copied::All && self.has_cold_values() {
+            sync.read_ahead(self);
+        }
+        // A fetch that fails at once evicts its key, and that effect must be taken before the next part.
+        let has_progress = group.len() > GROUP_HEAD_BYTES
+            || self.has_unread_effects(Listener::Replicas)
+            || (was_blocked && !sync.needs_fetch(self));
+        if how_far == Copied::Waits && has_progress {
+            how_far = Copied::Some;
+        }
         self.log.syncs().syncs.push(sync);
         (how_far, group)
     }
 
+    /// Whether the next part of a full sync waits for a read from the cold file.
+    pub fn is_sync_fetching(&self, id: SyncId) -> bool {
+        self.has_cold_values()
+            && self
+                .log
+                .syncs_in_progress()
+                .syncs
+                .iter()
+                .any(|it| it.id == id && it.ahead.is_waiting(self))
+    }
+
     /// Ends a full sync that is complete or no longer needed.
     pub fn end_sync(&mut self, id: SyncId) {
-        self.log.syncs().syncs.retain(|sync| sync.id != id);
+        let ended = self.log.syncs().syncs.extract_if(.., |sync| sync.id == id).next();
+        if let Some(sync) = ended {
+            sync.ahead.release_all(self);
+        }
     }
 }
 
 impl FullSync {
-    fn go_on(&mut self, store: &Store, bytes_max: usize, group: &mut Vec<u8>) -> Copied {
-        let is_free = |slot| !store.is_pinned(store.slot_index(slot));
+    fn go_on(&mut self, store: &mut Store, mut bytes_max: usize, group: &mut Vec<u8>) -> Copied {
         let mut changes = Changes::default();
         while group.len() < bytes_max {
             // The scan comes first, because renames add no keys once it has ended.
             if !self.is_crowded()
-                && let Some(at) = self.walks.iter().position(|it| is_free(it.slot))
+                && let Some(at) = self.walks.iter().position(|it| is_free(store, it.slot))
             {
                 self.walks.swap(0, at);
-                if !self.walk(store, bytes_max, &mut changes, group) {
+                if !self.walk(store, &mut bytes_max, &mut changes, group) {
                     self.walks.pop_front();
                 }
-            } else if let Some(long) = self.long.as_mut().filter(|it| is_free(Slot::of(&it.key))) {
+            } else if self.needs_fetch(store) {
+                return Copied::Waits;
+            } else if let Some(long) =
+                self.long.as_mut().filter(|it| is_free(store, Slot::of(&it.key)))
+            {
                 if long.go_on(store, &mut changes, group) {
                     self.long = None;
                 }
             } else if self.long.is_none()
-                && let Some(key) = self.keys.iter().find(|it| is_free(Slot::of(&it.1))).cloned()
+                && let Some(key) = self.next_key(store)
             {
                 self.remove_key(&key);
                 self.long = Some(Long::new(key));
@@ -117,12 +145,54 @@ impl FullSync {
         Copied::Some
     }
 
+    fn needs_fetch(&self, store: &Store) -> bool {
+        let long = self.long.as_ref().filter(|it| store.has_cold_values() && !it.is_replaced);
+        long.is_some_and(|it| store.needs_fetch(&store.key(it.database, &it.key)))
+    }
+
+    /// Chooses the next key to send separately, in the order of the fetches, and releases those that are done.
+    fn next_key(&mut self, store: &mut Store) -> Option<(Database, Box<[u8]>)> {
+        while let Some(first) = self.ahead.first() {
+            let key = (first.database, first.bytes.clone());
+            if let Some(is_ahead) = self.keys.get_mut(&key) {
+                if is_free(store, first.slot) {
+                    return Some(key);
+                }
+                *is_ahead = false;
+            }
+            self.ahead.release(store, 0);
+        }
+        self.keys.keys().find(|it| is_free(store, Slot::of(&it.1))).cloned()
+    }
+
+    /// Fetches the value that is being sent, and those that follow it.
+    fn read_ahead(&mut self, store: &mut Store) {
+        if let Some(long) = self.long.as_ref().filter(|_| self.needs_fetch(store)) {
+            let key = store.key(long.database, &long.key);
+            if self.ahead.first().is_some_and(|first| first.as_key() != key) {
+                // It has been renamed or spilled since its turn came.
+                std::mem::take(&mut self.ahead).release_all(store);
+                self.keys.values_mut().for_each(|is_ahead| *is_ahead = false);
+            }
+            self.ahead.require(store, &key);
+        }
+        for ((database, name), is_ahead) in self.keys.iter_mut().take(READS_AHEAD_MAX) {
+            if !self.ahead.has_room(store) {
+                break;
+            }
+            if !*is_ahead && is_free(store, Slot::of(name)) {
+                *is_ahead = true;
+                self.ahead.push(store, store.key(*database, name).into());
+            }
+        }
+    }
+
     /// Scans the first slot until the group is large enough or the segment ends. Returns false when the slot is
-    /// finished.
+    /// finished. The names of cold keys are subtracted from `bytes_max`, which bounds the time of a part.
     fn walk(
         &mut self,
         store: &Store,
-        bytes_max: usize,
+        bytes_max: &mut usize,
         changes: &mut Changes,
         group: &mut Vec<u8>,
     ) -> bool {
@@ -135,10 +205,11 @@ impl FullSync {
             (walk.position.bucket, walk.generation) = (0, segment.generation);
         }
         let buckets = segment.table.num_buckets();
+        let mut buffer = PlainBuffer::default();
         let mut prefetched = walk.position.bucket;
         let (mut long, mut names_bytes) = (Vec::new(), self.names_bytes);
         while (walk.position.bucket as usize) < buckets
-            && group.len() < bytes_max
+            && group.len() < *bytes_max
             && names_bytes < NAMES_BYTES_CROWDED
         {
             while prefetched <= walk.position.bucket + BUCKETS_AHEAD {
@@ -149,14 +220,21 @@ impl FullSync {
                 let database = store.databases.logical(entry.header().physical());
                 match database.map(|database| Name { database, bytes: entry.key() }) {
                     Some(key) if write_if_invalidated(store, key, entry, group) => {}
+                    Some(key) if entry.header().is_cold() && !store.is_entry_readable(entry) => {
+                        *bytes_max = bytes_max.saturating_sub(key.bytes.len() + NAME_BYTES);
+                        names_bytes += key.bytes.len() + NAME_BYTES;
+                        long.push(key);
+                    }
                     Some(key) if entry.charged() > PART_BYTES => {
                         names_bytes += key.bytes.len() + NAME_BYTES;
                         long.push(key);
                     }
                     Some(key) => {
-                        write_usage(store, entry, group);
-                        write_entry(key, entry, changes, group);
-                        write_metadata(store, key, entry, group);
+                        if let Some(value) = store.value_of(entry, &mut buffer) {
+                            write_usage(store, entry, group);
+                            write_entry(key, entry, value, changes, group);
+                            write_metadata(store, key, entry, group);
+                        }
                     }
                     None => {} // Its database has been flushed.
                 }
@@ -190,14 +268,13 @@ impl Long {
         if write_if_invalidated(store, key, entry, group) {
             return true;
         }
+        let mut buffer = PlainBuffer::default();
+        let Some(value) = store.value_of(entry, &mut buffer) else { return true };
         write_usage(store, entry, group);
         let (is_first, expiry) = (self.copy.is_beginning(), entry.expiry());
-        let is_last = match entry.value() {
-            Value::Text(_) | Value::Integer(_) => {
-                write_entry(key, entry, changes, group);
-                true
-            }
-            Value::Blob(blob) => {
+        let is_last = match value {
+            // An encoded value is sent at once, because each part would have to decode all of it.
+            Value::Blob(blob) if !entry.header().is_encoded() => {
                 let (bytes, offset) = self.copy.next_bytes(blob);
                 if is_first {
                     Effect::Text { key, text: bytes, expiry }.write(group);
@@ -205,6 +282,10 @@ impl Long {
                     Effect::Patch { key, offset: offset as u64, bytes }.write(group);
                 }
                 offset + bytes.len() == blob.len()
+            }
+            Value::Text(_) | Value::Integer(_) | Value::Blob(_) => {
+                write_entry(key, entry, value, changes, group);
+                true
             }
             Value::Collection(view) => {
                 let is_last = self.copy.next_changes(view, changes);
@@ -221,6 +302,10 @@ impl Long {
         }
         is_last
     }
+}
+
+fn is_free(store: &Store, slot: Slot) -> bool {
+    !store.is_pinned(store.slot_index(slot))
 }
 
 /// Writes the removal of an invalidated key, of which the replica may have a part without its tags. Returns whether it did.
@@ -254,5 +339,8 @@ fn write_usage(store: &Store, entry: Entry<'_>, group: &mut Vec<u8>) {
 fn write_metadata(store: &Store, key: Name<'_>, entry: Entry<'_>, group: &mut Vec<u8>) {
     if entry.header().has_trailer() {
         store.metadata_effect(key, entry, &mut Vec::new()).write(group);
+    }
+    if entry.header().is_spilled() && !store.is_legacy() {
+        Effect::Spill { key }.write(group);
     }
 }

@@ -68,6 +68,7 @@ impl Store {
                 Effect::Updated { key, .. }
                 | Effect::Metadata { key, .. }
                 | Effect::Slide { key, .. }
+                | Effect::Spill { key }
                 | Effect::Record { key, .. } => add(&mut groups, key),
                 Effect::Clock { shard, .. } => groups.add(shard, written, now),
                 Effect::Progress { shard, step } => {

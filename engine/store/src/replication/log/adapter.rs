@@ -5,6 +5,7 @@ use crate::replication::effect::EffectsIter;
 use crate::store::Written;
 use crate::table::entry::Entry;
 use crate::table::found::Found;
+use crate::table::stored::PlainBuffer;
 use crate::types::Changes;
 use crate::{Effect, Effects, Key, Store, TypeName};
 
@@ -77,6 +78,9 @@ impl Store {
 
     /// Records the effects of changes that were made elsewhere and whose results have been given back.
     pub fn record_effects(&mut self, effects: &Effects) {
+        if self.spills.has_returned() {
+            return self.record_with_whole_values(effects);
+        }
         let mut published = Vec::new();
         for effect in effects {
             if let Effect::Published { key, change } = effect {
@@ -115,7 +119,7 @@ impl Store {
     }
 
     #[inline(never)]
-    fn log_written(&mut self, key: &Key<'_>, written: Written) {
+    pub(crate) fn log_written(&mut self, key: &Key<'_>, written: Written) {
         if self.log.detail() == Detail::Keys && !matches!(written, Written::Nowhere) {
             return self.log.record(&Effect::Touch { key: (*key).into() });
         }
@@ -123,7 +127,12 @@ impl Store {
         let table = &self.slots[found.slot()].segment(found.piece()).table;
         let handle = table.get_bucket(found.bucket()).expect("it has just been written there");
         let entry = Entry::of(&self.slab, handle);
-        self.log.record_entry((*key).into(), entry);
+        let mut buffer = PlainBuffer::default();
+        let known = entry.plain().or_else(|| self.compression.just_compressed(entry.stored()));
+        let Some(value) = known.or_else(|| self.value_of(entry, &mut buffer)) else {
+            return self.evict_unreadable(key);
+        };
+        self.log.record_entry((*key).into(), entry, value);
         if entry.header().has_trailer() {
             self.record_metadata(key, found);
         } else {

@@ -113,6 +113,7 @@ impl Store {
     pub fn begin_whole(&mut self, is_kept: impl Fn(Shard) -> bool) {
         (self.shards.is_whole, self.shards.is_passive) = (true, true);
         self.note_role(None, false);
+        self.spills.note_role_change();
         for shard in Shard::all() {
             self.set_role(shard, if is_kept(shard) { Role::Own } else { Role::Absent });
         }
@@ -141,9 +142,11 @@ impl Store {
             return;
         }
         self.note_role(None, !is_passive);
+        self.spills.note_role_change();
         if !is_passive {
             self.wheels.clear();
             self.upkeep.schedule_all();
+            self.cold.reconsider(0..self.slots.len());
         }
     }
 
@@ -192,8 +195,21 @@ impl Store {
         let account = self.shards.accounts.get(self.shard_index(shard))?;
         (account.role == Role::Own).then_some((
             account.queues,
-            account.counts.expiring - account.queues.kept_expiring.entries,
+            account.counts.expiring
+                - account.queues.kept_expiring.entries
+                - account.queues.cold_expiring.entries,
         ))
+    }
+
+    /// The queues of the store's own keys and of its replicas together.
+    pub(crate) fn queues_of_all_roles(&self) -> Queues {
+        let mut all = self.eviction.queues();
+        self.shards
+            .accounts
+            .iter()
+            .filter(|it| it.role == Role::Replica)
+            .for_each(|it| all.add(it.queues));
+        all
     }
 
     pub fn shard_counts(&self, shard: Shard) -> ShardCounts {
@@ -220,6 +236,7 @@ impl Store {
         self.upkeep.stuck = false;
         if owns != (before == Role::Own) {
             self.note_role(Some(shard), owns);
+            self.spills.note_role_change();
             self.databases.moved(&counts, owns);
             self.eviction.moved(&queues, owns);
             for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
@@ -227,6 +244,7 @@ impl Store {
                 self.set_occupied(slot, owns && there);
                 if owns && there && !self.is_passive() {
                     self.upkeep.schedule_slot(slot);
+                    self.cold.reconsider(slot..slot + 1);
                 }
             }
         }
@@ -260,6 +278,8 @@ impl Store {
         self.log.syncs().observe_emptied(Some(shard));
         self.leave_no_page();
         self.upkeep.bury(taken);
+        self.spills.forget(Some(index));
+        self.cold.slots_emptied(index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD);
         let account = &mut self.shards.accounts[index];
         let ShardAccount { role, counts, queues } = *account;
         *account = ShardAccount { role, ..ShardAccount::default() };

@@ -1,5 +1,6 @@
 //! These tests check what a store does for regions. Each store has one shard, and `pull` stands for a link.
 
+mod cold;
 mod formats;
 mod limits;
 mod merging;

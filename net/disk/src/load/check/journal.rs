@@ -64,7 +64,7 @@ fn read(path: &Path, now: Now, report: &mut Report) -> Result<bool, Damage> {
             reason: format!("a record is invalid: {cause}"),
         })?;
     }
-    report.add("format", format_args!("journal version {}", ringlane_journal::VERSION));
+    report.add("format", format_args!("journal version {}", chain.version()));
     report.add("bytes", chain.bytes());
     report.add_age(chain.written_at().wall, now);
     report.add("frames", files);

@@ -6,7 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use ringlane_base::{Database, HashSeed, LaneId, Millis, Now, Owners};
 use ringlane_store::types::{Hash, List};
-use ringlane_store::{Budget, Classes, Limits, Metadata, Options, Policy, Store, TypeName, Value};
+use ringlane_store::{
+    Budget, Classes, ColdOptions, DiskFaults, Limits, Metadata, Options, Policy, Store, TaskStatus,
+    TestDisk, TypeName, Value,
+};
 
 use crate::{Host, Stopped, Task};
 
@@ -72,6 +75,7 @@ pub fn contents(store: &Store) -> Contents {
 pub struct Threads {
     owners: Owners,
     stores: Vec<Arc<Mutex<Store>>>,
+    faults: Arc<Mutex<DiskFaults>>,
     queues: Vec<flume::Sender<Task>>,
     pub libraries: Mutex<Vec<Vec<u8>>>,
     pub peak_bytes: Arc<AtomicUsize>,
@@ -89,16 +93,20 @@ impl Threads {
         let stores: Vec<_> =
             stores(&owners, LOADED).into_iter().map(Mutex::new).map(Arc::new).collect();
         let [total, peak_bytes] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+        let faults = Arc::<Mutex<DiskFaults>>::default();
         let spawn = |store: &Arc<Mutex<Store>>| {
             let (queue, tasks) = flume::unbounded::<Task>();
             let (store, total, peak, mut own) =
                 (Arc::clone(store), Arc::clone(&total), Arc::clone(&peak_bytes), 0);
+            let (mut disk, faults) = (TestDisk::new(1), Arc::clone(&faults));
             let mut turn = move |task: &mut Task| {
                 let mut store = store.lock().unwrap();
                 let bytes_max = Some((own + pool).saturating_sub(total.load(Relaxed)));
                 store.set_limits(Limits { bytes_max, entries_max: None, policy });
                 store.set_whole_limit(Some(pool));
-                let has_more = task(&mut store);
+                let has_more = task(&mut store) != TaskStatus::Done;
+                disk.faults = *faults.lock().unwrap();
+                disk.step(&mut store);
                 store.work(Budget { units: 100 });
                 let before = std::mem::replace(&mut own, store.memory().total());
                 total.fetch_add(own.wrapping_sub(before), Relaxed);
@@ -113,12 +121,27 @@ impl Threads {
         Self {
             owners,
             stores,
+            faults,
             queues,
             libraries,
             peak_bytes,
             longest_queue,
             tasks_left: usize::MAX.into(),
         }
+    }
+
+    /// Gives the lanes cold files of this size together.
+    pub fn enable_cold(&self, file_bytes: u64, pool: usize) {
+        let lanes = self.stores.len();
+        let options = ColdOptions {
+            memory_bytes: pool / lanes,
+            ..ColdOptions::new(file_bytes / lanes as u64)
+        };
+        self.stores().for_each(|mut store| store.enable_cold(options));
+    }
+
+    pub fn set_faults(&self, faults: DiskFaults) {
+        *self.faults.lock().unwrap() = faults;
     }
 
     pub fn stores(&self) -> impl Iterator<Item = MutexGuard<'_, Store>> {

@@ -1,11 +1,12 @@
 //! These tests load journals and RDB files into real stores, and check them.
 
+mod cold;
 mod host;
 mod memory;
 mod writer;
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 
 use fastrand::Rng;
@@ -127,6 +128,13 @@ fn save(writer: &mut Writer) -> PathBuf {
         (writer.path().join("dump.rdb"), Threads::new(Owners::in_runs(writer.stores.len() as u16)));
     let mut exchange =
         || host.stores().zip(&mut writer.stores).for_each(|(mut a, b)| std::mem::swap(&mut *a, b));
+    exchange();
+    save_host(&host, &path);
+    exchange();
+    path
+}
+
+fn save_host(host: &Threads, path: &Path) -> u64 {
     let libraries = vec![b"library".to_vec()];
     let options = snapshot::Options {
         flavour: Flavour::Valkey,
@@ -135,10 +143,7 @@ fn save(writer: &mut Writer) -> PathBuf {
         classes: classes(),
         now: WRITTEN,
     };
-    exchange();
-    snapshot::write_stores(&host, &File::create(&path).unwrap(), &options).unwrap();
-    exchange();
-    path
+    snapshot::write_stores(host, &File::create(path).unwrap(), &options).unwrap()
 }
 
 #[test]

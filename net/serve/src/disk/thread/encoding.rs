@@ -49,14 +49,14 @@ impl Definitions {
         if before == Some(versions) {
             return;
         }
-        if !server.is_cluster() {
-            if before.is_none() {
-                Record::Owners { lanes: &owners_of(server) }.write(out);
-            }
-            let classes = &server.settings.live().classes;
-            if self.classes.replace(classes.clone()).as_ref() != Some(classes) {
-                Record::Classes { encoded: &classes.encode() }.write(out);
-            }
+        if before.is_none() && server.is_cluster() {
+            self.classes = Some(Classes::default());
+        } else if before.is_none() {
+            Record::Owners { lanes: &owners_of(server) }.write(out);
+        }
+        let classes = server.journal_classes();
+        if self.classes.replace(classes.clone()).as_ref() != Some(&classes) {
+            Record::Classes { encoded: &classes.encode() }.write(out);
         }
         let all = server.shared.scripts.library_news();
         all.iter()

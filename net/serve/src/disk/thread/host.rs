@@ -1,15 +1,15 @@
 //! This file shows the server to `net/disk`, and knows where its files are.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use flume::SendTimeoutError;
 use ringlane_base::{LaneId, Now, Owners};
 use ringlane_disk::{Host, Stopped, Task};
 use ringlane_script::LaneScripts;
-use ringlane_settings::{Settings, StartSettings};
-use ringlane_store::{Classes, Store};
+use ringlane_settings::{Catalog, Settings, StartSettings};
+use ringlane_store::{Classes, Store, TaskStatus};
 
 use crate::io::clock;
 use crate::lane::state::SCRIPT_CLOCKS;
@@ -59,6 +59,8 @@ pub struct Server {
     pub paths: Paths,
     owners: Arc<Owners>,
     configured_classes: Classes,
+    /// The classes that the journal of a cluster's node had.
+    loaded_classes: Mutex<Classes>,
 }
 
 impl Server {
@@ -69,11 +71,28 @@ impl Server {
         };
         Self {
             configured_classes: settings.live().classes.clone(),
+            loaded_classes: Mutex::default(),
             shared,
             settings,
             paths,
             owners,
         }
+    }
+
+    /// The classes that a journal records. In a cluster they only tell a load what to compress, since the table comes later.
+    pub fn journal_classes(&self) -> Classes {
+        let Some(cluster) = &self.shared.cluster_state else {
+            return self.settings.live().classes.clone();
+        };
+        let catalog = cluster
+            .newer_than(0)
+            .filter(|it| it.table.classes().0 > 0)
+            .and_then(|it| Catalog::decode(it.table.classes().1).ok());
+        let classes = catalog.map_or_else(
+            || self.loaded_classes.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            |it| it.classes,
+        );
+        if classes.all().iter().any(|it| it.is_compressed) { classes } else { Classes::default() }
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -93,7 +112,7 @@ impl Server {
                 Box::new(move |store| {
                     work(lane, store);
                     pending.take();
-                    false
+                    TaskStatus::Done
                 }),
             )?;
         }
@@ -151,6 +170,10 @@ impl Host for Server {
 
     fn load_classes(&self, loaded: &Classes) {
         if self.is_cluster() {
+            let classes = loaded.clone();
+            *self.loaded_classes.lock().unwrap_or_else(PoisonError::into_inner) = loaded.clone();
+            // It cannot fail, unless the server stops.
+            let _ = self.on_each_lane(move |_, store| store.set_classes(&classes));
             return;
         }
         let mut classes = self.configured_classes.clone();

@@ -181,6 +181,10 @@ impl Persistence {
             (copy.missing == 0 || end == CopyEnd::Nothing, copy.order.is_for_journal);
         match end {
             CopyEnd::Lost => return self.copy = None,
+            CopyEnd::Stalled => {
+                self.saving.note_stalled(&self.server);
+                return self.copy = None;
+            }
             CopyEnd::Shards(shards) => self.saving.freeze(shards),
             CopyEnd::Whole if is_last && !is_for_journal => self.saving.freeze(ShardSet::ALL),
             CopyEnd::Whole | CopyEnd::Nothing => {}

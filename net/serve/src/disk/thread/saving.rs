@@ -157,6 +157,11 @@ impl Saving {
         }
     }
 
+    /// Fails the first pass, because a lane cannot read its cold values.
+    pub fn note_stalled(&mut self, server: &Server) {
+        self.end(Err(snapshot::stalled_error()), server);
+    }
+
     /// Ends the first pass, and begins the second on a thread of its own.
     pub fn note_copied(&mut self, copy: u64, server: &Server) {
         let Some((target, Pass::First { spool, has_shards })) = self.current.take() else { return };

@@ -7,12 +7,15 @@ use std::sync::atomic::Ordering;
 use ringlane_base::Millis;
 use ringlane_base::wire::Wire;
 use ringlane_cluster_copies::disk::Piece;
+use ringlane_codec::Compressor;
 use ringlane_disk::Host;
 use ringlane_disk::journal::{Journal, SyncJob};
+use ringlane_journal::compress_records;
 use ringlane_settings::Fsync;
 
 use super::encoding::{Definitions, record_of};
 use super::host::Server;
+use crate::disk::state::BACKLOG_BYTES_MAX;
 use crate::message::disk::Position;
 
 /// The intervals of syncs under `everysec` and under `no`. A cluster has to learn what is on disk under `no` too.
@@ -22,6 +25,9 @@ const RARELY_MS: u64 = 30_000;
 /// Under `everysec`, new writes wait once a sync has taken this long.
 const LATE_MS: u64 = 2000;
 
+/// While more than this waits for the writer, it spends no time on compression.
+const LAG_BYTES: usize = BACKLOG_BYTES_MAX / 4;
+
 /// A larger buffer is not kept for the next frame.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
@@ -29,6 +35,7 @@ const BUFFER_BYTES_MAX: usize = 4 << 20;
 pub struct Writer {
     definitions: Definitions,
     buffer: Vec<u8>,
+    compressor: Compressor,
     /// Frames were appended after the last sync began.
     is_dirty: bool,
     /// No frame records the last sync yet.
@@ -64,6 +71,7 @@ impl Writer {
         let mut writer = Self {
             definitions,
             buffer,
+            compressor: Compressor::default(),
             is_dirty: false,
             lacks_mark: false,
             counts,
@@ -101,12 +109,25 @@ impl Writer {
             }
         }
         if !self.buffer.is_empty() {
-            journal.append(&[&self.buffer], server.now())?;
+            self.write_frame(journal, server)?;
             (self.is_dirty, self.lacks_mark) = (true, true);
             self.buffer.clear();
             self.buffer.shrink_to(BUFFER_BYTES_MAX);
         }
         Ok(())
+    }
+
+    fn write_frame(&mut self, journal: &mut Journal, server: &Server) -> io::Result<()> {
+        let disk = &server.shared.disk;
+        if disk.feed.bytes() <= LAG_BYTES
+            && server.settings.live().rdb_compression
+            && let Some(content) = compress_records(&self.buffer, &mut self.compressor)
+        {
+            disk.status().compression.add(self.buffer.len(), content.len());
+            journal.append_compressed(&content, server.now())
+        } else {
+            journal.append(&[&self.buffer], server.now())
+        }
     }
 
     /// Takes the result of the sync in progress, if it has one. Returns true if that has completed the file.

@@ -11,7 +11,7 @@
 
 use ringlane_cluster_copies::{SLICE_BYTES, TURN_MS_MAX};
 use ringlane_script::vm::GARBAGE_KIBIBYTES;
-use ringlane_store::NOTICES_MAX;
+use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
 
 use super::inbox::MESSAGES_A_SLICE;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
@@ -20,11 +20,13 @@ use crate::access::review;
 use crate::admin::client::CONNECTIONS_A_SLICE;
 use crate::admin::mrc::REFERENCES_A_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
+use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::lane::state::SLICE_US;
 use crate::memory::budget::EVICTION_UNITS;
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
+use crate::memory::trainer;
 use crate::message::outbox::MAILBOX_MESSAGES_MAX;
 use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
@@ -106,12 +108,16 @@ fn never(_: &Lane) -> bool {
 activities! {
     each turn {
         "disk_orders" within 1 "check", due never, slice |lane| disk::begin_turn(&mut lane.state);
+        "cold_completions" within COLD_JOBS_MAX "jobs", due |lane| cold::has_completions(&lane.state),
+            slice |lane| if cold::has_completions(&lane.state) { lane.store_is_due |= cold::take_completions(&mut lane.state) };
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
             slice |lane| lane.state.look_at_table();
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
+        "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state),
+            slice |lane| if lane.state.store.encodes_values() { cold::resume(&mut lane.state) };
         // The requests get what this leaves of the turn, and at least one batch.
         "regions" within STEP_US "microseconds",
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
@@ -123,6 +129,9 @@ activities! {
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
+        // This may evict keys too. The jobs of the rows below make it due again.
+        "cold_jobs" within COLD_JOBS_MAX "jobs", due |lane| cold::has_jobs(&lane.state),
+            slice |lane| if lane.state.store.has_cold_file() { cold::submit_jobs(&mut lane.state) };
         "permit" within 1 "command",
             due |lane| lane.state.has_permit_to_pass(), slice |lane| lane.state.pass_permit_on();
         "notices" within NOTICES_MAX "notices",
@@ -140,6 +149,9 @@ activities! {
         "disk" within 1 "task",
             due |lane| disk::is_due(&lane.state),
             slice |lane| if lane.state.disk.is_active() { disk::pass_changes(&mut lane.state) };
+        "compression" within 1 "turn's allowance",
+            due |lane| lane.state.store.is_compression_turn_due(),
+            slice |lane| if lane.state.store.end_compression_turn() { trainer::wake(&lane.state.shared) };
         // Before other lanes learn what this turn did: they look at whether this lane is full.
         "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::look_at_memory;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
@@ -185,6 +197,11 @@ activities! {
     between turns {
         // Expiry, eviction ahead of need, flushes.
         "store" within UPKEEP_UNITS "entries", due |lane| lane.store_is_due, slice Lane::work_on_store;
+        "compression" within UPKEEP_UNITS "entries", due |lane| lane.state.store.has_compression_work(), slice |lane| {
+            lane.state.store.work_on_compression(Budget { units: UPKEEP_UNITS });
+            // The cells of the plain values are free now.
+            lane.store_is_due = true;
+        };
         "disk_copy" within SLICE_BYTES "bytes",
             due |lane| lane.state.stream.is_copy_due(&lane.state.store) && !lane.is_stream_congested(),
             slice |lane| disk::copy_slice(&mut lane.state);

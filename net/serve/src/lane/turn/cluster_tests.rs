@@ -2,6 +2,7 @@
 //! is no control plane, and no port is open.
 
 mod caching;
+mod cold;
 mod each_command;
 mod everywhere;
 mod links;

@@ -261,6 +261,22 @@ impl Nodes {
     }
 }
 
+/// Makes every string of a lane cold. The caller moves the disk.
+#[cfg(test)]
+pub fn add_cold_file(lane: &mut Lane, seed: u64) -> ringlane_store::TestDisk {
+    use ringlane_store::{ColdOptions, TestDisk};
+    let read_timeout_ms = lane.state.live.cold_read_timeout_ms.into();
+    lane.state.store.enable_cold(ColdOptions {
+        spills_all: true,
+        block_bytes: 512,
+        read_timeout_ms,
+        ..ColdOptions::new(4 << 20)
+    });
+    let mut disk = TestDisk::new(seed);
+    disk.faults.delay_steps_max = (seed % 6) as u32;
+    disk
+}
+
 /// Connects a client on this kind of port. `alter` may change its session.
 pub fn connect(
     lane: &mut Lane,
@@ -301,6 +317,7 @@ pub fn left_behind(lane: &Lane) -> Option<&'static str> {
         (state.shared.clients.load(Ordering::Relaxed) > 0, "connections stay"),
         (state.locks.any(), "slots stay held"),
         (state.locks.waiting() > 0, "requests stay parked"),
+        (!state.fetches.is_idle(), "commands still wait for cold values"),
         (has_under_way(lane), "commands stay under way"),
         (state.blocked.commands() > 0, "commands stay blocked"),
         (state.watches.keys() > 0, "keys stay watched"),

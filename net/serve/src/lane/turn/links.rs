@@ -193,6 +193,7 @@ impl Lane {
             self.link_sends.has_alarm = true;
             self.ring.set_alarm();
         }
+        nodes.compress_batches();
         let links = nodes.all_links_mut();
         for at in 0.. {
             let Some(link) = links.busy_link(at) else { break };

@@ -17,7 +17,7 @@ mod world;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
-use self::world::{Summary, World};
+use self::world::{COLD_SEED, Summary, World};
 use crate::io::clock;
 use crate::rule::{self, Rule};
 use crate::threshold;
@@ -184,4 +184,28 @@ fn hot_copies_match_the_model_unless_they_overtake_their_connection() {
 #[test]
 fn it_finds_a_pipeline_that_hangs() {
     assert_found(Rule::ReadBesideUnreadReplies, "waits for ever");
+}
+
+/// Every other seed favours reads.
+fn cold_seeds() -> impl Iterator<Item = u64> {
+    seeds_of(0).map(|seed| seed | COLD_SEED | (seed % 2 * workload::FIRST_READING_SEED))
+}
+
+#[test]
+fn cold_values_match_the_model() {
+    let hits = cold_seeds().map(|seed| {
+        run_server(seed, None, seed % 8 < 2)
+            .unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"))
+            .cold_hits
+    });
+    let (hits, seeds) = (hits.sum::<u64>(), cold_seeds().count() as u64);
+    assert!(hits > seeds || seeds == 1, "{hits} values were fetched in {seeds} seeds");
+}
+
+#[test]
+fn it_finds_a_request_that_overtakes_a_fetch() {
+    let is_found = cold_seeds().any(|seed| {
+        run(seed, Some(Rule::QueueBehindFetch)).is_err_and(|it| it.contains(history::NO_ORDER))
+    });
+    assert!(is_found || cold_seeds().count() == 1);
 }

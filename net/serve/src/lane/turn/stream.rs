@@ -55,6 +55,7 @@ impl Lane {
         let state = &self.state;
         state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0
             && !state.locks.any()
+            && state.fetches.is_idle()
             && state.cut_parcels.is_empty()
             && state.outbox.is_empty()
             && !self.has_messages()

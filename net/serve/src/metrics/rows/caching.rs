@@ -1,6 +1,6 @@
 //! These are the rows of the metrics about tags, leases, hot copies, classes and origins.
 
-use crate::metrics::table::Source::{Class, Origin, Sum};
+use crate::metrics::table::Source::{Class, ClassCompression, Origin, Sum};
 use crate::metrics::table::{Metric, metrics};
 
 pub const CACHING: &[Metric] = metrics! {
@@ -21,6 +21,10 @@ pub const CLASSES: &[Metric] = metrics! {
     "leases" Counter Count Class("leases"), "Leases that clients were given.";
     "loads" Counter Count Class("loads"), "Loads from the origin of the class.";
     "undelivered" Gauge Count Class("undelivered"), "Writes in the class that its origin has not taken yet.";
+    "compressed_keys" Gauge Count Class("compressed_keys"), "Keys of the class whose values are compressed.";
+    "plain_bytes" Gauge Bytes Class("plain_bytes"), "The size of those values before compression.";
+    "stored_bytes" Gauge Bytes Class("stored_bytes"), "The size of those values after compression.";
+    "compression_ratio" Gauge Ratio ClassCompression, "The quotient of those two sizes, or 1 if no value is compressed.";
 };
 
 pub const ORIGINS: &[Metric] = metrics! {

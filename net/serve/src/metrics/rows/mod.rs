@@ -2,6 +2,8 @@
 
 mod alerts;
 mod caching;
+mod cold;
+mod compression;
 mod http;
 mod lanes;
 mod nodes;
@@ -22,6 +24,8 @@ pub static SECTIONS: &[Section] = &[
     section("persistence", "Persistence", Shown::Default, Each::Server, persistence::PERSISTENCE),
     section("stats", "Stats", Shown::Default, Each::Server, traffic::STATS),
     section("replication", "Replication", Shown::Default, Each::Server, process::REPLICATION),
+    section("cold", "Cold", Shown::Default, Each::Server, cold::COLD),
+    section("compression", "Compression", Shown::Default, Each::Server, compression::COMPRESSION),
     section("tls", "TLS", Shown::All, Each::Server, tls::TLS),
     section("http", "HTTP", Shown::All, Each::Server, http::HTTP),
     section("alerts", "Alerts", Shown::All, Each::Alert, alerts::ALERTS),

@@ -31,6 +31,10 @@ pub const NODES: &[Metric] = metrics! {
         "Links to lanes of other nodes that have been lost.";
     "link_bytes" Gauge Bytes Sum(|lane| of(lane, |it| it.link_bytes() as u64)),
         "Output that is waiting to be sent on links to other nodes.";
+    "compression_input_bytes" Counter Bytes Sum(|lane| of(lane, |it| it.compression_totals().input_bytes)),
+        "Replication traffic to other nodes that has passed through `link-compression`, at its original size.";
+    "compression_output_bytes" Counter Bytes Sum(|lane| of(lane, |it| it.compression_totals().output_bytes)),
+        "The size of that traffic as it was sent, without TLS.";
     "requests_sent" Counter Count Sum(|lane| of(lane, |it| it.counts().sent)),
         "Commands and transactions that the lane has forwarded to other nodes.";
     "requests_received" Counter Count Sum(|lane| of(lane, |it| it.counts().received)),
@@ -56,5 +60,5 @@ pub const NODES: &[Metric] = metrics! {
     "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),
         "Reads that waited for their replica in vain and went to the primary.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),
-        "Replicas that needed a new full sync because a replicated change could not be applied.";
+        "Replicas that needed a new full sync because a replicated change could not be applied or a cold value was lost.";
 };

@@ -97,6 +97,10 @@ pub const PERSISTENCE: &[Metric] = metrics! {
     "aof_base_size" Gauge Bytes Process(|it| status(it).base_bytes.into()),
         "The size of the journal after its last rewrite."
         => "redis_aof_base_size_bytes";
+    "aof_compression_input_bytes" Counter Bytes Process(|it| status(it).compression.input_bytes.into()),
+        "The size that the journal's compressed frames had before compression.";
+    "aof_compression_output_bytes" Counter Bytes Process(|it| status(it).compression.output_bytes.into()),
+        "The size of those frames as they were written.";
     "aof_buffer_length" Gauge Bytes Process(|it| it.shared.disk.feed.bytes().into()),
         "Changes that wait to be written."
         => "redis_aof_buffer_length";

@@ -3,7 +3,7 @@
 use ringlane_cluster_regions::{LinkState, LinkStatus};
 
 use crate::message::region_status::LaneStatus;
-use crate::metrics::table::Source::{Process, RegionLink};
+use crate::metrics::table::Source::{Process, RegionLink, Sum};
 use crate::metrics::table::{Facts, Metric, metrics};
 use crate::metrics::value::Value;
 
@@ -18,6 +18,10 @@ pub const REGION: &[Metric] = metrics! {
         "The greatest difference between this server's clock and that of another region." => "ringlane_region_clock_offset_seconds";
     "region_conflicts" Counter Count Process(|it| it.shared.region_status.conflicts().into()), "Conflicts on all links since the start.";
     "region_resets" Counter Count Process(|it| it.shared.region_status.resets().into()), "Resets of shards on all links since the start.";
+    "region_compression_input_bytes" Counter Bytes Sum(|lane| lane.regions.compression_totals().input_bytes),
+        "Traffic to other regions that has passed through `link-compression`, at its original size.";
+    "region_compression_output_bytes" Counter Bytes Sum(|lane| lane.regions.compression_totals().output_bytes),
+        "The size of that traffic as it was sent, without RESP and TLS.";
     "region_tombstones" Gauge Count Process(|it| node(it).tombstones.into()), "Tombstones that are kept for other regions.";
     "region_tombstones_dropped" Counter Count Process(|it| node(it).tombstones_dropped.into()),
         "Tombstones that were dropped for lack of room. A region that had not received them is reset.";

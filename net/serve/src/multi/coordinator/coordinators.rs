@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
-use ringlane_command::{CommandError, Flags, FormedKeys, Lookups, Run, Wait};
+use ringlane_command::cold::{ValueUse, value_use};
+use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run, Wait};
 use ringlane_script::{Needs, OnScratch, PausedScript};
 use ringlane_store::{Detail, Effects, Exported, Store};
 
@@ -13,10 +14,10 @@ use crate::execute::counted::Counted;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::message::ask::RunningFunction;
-use crate::message::exec_options::Mark;
+use crate::message::exec_options::{Mark, Slices};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Named, Parcel, Request};
-use crate::message::slots::{Ask, Holder, LockRequest, Returned, SlotSet, Wanted};
+use crate::message::slots::{Ask, Holder, LockRequest, Need, Returned, SlotSet, Wanted};
 use crate::message::under_way::UnderWay;
 use crate::message::waits::{Number, WatchId};
 use crate::multi::locks::WIDE_SLOTS_MIN;
@@ -59,6 +60,12 @@ pub struct Coordinator {
     /// Entries that have arrived for the next commands.
     pub(super) entries: Vec<(Named, Exported)>,
     pub(super) fetched: bool,
+    /// The next commands need too much cold data, and are answered with an error.
+    pub(super) is_refused: bool,
+    /// The cold values that have been lent since hits were last counted.
+    pub(super) cold_values: u64,
+    /// The length of the cold values that have been lent after the first segment, or changed by the shares.
+    pub(super) cold_bytes: usize,
     /// The next command, or the first of the segment that is running.
     pub(super) next: usize,
     /// The scratch store that the segment runs on, with the position of its next command.
@@ -90,6 +97,12 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
+    /// Adds the hits and misses of the scratch store to the lane's. Each cold value that was lent counts for one of the hits.
+    pub(super) fn count_reads(&mut self, scratch: &Store, store: &mut Store) {
+        store.add_reads(scratch.reads());
+        store.add_cold_hits(std::mem::take(&mut self.cold_values).min(scratch.reads().hits));
+    }
+
     pub fn new(connection: ConnectionId, sequence: u32, commands: Box<Parcel>) -> Self {
         Self {
             connection,
@@ -106,6 +119,9 @@ impl Coordinator {
             to_fetch: VecDeque::new(),
             entries: Vec::new(),
             fetched: false,
+            is_refused: false,
+            cold_values: 0,
+            cold_bytes: 0,
             next: 0,
             scratch: None,
             listens: Detail::Nothing,
@@ -198,20 +214,33 @@ impl Coordinator {
     /// The keys of these commands with their slots, ascending, and whether the commands may change
     /// them.
     pub(super) fn wanted(&self, positions: Range<usize>, databases: u8) -> Vec<(Slot, Wanted)> {
-        let mut keys: Vec<(Slot, Named, bool)> = Vec::new();
+        let mut keys: Vec<(Slot, Named, bool, Need)> = Vec::new();
+        // A script can read its keys in any database.
+        let has_script =
+            self.commands.requests[positions.clone()].iter().any(|it| it.spec.runs_script());
         for request in &self.commands.requests[positions] {
             let writes = request.spec.may_change_keys() || self.undeclared_keys.is_some();
-            self.commands.visit_keys(request, databases, &mut |database, key| {
-                keys.push((Slot::of(key), (database, key.into()), writes));
+            let mut words = Slices::new();
+            self.commands.slices(request, &mut words);
+            let args = Args::new(&words, &self.commands.blobs);
+            let need = if has_script || value_use(request.spec, args) != ValueUse::Nothing {
+                Need::Value
+            } else {
+                Need::Entry
+            };
+            request.spec.visit_keys(args, request.database, databases, &mut |database, key| {
+                keys.push((Slot::of(key), (database, key.into()), writes, need));
             });
         }
         keys.sort_unstable();
         keys.dedup_by(|again, key| {
             let same = (again.0, &again.1) == (key.0, &key.1);
-            key.2 |= same && again.2;
+            if same {
+                (key.2, key.3) = (key.2 || again.2, key.3.max(again.3));
+            }
             same
         });
-        let wanted = |(slot, named, check_out)| (slot, Wanted { named, check_out });
+        let wanted = |(slot, named, check_out, need)| (slot, Wanted { named, check_out, need });
         keys.into_iter().map(wanted).collect()
     }
 
@@ -237,7 +266,7 @@ pub struct Coordinators {
     pub(super) permitted: Option<Holder>,
     /// An empty scratch store, kept for the next command.
     pub(super) store: Option<Box<Store>>,
-    /// The command that is being executed is coordinated, and counted once it has run.
+    /// The command that is being executed is coordinated or waits for the disk, and is counted once it has run.
     pub(super) counts_later: bool,
 }
 
@@ -246,6 +275,10 @@ impl Coordinators {
     #[inline]
     pub fn take_counts_later(&mut self) -> bool {
         std::mem::take(&mut self.counts_later)
+    }
+
+    pub fn note_counts_later(&mut self) {
+        self.counts_later = true;
     }
 
     pub fn is_due(&self) -> bool {
@@ -328,6 +361,8 @@ pub struct UndeclaredKeys {
     /// The slots that are locked.
     pub(super) held: Box<SlotSet>,
     held_count: usize,
+    /// The length of the cold values on the scratch store.
+    pub(super) cold_bytes: usize,
     /// Requests to lanes that are still to be made for the script.
     pub(super) turns: VecDeque<Turn>,
     /// The request that a lane has not answered yet.
@@ -355,7 +390,7 @@ impl UndeclaredKeys {
 pub(super) struct Turn {
     pub(super) lane: LaneId,
     pub(super) slots: Vec<Slot>,
-    pub(super) keys: Vec<Named>,
+    pub(super) keys: Vec<(Named, Need)>,
 }
 
 impl Coordinator {
@@ -402,6 +437,8 @@ pub struct Heavy {
     pub(super) in_pieces: bool,
     /// Commands that each lane has been sent, or has answered.
     pub(super) shares: Vec<Share>,
+    /// The `Parcel::cold_bytes` with which each share has begun.
+    pub(super) cold_bytes: usize,
     /// Shares that are still to be answered.
     pub(super) awaited: usize,
     /// The answers that the shares bring, in order. Empty: all commands are one share.

@@ -12,6 +12,7 @@ use ringlane_command::lookups::look_up;
 use ringlane_command::{CommandError, FormedKeys, Lookups};
 use ringlane_script::PausedScript;
 
+use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::message::lane_message::LaneMessage;
@@ -139,8 +140,10 @@ impl LaneState {
             let lane = self.owners.lane_of(key.slot);
             let on_scratch =
                 named.binary_search_by(|it| (it.0, &*it.1).cmp(&(database, &name[..])));
-            let on_scratch = on_scratch.is_ok();
-            if on_scratch || lane == self.lane {
+            let on_scratch = on_scratch.is_ok() && !scratch.store.has_stub(&key);
+            let is_here =
+                lane == self.lane && !(self.store.has_cold_values() && self.store.is_cold(&key));
+            if on_scratch || is_here {
                 lookups.push(if on_scratch {
                     look_up(scratch.store_mut(), &key, field.as_deref())
                 } else {
@@ -151,7 +154,8 @@ impl LaneState {
             lookups.push(None);
             let at = messages.iter().position(|(to, _)| *to == lane).unwrap_or_else(|| {
                 let (traces, asked, found) = (request.traces, Vec::new(), Vec::new());
-                let message = LookUp { coordinator: index, database, traces, asked, found };
+                let message =
+                    LookUp { coordinator: index, database, traces, asked, found, cold_bytes: 0 };
                 messages.push((lane, message));
                 messages.len() - 1
             });
@@ -160,7 +164,7 @@ impl LaneState {
         }
         looks_up.awaited = messages.len();
         for (lane, message) in messages {
-            self.outbox.post(lane, LaneMessage::LookUp(Box::new(message)));
+            ask(self, lane, Box::new(message));
         }
         if looks_up.awaited > 0 {
             Looked::Waits
@@ -176,15 +180,25 @@ impl LaneState {
     /// hold.
     pub fn on_look_up(&mut self, from: LaneId, mut message: Box<LookUp>) {
         let begun = clock::ticks();
-        let LookUp { database, traces, asked, found, .. } = &mut *message;
+        let LookUp { database, traces, asked, found, cold_bytes: bytes, .. } = &mut *message;
         for Asked { name, field, .. } in asked {
             let key = self.store.key(*database, name);
+            if is_on_disk(&mut self.store, &key) {
+                break;
+            }
+            *bytes += cold_bytes(&mut self.store, &key);
             found.push(self.look_for(*traces, &key, field.as_deref()));
             if clock::ticks().wrapping_sub(begun) > self.slice_ticks() {
                 break;
             }
         }
-        self.outbox.post(from, LaneMessage::LookedUp(message));
+        if message.found.is_empty() {
+            self.fetches.look_up(from, message, &mut self.store);
+        } else if from == self.lane {
+            self.on_looked_up(from, message);
+        } else {
+            self.outbox.post(from, LaneMessage::LookedUp(message));
+        }
     }
 
     /// Takes the values that a lane has found.
@@ -197,8 +211,9 @@ impl LaneState {
         for (asked, found) in message.asked.drain(..answered).zip(message.found.drain(..)) {
             looks_up.lookups.fill(asked.index, found);
         }
-        if !message.asked.is_empty() {
-            return self.outbox.post(from, LaneMessage::LookUp(message));
+        looks_up.lookups.count_cold(std::mem::take(&mut message.cold_bytes), self.handler_limits);
+        if !message.asked.is_empty() && !looks_up.lookups.is_refused() {
+            return ask(self, from, message);
         }
         looks_up.awaited -= 1;
         if looks_up.awaited == 0 {
@@ -234,5 +249,14 @@ impl LaneState {
         let wanted = coordinator.wanted(all, self.live.databases).into_iter();
         keys.extend(wanted.map(|(slot, key)| (slot, Some(key))));
         self.group(coordinator, keys);
+    }
+}
+
+/// Asks a lane for values. A lane asks itself only for cold ones.
+fn ask(state: &mut LaneState, lane: LaneId, message: Box<LookUp>) {
+    if lane == state.lane {
+        state.fetches.look_up(lane, message, &mut state.store);
+    } else {
+        state.outbox.post(lane, LaneMessage::LookUp(message));
     }
 }

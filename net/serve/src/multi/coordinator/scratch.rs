@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_base::{Database, SLOT_COUNT};
+use ringlane_command::cold::TOO_MUCH_COLD_DATA;
 use ringlane_command::{Args, Lookups, Run};
 use ringlane_script::{READS_MAX, StoreKind};
 use ringlane_store::{Detail, Listener, NoticeClasses, Options, Store};
@@ -17,12 +18,13 @@ use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::{Mark, Outcome, Slices};
 use crate::message::parcel::{Named, Request};
 use crate::message::returns::{Done, Whose};
-use crate::message::slots::Wanted;
+use crate::message::slots::{Need, Wanted};
 use crate::multi::coordinator::coordinators::{Coordinator, Scratch};
 use crate::offload::helpers::Surroundings;
 use crate::offload::offloads::{Ordered, give_back};
@@ -191,7 +193,10 @@ impl LaneState {
         let (store, out) = (&mut scratch.store, &mut coordinator.replies);
         store.set_traces(options.traces);
         let spec = request.spec;
-        let ran = if let Some(script) = scratch.script.take() {
+        let ran = if coordinator.is_refused {
+            RespReply::new(out, request.version).error_line(&TOO_MUCH_COLD_DATA);
+            Outcome::Failed
+        } else if let Some(script) = scratch.script.take() {
             begun = script.begun_unpaused();
             if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
                 undeclared_keys.ready = false;
@@ -360,13 +365,13 @@ impl LaneState {
             undeclared_keys
                 .on_scratch
                 .take()
-                .map(|named| Wanted { named, check_out: true })
+                .map(|named| Wanted { named, check_out: true, need: Need::Entry })
                 .collect()
         } else {
             let wanted = coordinator.wanted(coordinator.segment(), self.live.databases);
             wanted.into_iter().map(|(_, wanted)| wanted).collect()
         };
-        for Wanted { named, check_out } in keys {
+        for Wanted { named, check_out, .. } in keys {
             if check_out {
                 let key = store.key(named.0, &named.1);
                 let state = store.check_out(&key);
@@ -374,7 +379,7 @@ impl LaneState {
             }
         }
         self.store.add_notices(store.take_notices());
-        self.store.add_reads(store.reads());
+        coordinator.count_reads(&store, &mut self.store);
         self.store.take_class_counts(&mut store);
         self.store.raise_clock(store.clock());
         clear(&mut store);

@@ -163,7 +163,11 @@ impl LaneState {
             return (coordinator.next > before).then_some(Progress::On);
         }
         heavy.awaited = heavy.shares.len();
+        let lanes = coordinator.groups.len().max(1);
+        heavy.cold_bytes = coordinator.cold_bytes / lanes;
         for (share, Share { lane, commands }) in heavy.shares.iter_mut().enumerate() {
+            commands.cold_bytes = heavy.cold_bytes;
+            commands.earlier_reply_bytes = coordinator.replies.len() / lanes;
             let (lane, commands) = (*lane, std::mem::take(commands));
             let remote_transaction = RemoteTransaction {
                 is_unknown: false,
@@ -237,6 +241,7 @@ impl LaneState {
     pub fn on_share(&mut self, share: usize, remote_transaction: RemoteTransaction) {
         let coordinator = self.coordinators.under_way.get(remote_transaction.coordinator);
         let heavy = coordinator.heavy.as_mut().expect("its shares are under way");
+        coordinator.cold_bytes += remote_transaction.commands.cold_bytes - heavy.cold_bytes;
         heavy.shares[share].commands = remote_transaction.commands;
         heavy.awaited -= 1;
         if heavy.awaited == 0 {

@@ -8,6 +8,10 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_command::FormedKeys;
 use ringlane_store::Exported;
 
+use crate::cold::fetches::Fetcher;
+use crate::cold::loans::{Loan, Loans, lend};
+use crate::execute::cold::run_queue;
+use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::Slices;
 use crate::message::lane_message::LaneMessage;
@@ -45,26 +49,28 @@ impl LaneState {
     }
 
     /// Grants slots to a command, or tells it that they are all free.
-    fn grant(&mut self, from: LaneId, request: LockRequest) {
-        let LockRequest { holder, ask, slots, keys, watch, waiter, has_permit: _ } = request;
+    fn grant(&mut self, from: LaneId, mut request: LockRequest) {
+        let LockRequest { holder, ask, ref slots, .. } = request;
         if ask == Ask::Look {
             return self.post_grant(from, Grant::of_nothing(holder, Answer::Free));
         }
-        self.stream.hold(&slots, false, &mut self.store);
-        for slot in &slots {
+        self.stream.hold(slots, false, &mut self.store);
+        for slot in slots {
             self.store.revoke_copies_in(*slot);
         }
         if let Holder::Coordinator(_) = holder {
-            for slot in &slots {
+            for slot in slots {
                 self.store.pin(*slot);
             }
         }
-        let touched = watch.is_some_and(|watch| self.is_watch_touched(watch));
-        let entries = if touched { Vec::new() } else { self.export(keys) };
-        let behind = waiter.is_some_and(|waiter| self.blocked.is_behind(waiter));
-        let listens = self.store.listening();
-        let (answer, clock) = (Answer::Taken, self.store.clock());
-        self.post_grant(from, Grant { holder, answer, entries, touched, behind, listens, clock });
+        if Loan::is_needed(&mut self.store, &request.keys) {
+            let loan = Loan::begin(&mut self.store, &mut request.keys, self.handler_limits);
+            return self.fetches.wait(
+                loan.hold.awaited(&self.store),
+                Fetcher::Grant(from, Box::new((request, loan))),
+            );
+        }
+        send_grant(self, from, request, Loan::default());
     }
 
     fn post_grant(&mut self, to: LaneId, grant: Grant) {
@@ -77,13 +83,9 @@ impl LaneState {
 
     /// The entries of those keys that exist.
     pub(super) fn export(&mut self, keys: Vec<Wanted>) -> Vec<(Named, Exported)> {
-        let entries = keys.into_iter().filter_map(|Wanted { named, check_out }| {
+        let entries = keys.into_iter().filter_map(|Wanted { named, check_out, need }| {
             let key = self.store.key(named.0, &named.1);
-            let entry = if check_out {
-                self.store.check_out(&key)
-            } else {
-                self.store.with_hidden_keys(|store| store.export(&key))
-            };
+            let entry = lend(&mut self.store, &key, check_out, need);
             Some((named, entry?))
         });
         let entries = entries.collect();
@@ -98,6 +100,7 @@ impl LaneState {
             Holder::Coordinator(index) => index,
             Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
         };
+        self.coordinators.under_way.get(index).cold_values += grant.cold_values;
         if self.on_turn_grant(index, &mut grant) {
             return self.go_on(index);
         }
@@ -106,6 +109,13 @@ impl LaneState {
         coordinator.behind |= grant.behind;
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
+        coordinator.is_refused |= grant.is_refused;
+        // The first segment may be lent several times, before its slots are all locked.
+        if grant.cold_bytes > 0 && coordinator.next > 0 {
+            coordinator.cold_bytes += grant.cold_bytes;
+            coordinator.is_refused |=
+                coordinator.cold_bytes / self.shared.lanes() > self.handler_limits.cold_bytes_max;
+        }
         if let Next::Ask(..) = coordinator.slot_acquire.next() {
             let back = coordinator.slot_acquire.answered(grant.answer);
             if grant.answer == Answer::NotFree {
@@ -120,6 +130,7 @@ impl LaneState {
         let mut coordinator = self.coordinators.under_way.take(index);
         self.stats.slots_given_back += u64::from(!back.is_empty());
         coordinator.behind = false;
+        coordinator.cold_values = 0;
         self.put_back(&mut coordinator);
         let changes = self.by_group(&mut coordinator);
         for (group, (values, effects)) in coordinator.groups[back].iter().zip(changes) {
@@ -174,6 +185,7 @@ impl LaneState {
     /// free.
     pub fn on_release(&mut self, release: Release) {
         let is_told = !release.effects.is_empty();
+        let holds = self.fetches.loans().take_ended(&release);
         self.take_values(release.values, &release.effects);
         for slot in &release.slots {
             self.store.unpin(*slot);
@@ -184,6 +196,9 @@ impl LaneState {
             && let Some(nodes) = &mut self.nodes
         {
             nodes.log_changes(&mut self.store);
+        }
+        for mut hold in holds {
+            hold.release(&mut self.store);
         }
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
         self.tracking.set_prefixes_notified(is_told);
@@ -232,6 +247,7 @@ impl LaneState {
                 self.on_free_remote_transaction(from, remote_transaction);
             }
             Waiter::Watch(from, request) => self.watch_free_keys(from, &request),
+            Waiter::Queue(id) => run_queue(self, id, clock::ticks()),
             Waiter::Lock { from, request, next } => self.on_lock_request(from, request, next + 1),
         }
     }
@@ -258,8 +274,8 @@ impl LaneState {
             Waiter::Watch(_, request) => {
                 request.keys.iter().map(|key| Slot::of(key)).find(is_closed)
             }
-            // It holds the slot that it has waited for.
-            Waiter::Lock { .. } => None,
+            // The one holds the slot that it has waited for, and the other checks its slots itself.
+            Waiter::Lock { .. } | Waiter::Queue(_) => None,
         }
     }
 
@@ -282,4 +298,36 @@ impl LaneState {
         }
         None
     }
+}
+
+/// Answers a request whose slots are held, and whose values are readable.
+pub fn send_grant(state: &mut LaneState, to: LaneId, request: LockRequest, loan: Loan) {
+    let Loan { mut hold, is_refused } = loan;
+    let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
+    let kept_for = hold.ticket().and_then(|_| Loans::slot_of(&request));
+    let LockRequest { holder, keys, watch, waiter, .. } = request;
+    let touched = watch.is_some_and(|watch| state.is_watch_touched(watch));
+    let entries = if touched { Vec::new() } else { state.export(keys) };
+    match kept_for {
+        Some(slot) => state.fetches.loans().add(slot, hold),
+        None => hold.release(&mut state.store),
+    }
+    let behind = waiter.is_some_and(|waiter| state.blocked.is_behind(waiter));
+    let listens = state.store.listening();
+    let (answer, clock) = (Answer::Taken, state.store.clock());
+    state.post_grant(
+        to,
+        Grant {
+            holder,
+            answer,
+            entries,
+            touched,
+            behind,
+            listens,
+            clock,
+            cold_values,
+            cold_bytes,
+            is_refused,
+        },
+    );
 }

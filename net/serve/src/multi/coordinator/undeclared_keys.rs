@@ -4,10 +4,12 @@
 //! all slots locked. The script reports which keys it needs (`ringlane_script::Needs`).
 
 use ringlane_base::{LaneId, Slot};
+use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, meets_stub, value_use};
 use ringlane_command::{Args, CommandSpec, Merge};
-use ringlane_script::Needs;
+use ringlane_script::{HeavyCall, Needs};
 use ringlane_store::{Detail, Exported, Listener, NoticeClasses, Reads, Store};
 
+use crate::cold::loans::Loan;
 use crate::execute::counted::Counted;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
@@ -19,7 +21,7 @@ use crate::message::gather::Recipient;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
 use crate::message::scan;
-use crate::message::slots::{Ask, Grant, Holder, LockRequest, Release, Wanted};
+use crate::message::slots::{Ask, Grant, Holder, LockRequest, Need, Release, Wanted};
 use crate::multi::coordinator::coordinators::{Coordinator, Group, Scratch, Turn};
 use crate::multi::order::by_lane;
 use crate::multi::slot_acquire::SlotAcquire;
@@ -114,7 +116,9 @@ impl LaneState {
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let on_databases = call.spec.is_on_databases();
         match &call.needs {
-            Needs::Time | Needs::Permit => unreachable!("it has both here"),
+            Needs::Time | Needs::Permit | Needs::Values => {
+                unreachable!("it lacks none of these here")
+            }
             Needs::Keys(keys) => {
                 let on_scratch = &undeclared_keys.on_scratch;
                 let mut missing: Vec<Named> = keys
@@ -122,17 +126,29 @@ impl LaneState {
                     .filter(|key| !on_scratch.contains(key.0, &key.1))
                     .cloned()
                     .collect();
-                if missing.is_empty() {
+                let has_stub = on_scratch.has_stubs
+                    && meets_stub(
+                        &scratch.store,
+                        call.spec,
+                        Args::new(&call.words(), &[]),
+                        call.database,
+                    );
+                if missing.is_empty() && !has_stub {
                     undeclared_keys.ready = true;
                     return true;
                 }
-                if !on_scratch.is_empty()
-                    && on_scratch.len() + missing.len() > KEYS_ON_SCRATCH_MAX.get()
-                {
+                let is_full = on_scratch.len() + missing.len() > KEYS_ON_SCRATCH_MAX.get()
+                    || undeclared_keys.cold_bytes > self.handler_limits.cold_bytes_max;
+                let read = if self.store.has_cold_file() {
+                    keys_read_by(call, self.live.databases)
+                } else {
+                    Vec::new()
+                };
+                if has_stub || (is_full && !on_scratch.is_empty()) {
                     missing.clone_from(keys);
                     self.send_all_home(coordinator, scratch);
                 }
-                self.plan_turns(coordinator, missing);
+                self.plan_turns(coordinator, missing, &read);
             }
             Needs::Everything if !undeclared_keys.on_scratch.has_all_slots => {
                 self.plan_all_slots(coordinator);
@@ -163,6 +179,7 @@ impl LaneState {
     fn clear_away(&mut self, coordinator: &mut Coordinator, scratch: &mut Scratch) {
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
+        undeclared_keys.cold_bytes = 0;
         let store = scratch.store_mut();
         for named in undeclared_keys.on_scratch.take() {
             let state = store.check_out(&store.key(named.0, &named.1));
@@ -170,13 +187,14 @@ impl LaneState {
         }
         coordinator.effects.append(&store.take_effects());
         self.store.add_notices(store.take_notices());
-        self.store.add_reads(store.reads());
+        coordinator.count_reads(store, &mut self.store);
         clear(store);
         store.set_notice_mask(self.store.notice_mask());
         store.listen(Listener::Replicas, coordinator.listens);
     }
 
-    fn plan_turns(&self, coordinator: &mut Coordinator, keys: Vec<Named>) {
+    /// `read` are the keys whose values the present call uses, in ascending order.
+    fn plan_turns(&self, coordinator: &mut Coordinator, keys: Vec<Named>, read: &[Named]) {
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
@@ -185,7 +203,12 @@ impl LaneState {
             if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
                 turn.slots.push(slot);
             }
-            turn.keys.push(key);
+            let need = match read.binary_search(&key) {
+                Ok(_) => Need::Value,
+                Err(_) if read.is_empty() => Need::Entry,
+                Err(_) => Need::ReadAhead,
+            };
+            turn.keys.push((key, need));
         });
         undeclared_keys.turns.extend(turns);
     }
@@ -208,11 +231,18 @@ impl LaneState {
     pub(super) fn take_turn(&mut self, index: u32) -> Option<bool> {
         let undeclared_keys = self.coordinators.under_way.get(index).undeclared_keys.as_mut()?;
         let turn = undeclared_keys.turns.pop_front()?;
-        let wanted = |named: &Named| Wanted { named: named.clone(), check_out: true };
+        let wanted = |(named, need): &(Named, Need)| Wanted {
+            named: named.clone(),
+            check_out: true,
+            need: *need,
+        };
         let keys: Vec<Wanted> = turn.keys.iter().map(wanted).collect();
         let (lane, slots) = (turn.lane, turn.slots.clone());
         undeclared_keys.asked = Some(turn);
-        if lane == self.lane && self.locks.try_acquire(&slots) {
+        if lane == self.lane
+            && !Loan::is_needed(&mut self.store, &keys)
+            && self.locks.try_acquire(&slots)
+        {
             // At once, and not by way of a grant: a script may turn to thousands of keys, one after
             // the other.
             self.locks.keep(&slots);
@@ -237,13 +267,16 @@ impl LaneState {
     /// Takes a lane's grant if it was asked for on behalf of a script. False: it was for another
     /// reason.
     pub(super) fn on_turn_grant(&mut self, index: u32, grant: &mut Grant) -> bool {
-        let undeclared_keys = &self.coordinators.under_way.get(index).undeclared_keys;
-        let asked =
-            undeclared_keys.as_ref().is_some_and(|undeclared_keys| undeclared_keys.asked.is_some());
-        if asked {
-            self.arrive(index, std::mem::take(&mut grant.entries), grant.listens);
+        let Coordinator { undeclared_keys, scratch, .. } = self.coordinators.under_way.get(index);
+        let Some(undeclared_keys) = undeclared_keys.as_mut().filter(|it| it.asked.is_some()) else {
+            return false;
+        };
+        undeclared_keys.cold_bytes += grant.cold_bytes;
+        if grant.is_refused {
+            scratch.as_mut().expect("its script waits").refuse_call(TOO_MUCH_COLD_DATA);
         }
-        asked
+        self.arrive(index, std::mem::take(&mut grant.entries), grant.listens);
+        true
     }
 
     fn arrive(&mut self, index: u32, entries: Vec<(Named, Exported)>, listens: Detail) {
@@ -252,7 +285,7 @@ impl LaneState {
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let Turn { lane, slots, keys } = undeclared_keys.asked.take().expect("it was asked");
         undeclared_keys.hold(&slots);
-        for key in keys {
+        for (key, _) in keys {
             undeclared_keys.on_scratch.add(key);
         }
         match coordinator.groups.iter_mut().find(|group| group.lane == lane) {
@@ -266,6 +299,14 @@ impl LaneState {
     /// Puts entries that have arrived into the scratch store.
     pub(super) fn lay_out(coordinator: &mut Coordinator, scratch: &mut Scratch) {
         for ((database, bytes), entry) in coordinator.entries.drain(..) {
+            if let Some(undeclared_keys) = &mut coordinator.undeclared_keys
+                && scratch.script.is_some()
+                && entry.is_stub()
+            {
+                undeclared_keys.on_scratch.has_stubs = true;
+                // The commands behind the script do not check for stubs, so they fetch their keys anew.
+                scratch.end = scratch.position + 1;
+            }
             let store = scratch.store_mut();
             let key = store.key(database, &bytes);
             store.give_back(&key, Some(entry)); // As it was: no watcher is notified.
@@ -349,4 +390,17 @@ impl LaneState {
     pub(super) fn writer_of(&self, coordinator: &Coordinator) -> Option<(LaneId, ConnectionId)> {
         coordinator.commands.writer(coordinator.client_lane(self.lane))
     }
+}
+
+/// The keys whose values a call uses, in ascending order.
+fn keys_read_by(call: &HeavyCall, databases: u8) -> Vec<Named> {
+    let (words, mut keys) = (call.words(), Vec::<Named>::new());
+    let args = Args::new(&words, &[]);
+    if value_use(call.spec, args) != ValueUse::Nothing {
+        call.spec.visit_keys(args, call.database, databases, &mut |database, key| {
+            keys.push((database, key.into()));
+        });
+    }
+    keys.sort_unstable();
+    keys
 }

@@ -231,6 +231,7 @@ impl LaneState {
         self.apply_outputs(unsent);
         // The peer's own commands and watches end too.
         self.end_waiting_of(peer);
+        self.fetches.withdraw(&mut self.store, |from, _| from == peer);
         self.cut_parcels.retain(|(from, ..)| *from != peer);
         if let Some(nodes) = &mut self.nodes {
             nodes.replica_waits.forget(peer);

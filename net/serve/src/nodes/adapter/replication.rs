@@ -1,5 +1,7 @@
 //! This file connects `Replication`, `PendingReplies` and `ReplicaWaits` to the lane.
 
+use std::borrow::Cow;
+
 use ringlane_base::LaneId;
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
@@ -17,6 +19,7 @@ use crate::message::exec_options::Outcome;
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::{Await, LaneMessage, RemoteTransaction};
 use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
+use crate::nodes::compression::COMPRESSED_VERSION;
 use crate::nodes::replica_waits;
 use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
@@ -96,10 +99,18 @@ impl LaneState {
     /// The frame is malformed, and the link is to be closed.
     pub fn on_shard_frame(&mut self, from: LaneId, frame: &[u8]) -> Result<(), Malformed> {
         let Some(nodes) = &mut self.nodes else { return Ok(()) };
-        let Some(peer) = nodes.transport.peers().get(from) else { return Ok(()) };
+        let batch = match frame {
+            [COMPRESSED_VERSION, part @ ..] => {
+                nodes.transport.decompress(from, part)?.map(Cow::Owned)
+            }
+            _ => Some(Cow::Borrowed(frame)),
+        };
+        let Some((peer, batch)) = nodes.transport.peers().get(from).zip(batch) else {
+            return Ok(());
+        };
         let parts =
             Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
-        let result = nodes.replication.receive(peer.member, frame, parts, nodes.now);
+        let result = nodes.replication.receive(peer.member, &batch, parts, nodes.now);
         self.apply_replication();
         result
     }

@@ -14,6 +14,7 @@ use crate::clients::connection::Phase;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
+use crate::message::exec_options::Slices;
 use crate::message::gather::{Kind, Recipient, Spread};
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -95,9 +96,8 @@ impl LaneState {
             nodes.table.adopt(Arc::clone(&new), peers, &mut self.outbox, nodes.now);
         let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
         adopt_write_policy(&nodes.table, &mut self.store);
-        if has_new_catalog {
-            self.store.set_classes(&self.caching.class_changes().catalog().classes);
-        }
+        // They also replace those that a journal has left.
+        self.store.set_classes(&self.caching.class_changes().catalog().classes);
         let Self { stream, store, pacer, shared, lane, .. } = self;
         let has_new_layout =
             stream.ends_with(topology, me) && (stream.is_on() || topology.is_single());
@@ -132,6 +132,7 @@ impl LaneState {
         if self.nodes.as_ref().is_some_and(|nodes| nodes.table.is_stale()) {
             self.update_owners();
         }
+        turn_away_fetching(self);
         // Blocked commands and watches leave with their keys.
         let (owners, lane) = (Arc::clone(&self.owners), self.lane);
         for (from, mut parcel) in
@@ -164,6 +165,7 @@ impl LaneState {
         self.touch_watches(|slot| old.lane_of(slot) != new.lane_of(slot));
         self.tracking.on_new_owners(&old, &new, &mut self.outbox);
         self.set_owners(Arc::new(new));
+        turn_away_fetching(self);
     }
 
     /// Fails the next EXEC of the clients that watch keys in these slots, because a change may have gone unnoticed.
@@ -183,8 +185,13 @@ impl LaneState {
         let mut shards = ShardSet::default();
         shards.extend(wanted.shards.iter().copied());
         let blocked = self.take_waiting(|of, slot| of == from && shards.has(Shard::of(slot)));
+        let fetching = self.fetches.withdraw(&mut self.store, |of, parcel| {
+            of == from
+                && parcel.requests[0].at_replica.is_none()
+                && work::route_of(parcel).is_some_and(|(slot, _)| shards.has(Shard::of(slot)))
+        });
         let Some(nodes) = &mut self.nodes else { return };
-        for (_, parcel) in blocked {
+        for (_, parcel) in blocked.into_iter().chain(fetching) {
             self.outbox.post(from, held::returning(Work::Request(parcel), &nodes.table, false));
         }
         nodes.held.return_to_sender(from, &shards, &nodes.table, &mut self.outbox);
@@ -396,6 +403,20 @@ impl LaneState {
         if let Some(nodes) = &mut self.nodes {
             nodes.held.mark_abandoned(from, is_its);
         }
+    }
+}
+
+/// Turns away the requests that wait for cold values and may no longer run here, before later ones can overtake them.
+fn turn_away_fetching(state: &mut LaneState) {
+    let Some(nodes) = &state.nodes else { return };
+    let router = Router::new(&nodes.table, &state.owners);
+    let left = state.fetches.withdraw(&mut state.store, |from, parcel| {
+        let (request, mut words) = (&parcel.requests[0], Slices::new());
+        parcel.slices(request, &mut words);
+        request.at_replica.is_none() && !router.may_run(from, request, &words)
+    });
+    for (from, parcel) in left {
+        state.turn_away(from, Work::Request(parcel));
     }
 }
 

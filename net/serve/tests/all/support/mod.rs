@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringlane_base::{HashSeed, LaneId, Owners};
 use ringlane_serve::{Lanes, Server, StartError, Stopper};
-use ringlane_settings::{Machine, Settings, Sources};
+use ringlane_settings::{Machine, Settings, Sources, TestValues};
 pub use ringlane_testing::{Client, encode};
 
 /// A running server; stopped and joined when dropped.
@@ -20,6 +20,7 @@ pub struct Running {
 
 impl Running {
     /// A server with this many lanes and these settings, on ports of the system's choice.
+    /// `TestValues::VARIABLE` may be among the settings, and then overrides the environment.
     pub fn with(lanes: usize, arguments: &[(&str, &str)]) -> Self {
         Self::with_sources(lanes, arguments, Sources::default())
     }
@@ -53,7 +54,12 @@ impl Running {
         // The same tests go both ways.
         all.extend(std::env::var("RINGLANE_IO").map(|way| ("io".to_owned(), way)));
         all.extend(arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
-        let sources = Sources { arguments: all, ..sources };
+        all.extend(
+            std::env::var(TestValues::VARIABLE).map(|it| (TestValues::VARIABLE.to_owned(), it)),
+        );
+        let (variables, arguments) =
+            all.into_iter().partition(|(name, _)| name == TestValues::VARIABLE);
+        let sources = Sources { variables, arguments, ..sources };
         let settings = Arc::new(Settings::load(machine, &sources).expect("settings are right"));
         let server = start(&settings).expect("the server starts");
         let address = server.addresses()[0];

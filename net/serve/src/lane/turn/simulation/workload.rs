@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use super::model::{Call, Request, Word, Words};
 
-/// The seeds from this one on use `Workload::favour_reads`.
+/// The seeds with this bit use `Workload::favour_reads`.
 pub const FIRST_READING_SEED: u64 = 1 << 32;
 
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
@@ -91,7 +91,7 @@ impl Workload {
 
     /// Makes half of the requests GETs in some seeds, so that lanes lend each other copies.
     pub fn favour_reads(mut self, seed: u64) -> Self {
-        if seed >= FIRST_READING_SEED {
+        if seed & FIRST_READING_SEED != 0 {
             self.kinds.extend([Kind::StringKey; 8]);
             self.kinds.resize(2 * self.kinds.len(), Kind::Get);
         }

@@ -8,6 +8,7 @@ use fastrand::Rng;
 use ringlane_base::Owners;
 use ringlane_cluster_core::Topology;
 use ringlane_resp::Value;
+use ringlane_store::TestDisk;
 use socket2::SockRef;
 
 use super::client::Client;
@@ -18,10 +19,14 @@ use super::workload::{CHANNELS, Workload, words};
 use crate::io::clock;
 use crate::io::ring::TICK_MS;
 use crate::io::session::PortKind;
-use crate::lane::turn::harness::{Node, Nodes, Setup, connect, left_behind, rests_now};
+use crate::lane::turn::harness::{
+    Node, Nodes, Setup, add_cold_file, connect, left_behind, rests_now,
+};
 use crate::message::shared::Shared;
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
 
+/// In the seeds with this bit, every string is cold, and the disk completes its jobs late and in any order.
+pub const COLD_SEED: u64 = 1 << 33;
 const ROUNDS: usize = 4;
 const CLIENTS_MAX: usize = 5;
 
@@ -39,6 +44,8 @@ pub struct Summary {
     pub rounds: usize,
     /// Rounds whose history was too hard to check.
     pub undecided: usize,
+    /// The values that clients have got from the disk.
+    pub cold_hits: u64,
     /// A hash of all requests and replies, with their times.
     pub trace: u64,
 }
@@ -51,6 +58,7 @@ enum Move {
     Upkeep(usize),
     Helper,
     Replica,
+    Disk(usize),
 }
 
 pub struct World {
@@ -62,6 +70,8 @@ pub struct World {
     /// What the replica has held in this round.
     replica_states: Vec<(u64, Value)>,
     worker: OffloadWorker,
+    /// One for each lane, or none.
+    disks: Vec<TestDisk>,
     orders: flume::Receiver<Box<Order>>,
     workload: Workload,
     /// Each kind of move, as often as its weight says.
@@ -84,6 +94,7 @@ impl World {
         let mut settings =
             vec![("aside-elements", elements), ("script-time-limit", "0"), ("databases", "1")];
         settings.extend(is_replicated.then_some(("join", "127.0.0.1")));
+        settings.push(("cold-read-timeout", "60000"));
         let setup = Setup { lanes, settings: &settings, has_helpers: true };
         let (helpers, orders) = OffloadHelpers::without_threads();
         let deal = |shared: &mut Shared| {
@@ -91,7 +102,10 @@ impl World {
                 shared.owners = Arc::new(Owners::in_stripes(lanes));
             }
         };
-        let node = Node::without_ticks(&setup, deal, |_, _| Some(helpers));
+        let mut node = Node::without_ticks(&setup, deal, |_, _| Some(helpers));
+        let cold_lanes = node.lanes.iter_mut().filter(|_| seed & COLD_SEED != 0);
+        let disks: Vec<TestDisk> =
+            cold_lanes.map(|lane| add_cold_file(lane, random.u64(..))).collect();
         let worker = OffloadWorker::new(&node.shared, 1);
         let cluster = if is_replicated {
             let setup = Setup { lanes: random.u16(1..=3), ..setup };
@@ -103,10 +117,12 @@ impl World {
         let kinds = [Move::Write, Move::Write, Move::Read, Move::Helper]
             .into_iter()
             .chain(of_lanes)
+            .chain((0..disks.len()).map(Move::Disk))
             .chain(is_replicated.then_some(Move::Replica));
         Self {
             moves: kinds.flat_map(|kind| vec![kind; [1, 3, 8][random.usize(..3)]]).collect(),
             disconnection_odds: [u32::MAX, u32::MAX, 400, 60][random.usize(..4)],
+            disks,
             worker,
             replica_round: is_replicated.then(|| random.usize(..2)),
             replica_states: Vec::new(),
@@ -161,6 +177,8 @@ impl World {
         if !self.cluster.nodes[0].shared.permit.try_take() {
             return Err("the permit stays taken".to_owned());
         }
+        summary.cold_hits =
+            self.cluster.nodes[0].lanes.iter().map(|lane| lane.state.store.stats().cold.hits).sum();
         Ok(Summary { trace: trace.finish(), ..summary })
     }
 
@@ -322,6 +340,7 @@ impl World {
             Move::Turn(lane) => self.turn(lane),
             Move::Upkeep(lane) => self.cluster.nodes[0].lanes[lane].upkeep(),
             Move::Helper => drop(self.help()),
+            Move::Disk(lane) => drop(self.move_disk(lane)),
             Move::Replica => drop(self.move_replica()),
             Move::Write | Move::Read if self.clients.is_empty() => {}
             Move::Write | Move::Read => {
@@ -344,6 +363,12 @@ impl World {
         // A lane with upkeep to do does not sleep.
         lane.store_is_due = true;
         lane.turn().expect("the ring works");
+    }
+
+    /// Returns whether the lane's disk has had anything to do.
+    fn move_disk(&mut self, lane: usize) -> bool {
+        let store = &mut self.cluster.nodes[0].lanes[lane].state.store;
+        self.disks.get_mut(lane).is_some_and(|disk| disk.step(store))
     }
 
     /// Runs the next order for the helpers. False if there is none.
@@ -371,6 +396,7 @@ impl World {
                 self.turn(at);
                 self.cluster.nodes[0].lanes[at].upkeep();
                 has_moved |= self.cluster.nodes[0].lanes[at].brought() != brought;
+                has_moved |= self.move_disk(at);
                 has_work |= !rests_now(&mut self.cluster.nodes[0].lanes[at]);
             }
             if has_moved || !self.orders.is_empty() {

@@ -1,0 +1,112 @@
+//! Decides whether a command needs cold values, before its handler runs. The caller fetches them.
+
+use ringlane_base::Database;
+use ringlane_store::{Key, Store};
+
+use crate::{Args, CommandError, CommandSpec, Flags, HandlerLimits, Keys, RoutedKey};
+
+pub const TOO_MUCH_COLD_DATA: CommandError = CommandError::Fixed(
+    "OOM The command needs more cold data than fits into memory at once. Use fewer keys in one command or transaction.",
+);
+
+/// What a command reads of the values of its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValueUse {
+    Nothing,
+    Size,
+    Bytes,
+}
+
+/// The row decides, unless options such as the GET of SET make the key flags `RW`.
+#[inline]
+pub fn value_use(spec: &CommandSpec, args: Args<'_>) -> ValueUse {
+    if spec.flags.contains(Flags::VALUE_SIZE) {
+        ValueUse::Size
+    } else if spec.flags.contains(Flags::NO_VALUE)
+        && (args.len() == spec.arity.least()
+            || spec.key_flags_by.is_none_or(|flags| !flags(args).starts_with("RW")))
+    {
+        ValueUse::Nothing
+    } else {
+        ValueUse::Bytes
+    }
+}
+
+/// Whether a command can run on a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    Readable,
+    /// Some values have to be fetched first.
+    OnDisk,
+    /// The command has to be refused with `TOO_MUCH_COLD_DATA`.
+    TooLarge,
+}
+
+/// A command, with all that determines its keys.
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    pub spec: &'a CommandSpec,
+    pub args: Args<'a>,
+    pub routed: Option<RoutedKey>,
+    pub database: Database,
+    pub limits: HandlerLimits,
+}
+
+impl Reading<'_> {
+    /// Visits the keys whose bytes the command reads, including those that import mode hides.
+    #[inline]
+    pub fn visit(&self, store: &mut Store, mut visit: impl FnMut(&mut Store, &Key<'_>)) {
+        let Self { spec, args, routed, database, limits } = *self;
+        if value_use(spec, args) != ValueUse::Bytes {
+            return;
+        }
+        store.with_hidden_keys(|store| match routed {
+            // The destination of MOVE is only tested for existence.
+            Some(RoutedKey { slot, hash, .. }) if spec.keys == Keys::First => {
+                visit(store, &Key { bytes: &args[1], slot, hash, database });
+            }
+            Some(_) | None => {
+                spec.visit_keys(args, database, limits.databases, &mut |database, bytes| {
+                    let key = store.key(database, bytes);
+                    visit(store, &key);
+                });
+            }
+        });
+    }
+
+    /// The length of the cold values that the command reads.
+    pub fn cold_bytes(&self, store: &mut Store) -> usize {
+        let mut bytes = 0;
+        self.visit(store, |store, key| bytes += store.cold_len(key).unwrap_or(0));
+        bytes
+    }
+
+    pub fn availability(&self, store: &mut Store) -> Availability {
+        let (mut bytes, mut is_readable) = (0, true);
+        self.visit(store, |store, key| {
+            if let Some(length) = store.cold_len(key) {
+                bytes += length;
+                is_readable = is_readable && store.is_readable(key);
+            }
+        });
+        if bytes > self.limits.cold_bytes_max {
+            // A script then fetches its keys call by call.
+            if self.spec.runs_script() { Availability::Readable } else { Availability::TooLarge }
+        } else if is_readable {
+            Availability::Readable
+        } else {
+            Availability::OnDisk
+        }
+    }
+}
+
+/// Whether a command on a scratch store would use a value that has stayed on disk (`Store::export_stub`).
+pub fn meets_stub(store: &Store, spec: &CommandSpec, args: Args<'_>, database: Database) -> bool {
+    let mut meets = false;
+    if value_use(spec, args) != ValueUse::Nothing {
+        spec.visit_keys(args, database, store.databases(), &mut |database, bytes| {
+            meets |= store.has_stub(&store.key(database, bytes));
+        });
+    }
+    meets
+}

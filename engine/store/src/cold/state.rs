@@ -1,0 +1,452 @@
+//! This module holds a store's state for cold values, and the rules that need no access to its entries.
+
+use std::ops::Range;
+
+use ringlane_base::{Millis, ShardSet};
+
+use crate::Value;
+use crate::cold::compaction::Compactor;
+use crate::cold::extents::{Extents, Source};
+use crate::cold::fetches::{FetchId, Fetches, Target};
+use crate::cold::hand::SpillHand;
+use crate::cold::in_flight::InFlight;
+use crate::cold::job::{ColdJob, Failure, Reader};
+use crate::cold::options::{
+    BLOCK_BYTES_MAX, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX, COLD_VALUE_BYTES_MIN, ColdOptions,
+};
+use crate::cold::promotion::Promotions;
+use crate::cold::record::Record;
+use crate::cold::status::{ColdHealth, SpillRoom};
+use crate::cold::writer::Writer;
+use crate::table::entry::Entry;
+use crate::table::stored::{Codec, ColdValue, Stored};
+
+/// A value that compression has made shorter than this would free too little.
+const STORED_BYTES_MIN: usize = 4 * ColdValue::BYTES;
+
+/// Fetches for which no client waits fail only when a stall has lasted this many read timeouts. Otherwise a short stall
+/// during a snapshot would evict every cold key.
+pub const COPY_STALL_TIMEOUTS_MAX: u64 = 10;
+
+/// Nothing is written for this long after a write error.
+pub(super) const WRITE_PAUSE_MS: u64 = 1000;
+/// The file does not grow for this long after the file system has had no space.
+pub(super) const GROWTH_PAUSE_MS: u64 = 5000;
+/// A fault shows in the disk's health for this long.
+pub(super) const FAULT_SHOWN_MS: u64 = 10_000;
+/// The workload counts as read-only when nothing has been written for this long.
+const READ_ONLY_MS: u64 = 250;
+
+/// Which values can be spilled.
+#[derive(Clone, Copy)]
+pub(super) struct Eligibility {
+    has_minimum: bool,
+    record_bytes_max: usize,
+}
+
+impl Eligibility {
+    /// The stored bytes and the codec of an entry's value, if it can be spilled.
+    pub fn value_of(self, entry: Entry<'_>) -> Option<(&[u8], Option<Codec>)> {
+        let (bytes, codec) = match entry.stored() {
+            Stored::Plain(Value::Text(text)) => (text, None),
+            Stored::Plain(Value::Blob(blob)) => (&blob[..], None),
+            Stored::Compressed(compressed) => (compressed.block, Some(compressed.codec)),
+            Stored::Plain(Value::Integer(_) | Value::Collection(_)) | Stored::Cold(_) => {
+                return None;
+            }
+        };
+        let is_worth_it = bytes.len() >= STORED_BYTES_MIN
+            && codec.map_or(bytes.len(), Codec::plain_len) >= COLD_VALUE_BYTES_MIN;
+        let is_eligible = (is_worth_it || !self.has_minimum)
+            && (1..=COLD_VALUE_BYTES_MAX).contains(&bytes.len())
+            && entry.key().len() <= COLD_KEY_BYTES_MAX
+            && record_of(entry, bytes.len()).bytes() <= self.record_bytes_max
+            && !entry.is_kept();
+        is_eligible.then_some((bytes, codec))
+    }
+}
+
+/// The record of an entry whose stored value has this length.
+pub(super) fn record_of(entry: Entry<'_>, value_len: usize) -> Record<'_> {
+    Record { physical: entry.header().physical(), key: entry.key(), value_len }
+}
+
+/// The state of spilling other values in the place of victims that cannot be spilled.
+#[derive(Default)]
+pub(super) struct Substitution {
+    /// The bytes by which the last substitute exceeded the victims that it has saved so far.
+    pub credit_bytes: usize,
+    /// The number of victims for which no substitute is sought, because the last search found only hot values.
+    pub skips: usize,
+    /// The bytes of the spillable values that the hand has met in this lap and in the one before.
+    pub lap_bytes: usize,
+    pub last_lap_bytes: Option<usize>,
+}
+
+/// The milliseconds for which each condition still holds.
+#[derive(Default)]
+struct Countdowns {
+    write_pause: u64,
+    growth_pause: u64,
+    failing: u64,
+    out_of_space: u64,
+    written: u64,
+}
+
+/// Without a file it is empty and allocates nothing.
+#[derive(Default)]
+pub(crate) struct Cold {
+    pub(super) options: ColdOptions,
+    /// The number of cold entries, including those of replicas and flushed ones that are not freed yet.
+    pub(super) keys: usize,
+    /// The number of cold entries in the table of each slot.
+    slot_counts: Vec<u32>,
+    memory_bytes: usize,
+    pub(super) extents: Extents,
+    pub(super) writer: Writer,
+    pub(super) fetches: Fetches,
+    pub(super) in_flight: InFlight,
+    pub(super) compactor: Compactor,
+    pub(super) promotions: Promotions,
+    pub(super) hand: SpillHand,
+    pub(super) substitution: Substitution,
+    pub(super) lost_shards: Option<ShardSet>,
+    /// An entry has been written since the last `advance`, other than by a spill, promotion or compaction.
+    pub(super) has_new_data: bool,
+    /// The length of the last record that was to be spilled.
+    pub(super) last_record_bytes: usize,
+    /// What `Store::spill_room` returned when the timers last ran, or a spill was last refused.
+    pub(super) last_room: Option<SpillRoom>,
+    /// Units of upkeep that spills and searches have used, until their caller takes them.
+    pub(super) units: usize,
+    countdowns: Countdowns,
+    now: Millis,
+}
+
+impl Cold {
+    pub(super) fn new(options: ColdOptions, slots: usize) -> Self {
+        assert!(
+            BLOCK_BYTES_MAX.is_multiple_of(options.block_bytes),
+            "a block is a power of two up to 4096 bytes"
+        );
+        let mut cold = Self {
+            options: ColdOptions { read_timeout_ms: options.read_timeout_ms.max(1), ..options },
+            slot_counts: vec![0; slots],
+            extents: Extents::new(options.file_bytes),
+            hand: SpillHand::new(slots),
+            ..Self::default()
+        };
+        cold.set_memory(options.memory_bytes);
+        cold
+    }
+
+    pub(super) fn set_memory(&mut self, bytes: usize) {
+        self.options.memory_bytes = bytes;
+        self.promotions = Promotions::new(bytes);
+        self.writer.free_spare_buffers();
+        let tables = size_of_val(self.slot_counts.as_slice())
+            + self.extents.memory_bytes()
+            + self.promotions.memory_bytes();
+        self.memory_bytes = self.buffer_bytes_max() + tables;
+    }
+
+    fn buffer_bytes_max(&self) -> usize {
+        self.options.write_bytes_max()
+            + self.options.fetch_bytes_max()
+            + self.options.buffer_bytes()
+    }
+
+    /// The part of `bytes` that no buffer takes now.
+    pub(super) fn unused_bytes(&self) -> usize {
+        let compaction = self.compactor.current.as_ref().map_or(0, |_| self.options.buffer_bytes());
+        self.buffer_bytes_max()
+            .saturating_sub(self.writer.allocated_bytes() + self.fetch_bytes() + compaction)
+    }
+
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.memory_bytes > 0
+    }
+
+    /// Buffers count in full whether they are in use or not. Otherwise a spill would free nothing, and a fetch would evict.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// The numbers of cold entries in these slots. The slice is empty if the store has none at all.
+    #[inline]
+    pub fn slot_counts(&self, slots: Range<usize>) -> &[u32] {
+        if self.keys == 0 { &[] } else { &self.slot_counts[slots] }
+    }
+
+    /// Notes that an entry has been put into the table of a slot, or has changed there.
+    #[inline]
+    pub fn entry_came(&mut self, slot: usize, entry: Entry<'_>) {
+        if self.is_on() {
+            self.index(slot, entry);
+        }
+    }
+
+    #[inline(never)]
+    fn index(&mut self, slot: usize, entry: Entry<'_>) {
+        if entry.header().is_cold() {
+            self.slot_counts[slot] += 1;
+            return;
+        }
+        self.has_new_data = true;
+        if self.eligibility().value_of(entry).is_some() {
+            self.hand.mark(slot);
+        }
+    }
+
+    #[inline]
+    pub fn entry_went(&mut self, slot: usize, entry: Entry<'_>) {
+        if entry.header().is_cold() {
+            self.slot_counts[slot] -= 1;
+        }
+    }
+
+    /// Notes that the tables of these slots have been replaced by empty ones.
+    pub fn slots_emptied(&mut self, slots: Range<usize>) {
+        if self.keys > 0 {
+            self.slot_counts[slots].fill(0);
+        }
+    }
+
+    /// Notes that values in these slots may have become spillable or evictable, by a change of policy or role.
+    pub fn reconsider(&mut self, slots: Range<usize>) {
+        if self.is_on() {
+            slots.for_each(|slot| self.hand.mark(slot));
+            self.compactor.note_news();
+        }
+    }
+
+    /// Counts the record of a cold entry that has been made, or is about to be freed.
+    pub fn count(&mut self, entry: Entry<'_>, value: ColdValue, is_live: bool) {
+        self.extents.count(value.offset, record_of(entry, value.len as usize).bytes(), is_live);
+        self.compactor.note_news();
+        if is_live {
+            self.keys += 1;
+        } else {
+            self.keys -= 1;
+            self.fetches.forget(value);
+        }
+    }
+
+    pub(super) fn eligibility(&self) -> Eligibility {
+        Eligibility {
+            has_minimum: !self.options.spills_all,
+            record_bytes_max: self.extents.extent_bytes(),
+        }
+    }
+
+    /// Whether clients have written lately. Otherwise no key is given up to improve the use of memory.
+    pub fn is_written(&self) -> bool {
+        self.has_new_data || self.countdowns.written > 0
+    }
+
+    /// The stored bytes of a value, if it is readable.
+    pub(super) fn get(&self, value: ColdValue) -> Option<&[u8]> {
+        self.fetches.get(value).map(|bytes| &bytes[..]).or_else(|| self.writer.get(value))
+    }
+
+    /// Whether a value is no longer in a write buffer.
+    pub fn is_on_disk(&self, value: ColdValue) -> bool {
+        self.writer.get(value).is_none()
+    }
+
+    pub(super) fn is_readable(&self, value: ColdValue) -> bool {
+        self.fetches.get(value).is_some()
+            || (self.reads_buffers() && self.writer.get(value).is_some())
+    }
+
+    /// Whether a fetch takes a value from its write buffer, instead of waiting to read it from the file.
+    pub(super) fn reads_buffers(&self) -> bool {
+        !self.options.spills_all || self.is_stalled()
+    }
+
+    /// The initial value of the checksum of a value.
+    pub(super) fn seed(&self, record: Record<'_>, value: ColdValue) -> u32 {
+        self.extents.place(value.offset - record.value_start() as u64).seed(record.key)
+    }
+
+    /// Whether nothing may be appended because of the disk's condition.
+    pub(super) fn refuses_appends(&self) -> bool {
+        self.countdowns.write_pause > 0 || self.in_flight.are_reads_stalled()
+    }
+
+    pub(super) fn stall_timeouts(&self) -> Option<u64> {
+        self.in_flight.stalled_ms().map(|ms| 1 + ms / self.options.read_timeout_ms)
+    }
+
+    /// Whether reads are stalled, and fetches for which no client waits may still wait for the disk.
+    pub(super) fn is_stall_short(&self) -> bool {
+        self.stall_timeouts().is_some_and(|it| it < COPY_STALL_TIMEOUTS_MAX)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.in_flight.are_reads_stalled()
+            || self.in_flight.are_writes_stalled(self.options.read_timeout_ms)
+    }
+
+    /// Whether there is room for a record like the last one.
+    pub(super) fn room(&self) -> SpillRoom {
+        let has_space = self.extents.has_room(self.last_record_bytes.max(1), Source::Spill);
+        if has_space && self.writer.has_room(&self.options) && !self.refuses_appends() {
+            SpillRoom::Ready
+        } else if self.refuses_appends() || self.is_stalled() {
+            SpillRoom::Failing
+        } else if has_space || !self.compactor.is_exhausted() {
+            SpillRoom::Lagging
+        } else {
+            SpillRoom::Full
+        }
+    }
+
+    pub(super) fn health(&self) -> ColdHealth {
+        if self.is_stalled() {
+            ColdHealth::Stalled
+        } else if self.countdowns.failing > 0 {
+            ColdHealth::Failing
+        } else if self.countdowns.out_of_space > 0 {
+            ColdHealth::OutOfSpace
+        } else {
+            ColdHealth::Healthy
+        }
+    }
+
+    pub(super) fn note_fault(&mut self) {
+        self.countdowns.failing = FAULT_SHOWN_MS;
+    }
+
+    pub(super) fn flush(&mut self) {
+        // If compaction's own padding counted as dead, it would cause the next compaction.
+        self.writer.seal(&mut self.extents, self.compactor.current.is_none());
+    }
+
+    pub(super) fn end_write(&mut self, offset: u64, result: Result<(), Failure>) {
+        self.in_flight.end_write();
+        self.compactor.note_news();
+        let Err(failure) = result else {
+            return self.writer.remove(offset, &mut self.extents, &self.options);
+        };
+        self.flush();
+        self.writer.note_failure(offset, 0);
+        self.extents.note_failure(offset, failure == Failure::OutOfSpace);
+        if failure == Failure::OutOfSpace {
+            (self.countdowns.growth_pause, self.countdowns.out_of_space) =
+                (GROWTH_PAUSE_MS, FAULT_SHOWN_MS);
+        } else {
+            self.countdowns.write_pause = WRITE_PAUSE_MS;
+            self.note_fault();
+        }
+    }
+
+    /// Moves all timers on to `now`, which is on the steady clock.
+    pub(super) fn advance(&mut self, now: Millis) {
+        let elapsed_ms = now.since(std::mem::replace(&mut self.now, now));
+        let Countdowns { write_pause, growth_pause, failing, out_of_space, written } =
+            &mut self.countdowns;
+        for left in [write_pause, growth_pause, failing, out_of_space, written] {
+            *left = left.saturating_sub(elapsed_ms);
+        }
+        if std::mem::take(&mut self.has_new_data) {
+            self.countdowns.written = READ_ONLY_MS;
+            self.compactor.note_writes();
+        }
+        while self.countdowns.growth_pause == 0 && self.extents.wants_to_grow() {
+            self.extents.grow();
+        }
+        self.in_flight.advance(elapsed_ms, self.options.read_timeout_ms);
+        self.compactor.advance(elapsed_ms, &self.extents);
+        self.promotions.advance(elapsed_ms);
+        if !self.is_stall_short() {
+            self.fetches.unpark();
+        }
+        self.writer.advance(elapsed_ms);
+        if self.flush_due_ms() == Some(0) {
+            self.flush();
+        }
+    }
+
+    fn flush_due_ms(&self) -> Option<u64> {
+        let idle_in_ms = self.writer.idle_in_ms()?;
+        if self.options.spills_all
+            && (self.compactor.current.is_none() || self.fetches.queued() > 0)
+        {
+            return (!self.in_flight.has_writes()).then_some(0);
+        }
+        // Padding could keep the rewritten records from fitting into the reserve.
+        self.compactor.current.is_none().then_some(idle_in_ms)
+    }
+
+    /// The time until there is a job, or a timer needs `advance`.
+    pub(super) fn due_ms(&self, now: Millis) -> Option<u64> {
+        let has_read = self.in_flight.can_read()
+            && (self.compactor.wants_read() || self.next_fetch().is_some());
+        let has_doomed = self.in_flight.are_reads_stalled() && self.fetches.queued() > 0;
+        if has_read || has_doomed || self.writer.has_job() {
+            return Some(0);
+        }
+        let Countdowns { write_pause, growth_pause, failing, out_of_space, .. } = self.countdowns;
+        let countdowns =
+            [write_pause, growth_pause, failing, out_of_space].into_iter().filter(|ms| *ms > 0);
+        let timers = [
+            self.flush_due_ms(),
+            self.compactor.due_ms(&self.extents),
+            self.in_flight.due_ms(self.options.read_timeout_ms),
+        ];
+        Some(
+            timers
+                .into_iter()
+                .flatten()
+                .chain(countdowns)
+                .min()?
+                .saturating_sub(now.since(self.now)),
+        )
+    }
+
+    pub(super) fn next_job(&mut self) -> Option<ColdJob> {
+        if let Some((reader, range)) = self.next_read() {
+            if reader != Reader::Probe {
+                self.extents.hold(range.start);
+            }
+            return Some(self.in_flight.begin_read(reader, range, self.options.block_bytes));
+        }
+        self.writer.next_job().inspect(|_| self.in_flight.begin_write())
+    }
+
+    fn next_read(&mut self) -> Option<(Reader, Range<u64>)> {
+        if !self.in_flight.can_read() {
+            return self
+                .in_flight
+                .wants_probe(self.options.read_timeout_ms)
+                .then_some((Reader::Probe, 0..1));
+        }
+        if let Some(range) = self.compactor.begin_read(&self.extents, self.options.buffer_bytes()) {
+            return Some((Reader::Compaction, range));
+        }
+        let (id, target) = self.next_fetch()?;
+        let (value, seed) = (target.value, self.seed(target.record(), target.value));
+        self.fetches.dequeue(id);
+        Some((
+            Reader::Fetch { id, seed, expected: value.checksum },
+            value.offset..value.offset + u64::from(value.len),
+        ))
+    }
+
+    /// The fetch whose read may begin. One read is always allowed, because tickets may wait for each other.
+    fn next_fetch(&self) -> Option<(FetchId, &Target)> {
+        let fits =
+            self.fetch_bytes() < self.options.fetch_bytes_max() || !self.in_flight.awaits_reads();
+        self.fetches
+            .first_queued()
+            .filter(|(_, target)| fits && self.writer.get(target.value).is_none())
+    }
+
+    /// The memory of the values that are held or being read.
+    pub(super) fn fetch_bytes(&self) -> usize {
+        self.fetches.held_bytes() + self.in_flight.fetch_bytes()
+    }
+}

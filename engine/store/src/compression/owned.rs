@@ -1,0 +1,65 @@
+//! This module defines a compressed value outside a store. Handing many values to a scratch store would take too long if
+//! each were decompressed, so they take their dictionaries along.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::dictionary::Dictionary;
+use crate::table::stored::{Codec, Compressed};
+
+/// A string that is decompressed when it is first read.
+#[derive(Clone)]
+pub struct OwnedCompressed {
+    pub(super) dictionary: Arc<Dictionary>,
+    codec: Codec,
+    block: Box<[u8]>,
+    plain: OnceLock<Bytes>,
+}
+
+impl OwnedCompressed {
+    pub(super) fn new(
+        dictionary: &Arc<Dictionary>,
+        Compressed { codec, block }: Compressed<'_>,
+    ) -> Self {
+        Self {
+            dictionary: Arc::clone(dictionary),
+            codec,
+            block: block.into(),
+            plain: OnceLock::new(),
+        }
+    }
+
+    pub fn plain(&self) -> &Bytes {
+        self.plain.get_or_init(|| {
+            let mut text = Vec::with_capacity(self.codec.plain_len());
+            self.dictionary.decompress(&self.block, &mut text);
+            assert_eq!(
+                text.len(),
+                self.codec.plain_len(),
+                "the block was made with this dictionary"
+            );
+            text.into()
+        })
+    }
+
+    /// The value as it was stored. The number of its dictionary means nothing to another store.
+    pub(crate) fn as_stored(&self) -> Compressed<'_> {
+        Compressed { codec: self.codec, block: &self.block }
+    }
+}
+
+impl PartialEq for OwnedCompressed {
+    fn eq(&self, other: &Self) -> bool {
+        self.plain() == other.plain()
+    }
+}
+
+impl Eq for OwnedCompressed {}
+
+impl fmt::Debug for OwnedCompressed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.plain().fmt(formatter)
+    }
+}

@@ -1,0 +1,103 @@
+//! This module decides which values are worth compressing, and watches how well the values of a class compress.
+
+use std::ops::RangeInclusive;
+
+use crate::table::stored::Codec;
+
+/// The lengths of the strings that are compressed.
+pub const VALUE_BYTES: RangeInclusive<usize> = 64..=64 << 10;
+/// A value stays compressed if that saves this fraction of it.
+const SAVING_PART: usize = 8;
+/// The ratio is measured over this many writes or bytes, whichever comes first.
+const WINDOW_VALUES: u64 = 2000;
+const WINDOW_BYTES: u64 = 4 << 20;
+/// A class needs a new dictionary when its ratio has fallen by a fifth.
+const FALLEN: f64 = 0.8;
+/// A dictionary with a lower ratio is useless. Its ratio cannot fall, however the values change.
+const USEFUL_RATIO_MIN: f64 = 1.25;
+/// After this many incompressible values in a row, only one in `PROBE_INTERVAL` is tried.
+const FAILURES_MAX: u64 = 64;
+const PROBE_INTERVAL: u64 = 31;
+
+/// The bytes that a value takes if compression makes a block of this length, and None if it should stay plain.
+pub(super) fn stored_bytes(plain_bytes: usize, block_bytes: usize) -> Option<usize> {
+    Some(Codec::BYTES + block_bytes)
+        .filter(|it| *it <= plain_bytes - plain_bytes.div_ceil(SAVING_PART))
+}
+
+/// The number of some values, and their lengths before and after compression.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompressedSizes {
+    pub keys: u64,
+    pub plain_bytes: u64,
+    pub stored_bytes: u64,
+}
+
+impl CompressedSizes {
+    /// The ratio of no values is 1.
+    pub fn ratio(self) -> f64 {
+        self.plain_bytes.max(1) as f64 / self.stored_bytes.max(1) as f64
+    }
+
+    /// Adds (1) or removes (-1) a compressed value.
+    #[inline]
+    pub(crate) fn count(&mut self, codec: Codec, block_bytes: usize, change: isize) {
+        let add = |sum: &mut u64, one: usize| {
+            *sum = sum.wrapping_add_signed((one as isize * change) as i64);
+        };
+        add(&mut self.keys, 1);
+        add(&mut self.plain_bytes, codec.plain_len());
+        add(&mut self.stored_bytes, Codec::BYTES + block_bytes);
+    }
+
+    /// Adds a value that may have stayed plain.
+    pub(super) fn add(&mut self, plain_bytes: usize, stored_bytes: Option<usize>) {
+        self.keys += 1;
+        self.plain_bytes += plain_bytes as u64;
+        self.stored_bytes += stored_bytes.unwrap_or(plain_bytes) as u64;
+    }
+}
+
+impl std::iter::Sum for CompressedSizes {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), |a, b| Self {
+            keys: a.keys + b.keys,
+            plain_bytes: a.plain_bytes + b.plain_bytes,
+            stored_bytes: a.stored_bytes + b.stored_bytes,
+        })
+    }
+}
+
+/// How well one lane's writes to a class have compressed since its last training.
+#[derive(Default)]
+pub(super) struct Monitor {
+    trained_ratio: f64,
+    best_ratio: f64,
+    window: CompressedSizes,
+    failures: u64,
+}
+
+impl Monitor {
+    pub fn new(trained_ratio: f64) -> Self {
+        Self { trained_ratio, best_ratio: trained_ratio, ..Self::default() }
+    }
+
+    /// Whether the next value should be stored without trying to compress it.
+    #[inline]
+    pub fn skips(&self) -> bool {
+        self.failures >= FAILURES_MAX && !self.failures.is_multiple_of(PROBE_INTERVAL)
+    }
+
+    /// Notes a write, and returns whether the class should be trained again.
+    #[inline]
+    pub fn note(&mut self, plain_bytes: usize, stored_bytes: Option<usize>) -> bool {
+        self.failures = if stored_bytes.is_some() { 0 } else { self.failures + 1 };
+        self.window.add(plain_bytes, stored_bytes);
+        if self.window.keys < WINDOW_VALUES && self.window.plain_bytes < WINDOW_BYTES {
+            return false;
+        }
+        let ratio = std::mem::take(&mut self.window).ratio();
+        self.best_ratio = self.best_ratio.max(ratio);
+        ratio <= self.best_ratio * FALLEN || self.trained_ratio < USEFUL_RATIO_MIN
+    }
+}

@@ -1,0 +1,306 @@
+//! This module holds what one store keeps for compression, and exchanges samples for dictionaries.
+
+use std::cell::Cell;
+use std::num::NonZeroU8;
+use std::sync::{Arc, Weak};
+
+use ringlane_base::Millis;
+
+use super::deferred::Queue;
+use super::dictionary::{Dictionary, SLACK_BYTES};
+use super::numbers::Numbers;
+use super::ratio::{Monitor, VALUE_BYTES};
+use super::shared::{Dictionaries, FIRST_SAMPLE_BYTES, Phase};
+use super::training::Sample;
+use crate::caching::classes::{ClassIndex, Classes};
+use crate::caching::walk::Walk;
+use crate::table::stored::{Codec, Compressed, PlainBuffer, Stored};
+use crate::{BLOB_BYTES_MIN, Value};
+
+/// The samples that a store collects between two exchanges.
+const UNSENT_BYTES_MAX: usize = 256 << 10;
+/// The former dictionaries of a class that stay in use for the values that they compress better.
+const FORMER_MAX: usize = 2;
+/// The work of a turn, beyond which values are stored plain and compressed later. It is that for the longest value.
+pub(super) const TURN_UNITS: usize = compression_units(*VALUE_BYTES.end());
+
+/// The work of compressing a value, in the units of `Budget`.
+pub(super) const fn compression_units(plain_bytes: usize) -> usize {
+    4 + plain_bytes / 32
+}
+
+pub(super) const fn decompression_units(plain_bytes: usize) -> usize {
+    1 + plain_bytes / 96
+}
+
+/// The compressed values of a store, including those of replicas and those on disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CompressionStats {
+    pub keys: u64,
+    pub plain_bytes: u64,
+    pub stored_bytes: u64,
+    /// The dictionaries that the store uses. Other lanes mostly use the same.
+    pub dictionaries: u64,
+    /// The trainings of the whole process.
+    pub trainings: u64,
+}
+
+/// A store's view of a class that has the option `compression`.
+#[derive(Default)]
+pub(super) struct LocalClass {
+    handle: Arc<String>,
+    pub phase: Phase,
+    trainings: u64,
+    pub current: Option<NonZeroU8>,
+    /// The oldest comes first.
+    pub former: Vec<Weak<Dictionary>>,
+    pub monitor: Monitor,
+    wants_training: bool,
+    samples: Vec<Sample>,
+    has_sampled: bool,
+}
+
+impl LocalClass {
+    /// Whether a dictionary will come even if nothing more is written.
+    pub fn awaits_dictionary(&self) -> bool {
+        self.phase.awaits_dictionary() || (self.has_sampled && self.trainings == 0)
+    }
+
+    /// Makes a dictionary the current one, unless it is that already or no number is free. Returns whether it did.
+    fn adopt(&mut self, dictionary: &Arc<Dictionary>, numbers: &mut Numbers) -> bool {
+        if self.current.is_some_and(|it| Arc::ptr_eq(&numbers.get(it).dictionary, dictionary)) {
+            return false;
+        }
+        let Some(number) = numbers.hold(dictionary) else { return false };
+        if let Some(old) = self.current.replace(number) {
+            self.former.push(Arc::downgrade(&numbers.get(old).dictionary));
+            numbers.release(old);
+            self.former.retain(|it| it.strong_count() > 0);
+            self.former.drain(..self.former.len().saturating_sub(FORMER_MAX));
+        }
+        true
+    }
+}
+
+#[derive(Default)]
+pub struct Compression {
+    is_on: bool,
+    /// A store without them, such as a scratch store, compresses nothing.
+    pub(super) shared: Option<Arc<Dictionaries>>,
+    pub(super) numbers: Numbers,
+    /// By `ClassIndex`.
+    pub(super) classes: Vec<Option<LocalClass>>,
+    /// The dictionary of `Store::compress_everything`.
+    pub(super) for_everything: Option<NonZeroU8>,
+    seen_version: u64,
+    next_exchange: Option<Millis>,
+    unsent_bytes: usize,
+    /// The work that this turn has done.
+    pub(super) turn_units: Cell<usize>,
+    /// The latest output.
+    pub(super) block: Vec<u8>,
+    /// The input from which a write made `block`, if it has an effect to record.
+    pub(super) written: Vec<u8>,
+    pub(super) written_codec: Option<Codec>,
+    pub(super) deferred: Queue,
+    /// Samples and compresses the values that exist.
+    pub(super) walk: Walk,
+    /// The generation of the segment in which the walk has stopped.
+    pub(super) generation: u16,
+    /// The walk has to begin again when it ends.
+    pub(super) repeats_walk: bool,
+    /// About the bytes of loaded and replicated values that are still to be compressed.
+    pub(super) backlog_bytes: usize,
+}
+
+impl Compression {
+    /// Whether some writes are compressed.
+    #[inline(always)]
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    #[inline]
+    pub fn begin_turn(&mut self) {
+        self.turn_units.set(0);
+    }
+
+    /// The memory of the store's buffers and of its share of the dictionaries.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        if self.numbers.bytes() == 0 {
+            return 0;
+        }
+        self.numbers.bytes() / self.shared.as_ref().map_or(1, |it| it.lanes())
+            + self.block.capacity()
+            + self.written.capacity()
+            + self.deferred.bytes()
+    }
+
+    /// Adds (1) or removes (-1) an entry's reference to its dictionary.
+    #[inline]
+    pub fn count(&mut self, codec: Codec, block_bytes: usize, change: isize) {
+        self.numbers.count(codec, block_bytes, change);
+    }
+
+    /// Returns None if the block is invalid.
+    #[inline]
+    pub fn decompress<'a>(
+        &self,
+        Compressed { codec, block }: Compressed<'_>,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        let len = codec.plain_len();
+        self.spend(decompression_units(len));
+        let value = buffer.fill(len, |text| {
+            if len < BLOB_BYTES_MIN {
+                text.reserve(len + SLACK_BYTES);
+            }
+            self.numbers.get(codec.dictionary).dictionary.decompress(block, text);
+        });
+        (value.text_len() == Some(len)).then_some(value)
+    }
+
+    /// The plain form of a value, if the last write has compressed it.
+    pub fn just_compressed(&self, stored: Stored<'_>) -> Option<Value<'_>> {
+        let last = Compressed { codec: self.written_codec?, block: &self.block };
+        matches!(stored, Stored::Compressed(it) if it == last).then_some(Value::Text(&self.written))
+    }
+
+    /// Compresses a text into `block`. Returns None if no entry could hold the result.
+    #[inline]
+    pub(super) fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
+        let codec = Codec::new(number, text.len())?;
+        self.spend(compression_units(text.len()));
+        self.written_codec = None;
+        self.numbers.get(number).dictionary.compress(text, &mut self.block);
+        (self.block.len() <= Compressed::BLOCK_BYTES_MAX).then_some(codec)
+    }
+
+    #[inline]
+    pub(super) fn spend(&self, units: usize) {
+        self.turn_units.set(self.turn_units.get() + units);
+    }
+
+    #[inline]
+    pub(super) fn has_time_to_compress(&self, plain_bytes: usize) -> bool {
+        self.turn_units.get() + compression_units(plain_bytes) <= TURN_UNITS
+    }
+
+    #[inline]
+    pub(super) fn class(&mut self, class: ClassIndex) -> &mut LocalClass {
+        self.classes[class].as_mut().expect("the class has the option")
+    }
+
+    pub(super) fn use_for_everything(&mut self, dictionary: Dictionary) {
+        (self.for_everything, self.is_on) = (self.numbers.hold(&Arc::new(dictionary)), true);
+    }
+
+    /// Follows a change of the classes. The values of a class that has lost the option stay as they are.
+    pub(super) fn set_classes(&mut self, classes: &Classes) {
+        let Some(shared) = self.shared.as_ref().filter(|_| self.for_everything.is_none()) else {
+            return;
+        };
+        let (mut shared, mut old) = (shared.lock(), std::mem::take(&mut self.classes));
+        self.is_on = classes.all().iter().any(|it| it.is_compressed);
+        for class in classes.all().iter().take_while(|_| self.is_on) {
+            self.classes.push(class.is_compressed.then(|| {
+                let known =
+                    old.iter_mut().find_map(|it| it.take_if(|it| *it.handle == class.name()));
+                known.unwrap_or_else(|| LocalClass {
+                    handle: shared.join(class.name()),
+                    ..LocalClass::default()
+                })
+            }));
+        }
+        old.into_iter().filter_map(|it| it?.current).for_each(|it| self.numbers.release(it));
+        shared.remove_unused();
+        drop(shared);
+        self.request_exchange();
+        if !self.is_on {
+            *self = Self {
+                shared: self.shared.take(),
+                numbers: std::mem::take(&mut self.numbers),
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Takes a value as a sample if its class wants some.
+    #[inline]
+    pub(super) fn sample(&mut self, class: ClassIndex, text: &[u8]) {
+        let has_room = self.unsent_bytes < UNSENT_BYTES_MAX;
+        let class = self.class(class);
+        if class.phase == Phase::Sampling && (has_room || !class.has_sampled) {
+            let sample = if has_room { text } else { &text[..text.len().min(FIRST_SAMPLE_BYTES)] };
+            class.samples.push(sample.into());
+            class.has_sampled = true;
+            self.unsent_bytes += sample.len();
+            self.request_exchange();
+        }
+    }
+
+    /// Notes how well a written value has compressed.
+    #[inline]
+    pub(super) fn note_ratio(
+        &mut self,
+        class: ClassIndex,
+        plain_bytes: usize,
+        stored_bytes: Option<usize>,
+    ) {
+        let class = self.class(class);
+        if class.monitor.note(plain_bytes, stored_bytes) {
+            class.wants_training = true;
+            self.request_exchange();
+        }
+    }
+
+    pub(super) fn request_exchange(&mut self) {
+        self.next_exchange = Some(Millis(0));
+    }
+
+    pub(super) fn is_exchange_due(&self, now: Millis) -> bool {
+        self.shared.as_ref().is_some_and(|it| {
+            it.version() != self.seen_version || self.next_exchange.is_some_and(|at| at <= now)
+        })
+    }
+
+    /// Hands in the samples, and takes the new dictionaries.
+    pub(super) fn exchange(&mut self, now: Millis) -> Exchanged {
+        let Some(shared) = &self.shared else { return Exchanged::default() };
+        self.seen_version = shared.version();
+        let (mut all, mut has_news) = (shared.lock(), false);
+        for class in self.classes.iter_mut().flatten() {
+            // A wish that is older than the latest training has been fulfilled.
+            let common = all.get(&class.handle);
+            has_news |= std::mem::take(&mut class.wants_training)
+                && class.trainings == common.trainings
+                && common.retrain(now);
+            if !class.samples.is_empty() {
+                all.add_samples(&class.handle, std::mem::take(&mut class.samples), now);
+            }
+        }
+        let mut exchanged =
+            Exchanged { needs_trainer: all.queue_due(now), has_new_dictionary: false };
+        for class in self.classes.iter_mut().flatten() {
+            let common = all.get(&class.handle);
+            class.phase = common.phase;
+            let Some(trained) = &common.trained else { continue };
+            if std::mem::replace(&mut class.trainings, common.trainings) != common.trainings {
+                class.monitor = Monitor::new(trained.ratio);
+            }
+            exchanged.has_new_dictionary |= class.adopt(&trained.dictionary, &mut self.numbers);
+        }
+        (self.next_exchange, self.unsent_bytes) = (all.next_due(), 0);
+        if has_news || exchanged.needs_trainer {
+            shared.announce();
+        }
+        exchanged
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Exchanged {
+    pub needs_trainer: bool,
+    pub has_new_dictionary: bool,
+}

@@ -1,0 +1,168 @@
+//! This module reads a value however it is stored, and changes how it is stored.
+
+use std::ptr::NonNull;
+
+use crate::memory::slab::Handle;
+use crate::store::Store;
+use crate::table::entry::{self, Entry, Payload};
+use crate::table::found::{Found, handle_at};
+use crate::table::stored::{PlainBuffer, Stored};
+use crate::{Key, OutOfMemory, Shape, Value};
+
+impl Store {
+    /// The plain value of an entry, or None if it is cold and not readable.
+    #[inline(always)]
+    pub(crate) fn value_of<'a>(
+        &self,
+        entry: Entry<'a>,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        entry.plain().or_else(|| self.decode(entry, buffer))
+    }
+
+    /// Puts the plain form of an encoded value into the buffer.
+    #[inline(never)]
+    fn decode<'a>(&self, entry: Entry<'a>, buffer: &'a mut PlainBuffer) -> Option<Value<'a>> {
+        match entry.stored() {
+            Stored::Plain(value) => Some(value),
+            Stored::Compressed(compressed) => self.compression.decompress(compressed, buffer),
+            Stored::Cold(value) => self.decode_cold(value, buffer),
+        }
+    }
+
+    /// The plain value of a key, in the store's own buffer if it is encoded. A key whose value cannot be read is evicted.
+    ///
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[inline(always)]
+    pub(crate) unsafe fn read_at(
+        &mut self,
+        key: &Key<'_>,
+        place: NonNull<u8>,
+    ) -> Option<Value<'_>> {
+        // SAFETY: the caller guarantees it, and entries stay where they are while the store is borrowed.
+        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded(key, place)) }
+    }
+
+    /// Does the same for a key that has just been found.
+    #[inline(always)]
+    pub(crate) fn read(&mut self, key: &Key<'_>, found: Found) -> Option<Value<'_>> {
+        // SAFETY: the entry is there.
+        unsafe { self.read_at(key, self.entry(found).place()) }
+    }
+
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[cold]
+    unsafe fn read_encoded(&mut self, key: &Key<'_>, place: NonNull<u8>) -> Option<Value<'_>> {
+        let mut buffer = std::mem::take(&mut self.plain_buffer);
+        // SAFETY: the caller guarantees it.
+        let len =
+            self.decode(unsafe { Entry::again(place) }, &mut buffer).and_then(|it| it.text_len());
+        self.plain_buffer = buffer;
+        if len.is_none() {
+            self.evict_unreadable(key);
+        }
+        Some(self.plain_buffer.value(len?))
+    }
+
+    /// Does `read_encoded` for a hit, and counts it if the value came from the cold file.
+    ///
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[cold]
+    pub(crate) unsafe fn read_encoded_hit(
+        &mut self,
+        key: &Key<'_>,
+        place: NonNull<u8>,
+    ) -> Option<Value<'_>> {
+        // SAFETY: the caller guarantees it.
+        unsafe {
+            self.stats.cold.hits +=
+                u64::from(Entry::again(place).cold().is_some_and(|it| self.cold.is_on_disk(it)));
+            self.read_encoded(key, place)
+        }
+    }
+
+    /// Removes a key whose value should have been readable.
+    #[cold]
+    pub(crate) fn evict_unreadable(&mut self, key: &Key<'_>) {
+        debug_assert!(false, "the value of {} is not readable", key.bytes.escape_ascii());
+        if let Some(found) = self.find(key) {
+            self.lose_cold(found);
+            self.tidy(found.slot(), found.piece());
+        }
+    }
+
+    /// The type and length of a value, which is neither decompressed nor fetched. It leaves no trace.
+    #[inline]
+    pub fn peek_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
+        self.find_live(key).map(|found| shape_of(self.entry(found)))
+    }
+
+    /// Does the same as a use, counted as a hit or a miss.
+    #[inline]
+    pub fn get_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
+        self.find_used(key).map(shape_of)
+    }
+
+    /// Stores an entry's string in another form. All else about the entry stays, including `found`. This makes no room
+    /// and records no effect. A value that is checked out must not be re-encoded.
+    ///
+    /// # Errors
+    /// The system has no memory for the new cell. Nothing changed.
+    pub(crate) fn reencode(
+        &mut self,
+        found: Found,
+        payload: Payload<'_>,
+    ) -> Result<(), OutOfMemory> {
+        let handle =
+            entry::with_value(&self.slab, self.entry(found), payload).ok_or(OutOfMemory)?;
+        self.count_encoded(&handle, 1);
+        self.replace_entry(found, handle);
+        Ok(())
+    }
+
+    /// Puts a new entry in the place of another with the same key.
+    #[inline]
+    pub(crate) fn replace_entry(&mut self, found: Found, handle: Handle) {
+        self.forget(found);
+        let old = std::mem::replace(handle_at(&mut self.slots, found), handle);
+        self.free_entry(old);
+        self.remember(found);
+    }
+
+    /// Frees an entry that is in no table. Every entry ends here.
+    #[inline(always)]
+    pub(crate) fn free_entry(&mut self, handle: Handle) {
+        self.count_encoded(&handle, -1);
+        if let Some(large) = entry::free(&self.slab, handle) {
+            self.upkeep.bury_large(large);
+        }
+    }
+
+    /// Counts what an entry refers to, when it has been made (1) or is about to be freed (-1).
+    #[inline(always)]
+    pub(crate) fn count_encoded(&mut self, handle: &Handle, change: isize) {
+        if Entry::of(&self.slab, handle).header().is_encoded() {
+            self.count_references(handle, change);
+        }
+    }
+
+    #[inline(never)]
+    fn count_references(&mut self, handle: &Handle, change: isize) {
+        let entry = Entry::of(&self.slab, handle);
+        if let Some(value) = entry.cold() {
+            self.cold.count(entry, value, change > 0);
+        }
+
+        if let Some((codec, block_bytes)) = entry.stored().compression() {
+            self.compression.count(codec, block_bytes, change);
+        }
+    }
+}
+
+#[inline]
+fn shape_of(entry: Entry<'_>) -> Shape {
+    Shape { type_name: entry.header().type_name(), text_len: entry.stored().text_len() }
+}

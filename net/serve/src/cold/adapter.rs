@@ -1,0 +1,159 @@
+//! This file passes the store's jobs to the I/O threads, takes their completions, and resumes what has waited for them.
+//! It runs in every turn of a lane with a cold file, also while the server loads or shuts down.
+
+use std::sync::atomic::Ordering;
+
+use ringlane_disk::cold::ColdFile;
+
+use crate::clients::connection::Phase;
+use crate::clients::replies::SendState;
+use crate::clients::waits::WaitsFor;
+use crate::cold::fetches::Fetcher;
+use crate::execute::cold::{lacks_interpreter, run_queue};
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::waits::Unblock;
+use crate::multi::coordinator::slots::send_grant;
+
+fn file(state: &LaneState) -> Option<&ColdFile> {
+    state.shared.lines[state.lane.index()].cold_file.get()
+}
+
+#[inline]
+pub fn has_completions(state: &LaneState) -> bool {
+    state.store.has_cold_file() && file(state).is_some_and(ColdFile::has_completions)
+}
+
+/// Returns true if the store has upkeep to do as a result.
+#[inline(never)]
+pub fn take_completions(state: &mut LaneState) -> bool {
+    let mut jobs = Vec::new();
+    if let Some(file) = file(state) {
+        file.take_completions(&mut jobs);
+    }
+    for job in jobs {
+        state.store.finish_cold_job(job);
+    }
+    state.store.next_due_ms() == Some(0)
+}
+
+#[inline]
+pub fn has_jobs(state: &LaneState) -> bool {
+    state.store.has_cold_file() && state.store.cold_due_ms() == Some(0) && file(state).is_some()
+}
+
+#[inline(never)]
+pub fn submit_jobs(state: &mut LaneState) {
+    let LaneState { shared, store, lane, .. } = state;
+    store.spill_all();
+    if let Some(file) = shared.lines[lane.index()].cold_file.get() {
+        if file.has_advanced() {
+            store.note_cold_progress();
+        }
+        file.submit(std::iter::from_fn(|| store.next_cold_job()));
+    }
+    share_lag(state);
+    // A fetch that has failed or timed out has evicted its key.
+    state.hand_out_changes();
+}
+
+/// Tells the other lanes whether this one's file lags, and learns the same of theirs.
+fn share_lag(state: &mut LaneState) {
+    let LaneState { shared, store, lane, cold_writers, .. } = state;
+    let is_lagging = store.is_cold_lagging();
+    if std::mem::replace(&mut cold_writers.is_lane_lagging, is_lagging) != is_lagging {
+        if is_lagging {
+            shared.lagging_cold_files.fetch_add(1, Ordering::Relaxed);
+        } else if shared.lagging_cold_files.fetch_sub(1, Ordering::Relaxed) == 1 {
+            shared.lanes_except(*lane).for_each(|other| shared.wake(other));
+        }
+    }
+    cold_writers.is_node_lagging = shared.lagging_cold_files.load(Ordering::Relaxed) > 0;
+}
+
+#[inline]
+pub fn can_resume(state: &LaneState) -> bool {
+    state.store.encodes_values()
+        && (state.store.has_fetched()
+            || state.fetches.is_due(|| !lacks_interpreter(state))
+            || state.cold_writers.is_due(&state.store)
+            || state.bulk_commands.paused().any(|id| !has_full_socket(state, id)))
+}
+
+/// Resumes commands for one slice.
+#[inline(never)]
+pub fn resume(state: &mut LaneState) {
+    state.hand_out_changes();
+    resume_writers(state);
+    resume_bulk_commands(state);
+    if state.fetches.is_idle() && !can_resume(state) {
+        return;
+    }
+    let begun = clock::ticks();
+    while let has_interpreter = !lacks_interpreter(state)
+        && let Some(fetcher) = state.fetches.next(&mut state.store, has_interpreter)
+    {
+        resume_one(state, fetcher, begun);
+        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+            break;
+        }
+    }
+}
+
+fn resume_one(state: &mut LaneState, fetcher: Fetcher, begun: u64) {
+    match fetcher {
+        Fetcher::Queue(id) => run_queue(state, id, begun),
+        Fetcher::Offload(index) => state.offloads.resume(index),
+        Fetcher::Grant(to, grant) => send_grant(state, to, grant.0, grant.1),
+        Fetcher::LookUp(from, message, mut hold) => {
+            state.on_look_up(from, message);
+            hold.release(&mut state.store);
+        }
+        Fetcher::Blocked(_, Some(mut hold)) => {
+            // Either a change of a key or a timer has asked for the attempt.
+            state.let_go_on();
+            state.expire_blocked();
+            hold.release(&mut state.store);
+        }
+        Fetcher::Blocked(number, None) => {
+            state.unblock(number, Unblock::Error);
+            state.let_go_on();
+        }
+    }
+}
+
+fn resume_writers(state: &mut LaneState) {
+    for id in state.cold_writers.take_resumed(&state.store) {
+        if let Some(connection) = state.connections.get(id) {
+            connection.waits_for.remove(WaitsFor::DISK);
+        }
+        state.mark_ready(id);
+        state.resume.push(id);
+    }
+}
+
+/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
+fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
+    state.connections.at(id.index as usize).is_some_and(|it| {
+        it.id == id
+            && it.phase == Phase::Open
+            && it.waits_for_its_reader()
+            && it.pending_send.send_state != SendState::Tried
+    })
+}
+
+fn resume_bulk_commands(state: &mut LaneState) {
+    if state.stream.is_draining() {
+        // A handover must not wait for a client that does not read.
+        for id in state.bulk_commands.paused().collect::<Vec<_>>() {
+            state.close(id);
+        }
+    }
+    state.bulk_commands.resume(|id| {
+        state
+            .connections
+            .get(id)
+            .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_its_reader())
+    });
+}

@@ -1,0 +1,88 @@
+//! This file bounds the replies of a server with a cold file. A reply shares a long value with the store if that is in
+//! memory, but owns a cold one, and a few bytes of requests can ask for many times `maxmemory`.
+
+use ringlane_command::HandlerLimits;
+
+use crate::io::reply_buffer::{ReplyBuffer, Stretch};
+use crate::threshold::Threshold;
+
+/// One command may hold one part in this many of `maxmemory` in cold values, or these minimums for a node and a lane.
+const COMMAND_PART: u64 = 4;
+const COMMAND_BYTES_MIN: usize = 16 << 20;
+const LANE_BYTES_MIN: usize = 4 << 20;
+/// The reply for the longest value that can be cold.
+const COLD_REPLY_BYTES_MAX: usize = (1 << 20) + 16;
+/// A bulk command sends what it has of its reply when that is this long.
+pub const STREAMED_BYTES_MIN: Threshold = Threshold::new(256 << 10, 20);
+const SLICE_KEYS_MIN: usize = 8;
+
+/// The replies that a connection may wait for: at first, at most, and at most in bytes.
+const WINDOW_FIRST: u16 = 16;
+const WINDOW_MAX: usize = 512;
+const WINDOW_BYTES_MAX: usize = 2 << 20;
+
+/// See `HandlerLimits::cold_bytes_max`.
+pub fn cold_bytes_max(maxmemory: Option<u64>, lanes: usize) -> usize {
+    maxmemory.map_or(usize::MAX, |bytes| {
+        (((bytes / COMMAND_PART) as usize).max(COMMAND_BYTES_MIN) / lanes).max(LANE_BYTES_MIN)
+    })
+}
+
+/// The keys that one slice of a bulk command may read.
+pub fn slice_keys_max(limits: HandlerLimits) -> usize {
+    limits.cold_bytes_max.div_ceil(2 * COLD_REPLY_BYTES_MAX).max(SLICE_KEYS_MIN)
+}
+
+/// Whether the parts of a reply that may be cold values exceed a limit.
+pub fn parts_exceed(replies: &ReplyBuffer, parts: &[Option<Stretch>], bytes_max: usize) -> bool {
+    let lengths = parts.iter().flatten().map(|part| replies.len_of(*part));
+    replies.len() > bytes_max
+        && lengths.filter(|it| *it <= COLD_REPLY_BYTES_MAX).sum::<usize>() > bytes_max
+}
+
+/// Limits the replies that a connection waits for. It grows with each short reply, and shrinks at a long one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Window(u16);
+
+impl Window {
+    pub const UNLIMITED: Self = Self(u16::MAX);
+    pub const FIRST: Self = Self(WINDOW_FIRST);
+
+    #[inline]
+    pub fn is_filled_by(self, replies: usize) -> bool {
+        replies >= usize::from(self.0)
+    }
+
+    #[inline]
+    pub fn note_reply(&mut self, reply: &ReplyBuffer, stretch: Stretch) {
+        if *self != Self::UNLIMITED {
+            let (grown, bytes) = ((usize::from(self.0) + 1).min(WINDOW_MAX), reply.len_of(stretch));
+            self.0 = if grown * bytes > WINDOW_BYTES_MAX {
+                WINDOW_BYTES_MAX.div_ceil(bytes)
+            } else {
+                grown
+            } as u16;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_follows_the_length_of_the_replies() {
+        let mut window = Window::FIRST;
+        for (bytes, count, size) in
+            [(10, 1, 17), (10, 1000, 512), (1 << 20, 1, 2), (9 << 20, 1, 1), (64 << 10, 99, 32)]
+        {
+            let mut reply = ReplyBuffer::default();
+            reply.push_blob(vec![0; bytes].into());
+            (0..count).for_each(|_| window.note_reply(&reply, reply.whole()));
+            assert!(
+                window.is_filled_by(size) && !window.is_filled_by(size - 1),
+                "{count} replies of {bytes} bytes"
+            );
+        }
+    }
+}

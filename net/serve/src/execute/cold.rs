@@ -1,0 +1,232 @@
+//! This module checks commands for cold values before they run, and runs the requests that have waited for them
+//! (`cold/queues.rs`). Only a lane with a cold file or compressed values calls it.
+//!
+//! A request checks the locks first and its queue second, and stays in its queue if its slot is locked later. So of two
+//! requests for one slot, the one in the queue is always the older.
+
+use ringlane_base::LaneId;
+use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
+use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, ServeCommand};
+use ringlane_store::Store;
+
+use crate::clients::waits::WaitsFor;
+use crate::cold::fetches::Fetcher;
+use crate::cold::queues::{First, QueueId, Queued};
+use crate::cold::replies::{Window, parts_exceed};
+use crate::cold::writers::Write;
+use crate::execute::call::Call;
+use crate::io::clock;
+use crate::io::reply::RespReply;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::lane::state::LaneState;
+use crate::message::exec_options::{ExecOptions, Slices};
+use crate::message::gather::{Kind, Merger};
+use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::multi::locks::Waiter;
+use crate::nodes::work::{self, Work};
+use crate::rule::{self, Rule};
+
+/// Whether a command cannot run on this store now.
+#[inline(never)]
+pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
+    store.spill_all();
+    store.has_cold_values() && reading.availability(store) != Availability::Readable
+}
+
+/// Whether scripts have to wait, because those that wait for the disk would otherwise use up the interpreters.
+pub fn lacks_interpreter(state: &LaneState) -> bool {
+    state.scripts.is_crowded() && state.offloads.has_fetching_script()
+}
+
+fn must_queue(state: &mut LaneState, id: QueueId, reading: &Reading<'_>) -> bool {
+    (state.fetches.queues().contains(id) && rule::holds(Rule::QueueBehindFetch))
+        || lacks_values(&mut state.store, reading)
+        || (reading.spec.runs_script() && lacks_interpreter(state))
+}
+
+fn enqueue(
+    state: &mut LaneState,
+    id: QueueId,
+    (request, args): (&Request, Args<'_>),
+    left_ms: Option<u64>,
+) {
+    let mut parcel = state.outbox.fresh();
+    parcel.push(*request, args.from(1), args.blobs());
+    parcel.left_ms = left_ms;
+    state.fetches.enqueue(id, parcel, &mut state.store, state.handler_limits);
+}
+
+/// Queues a command of this lane's client and keys, if it has to wait. Its slots are not locked.
+#[inline(never)]
+pub(super) fn queue_call(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> bool {
+    let Call { connection, spec, routed, args, .. } = *call;
+    let id = QueueId::of_connection(state.lane, connection);
+    let reading =
+        Reading { spec, args, routed, database: options.database, limits: options.limits };
+    if !must_queue(state, id, &reading) {
+        return false;
+    }
+    let sequence =
+        state.connections.get(connection).expect("looked up by the caller").replies.reserve_place();
+    let request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
+        .named(&args[0]);
+    enqueue(state, id, (&request, args), None);
+    if spec.merge.is_by_key() {
+        // The queue keeps later commands behind it, and so do its locks if it is then offloaded.
+        state.coordinators.note_counts_later();
+    } else {
+        state.offloads.note_begun();
+    }
+    true
+}
+
+/// Queues a request of a parcel, if it has to wait. Its slots are not locked.
+#[inline(never)]
+pub(super) fn queue_request(
+    state: &mut LaneState,
+    (from, request, args): (LaneId, &Request, Args<'_>),
+    left_ms: Option<u64>,
+) -> bool {
+    // Its connection has no earlier requests, and its sender may hold all slots.
+    if request.spec.is_on_databases() {
+        return false;
+    }
+    let id = if from.index() < state.shared.lanes() {
+        QueueId::of_client(from, request.client)
+    } else if let Some(slot) = work::slot_of(request, args.len(), |index| args.from(index)[0]) {
+        QueueId::of_peer(from, slot)
+    } else {
+        return false;
+    };
+    // A lane's own parcel is never cut, so the parts of an MGET wait here when there is no time to decompress them.
+    let lacks_time = from == state.lane
+        && request.spec.merge == Merge::Ordered
+        && state.store.is_compression_time_over();
+    let waits = lacks_time || must_queue(state, id, &request.reading(args, state.handler_limits));
+    if waits {
+        enqueue(state, id, (request, args), left_ms);
+    }
+    waits
+}
+
+/// Runs the requests of a queue until one has to wait, or the slice that began at `begun` is over.
+pub fn run_queue(state: &mut LaneState, id: QueueId, begun: u64) {
+    while !is_held_up(state, id)
+        && let Some(first) =
+            state.fetches.queues_mut().take_first(id, &mut state.store, state.handler_limits)
+    {
+        let hold = match first {
+            First::Waits(ticket) => return state.fetches.wait(Some(ticket), Fetcher::Queue(id)),
+            First::Runs(Queued { parcel, hold }) => {
+                run(state, id.from, parcel);
+                hold
+            }
+            First::TooLarge(Queued { parcel, hold }) => {
+                refuse(state, id.from, parcel);
+                hold
+            }
+        };
+        state.fetches.end_request(hold, &mut state.store);
+        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+            return state.fetches.wait(None, Fetcher::Queue(id));
+        }
+    }
+}
+
+/// Has a queue wait if its first request needs a locked slot or an interpreter.
+fn is_held_up(state: &mut LaneState, id: QueueId) -> bool {
+    let Some(parcel) = state.fetches.queues().first(id) else { return false };
+    let request = &parcel.requests[0];
+    let locked = state.locks.any().then(|| {
+        let mut words = Slices::new();
+        parcel.slices(request, &mut words);
+        state.held_slot_of(request.spec, &words)
+    });
+    if let Some(slot) = locked.flatten() {
+        state.locks.park(slot, Waiter::Queue(id), None);
+    } else if request.spec.runs_script() && lacks_interpreter(state) {
+        state.fetches.wait_for_interpreter(id);
+    } else {
+        return false;
+    }
+    state.fetches.queues_mut().pause(id, &mut state.store);
+    true
+}
+
+fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
+    // The primary still has the value that this replica could not read.
+    if parcel.requests[0].at_replica.is_some() && state.store.has_lost_shards() {
+        return state.turn_away(from, Work::Request(parcel));
+    }
+    parcel.is_fetched = true;
+    state.run_requests(from, parcel, 0);
+}
+
+fn refuse(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
+    let Request { return_to, version, spec, .. } = parcel.requests[0];
+    parcel.refuse(return_to, version, &TOO_MUCH_COLD_DATA);
+    parcel.clear_requests();
+    state.stats.rejected(spec.id);
+    state.stats.note_error(TOO_MUCH_COLD_DATA.to_string().as_bytes());
+    state.deliver(from, parcel);
+}
+
+/// Whether a command without keys could tell that an earlier one of its connection still waits for the disk.
+pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool {
+    let has_file = state.store.has_cold_file();
+    match spec.run {
+        Run::Store(_) => has_file && spec.is_about_scripts(),
+        // Another node may have a cold file even if this one has none.
+        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => has_file || state.is_spread,
+        Run::Serve(
+            ServeCommand::Ping
+            | ServeCommand::Echo
+            | ServeCommand::Multi
+            | ServeCommand::Select
+            | ServeCommand::Region
+            | ServeCommand::With,
+        ) => false,
+        // Between lanes, messages and writes have no order, and a pipeline of messages must not wait for itself.
+        Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
+            state.is_alone() && !state.fetches.queues().is_empty()
+        }
+        Run::Serve(_) => has_file,
+    }
+}
+
+/// Returns true if the command is a write that has to stay in its connection's input until the cold file has caught up.
+#[inline(never)]
+pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
+    let Some(connection) = state.connections.get(call.connection) else { return false };
+    if call.spec.flags.contains(Flags::LONG_POLL) {
+        // Another region bounds its own requests, and needs all of them to be open at once.
+        connection.window = Window::UNLIMITED;
+    }
+    let write = match &connection.transaction {
+        Some(queued) if call.spec.flags.contains(Flags::RUNS_QUEUED) => {
+            queued.needs_memory().then(|| Write { bytes: queued.bytes(), is_import: false })
+        }
+        Some(_) | None => Write::of(&connection.session, call.spec, call.args),
+    };
+    let waits = connection.session.authenticated
+        && write.is_some_and(|it| state.cold_writers.delay(call.connection, it, &state.store));
+    if waits {
+        connection.waits_for.insert(WaitsFor::DISK);
+    }
+    waits
+}
+
+/// The error that replaces the next part of an MGET, if its parts have become too long.
+#[inline(never)]
+pub(super) fn refusal_of_part(state: &mut LaneState, gather: u32) -> Option<ReplyBuffer> {
+    let bytes_max = state.handler_limits.cold_bytes_max.saturating_mul(state.shared.lanes());
+    let gather = state.gathers.get(gather);
+    let Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } = &gather.kind else {
+        return None;
+    };
+    (merge.is_by_key() && parts_exceed(replies, stretches, bytes_max)).then(|| {
+        let mut refusal = ReplyBuffer::default();
+        RespReply::new(&mut refusal, gather.version).error_line(&TOO_MUCH_COLD_DATA);
+        refusal
+    })
+}
