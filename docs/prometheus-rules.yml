@@ -115,6 +115,30 @@ groups:
         annotations:
           summary: "Data could not be saved or loaded; INFO persistence gives the cause."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneColdDisk
+        expr: ringlane_cold_disk_problems >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk for cold values is full, failing or stalled; INFO cold gives the cause."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneColdEvictions
+        expr: increase(ringlane_cold_evicted_unspilled_total[5m]) >= 1000
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Keys were evicted because the disk for cold values did not keep up with the writes."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneColdLatency
+        expr: rate(ringlane_cold_fetch_seconds_total[5m]) / (rate(ringlane_cold_fetches_total[5m])) >= 0.01 and increase(ringlane_cold_fetches_total[5m]) >= 100
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The mean latency of reading cold values, in seconds, is high."
+          description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneCertificate
         expr: ringlane_tls_certificate_expiry_seconds < 1209600
         for: 0s

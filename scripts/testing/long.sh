@@ -48,7 +48,8 @@ stage_simulation() {
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- journal::tests::crashes || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
     RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- cluster_tests::caching::no_seed || code=1
-    RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_} || code=1
+    RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_,cold_} || code=1
+    RINGLANE_SEEDS=$((simulation_seeds / 25)) rust_tests "${workspace[@]}" --lib -- {cold,compression}::tests::model read_ahead:: || code=1
     return $code
 }
 
@@ -79,9 +80,12 @@ stage_regions() {
         test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links}.py
 }
 
-# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.
+# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both. Before them
+# come the tests of those features that the usual run leaves out under epoll.
 stage_values() {
     local code=0
+    RINGLANE_IO=epoll with_python_clients tests/clients/python -m 'not long' \
+        test_{cold_cluster,cold_faults,cold_persistence,compression}.py || code=1
     local -x RINGLANE_TEST_VALUES
     for RINGLANE_TEST_VALUES in compressed cold compressed,cold; do
         echo "RINGLANE_TEST_VALUES=$RINGLANE_TEST_VALUES"

@@ -62,7 +62,7 @@ stage_rust() { rust_tests "${workspace[@]}" --tests; }
 
 # The server with epoll, as where io_uring is forbidden: the Rust tests about sockets, turns and links, and the clients.
 # Tests that only compare replies are left out, because replies do not depend on the I/O backend.
-# The tests of persistence choose their backends themselves.
+# The tests of persistence and of cold values choose their backends themselves.
 stage_epoll() {
     export RINGLANE_IO=epoll
     local code=0
@@ -74,6 +74,7 @@ stage_epoll() {
         --ignore=test_{cluster_recovery,disk_faults,journal,secured_clients,snapshots,warm_starts}.py \
         --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' --ignore-glob='test_acl*' \
         --ignore=test_{cluster_script,copies,link_compression,plan,scaling,zones,zone_reads}.py --ignore-glob='test_regions_*' \
+        --ignore=test_{cold,cold_cluster,cold_faults,cold_persistence,compression}.py \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code

@@ -723,6 +723,7 @@ impl LaneScripts {
         }
         let no_writes = read_only || flags.no_writes;
         if !flags.plain && !flags.allow_oom && !no_writes && (self.is_full || store.is_full()) {
+            store.note_refused();
             return refuse(
                 "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
             );

@@ -425,6 +425,7 @@ fn upkeep_rests_when_nothing_may_be_evicted() {
         assert_eq!(store.len(Database(0)), 50_000);
         let key = store.key(Database(0), b"another");
         assert!(store.set(&key, NewValue::Text(&[b'v'; 300]), Expiry::Never).is_err());
+        assert!(store.is_full());
         assert_eq!(store.stats().refused, 1);
     }
 }

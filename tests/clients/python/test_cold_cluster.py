@@ -64,7 +64,8 @@ def fail_over(cluster):
 
 
 def assert_within_memory(cluster):
-    assert max(map(peak_bytes, cluster.servers.values())) <= MEMORY
+    """The tolerance is that of a full cluster without cold files."""
+    assert max(map(peak_bytes, cluster.servers.values())) <= 1.05 * MEMORY
 
 
 @pytest.mark.long

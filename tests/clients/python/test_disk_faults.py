@@ -151,10 +151,18 @@ def test_a_late_sync_holds_back_writers_but_not_readers(instance, disk):
         instance.call.read()
         return False
 
-    with disk.stalled("sync"):
+    # Long values are parsed apart from the other input, which has to stay in order while they wait.
+    values = {f"long:{number}": random.randbytes(20_000 + 7000 * number) for number in range(12)}
+    pipeline = instance.connect().pipeline(transaction=False)
+    for key, value in values.items():
+        pipeline.set(key, value).get(key)
+
+    with ThreadPoolExecutor(1) as pool, disk.stalled("sync"):
         until(is_write_held_back)
-        assert client.ping() and instance.info("aof_enabled")
+        replies = pool.submit(pipeline.execute)
+        assert is_waiting(instance.call) and client.ping() and instance.info("aof_enabled")
     assert instance.call.read() == int(client.get("k"))
+    assert replies.result()[1::2] == list(values.values())
 
 
 def test_a_full_disk_refuses_writes_until_a_rewrite_succeeds(instance, disk):

@@ -71,7 +71,7 @@ pub struct ColdStats {
     pub checksum_failures: u64,
     /// Reads that were given up.
     pub timeouts: u64,
-    /// Cold keys that were evicted to free space in the file or in memory.
+    /// Keys that were evicted because the file had reached its size, or cold keys took too much memory.
     pub evicted_for_space: u64,
     /// Keys that were evicted instead of spilled, because the disk lagged, failed or was full.
     pub evicted_unspilled: u64,

@@ -139,9 +139,13 @@ impl Store {
     }
 
     /// Whether a write would be refused: the memory limit is reached and nothing can be evicted.
-    /// Evicts to find out.
+    /// It evicts to find out, and counts no refusal.
     pub fn is_full(&mut self) -> bool {
-        self.is_replica_full || (!self.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err())
+        let refused = self.stats.refused;
+        let is_full = self.is_replica_full
+            || (!self.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err());
+        self.stats.refused = refused;
+        is_full
     }
 
     /// Sets whether the current command is on a shard that has a replica without free memory. If so, the command is

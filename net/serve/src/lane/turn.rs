@@ -2,6 +2,7 @@
 //! parcels to other lanes and sends replies. It is the only place where a lane waits.
 
 mod activities;
+mod catch_up;
 #[cfg(test)]
 mod cluster_tests;
 mod disk;
@@ -100,6 +101,7 @@ pub struct Lane {
     clock: WorkClock,
     /// Microseconds of a turn after which no further batch is begun.
     budget_us: u64,
+    catch_up: catch_up::CatchUp,
     completions: Vec<Completion>,
     arrivals: std::collections::VecDeque<Arrival>,
     /// Input that waits for memory credit: bytes of large commands, and connections for which no
@@ -158,6 +160,7 @@ impl Lane {
             inbox: own.inbox.open(),
             clock: WorkClock::new(),
             budget_us: TURN_BUDGET_US,
+            catch_up: catch_up::CatchUp::default(),
             completions: Vec::with_capacity(1024),
             arrivals: std::collections::VecDeque::new(),
             deferred: DeferredInput::default(),
@@ -332,9 +335,9 @@ impl Lane {
 
     /// Runs batches and reads messages until none are left or the turn's time is up.
     fn serve(&mut self) {
-        if self.state.pacer.must_wait() {
-            // Changes of replicas go on: they bring the evictions that make room.
-            return self.read_links();
+        if self.state.pacer.must_wait() || self.catch_up.takes_turn() {
+            // Changes of replicas go on even without memory, because they bring the evictions that make room.
+            return self.read_links(false);
         }
         // If clients receive pushes, messages are read first, so that a batch need not wait at the push barrier for
         // messages that have already arrived.
@@ -547,7 +550,7 @@ impl Lane {
     /// Reads messages from other lanes, at least one from each, until the turn's time is up.
     fn read_messages(&mut self) {
         if self.state.nodes.is_some() {
-            self.read_links();
+            self.read_links(true);
         }
         for peer in 0..self.peers.len() {
             let from = LaneId(peer as u16);

@@ -246,11 +246,10 @@ impl Link {
         (is_unanswered && silent_ms >= stretch(SILENT_MS_MAX)).then_some(Due::End)
     }
 
-    /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies, and no requests are
-    /// read while the lane lacks memory.
-    pub fn is_readable(&self, lacks_memory: bool) -> bool {
-        let waits_for_memory = lacks_memory && self.carries == Carries::Requests;
-        self.has_input() && !self.is_paused && !self.is_full() && !waits_for_memory
+    /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies.
+    pub fn is_readable(&self, do_requests_wait: bool) -> bool {
+        let waits = do_requests_wait && self.carries == Carries::Requests;
+        self.has_input() && !self.is_paused && !self.is_full() && !waits
     }
 
     /// Whether there is a frame to read, or anything to decrypt.
@@ -502,8 +501,8 @@ impl Links {
     }
 
     /// Whether a link has a frame that can be read now.
-    pub fn has_frames(&self, lacks_memory: bool) -> bool {
-        self.busy().any(|link| link.is_readable(lacks_memory))
+    pub fn has_frames(&self, do_requests_wait: bool) -> bool {
+        self.busy().any(|link| link.is_readable(do_requests_wait))
     }
 
     /// Whether a link has bytes that the kernel could take.

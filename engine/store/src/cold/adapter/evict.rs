@@ -15,7 +15,7 @@ use ringlane_base::{SLOTS_PER_SHARD, Shard};
 
 use crate::Policy;
 use crate::cold::hand::Stop;
-use crate::cold::status::{Relief, Spill, SpillRoom};
+use crate::cold::status::{ColdHealth, Relief, Spill, SpillRoom};
 use crate::eviction::victims::DEFRAG_BYTES_UNIT;
 use crate::eviction::{Eviction, LEVEL, USES};
 use crate::memory::classes::PAGE_BYTES;
@@ -84,7 +84,12 @@ impl Store {
                 let is_replaced = refusal == Spill::Lagging && !is_spillable;
                 let substitute = is_replaced.then(|| self.spillable_victim()).flatten();
                 self.cold.substitution.credit_bytes = substitute.map_or(0, |it| self.weight(it));
-                self.stats.cold.evicted_unspilled += 1;
+                if self.spill_room() == SpillRoom::Full && self.cold_health() == ColdHealth::Healthy
+                {
+                    self.stats.cold.evicted_for_space += 1;
+                } else {
+                    self.stats.cold.evicted_unspilled += 1;
+                }
                 self.evict(substitute.unwrap_or(victim));
             }
         }

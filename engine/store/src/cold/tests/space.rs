@@ -167,3 +167,16 @@ fn the_number_of_write_buffers_is_bounded() {
     }
     assert_eq!((lane.cold(0..40), lane.store.spill_room()), (BUFFERS_MAX, SpillRoom::Lagging));
 }
+
+#[test]
+fn evictions_beside_a_full_file_are_not_blamed_on_the_disk() {
+    let mut lane = Lane::new(MIB).limited(8 * MIB, Policy::NoEviction);
+    lane.fill(0..400, VALUE_BYTES);
+    for number in 0..400 {
+        lane.spill(number);
+    }
+    let victim = lane.store.find(&lane.key(399).as_key()).unwrap();
+    lane.store.limits.policy = Policy::Adaptive;
+    lane.store.relieve(victim, true);
+    assert_eq!((lane.stats().evicted_for_space, lane.stats().evicted_unspilled), (1, 0));
+}

@@ -16,6 +16,8 @@ use crate::{Budget, Key, NewValue, Value};
 /// Loads and full syncs pause while this many bytes of their values wait to be compressed, or while any do and less than
 /// that is free. So do the writes of clients while this many of their bytes are in the queue.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
+/// Clients' writes also pause for this backlog of replicated values, which is more than a full sync causes.
+const COPIED_BYTES_MAX: usize = 4 * BACKLOG_BYTES_MAX;
 /// A value keeps a former dictionary if the current one would make it longer by more than this fraction.
 const GROWTH_PART: usize = 4;
 /// Copying this many bytes counts as a unit of work.
@@ -95,7 +97,8 @@ impl Store {
     /// Whether clients should pause their writes, whose values would otherwise pile up plain and cause evictions.
     #[inline]
     pub fn do_writes_outrun_compression(&self) -> bool {
-        self.compression.deferred.written_bytes() >= BACKLOG_BYTES_MAX
+        let deferred = &self.compression.deferred;
+        deferred.written_bytes() >= BACKLOG_BYTES_MAX || deferred.copied_bytes() >= COPIED_BYTES_MAX
     }
 
     /// Adds a value that is still to be compressed to the backlog, if it comes from a file or a primary. Returns whether it does.

@@ -145,3 +145,13 @@ fn a_replica_refuses_full_syncs_until_it_has_compressed_its_first_values() {
     settle(&mut store);
     assert_eq!((refuses(&mut store), counts(&store)), (false, (256, 1, 1)));
 }
+
+#[test]
+fn writes_wait_for_a_long_backlog_of_copied_values() {
+    let (mut store, text) = (trained_lane(), value(1, 0, 65_536));
+    store.begin_loading(false);
+    for (numbers, waits) in [(0..60, false), (60..70, true)] {
+        numbers.for_each(|number| set(&mut store, &format!("a:{number}"), &text));
+        assert_eq!(store.do_writes_outrun_compression(), waits);
+    }
+}

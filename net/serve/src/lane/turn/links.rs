@@ -97,23 +97,24 @@ impl Lane {
         !self.state.disk.is_overfull() && nodes.all_links().has_frames(self.state.pacer.must_wait())
     }
 
-    /// Reads the frames that have arrived completely.
-    pub(super) fn read_links(&mut self) {
+    /// Reads the frames that have arrived completely. Without `takes_requests`, it reads only those for replicas.
+    pub(super) fn read_links(&mut self, takes_requests: bool) {
+        self.catch_up.set_behind(false);
         if self.state.disk.is_overfull() {
             return;
         }
         // A parcel that was cut is finished now, because the peer's next frame may be a long way off.
         let cut = self.state.cut_parcels.iter().map(|(from, ..)| *from);
         let cut: Vec<LaneId> = cut.filter(|from| from.index() >= self.peers.len()).collect();
-        if !self.state.pacer.must_wait() {
+        if takes_requests && !self.state.pacer.must_wait() {
             for from in cut {
                 self.state.finish_cut_parcel(from);
             }
         }
         for at in 0.. {
-            let lacks_memory = self.state.pacer.must_wait();
+            let do_requests_wait = !takes_requests || self.state.pacer.must_wait();
             let Some(link) = self.links().and_then(|links| links.busy_link(at)) else { break };
-            if !link.is_readable(lacks_memory) {
+            if !link.is_readable(do_requests_wait) {
                 continue;
             }
             let (id, peer, carries) = (link.id(), link.peer(), link.carries());
@@ -133,6 +134,11 @@ impl Lane {
                 );
                 self.lose_link(id);
             }
+        }
+        if self.state.store.has_had_dictionaries()
+            && let Some(nodes) = &self.state.nodes
+        {
+            self.catch_up.set_behind(nodes.all_links().has_frames(true));
         }
     }
 

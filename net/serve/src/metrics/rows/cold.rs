@@ -55,7 +55,7 @@ pub const COLD: &[Metric] = metrics! {
     "cold_rewritten_bytes" Counter Bytes Sum(|lane| lane.store.stats().cold.rewritten_bytes),
         "The size of the values that compaction has written again.";
     "cold_evicted_for_space" Counter Count Sum(|lane| lane.store.stats().cold.evicted_for_space),
-        "Cold keys that were evicted because the file was full or their memory was needed.";
+        "Keys that were evicted because `cold-size` was used up, or cold keys took too much memory.";
     "cold_evicted_unspilled" Counter Count Sum(|lane| lane.store.stats().cold.evicted_unspilled),
         "Keys that were evicted from memory because the disk was too slow, full or failing.";
     "cold_evicted_unreadable" Counter Count Sum(|lane| lane.store.stats().cold.lost),

@@ -1,0 +1,40 @@
+//! This module gives a lane's replicas turns of their own. A turn whose time has gone into compression reads only one frame
+//! of each link, so without these turns a busy lane would accept writes faster than it replicates those of other nodes.
+
+/// Requests wait for at most this many turns in a row.
+const TURNS_MAX: u8 = 4;
+
+#[derive(Default)]
+pub(super) struct CatchUp {
+    is_behind: bool,
+    turns: u8,
+}
+
+impl CatchUp {
+    /// Notes whether frames for replicas have been left unread.
+    #[inline]
+    pub fn set_behind(&mut self, is_behind: bool) {
+        self.is_behind = is_behind;
+    }
+
+    /// Returns whether this turn should read only the frames for replicas.
+    #[inline]
+    pub fn takes_turn(&mut self) -> bool {
+        self.turns = if self.is_behind && self.turns < TURNS_MAX { self.turns + 1 } else { 0 };
+        self.turns > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_get_a_turn_even_if_the_replicas_stay_behind() {
+        let mut catch_up = CatchUp::default();
+        catch_up.set_behind(true);
+        assert_eq!([(); 6].map(|()| catch_up.takes_turn()), [true, true, true, true, false, true]);
+        catch_up.set_behind(false);
+        assert!(!catch_up.takes_turn());
+    }
+}
