@@ -64,8 +64,7 @@ def fail_over(cluster):
 
 
 def assert_within_memory(cluster):
-    """The tolerance is that of a full cluster without cold files."""
-    assert max(map(peak_bytes, cluster.servers.values())) <= 1.05 * MEMORY
+    assert max(map(peak_bytes, cluster.servers.values())) <= MEMORY
 
 
 @pytest.mark.long

@@ -62,7 +62,8 @@ def test_a_new_hash_outlives_the_old_keys_of_other_lanes():
 @pytest.mark.parametrize("policy", ["adaptive", "volatile-lru"])
 def test_unequal_nodes_keep_new_keys_within_their_memory(tmp_path, policy):
     with Cluster(tmp_path, maxmemory_policy=policy) as cluster:
-        limits = dict(zip(cluster.ports, [100, 300, 160], strict=True))
+        # With less, a test build falls under the exception for very small limits in docs/limits.md.
+        limits = dict(zip(cluster.ports, [128, 300, 160], strict=True))
         for lanes, port in enumerate(cluster.ports, 1):
             cluster.start(port, maxmemory=f"{limits[port]}mb", lanes=lanes)
         small, large, _ = cluster.ports

@@ -17,7 +17,9 @@ pub fn check(data: &[u8]) {
 
 /// A fuzzer seldom guesses a checksum, so the input is also made into a record, which is then cut and damaged.
 fn check_round_trip(data: &[u8]) {
-    let Some((&[physical, key_len, position, mask], rest)) = data.split_first_chunk() else { return };
+    let Some((&[physical, key_len, position, mask], rest)) = data.split_first_chunk() else {
+        return;
+    };
     let rest = &rest[..rest.len().min(COLD_KEY_BYTES_MAX)];
     let (key, value) = rest.split_at(rest.len() * usize::from(key_len) / 255);
     let record = Record { physical, key, value_len: value.len() };
@@ -26,7 +28,8 @@ fn check_round_trip(data: &[u8]) {
     assert_eq!(Record::parse(&bytes, Place { sequence: 2, ..PLACE }), Parsed::Damaged);
 
     let position = bytes.len() * usize::from(position) / 256;
-    let when_cut = if position < record.value_start() { Parsed::Incomplete } else { Parsed::Record(record) };
+    let when_cut =
+        if position < record.value_start() { Parsed::Incomplete } else { Parsed::Record(record) };
     assert_eq!(Record::parse(&bytes[..position], PLACE), when_cut);
 
     bytes[position] ^= mask;
