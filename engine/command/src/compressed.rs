@@ -7,7 +7,7 @@ use crate::cold::{ValueUse, value_use};
 use crate::{Args, CommandSpec, HandlerLimits, Keys, Merge};
 
 /// The store's units of work that take as long as one element of `HandlerLimits::claim`.
-const UNITS_AN_ELEMENT: usize = 2;
+pub(crate) const UNITS_AN_ELEMENT: usize = 2;
 
 /// A command with one key is never offloaded for this reason.
 #[inline(always)]

@@ -238,3 +238,10 @@ def test_hits_across_lanes_count_as_hits_on_disk():
         run(client, [*(f"GET {key}" for key in keys), "HGET hash field"], transaction=True)
         client.eval("for _, key in ipairs(KEYS) do redis.call('get', key) end", len(keys), *keys)
         assert (stats(client)["cold_hits"], stats(client)["memory_hits"]) == (40, 1)
+
+
+def test_dump_and_copy_count_as_hits_on_disk():
+    with Server(lanes=1, environment=switch("cold"), **COLD) as server, connect(server) as client:
+        first, second = fill(client, 2)
+        assert client.dump(first) and client.copy(second, "copy")
+        assert (stats(client)["cold_hits"], stats(client)["memory_hits"]) == (2, 0)

@@ -64,7 +64,10 @@ def fail_over(cluster):
 
 
 def assert_within_memory(cluster):
-    assert max(map(peak_bytes, cluster.servers.values())) <= MEMORY
+    for port, server in cluster.servers.items():
+        # Without the reserve for cold buffers, a full node may exceed the limit between two measurements.
+        excess_max = MEMORY // 64 if figure(port, "cold_status") == "off" else 0
+        assert peak_bytes(server) <= MEMORY + excess_max
 
 
 @pytest.mark.long

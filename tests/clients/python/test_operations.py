@@ -322,9 +322,9 @@ def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
         one, other = (host for host, name in announced.items() if f"{name}:{port}" in followers)
         relays[one].refused, relays[other].refused = servers[other].process.pid, servers[one].process.pid
 
-        until(lambda: "cannot reach each other" in status())
-        assert status().startswith("DEGRADED: ")
-        assert sorted(json.loads(status("--json"))["broken-links"][0]) == sorted(followers)
+        # The link is not blamed while either node is late with its lease, so each status is awaited.
+        until(lambda: (page := status()).startswith("DEGRADED: ") and "cannot reach each other" in page)
+        until(lambda: list(map(sorted, json.loads(status("--json"))["broken-links"])) == [sorted(followers)])
         until(lambda: any("is broken, although both nodes run" in it.logged() for it in servers.values()))
         until(lambda: all(is_ready(host) and serves_every_key(host) for host in announced))
 

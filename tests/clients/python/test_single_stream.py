@@ -193,11 +193,13 @@ def test_a_replica_that_hangs_does_not_stall_the_primary(tmp_path):
         primary, status = primary_of(cluster), cluster.status()
         others = (node for node in status["nodes"] if node["node"] != status["leader"] and not node["leads"])
         slow = int(next(others)["address"].split(":")[1])
+        until(lambda: "every shard is on 3 nodes" in cluster.servers[primary].logged())
         cluster.servers[slow].process.send_signal(signal.SIGSTOP)
         with connect(primary) as client:
             # This is more than the replication log keeps.
             assert errors(write(client, range(8_000))) == []
             assert run(client, [("WITH", "quorum", "SET", "key:0", "new")]) == [b"OK"]
+            until(lambda: "in sync on fewer than 3 nodes" in cluster.servers[primary].logged())
             cluster.servers[slow].process.send_signal(signal.SIGCONT)
             assert client.wait(2, 0) == 2
         until(lambda: "8000" in next(line for line in cluster.page().splitlines()[1:] if f":{slow}" in line))

@@ -30,6 +30,8 @@ pub struct EventLog {
     /// The table at the last count, and how many replicas each shard had if it was fully replicated then.
     counted: LogIndex,
     replicas: Option<usize>,
+    /// The replicas of each shard when the cluster was last fully replicated, until a shortfall has been logged.
+    expected_replicas: Option<usize>,
 }
 
 /// Logs an entry that is about to be applied to this table.
@@ -163,7 +165,7 @@ impl LayoutFacts {
 }
 
 impl EventLog {
-    /// Logs when every shard has come to have all its replicas.
+    /// Logs when every shard has come to have all its replicas, and when one is first left with fewer.
     pub fn look_at_replicas(&mut self, control: &Control) {
         if std::mem::replace(&mut self.counted, control.read()) == control.read() {
             return;
@@ -172,6 +174,15 @@ impl EventLog {
         let shards = Census::of(table, |_| true).shards;
         let fewest = table.rows().map(|(_, row)| row.in_sync().count()).min();
         let replicas = fewest.filter(|_| shards.whole == shards.total);
+        if replicas.is_some() {
+            self.expected_replicas = replicas;
+        } else if let Some(count) = self.expected_replicas.take_if(|count| fewest < Some(*count)) {
+            tracing::warn!(
+                "some shards are now in sync on fewer than {count} nodes: unless you stopped or \
+                 removed a node or lowered copies, check in `ringlane cluster status` whether a \
+                 node is down or cannot keep up"
+            );
+        }
         if std::mem::replace(&mut self.replicas, replicas) != replicas
             && let Some(count @ 2..) = replicas
         {

@@ -64,6 +64,7 @@ pub fn dump(context: &mut Context<'_>) -> Result<(), CommandError> {
     let mut payload = Vec::new();
     let version = write::value(value, now, &mut payload)?;
     context.reply.bulk(&with_footer(&payload, version));
+    context.store.count_hit_if_cold(&key);
     Ok(())
 }
 

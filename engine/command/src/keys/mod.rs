@@ -152,6 +152,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
             let (elements, bytes) = exported.value.shared();
             context.limits.claim_of(elements, (elements, bytes))?;
             drop(exported);
+            context.store.count_hit_if_cold(&from);
             context.store.copy(&from, &to)?;
             context.notify(NoticeClasses::GENERIC, "copy_to", &to);
             true

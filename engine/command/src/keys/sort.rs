@@ -17,6 +17,7 @@ use ringlane_store::{
 };
 
 use crate::cold::TOO_MUCH_COLD_DATA;
+use crate::compressed::UNITS_AN_ELEMENT;
 use crate::lookups::{Elements, FormedKeys, Lookups, Pattern, Stage, look_up, pattern_slot};
 use crate::parse::{self, is};
 use crate::{CommandError, Context};
@@ -233,13 +234,17 @@ fn await_found(
     if lookups.next().is_some() && !here {
         return Err(CommandError::LooksUp);
     }
-    let (mut name, mut bytes) = (Vec::new(), 0);
+    let (mut name, mut bytes, mut units) = (Vec::new(), 0, 0);
     while let Some(index) = lookups.next() {
         let field = lookups.name(index, &mut name);
         let key = context.store.key(context.database, &name);
         if context.store.has_cold_values() && context.store.is_cold(&key) {
             // The lane looks the keys up, and can wait for the disk meanwhile.
             return Err(CommandError::Offload);
+        }
+        if context.store.has_had_dictionaries() {
+            units += context.store.decompression_units(&key);
+            context.limits.claim(units / UNITS_AN_ELEMENT)?;
         }
         let found = look_up(context.store, &key, field.map(|field| &field[..]));
         bytes += found.as_ref().map_or(0, Bytes::len);

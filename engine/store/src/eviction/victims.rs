@@ -300,9 +300,9 @@ impl Store {
         }
         if self.import_mode {
             return match self.spill_any() {
-                Spill::Done => Relief::Freed,
-                Spill::Lagging => Relief::Waits,
-                Spill::Unfit | Spill::NoRoom => Relief::Stays,
+                Some(Spill::Done) | None => Relief::Freed,
+                Some(Spill::Lagging) => Relief::Waits,
+                Some(Spill::Unfit | Spill::NoRoom) => Relief::Stays,
             };
         }
         let policy = match self.limits.policy {

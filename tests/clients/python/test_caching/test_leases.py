@@ -1,5 +1,6 @@
 """Tests leases, with their own commands and with plain GET and SET, and locks."""
 
+import itertools
 import resource
 
 from cluster import until
@@ -143,8 +144,17 @@ def test_a_miss_at_a_replica_takes_the_lease_at_the_primary(deployment, call):
     call("CLASS SET all key: lease 1h")
     reader = deployment.connect(1)
     reader("READONLY")
-    assert set(reader.each("GET @")) == {None}
-    assert {reply[0] for reply in call.each(f"LEASE.GET @ {HOUR} WAIT 0")} == {"busy"}
+    suffixes = itertools.count()
+
+    def misses_take_leases():
+        key = f"@:{next(suffixes)}"
+        assert set(reader.each(f"GET {key}")) == {None}
+        return {reply[0] for reply in call.each(f"LEASE.GET {key} {HOUR} WAIT 0")} == {"busy"}
+
+    if deployment.kind == "single":
+        # CLASS SET waits only for primaries.
+        until(misses_take_leases)
+    assert misses_take_leases()
 
 
 def test_only_its_token_renews_or_releases_a_lock(deployment, call):

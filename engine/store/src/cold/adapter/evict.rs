@@ -124,11 +124,16 @@ impl Store {
     }
 
     /// Spills one of the least used values that the policy allows, also while loading. It removes nothing.
-    pub fn spill_any(&mut self) -> Spill {
+    /// Returns None if the search has reached its limit, in which case the next call continues it.
+    pub(crate) fn spill_any(&mut self) -> Option<Spill> {
         if self.spill_room() != SpillRoom::Ready {
-            return self.refuse_spill();
+            return Some(self.refuse_spill());
         }
-        self.finish_search(false).map_or(Spill::Unfit, |found| self.spill_found(found))
+        match self.search_spillable(false) {
+            Search::Found(found) => Some(self.spill_found(found)),
+            Search::Unfinished => None,
+            Search::Nothing => Some(Spill::Unfit),
+        }
     }
 
     /// With `ColdOptions::spills_all`, spills every string for which there is room.
@@ -170,9 +175,12 @@ impl Store {
             && self.free_bytes() < bytes.saturating_add(PAGE_BYTES)
     }
 
-    /// One of the least used values that could be spilled, unless only a few hot ones are left.
+    /// One of the least used values that could be spilled, unless only a few hot ones are left or one search finds none.
     pub(crate) fn spillable_victim(&mut self) -> Option<Found> {
-        self.finish_search(self.spares_hot_values())
+        match self.search_spillable(self.spares_hot_values()) {
+            Search::Found(found) => Some(found),
+            Search::Unfinished | Search::Nothing => None,
+        }
     }
 
     fn spares_hot_values(&self) -> bool {
@@ -183,16 +191,6 @@ impl Store {
             .is_some_and(|bytes| bytes.max(substitution.lap_bytes) < bytes_min)
             && self.may_evict()
             && self.cold.is_written()
-    }
-
-    fn finish_search(&mut self, spares_hot: bool) -> Option<Found> {
-        loop {
-            match self.search_spillable(spares_hot) {
-                Search::Found(found) => return Some(found),
-                Search::Unfinished => {}
-                Search::Nothing => return None,
-            }
-        }
     }
 
     /// Moves the spill hand to an unused value, or returns the least used of those that it passes.

@@ -41,6 +41,14 @@ impl Store {
         self.find_entry(key).is_some_and(|(_, entry)| entry.header().is_cold())
     }
 
+    /// Counts a hit as cold if the key's value is on disk. This is for commands that read it without `Store::get`.
+    pub fn count_hit_if_cold(&mut self, key: &Key<'_>) {
+        if self.has_cold_values() {
+            let value = self.find_entry(key).and_then(|(_, entry)| entry.cold());
+            self.stats.cold.hits += u64::from(value.is_some_and(|it| self.cold.is_on_disk(it)));
+        }
+    }
+
     /// Counts hits of a scratch store whose values were cold.
     #[inline]
     pub fn add_cold_hits(&mut self, hits: u64) {
@@ -179,7 +187,7 @@ impl Store {
         }
         let enough = self.occupied_bytes().saturating_sub(bytes);
         for _ in 0..DISPLACED_MAX {
-            if self.spill_any() != Spill::Done {
+            if self.spill_any() != Some(Spill::Done) {
                 break;
             }
             if self.occupied_bytes() <= enough {

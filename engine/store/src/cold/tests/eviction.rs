@@ -91,8 +91,20 @@ fn a_search_among_small_keys_is_bounded_and_not_repeated() {
     }
     assert_eq!((calls, lane.store.stats().evicted), (3, 1));
     lane.fill(0..1, VALUE_BYTES);
-    assert_eq!(lane.store.spill_any(), Spill::Done);
+    assert_eq!(lane.store.spill_any(), Some(Spill::Done));
     assert!(lane.store.take_spill_units() < 100, "only one slot is searched");
+}
+
+#[test]
+fn imports_and_substitutions_also_search_in_slices() {
+    let mut lane = Lane::new(4 * MIB);
+    lane.fill(0..9000, 10);
+    lane.store.set_limits(Limits { policy: Policy::AllkeysLru, ..Limits::default() });
+    assert!(lane.store.spillable_victim().is_none());
+    assert!(lane.store.take_spill_units() < 1100);
+    assert_eq!(lane.store.spill_any(), None);
+    assert!(lane.store.take_spill_units() < 1100);
+    assert_eq!(lane.store.spill_any(), Some(Spill::Unfit));
 }
 
 #[test]
