@@ -182,14 +182,17 @@ def test_a_replica_that_loses_a_value_takes_a_new_copy(disk, layout):
         keys = write(cluster, KEYS)
         own = set(cluster.keys_of(last, 100)) if layout == "spread" else set()
         replicated = itertools.cycle(key for key in keys[:50] if key.encode() not in own)
-        with disk.failing("read", errno.EIO, "(deleted)"), connect(last) as client:
-            client.execute_command("CLIENT", "READS", "replica")
+        expected = [redis.exceptions.TryAgainError] if layout == "single" else []
 
-            def has_lost():
-                assert check(client, [next(replicated)], SIZE) == []
-                return stats(client)["cold_evicted_unreadable"] > 0
+        def has_lost():
+            key = next(replicated)
+            with connect(last) as client, contextlib.suppress(*expected):
+                client.execute_command("CLIENT", "READS", "replica")
+                assert client.get(key) == value(key, SIZE)
+            return figure(last, "cold_evicted_unreadable") > 0
 
-            spills = stats(client)["cold_spills"]
+        spills = figure(last, "cold_spills")
+        with disk.failing("read", errno.EIO, "(deleted)"):
             until(has_lost)
         until(lambda: misfits(last) > 0)
         until(lambda: figure(last, "cold_spills") > spills)

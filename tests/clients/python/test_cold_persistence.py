@@ -127,12 +127,14 @@ def test_a_save_of_a_full_server_costs_no_key_while_values_change(instance):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("way", ["start", "file", "scan", "log"])
-def test_loads_and_imports_wait_for_a_slow_disk(disk, tmp_path, way):
+@pytest.mark.parametrize(
+    ("way", "lanes"), [("start", 2), ("file", 2), ("scan", 1), ("scan", 2), ("scan", 3), ("log", 2)]
+)
+def test_loads_and_imports_wait_for_a_slow_disk(disk, tmp_path, way, lanes):
     with Server(**PLAIN, dir=tmp_path) as source, connect(source.port, None) as client:
         keys = fill(client, 2 * KEYS, SIZE, paced=False)
         client.save()
-        settings = LARGE | {"cold_dir": disk.data}
+        settings = LARGE | {"cold_dir": disk.data, "lanes": lanes}
         if way == "log":
             (tmp_path / "dump.rdb").rename(tmp_path / "appendonly.aof")
             settings |= FORMATS["journal"]
@@ -147,7 +149,7 @@ def test_loads_and_imports_wait_for_a_slow_disk(disk, tmp_path, way):
             if origin:
                 result = run_import(origin, server)
                 assert result.returncode == 0, result.stderr
-            assert target.dbsize() == len(keys), server.logged()
+            assert target.dbsize() == len(keys), f"{stats(target)}\n{server.logged()}"
             assert peak_bytes(server) <= MEMORY
             assert not check(target, keys, SIZE)
 

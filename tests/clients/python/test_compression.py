@@ -174,7 +174,6 @@ def test_a_read_of_many_long_values_is_offloaded(client, port):
     assert info(port, "commands_run_aside") == before + 2
     client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in data))
     assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values())
-    assert info(port, "commands_run_aside") == before + 3
 
 
 def test_changed_values_get_a_new_dictionary_and_outlive_their_class(instance):

@@ -1,6 +1,7 @@
 //! Tests SORT and `SORT_RO`.
 
 use ringlane_base::{HashSeed, Now, SLOT_COUNT};
+use ringlane_command::CommandError;
 use ringlane_store::types::{Set, SortedSet};
 use ringlane_store::{Options, Store};
 
@@ -141,6 +142,18 @@ fn sets_and_sorted_sets() {
         SORT h:x => -WRONGTYPE Operation against a key holding the wrong kind of value
         "#,
     );
+}
+
+#[test]
+fn decompressing_many_long_values_does_not_hold_a_lane() {
+    let mut lane = Lane::default();
+    lane.limits.elements_at_once_max = 1024;
+    lane.store.compress_everything();
+    lane.run(&[b"SET", b"page:a", &vec![b'x'; 60_000]]);
+    for expected in [None, Some(CommandError::Offload)] {
+        lane.say("RPUSH l a a a");
+        assert_eq!(lane.refusal(&[b"SORT", b"l", b"BY", b"nosort", b"GET", b"page:*"]), expected);
+    }
 }
 
 #[test]

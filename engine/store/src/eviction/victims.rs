@@ -26,7 +26,7 @@ const VOLATILE_SHARE: usize = 8;
 
 /// A write may exceed the limit by this fraction until upkeep has evicted enough, so that no single write pays for a
 /// whole large value.
-const DEBT_SHARE: usize = 32;
+pub(crate) const DEBT_SHARE: usize = 32;
 
 /// Beyond that debt, a write frees this many times its size while the cold file lags.
 const REPAID_TIMES: usize = 2;

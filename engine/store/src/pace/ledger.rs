@@ -168,6 +168,7 @@ impl Ledger {
                 overdraft,
                 free_bytes_max: if is_crowded { free_bytes_max } else { usize::MAX },
                 room,
+                is_short: room <= gap / 2,
                 waits_for_disk: room == 0 && freeable > evictable,
             },
         };
@@ -276,6 +277,7 @@ impl Ledger {
                 refuses_writes,
                 refuses_syncs,
                 it.store_room < 0,
+                it.sharing.is_short,
             )
         };
         let (now, before) = (self.outlook.store_room.max(0), self.announced.store_room.max(0));

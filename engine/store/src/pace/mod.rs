@@ -125,6 +125,8 @@ pub(crate) struct Sharing {
     pub free_bytes_max: usize,
     /// The bytes that the node has left.
     pub room: usize,
+    /// Half of the node's headroom is used up.
+    pub is_short: bool,
     /// A node that holds keys of the store has no room until values have been spilled.
     pub waits_for_disk: bool,
 }

@@ -19,6 +19,9 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 /// The lane's keys are compared with the room of their holders whenever they have changed by so many bytes.
 const LOOK_BYTES: usize = 16 << 10;
 
+/// Imports that are under way when the node runs out of room may add this many steps without evicting keys.
+const IMPORT_STEPS_MAX: usize = 8;
+
 /// A lane with a cold file settles this often, because the file changes while the memory does not.
 const FILE_INTERVAL_MS: u64 = 20;
 
@@ -57,6 +60,14 @@ struct Holder {
 }
 
 #[derive(Default)]
+struct Imports {
+    /// An import has run since the last settlement.
+    is_recent: bool,
+    /// What imports have added beyond the lane's room since the node became short of memory.
+    excess_bytes: usize,
+}
+
+#[derive(Default)]
 pub struct Pacer {
     holders: Vec<Holder>,
     outlook: Outlook,
@@ -75,6 +86,7 @@ pub struct Pacer {
     /// The hands are as far ahead as they may be.
     is_ahead: bool,
     refused: ShardSet,
+    imports: Imports,
 }
 
 #[inline]
@@ -175,6 +187,11 @@ impl Pacer {
         self.settled_at = store.now().steady;
         self.step_bytes = (pool / STEP_PART).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         self.has_news = false;
+        self.admit_imports(store);
+        self.imports.is_recent = false;
+        if !sharing.is_short {
+            self.imports.excess_bytes = 0;
+        }
         self.hear(HolderId::OWN_NODE, None, self.outlook.demand, false, store);
         // A wait must also end on a lane that settles in each of its turns.
         if self.must_wait() {
@@ -205,6 +222,24 @@ impl Pacer {
             holder.ceiling += bytes;
         }
         self.has_news = true;
+    }
+
+    /// Notes that an import is about to run. It has waited for the cold file, so no key should be evicted for it.
+    #[inline]
+    pub fn note_import(&mut self) {
+        self.imports.is_recent = true;
+    }
+
+    fn admit_imports(&mut self, store: &Store) {
+        if self.imports.is_recent
+            && let Some(own) = self.holders.iter_mut().find(|it| it.id == HolderId::OWN_NODE)
+        {
+            let over = bytes_at(store, None, SpillState::Works).saturating_sub(own.ceiling);
+            let left =
+                (IMPORT_STEPS_MAX * self.step_bytes).saturating_sub(self.imports.excess_bytes);
+            own.ceiling += over.min(left);
+            self.imports.excess_bytes += over.min(left);
+        }
     }
 
     /// Takes the demand of a holder of these shards. `is_behind`: changes wait to be sent to it, which its room does
@@ -306,6 +341,7 @@ impl Pacer {
     fn look_closely(&mut self, store: &Store) {
         let now = store.now().steady;
         self.looked_bytes = store.eviction.bytes();
+        self.admit_imports(store);
         // Reads wait too, so after a while the lane goes on until it has added something again.
         let has_waited = self.over_since.is_some_and(|since| now.since(since) >= WAIT_MS_MAX);
         for holder in self.holders.iter_mut().filter(|holder| !holder.demand.refuses_writes) {

@@ -305,3 +305,24 @@ fn writes_are_refused_when_they_have_outrun_a_lagging_disk_for_too_long() {
     assert_eq!(node.sum(Store::total_len), stored);
     assert!((POOL..POOL * 115 / 100).contains(&node.peak), "{}", node.peak);
 }
+
+#[test]
+fn imports_under_way_evict_nothing_up_to_a_limit() {
+    let mut node = Node::with_files(Policy::Adaptive, 4000);
+    node.disks.iter_mut().for_each(|disk| disk.faults.is_stalled = true);
+    let mut keys = 0..;
+    let mut import = |node: &mut Node| {
+        node.lanes[0].1.note_import();
+        assert!(node.set(0, &format!("key:{}", keys.next().unwrap()), false));
+        node.sum(|store| store.stats().evicted as usize)
+    };
+    node.lanes[0].0.set_cold_read_timeout(60_000);
+    let mut has_warned = false;
+    while node.ledger.outlook().demand.room > 0 {
+        has_warned |= node.lanes[0].0.import_waits_for_disk(4000);
+        assert_eq!(import(&mut node), 0);
+    }
+    assert!(has_warned);
+    let admitted = (0..1000).take_while(|_| import(&mut node) == 0).count();
+    assert!((POOL / 256..POOL / 64).contains(&(admitted * 4000)), "{admitted}");
+}

@@ -20,6 +20,8 @@ const SLICE_KEYS_MIN: usize = 8;
 const WINDOW_FIRST: u16 = 16;
 const WINDOW_MAX: usize = 512;
 const WINDOW_BYTES_MAX: usize = 2 << 20;
+/// The imports of a connection that may be on their way to other lanes, where they can no longer wait for the disk.
+const IMPORT_BYTES_MAX: usize = 128 << 10;
 
 /// See `HandlerLimits::cold_bytes_max`.
 pub fn cold_bytes_max(maxmemory: Option<u64>, lanes: usize) -> usize {
@@ -53,6 +55,13 @@ impl Window {
         replies >= usize::from(self.0)
     }
 
+    /// Shrinks the window for an import of this many bytes.
+    pub fn note_import(&mut self, bytes: usize) {
+        if *self != Self::UNLIMITED {
+            self.0 = usize::from(self.0).min(IMPORT_BYTES_MAX.div_ceil(bytes.max(1))) as u16;
+        }
+    }
+
     #[inline]
     pub fn note_reply(&mut self, reply: &ReplyBuffer, stretch: Stretch) {
         if *self != Self::UNLIMITED {
@@ -69,6 +78,15 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_imports_shrink_a_window() {
+        for (bytes, size) in [(0, 16), (16 << 10, 8), (1 << 20, 1)] {
+            let mut window = Window::FIRST;
+            window.note_import(bytes);
+            assert!(window.is_filled_by(size) && !window.is_filled_by(size - 1), "{bytes}");
+        }
+    }
 
     #[test]
     fn a_window_follows_the_length_of_the_replies() {

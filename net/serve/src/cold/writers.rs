@@ -32,7 +32,7 @@ impl Write {
         if store.do_writes_outrun_compression() {
             true
         } else if self.is_import {
-            store.is_short_until_written(self.bytes)
+            store.import_waits_for_disk(self.bytes)
         } else {
             store.write_waits_for_disk(self.bytes)
         }

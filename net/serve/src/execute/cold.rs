@@ -212,6 +212,8 @@ pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
         && write.is_some_and(|it| state.cold_writers.delay(call.connection, it, &state.store));
     if waits {
         connection.waits_for.insert(WaitsFor::DISK);
+    } else if let Some(import) = write.filter(|it| it.is_import) {
+        connection.window.note_import(import.bytes);
     }
     waits
 }

@@ -174,6 +174,9 @@ impl LaneState {
     /// lane `from` hold it.
     #[inline]
     pub fn claim_room(&mut self, from: LaneId, spec: &CommandSpec, args: Args<'_>) {
+        if spec.flags.contains(Flags::IMPORTS) && self.store.has_cold_file() {
+            self.pacer.note_import();
+        }
         if !args.blobs().is_empty() && spec.flags.contains(Flags::DENYOOM) {
             self.claim_room_for(from, args.blobs().iter().map(Bytes::len).sum());
         }

@@ -16,7 +16,7 @@ use ringlane_base::{SLOTS_PER_SHARD, Shard};
 use crate::Policy;
 use crate::cold::hand::Stop;
 use crate::cold::status::{ColdHealth, Relief, Spill, SpillRoom};
-use crate::eviction::victims::DEFRAG_BYTES_UNIT;
+use crate::eviction::victims::{DEBT_SHARE, DEFRAG_BYTES_UNIT};
 use crate::eviction::{Eviction, LEVEL, USES};
 use crate::memory::classes::PAGE_BYTES;
 use crate::store::Store;
@@ -168,8 +168,19 @@ impl Store {
                 || self.sharing.is_some_and(|it| it.waits_for_disk))
     }
 
+    /// Whether an import of this many bytes should wait for the disk. It also waits while many values have yet to be
+    /// spilled, because they will make the disk lag.
+    pub fn import_waits_for_disk(&self, bytes: usize) -> bool {
+        let is_short = || match (self.sharing, self.limits.bytes_max) {
+            (Some(sharing), _) => sharing.is_short || sharing.waits_for_disk,
+            (None, Some(max)) => self.used_bytes().saturating_sub(max) > max / DEBT_SHARE / 2,
+            (None, None) => false,
+        };
+        self.is_short_until_written(bytes) || (self.has_spillable() && is_short())
+    }
+
     /// Whether this many bytes do not fit into memory before the disk has caught up, under any policy.
-    pub fn is_short_until_written(&self, bytes: usize) -> bool {
+    fn is_short_until_written(&self, bytes: usize) -> bool {
         self.cold.hand.has_marks()
             && self.is_cold_lagging()
             && self.free_bytes() < bytes.saturating_add(PAGE_BYTES)
