@@ -62,11 +62,14 @@ struct Signals {
 }
 
 /// One of a lane's `TASKS_MAX` places, which becomes free when its task is dropped.
-struct Permit(flume::Receiver<()>);
+struct Permit {
+    lane: LaneId,
+    returned: flume::Receiver<()>,
+}
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let _ = self.0.try_recv();
+        let _ = self.returned.try_recv();
     }
 }
 
@@ -148,16 +151,13 @@ impl<'h> Lanes<'h> {
         lane: LaneId,
         mut step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
     ) -> Result<(), LoadError> {
-        let (taken, returned) = &self.permits[lane.index()];
-        taken.send(()).expect("the receiver is kept with the sender");
-        let (permit, signals) = (Permit(returned.clone()), Arc::clone(&self.signals));
+        let (permit, signals) = (self.acquire(lane), Arc::clone(&self.signals));
         self.check()?;
         if self.signals.lacks_memory.load(Ordering::Relaxed) {
             self.make_room()?;
         }
         let may_skip_keys = self.may_skip_keys.get();
         let task = move |store: &mut Store| {
-            let _held = &permit;
             let result = match store.prepare_load(UNITS_A_CALL) {
                 TaskStatus::Done => step(store).map_err(|error| signals.failure.set(error)),
                 status @ (TaskStatus::Busy | TaskStatus::Waiting) => Ok(status),
@@ -171,6 +171,26 @@ impl<'h> Lanes<'h> {
                 signals.lacks_memory.store(true, Ordering::Relaxed);
             }
             result.unwrap_or(TaskStatus::Done)
+        };
+        self.submit(permit, task)
+    }
+
+    /// Waits until the lane has room for another task.
+    fn acquire(&self, lane: LaneId) -> Permit {
+        let (taken, returned) = &self.permits[lane.index()];
+        taken.send(()).expect("the receiver is kept with the sender");
+        Permit { lane, returned: returned.clone() }
+    }
+
+    fn submit(
+        &self,
+        permit: Permit,
+        mut step: impl FnMut(&mut Store) -> TaskStatus + Send + 'static,
+    ) -> Result<(), LoadError> {
+        let lane = permit.lane;
+        let task = move |store: &mut Store| {
+            let _held = &permit;
+            step(store)
         };
         Ok(self.host.run(lane, Box::new(task))?)
     }
@@ -201,12 +221,9 @@ impl<'h> Lanes<'h> {
         let (sender, answers) = flume::bounded(self.permits.len());
         for lane in self.all() {
             let (mut step, sender) = (create(), sender.clone());
-            self.host.run(
-                lane,
-                Box::new(move |store| {
-                    TaskStatus::busy_if(step(store).map(|it| sender.send(it)).is_none())
-                }),
-            )?;
+            self.submit(self.acquire(lane), move |store| {
+                TaskStatus::busy_if(step(store).map(|it| sender.send(it)).is_none())
+            })?;
         }
         drop(sender);
         self.all().map(|_| answers.recv().map_err(|_| LoadError::Stopped)).collect()
@@ -217,7 +234,7 @@ impl<'h> Lanes<'h> {
         &self,
         create: impl Fn() -> F,
     ) -> Result<(), LoadError> {
-        self.all().try_for_each(|lane| self.host.run(lane, Box::new(create())))?;
+        self.all().try_for_each(|lane| self.submit(self.acquire(lane), create()))?;
         self.wait()
     }
 

@@ -76,10 +76,12 @@ pub struct Threads {
     owners: Owners,
     stores: Vec<Arc<Mutex<Store>>>,
     faults: Arc<Mutex<DiskFaults>>,
-    queues: Vec<flume::Sender<Task>>,
+    /// Each lane's queue, and the number of its unfinished tasks.
+    queues: Vec<(flume::Sender<Task>, Arc<AtomicUsize>)>,
     pub libraries: Mutex<Vec<Vec<u8>>>,
     pub peak_bytes: Arc<AtomicUsize>,
-    pub longest_queue: AtomicUsize,
+    /// The most tasks that a lane has had at a time, including the running one.
+    pub most_tasks: AtomicUsize,
     /// Further tasks are dropped, as by a lane that ends.
     pub tasks_left: AtomicUsize,
 }
@@ -113,10 +115,17 @@ impl Threads {
                 peak.fetch_max(total.load(Relaxed), Relaxed);
                 has_more
             };
-            std::thread::spawn(move || tasks.iter().for_each(|mut task| while turn(&mut task) {}));
-            queue
+            let unfinished = Arc::new(AtomicUsize::new(0));
+            let counter = Arc::clone(&unfinished);
+            std::thread::spawn(move || {
+                for mut task in tasks {
+                    while turn(&mut task) {}
+                    counter.fetch_sub(1, Relaxed);
+                }
+            });
+            (queue, unfinished)
         };
-        let (queues, (libraries, longest_queue)) =
+        let (queues, (libraries, most_tasks)) =
             (stores.iter().map(spawn).collect(), Default::default());
         Self {
             owners,
@@ -125,7 +134,7 @@ impl Threads {
             queues,
             libraries,
             peak_bytes,
-            longest_queue,
+            most_tasks,
             tasks_left: usize::MAX.into(),
         }
     }
@@ -181,8 +190,9 @@ impl Host for Threads {
 
     fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped> {
         if self.tasks_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
-            self.longest_queue.fetch_max(self.queues[lane.index()].len(), Relaxed);
-            self.queues[lane.index()].send(task).map_err(|_| Stopped)?;
+            let (queue, unfinished) = &self.queues[lane.index()];
+            self.most_tasks.fetch_max(unfinished.fetch_add(1, Relaxed) + 1, Relaxed);
+            queue.send(task).map_err(|_| Stopped)?;
         }
         Ok(())
     }

@@ -1,16 +1,18 @@
 //! These tests load files into less memory than their keys need.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use fastrand::Rng;
-use ringlane_base::{Database, Due, Owners};
+use ringlane_base::{Database, Due, LaneId, Owners};
 use ringlane_store::types::List;
-use ringlane_store::{End, Expiry, NewValue, Policy, Removal};
+use ringlane_store::{End, Expiry, NewValue, Policy, Removal, TaskStatus};
 
 use super::host::{Threads, WRITTEN, stores};
 use super::save;
 use super::writer::{STANDALONE, Writer};
-use crate::load::lanes::{BATCH_BYTES, TASKS_MAX};
+use crate::load::Loaded;
+use crate::load::lanes::{BATCH_BYTES, Lanes, TASKS_MAX};
 
 const POOL: usize = 12 << 20;
 const KEYS: usize = 24_000;
@@ -68,10 +70,30 @@ fn the_hottest_keys_of_all_lanes_are_loaded_within_the_limit() {
             "{bytes} bytes, {loaded:?}"
         );
         assert!(peak <= POOL + 2 * usize::from(lanes) * TASKS_MAX * BATCH_BYTES, "{peak}");
-        assert!(host.longest_queue.load(Relaxed) <= TASKS_MAX);
+        assert!(host.most_tasks.load(Relaxed) <= TASKS_MAX);
     }
     let host = Threads::limited(Owners::in_runs(2), POOL, Policy::NoEviction);
     assert_eq!(writer.load(&host).unwrap().keys, KEYS as u64);
+}
+
+#[test]
+fn a_lane_with_a_full_queue_gets_no_task_of_any_kind() {
+    let host = Threads::new(Owners::in_runs(1));
+    let fill_queue = |lanes: &Lanes<'_>| {
+        let (_open_on_return, gate) = flume::bounded::<()>(0);
+        for _ in 0..TASKS_MAX {
+            let gate = gate.clone();
+            lanes.run(LaneId(0), move |_| {
+                gate.recv().unwrap_err();
+                // Meanwhile, the loader tries to queue the tasks that finish the load.
+                std::thread::sleep(Duration::from_millis(20));
+                Ok(TaskStatus::Done)
+            })?;
+        }
+        Ok(Loaded::default())
+    };
+    Lanes::load(&host, STANDALONE, false, fill_queue).unwrap();
+    assert_eq!(host.most_tasks.load(Relaxed), TASKS_MAX);
 }
 
 #[test]
