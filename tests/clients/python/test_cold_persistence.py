@@ -121,6 +121,7 @@ def test_a_save_of_a_full_server_costs_no_key_while_values_change(instance):
     client.config_set("maxmemory-policy", "adaptive")
     download(instance.port)
     assert client.dbsize() == len(keys)
+    assert peak_bytes(instance.server) <= MEMORY
     client = instance.restart(**PLAIN)
     assert client.dbsize() == len(keys)
     assert not check(client, keys, SIZE)

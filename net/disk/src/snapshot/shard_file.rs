@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
-use ringlane_base::Shard;
+use ringlane_base::{SHARD_COUNT, Shard};
 
-/// A shard has less than this in memory, so all shards together have less than 8 MiB.
+/// The bounds of a shard's buffer. Between them, the buffers of all shards take at most this part of `maxmemory`.
+const TAIL_BYTES_MIN: usize = 1 << 10;
 const TAIL_BYTES_MAX: usize = 8 << 10;
+const TAILS_PART: u64 = 128;
 pub const EXTENT_BYTES: usize = 128 << 10;
 
 #[derive(Default)]
@@ -24,11 +26,18 @@ pub struct ShardFile {
     /// The offset of the next extent.
     end: u64,
     sequences: Vec<Sequence>,
+    /// The length at which a tail is written, which is a power of two.
+    tail_bytes: usize,
+    /// The capacity of all tails.
+    buffer_bytes: usize,
 }
 
 impl ShardFile {
-    pub fn new(file: File) -> Self {
-        Self { file, end: 0, sequences: Shard::all().map(|_| Sequence::default()).collect() }
+    pub fn new(file: File, maxmemory: Option<u64>) -> Self {
+        let share = maxmemory.unwrap_or(u64::MAX) / TAILS_PART / SHARD_COUNT as u64;
+        let tail_bytes = 1 << share.clamp(TAIL_BYTES_MIN as u64, TAIL_BYTES_MAX as u64).ilog2();
+        let sequences = Shard::all().map(|_| Sequence::default()).collect();
+        Self { file, end: 0, sequences, tail_bytes, buffer_bytes: 0 }
     }
 
     pub fn is_empty(&self, shard: Shard) -> bool {
@@ -42,25 +51,27 @@ impl ShardFile {
 
     /// The memory that it uses.
     pub fn bytes(&self) -> usize {
-        self.sequences.iter().map(|it| it.tail.capacity() + size_of_val(&it.extents[..])).sum()
+        self.buffer_bytes + (self.end / EXTENT_BYTES as u64) as usize * size_of::<u64>()
     }
 
     #[inline]
     pub fn append(&mut self, shard: Shard, mut bytes: &[u8]) -> io::Result<()> {
-        if self.sequences[shard.index()].tail.len() + bytes.len() >= TAIL_BYTES_MAX {
+        let capacity = self.sequences[shard.index()].tail.capacity();
+        if self.sequences[shard.index()].tail.len() + bytes.len() >= self.tail_bytes {
             bytes = self.spill(shard, bytes)?;
         }
         let tail = &mut self.sequences[shard.index()].tail;
         tail.reserve_exact((tail.len() + bytes.len()).next_power_of_two() - tail.len());
         tail.extend_from_slice(bytes);
+        self.buffer_bytes += tail.capacity() - capacity;
         Ok(())
     }
 
-    /// Writes the tail and these bytes as far as they fill whole pages, and returns the rest.
+    /// Writes the tail and these bytes as far as they fill whole buffers, and returns the rest.
     fn spill<'a>(&mut self, shard: Shard, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
         let mut tail = std::mem::take(&mut self.sequences[shard.index()].tail);
-        let (first, rest) = bytes.split_at(TAIL_BYTES_MAX - tail.len());
-        let (whole, rest) = rest.split_at(rest.len() - rest.len() % TAIL_BYTES_MAX);
+        let (first, rest) = bytes.split_at(self.tail_bytes - tail.len());
+        let (whole, rest) = rest.split_at(rest.len() - rest.len() % self.tail_bytes);
         tail.reserve_exact(first.len());
         tail.extend_from_slice(first);
         self.write(shard, &tail)?;
@@ -125,7 +136,13 @@ mod tests {
 
     #[test]
     fn shards_get_their_bytes_back_and_memory_stays_bounded() {
-        let mut file = ShardFile::new(tempfile::tempfile().unwrap());
+        check(None, TAIL_BYTES_MAX);
+        check(Some(400 << 20), 2 << 10);
+        check(Some(1), TAIL_BYTES_MIN);
+    }
+
+    fn check(maxmemory: Option<u64>, tail_bytes: usize) {
+        let mut file = ShardFile::new(tempfile::tempfile().unwrap(), maxmemory);
         let (mut random, mut expected) = (fastrand::Rng::with_seed(1), vec![Vec::new(); 3]);
         for _ in 0..400 {
             let (shard, bits) = (Shard::new(random.u16(..3)).unwrap(), random.u32(..20));
@@ -134,7 +151,8 @@ mod tests {
             file.append(shard, &bytes).unwrap();
             expected[shard.index()].extend(bytes);
         }
-        assert!(file.bytes() < 4 * TAIL_BYTES_MAX);
+        let extents: usize = file.sequences.iter().map(|it| size_of_val(&it.extents[..])).sum();
+        assert_eq!(file.bytes(), 3 * tail_bytes + extents);
         for (shard, expected) in Shard::all().zip(expected) {
             let mut bytes = Vec::new();
             file.reader(shard).read_to_end(&mut bytes).unwrap();

@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ringlane_base::wire::{bytes_of, read_whole};
@@ -31,11 +32,11 @@ const REPLAY_BYTES: usize = 32 << 10;
 /// A shard of at most this size is read as a whole, to find its plain strings.
 const WHOLE_SHARD_BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 
-/// What other threads share with the second pass.
+/// What other threads share with a spool.
 #[derive(Debug, Default)]
 pub struct Control {
     pub is_cancelled: AtomicBool,
-    /// The memory that the pass uses at present.
+    /// The memory that the spool uses at present.
     pub scratch_bytes: AtomicUsize,
 }
 
@@ -45,6 +46,21 @@ impl Control {
             return Err(io::Error::other("the save was cancelled"));
         }
         Ok(())
+    }
+}
+
+/// Sets `Control::scratch_bytes`, and clears it when it is dropped.
+struct MemoryReport(Arc<Control>);
+
+impl MemoryReport {
+    fn set(&self, bytes: usize) {
+        self.0.scratch_bytes.store(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for MemoryReport {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 
@@ -65,16 +81,23 @@ pub struct Spool {
     ahead_ms: Vec<i64>,
     frozen: ShardSet,
     has_failed: bool,
+    /// This is dropped last, so that the memory is reported until it is free.
+    memory: MemoryReport,
 }
 
 impl Spool {
-    pub fn create(directory: &Path) -> io::Result<Self> {
+    pub fn create(
+        directory: &Path,
+        maxmemory: Option<u64>,
+        control: &Arc<Control>,
+    ) -> io::Result<Self> {
         Ok(Self {
-            file: ShardFile::new(nameless_file(directory)?),
+            file: ShardFile::new(nameless_file(directory)?, maxmemory),
             owners: Vec::new(),
             ahead_ms: vec![0; SHARD_COUNT],
             frozen: ShardSet::default(),
             has_failed: false,
+            memory: MemoryReport(Arc::clone(control)),
         })
     }
 
@@ -103,6 +126,7 @@ impl Spool {
             | Record::Advance { .. } => Ok(()),
         };
         self.has_failed |= result.is_err();
+        self.memory.set(self.file.bytes());
         result
     }
 
@@ -192,22 +216,17 @@ impl Spool {
 
     /// The second pass: writes the frozen shards as an RDB file, and returns the number of keys. It lowers the priority
     /// of the calling thread for good.
-    pub fn write(self, file: &File, options: &Options, control: &Control) -> io::Result<u64> {
+    pub fn write(self, file: &File, options: &Options) -> io::Result<u64> {
         if self.has_failed {
             return Err(io::Error::other("the snapshot has lost a change"));
         }
         // On Linux this concerns only the calling thread. A save at the old priority is still correct.
         let _ = rustix::process::setpriority_process(None, NICENESS);
-        let result = self.write_shards(file, options, control);
-        control.scratch_bytes.store(0, Ordering::Relaxed);
-        result
-    }
-
-    fn write_shards(&self, file: &File, options: &Options, control: &Control) -> io::Result<u64> {
+        let MemoryReport(control) = &self.memory;
         let (mut writer, mut encoder) = (options.begin(file)?, options.encoder());
         let buffers_bytes = self.file.bytes() + EXTENT_BYTES + BATCH_BYTES;
         let report = |bytes| {
-            control.scratch_bytes.store(buffers_bytes + bytes, Ordering::Relaxed);
+            self.memory.set(buffers_bytes + bytes);
             control.check()
         };
         let (mut clock, mut last_keys) = (Stamp::default(), 0);

@@ -215,14 +215,18 @@ fn change(store: &mut Store, random: &mut fastrand::Rng) {
 }
 
 fn new_spool() -> Spool {
-    Spool::create(&std::env::temp_dir()).unwrap()
+    spool_with(&Arc::default())
+}
+
+fn spool_with(control: &Arc<Control>) -> Spool {
+    Spool::create(&std::env::temp_dir(), None, control).unwrap()
 }
 
 fn finish(spool: Spool) -> Store {
-    let (file, control) = (tempfile::tempfile().unwrap(), Control::default());
-    let keys = spool.write(&file, &options(), &control).unwrap();
+    let file = tempfile::tempfile().unwrap();
+    let keys = spool.write(&file, &options()).unwrap();
     let (store, _) = load(&file);
-    assert_eq!((keys, control.scratch_bytes.into_inner()), (store.total_len() as u64, 0));
+    assert_eq!(keys, store.total_len() as u64);
     store
 }
 
@@ -292,11 +296,32 @@ fn records_reach_only_their_shards() {
 #[test]
 fn a_spool_fails_if_it_has_lost_a_change_or_is_cancelled() {
     let (mut spool, file, control) =
-        (new_spool(), tempfile::tempfile().unwrap(), Control::default());
+        (new_spool(), tempfile::tempfile().unwrap(), Arc::<Control>::default());
     spool.push(&Record::Slice { lane: None, effects: &[250] }).unwrap_err();
-    spool.write(&file, &options(), &control).unwrap_err();
+    spool.write(&file, &options()).unwrap_err();
     control.is_cancelled.store(true, Ordering::Relaxed);
-    new_spool().write(&file, &options(), &control).unwrap_err();
+    spool_with(&control).write(&file, &options()).unwrap_err();
+}
+
+#[test]
+fn a_spool_reports_its_memory_from_the_first_pass_until_it_ends() {
+    for is_written in [false, true] {
+        let (control, effects) = (Arc::default(), bytes_of(&Effect::Flush { database: None }));
+        let mut spool = spool_with(&control);
+        for shard in Shard::all() {
+            spool.push(&Record::Group { shard, ahead_ms: 0, effects: &effects }).unwrap();
+        }
+        assert!(
+            control.scratch_bytes.load(Ordering::Relaxed) > Shard::all().count() * effects.len()
+        );
+        spool.freeze(ShardSet::ALL);
+        if is_written {
+            finish(spool);
+        } else {
+            drop(spool);
+        }
+        assert_eq!(control.scratch_bytes.load(Ordering::Relaxed), 0);
+    }
 }
 
 fn say(client: &mut Client, line: &str) -> String {

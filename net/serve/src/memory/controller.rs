@@ -33,6 +33,8 @@ const MARGIN_PART: usize = 32;
 /// they are more than `FREE_PART` of it.
 const PURGE_PART: usize = 64;
 const FREE_PART: usize = 256;
+/// During a load they are returned earlier, because no credit limits the thread that reads the file.
+const LOAD_PURGE_PART: usize = 16;
 /// Lanes may take this part of the limit between two looks, however much is resident: memory that
 /// they free is on its way back, and no client waits for ever.
 const CREDIT_PART_MIN: usize = 64;
@@ -91,7 +93,8 @@ pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<
                 let resident = look(&shared, limit, &mut reading);
                 let limit = limit.map_or(usize::MAX, |limit| whole(&shared, bytes(limit)));
                 let near = resident > limit - limit / NEAR_PART;
-                let moves = resident.abs_diff(before) > limit / MOVE_PART;
+                let moves =
+                    resident.abs_diff(before) > limit / MOVE_PART || shared.disk.is_loading();
                 before = resident;
                 finish_look(&shared);
                 std::thread::park_timeout(if near && moves {
@@ -139,7 +142,7 @@ fn look(shared: &Shared, limit: Option<u64>, reading: &mut Option<Reading>) -> u
 /// first.
 fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (usize, usize) {
     // A save may exceed the limit, as the child process of Redis does, instead of evicting keys.
-    let scratch = shared.disk.second_pass.scratch_bytes.load(Ordering::Relaxed);
+    let scratch = shared.disk.spool.scratch_bytes.load(Ordering::Relaxed);
     let resident_bytes = || resident_bytes().map(|bytes| bytes.saturating_sub(scratch));
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
@@ -165,7 +168,8 @@ fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (us
     let holes = usage.active.saturating_sub(usage.allocated);
     let is_worth_it = near || holes > usage.active / HOLES_OF_PAGES_PART;
     shared.defragmenting.store(is_worth_it && holes > bytes_max / part, Ordering::Relaxed);
-    if resident > bytes_max - bytes_max / PURGE_PART && usage.free > bytes_max / FREE_PART {
+    let purge_part = if shared.disk.is_loading() { LOAD_PURGE_PART } else { PURGE_PART };
+    if resident > bytes_max - bytes_max / purge_part && usage.free > bytes_max / FREE_PART {
         (allocator.purge)();
         return (resident_bytes().unwrap_or(0), 0);
     }

@@ -220,7 +220,7 @@ pub struct SharedDisk {
     pub is_drained: AtomicBool,
     /// A cluster node has made its last save, and may hand its shards over.
     pub has_left: AtomicBool,
-    pub second_pass: Control,
+    pub spool: Arc<Control>,
     /// Set before `Stage::Loading` ends, if a cluster node has read a journal.
     pub found: OnceLock<Found>,
     pub thread: OnceLock<Thread>,

@@ -121,10 +121,12 @@ impl Saving {
         if matches!(target, Snapshot::File(_)) {
             server.shared.disk.was_flushed.store(false, Ordering::Relaxed);
         }
-        let spool = Spool::create(&server.paths.directory).and_then(|mut spool| {
-            spool.push(&Record::Owners { lanes: &owners_of(server) })?;
-            Ok(Box::new(spool))
-        });
+        let (maxmemory, control) = (server.settings.live().maxmemory, &server.shared.disk.spool);
+        let spool =
+            Spool::create(&server.paths.directory, maxmemory, control).and_then(|mut spool| {
+                spool.push(&Record::Owners { lanes: &owners_of(server) })?;
+                Ok(Box::new(spool))
+            });
         match spool {
             Ok(spool) => self.current = Some((target, Pass::First { spool, has_shards: false })),
             Err(error) => self.report(target, 0, Err(error), server),
@@ -175,7 +177,7 @@ impl Saving {
             (matches!(target, Snapshot::Download(..)), flume::bounded(1));
         self.current = Some((target, Pass::Second { copy, output }));
         let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
-            let write = |file: &File| spool.write(file, &options, &shared.disk.second_pass);
+            let write = |file: &File| spool.write(file, &options);
             let output = if is_download {
                 snapshot::nameless_file(&paths.directory)
                     .and_then(|file| Ok((write(&file)?, Some(file))))
@@ -195,10 +197,10 @@ impl Saving {
     pub fn cancel(&mut self, server: &Server) {
         let disk = &server.shared.disk;
         if let Some((_, Pass::Second { output, .. })) = &self.current {
-            disk.second_pass.is_cancelled.store(true, Ordering::Relaxed);
+            disk.spool.is_cancelled.store(true, Ordering::Relaxed);
             // However it has ended, the file is a whole one.
             let _ = output.recv();
-            disk.second_pass.is_cancelled.store(false, Ordering::Relaxed);
+            disk.spool.is_cancelled.store(false, Ordering::Relaxed);
         }
         let waiting = std::mem::take(&mut disk.status().snapshots);
         for target in self.current.take().map(|it| it.0).into_iter().chain(waiting) {
