@@ -204,29 +204,46 @@ impl Comparison<'_> {
             "p50",
             "p99",
         ]);
+        let seconds = self.options.seconds * self.options.rounds as f64;
         for (level, replicas) in [("quorum", 1), ("strong", 2)] {
-            for (name, group) in self.groups() {
-                let replicas = Some(replicas).filter(|_| group.servers[0].kind() == Kind::Valkey);
-                let mut all = Latencies::default();
-                thread::scope(|scope| -> Result<()> {
-                    let spawn = |number| {
-                        scope.spawn(move || self.write_and_wait(group, number, level, replicas))
-                    };
-                    for writer in (0..WAITING_CONNECTIONS).map(spawn).collect::<Vec<_>>() {
-                        all.add(&writer.join().map_err(|_| anyhow!("a writer panicked"))??);
-                    }
-                    Ok(())
-                })?;
+            let wait_for =
+                |group: &Group| (group.servers[0].kind() == Kind::Valkey).then_some(replicas);
+            let mut results: Vec<_> =
+                self.groups().into_iter().map(|it| (it, Latencies::default())).collect();
+            // The groups take turns, so that a slow period of the machine affects them all.
+            for _ in 0..self.options.rounds {
+                for ((_, group), all) in &mut results {
+                    all.add(&self.waiting_round(group, level, wait_for(group))?);
+                }
+            }
+            for ((name, group), all) in results {
                 table.row([
-                    replicas
+                    wait_for(group)
                         .map_or(format!("{name}, `{level}`"), |it| format!("{name}, `WAIT {it}`")),
-                    format!("{:.0}", all.count() as f64 / self.options.seconds),
+                    format!("{:.0}", all.count() as f64 / seconds),
                     human_us(all.percentile_us(50.0)),
                     human_us(all.percentile_us(99.0)),
                 ]);
             }
         }
         Ok(table.markdown())
+    }
+
+    fn waiting_round(
+        &self,
+        group: &Group,
+        level: &str,
+        replicas: Option<i64>,
+    ) -> Result<Latencies> {
+        thread::scope(|scope| {
+            let spawn =
+                |number| scope.spawn(move || self.write_and_wait(group, number, level, replicas));
+            let mut all = Latencies::default();
+            for writer in (0..WAITING_CONNECTIONS).map(spawn).collect::<Vec<_>>() {
+                all.add(&writer.join().map_err(|_| anyhow!("a writer panicked"))??);
+            }
+            Ok(all)
+        })
     }
 
     /// Writes at a consistency level or, given a number of replicas, sends WAIT together with each write.
