@@ -74,8 +74,9 @@ impl Groups {
         if self.whole.get(at).is_none_or(|group| group.0 != shard) {
             at = self.whole.len();
             self.indexes[shard.index()] = at as u16;
-            let group = self.begin(now);
-            self.whole.push((shard, group));
+            // Moving the buffer after its head is written would wait for that write's cache miss.
+            self.whole.push((shard, self.spare.pop().unwrap_or_default()));
+            begin_group_in(&mut self.whole[at].1, now);
         }
         self.whole[at].1.extend_from_slice(written);
     }

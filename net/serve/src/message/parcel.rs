@@ -83,7 +83,7 @@ const _: () = assert!(size_of::<Request>() <= 96);
 
 impl Request {
     /// A request without arguments; they are added when it is put into a parcel.
-    #[inline]
+    #[inline(always)]
     pub fn new(
         return_to: ReturnTo,
         spec: &'static CommandSpec,

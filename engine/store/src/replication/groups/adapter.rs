@@ -134,6 +134,9 @@ impl Store {
     pub fn follow_all(&mut self, groups: &[(Shard, &[u8], Millis)]) -> ShardSet {
         let (mut misfits, mut effects) =
             (ShardSet::default(), ArrayVec::<_, EFFECTS_TOGETHER>::new());
+        for (shard, ..) in groups {
+            self.prefetch_role(*shard);
+        }
         self.replaying(|store| {
             for &(shard, group, made_at) in groups {
                 let (Role::Replica, Ok(mut reader)) =

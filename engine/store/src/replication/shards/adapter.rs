@@ -6,6 +6,7 @@ use super::{Counted, Role, ShardAccount, ShardCounts};
 use crate::Store;
 use crate::databases::Counts;
 use crate::eviction::Queues;
+use crate::memory::prefetch;
 use crate::table::segment::TableMemory;
 use crate::table::slot_table::SlotTable;
 
@@ -177,6 +178,14 @@ impl Store {
             .accounts
             .get(self.shard_index(shard))
             .map_or(Role::Absent, |account| account.role)
+    }
+
+    /// Prefetches what `role` reads.
+    #[inline]
+    pub(crate) fn prefetch_role(&self, shard: Shard) {
+        if let Some(account) = self.shards.accounts.get(self.shard_index(shard)) {
+            prefetch(std::ptr::from_ref(&account.role).cast());
+        }
     }
 
     /// Whether keys may be stored in this database.
