@@ -70,19 +70,34 @@ export function detours (info) {
   return { moved: sum(/moved_replies:(\d+)/g), sent: sum(/requests_sent=(\d+)/g) }
 }
 
-const isFree = port => new Promise(resolve => {
-  const listener = net.createServer().once('error', () => resolve(false))
-  listener.listen(port, '127.0.0.1', () => listener.close(() => resolve(true)))
+/** Returns a listener that does not keep the process alive, or null if the address is in use. */
+const listen = address => new Promise(resolve => {
+  const listener = net.createServer().unref().once('error', () => resolve(null))
+  listener.listen(address, () => resolve(listener))
 })
 
-/** Ports are given out in turn, so that no node takes a port that was found free for another. */
-let nextPortIndex = Math.floor(Math.random() * 1200)
+async function isFree (port) {
+  const listener = await listen({ port, host: '127.0.0.1' })
+  if (listener) await once(listener.close(), 'close')
+  return Boolean(listener)
+}
 
-/** A port that is free, as is the one on which a node at it talks to others. */
+// The ports and their reservations are shared with ../python/cluster.py, which explains them.
+const PORTS = [10000, 13000, 16000].flatMap(first => Array.from({ length: 100 }, (_, index) => first + index * 10))
+const RESERVATIONS_MAX = 32
+const reservations = []
+let nextPortIndex = Math.floor(Math.random() * PORTS.length)
+
+/** Reserves a port that is free, as is the node port that belongs to it. */
 export async function freePort () {
-  while (true) {
-    // These ports are below those that the system assigns.
-    const port = 10000 + (nextPortIndex++ % 1200) * 10
-    if (await isFree(port) && await isFree(port + 10000)) return port
+  for (let tries = 0; tries < PORTS.length; tries++) {
+    const port = PORTS[nextPortIndex++ % PORTS.length]
+    const reservation = await listen({ path: `\0ringlane-test-port-${port}`.padEnd(108, '-') })
+    if (reservation && await isFree(port) && await isFree(port + 10000)) {
+      if (reservations.push(reservation) > RESERVATIONS_MAX) reservations.shift().close()
+      return port
+    }
+    reservation?.close()
   }
+  throw new Error('all ports for tests are in use')
 }

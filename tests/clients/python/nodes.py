@@ -40,9 +40,7 @@ class Cluster:
 
     def __init__(self, directory, count=3, tls_only=False, **settings):
         self.tls_only = tls_only
-        self.ports = []
-        while len(set(self.ports)) < count:
-            self.ports = [free_port() for _ in range(count)]
+        self.ports = [free_port() for _ in range(count)]
         join = ",".join(f"127.0.0.1:{port}" for port in self.ports[:3])
         common = {"bind": "127.0.0.1", "join": join, "dir": directory, "requirepass": PASSWORD}
         self.settings = common | settings

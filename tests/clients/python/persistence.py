@@ -8,10 +8,10 @@ import subprocess
 import pytest
 import redis
 
-from cluster import free_port, until
+from cluster import until
 from deployment import Caller
 from nodes import PASSWORD, connect
-from origins import attempt
+from peers import running_peer
 from server import BINARY, PATIENCE_SECONDS, Server
 
 BACKENDS = ["auto", "epoll"]
@@ -141,30 +141,8 @@ def corrupt(path, text):
 @contextlib.contextmanager
 def peer(program, directory, *arguments):
     """Yields a client of a real Redis or Valkey that has loaded the directory."""
-    port = free_port()
-    command = [
-        program,
-        "--bind",
-        "127.0.0.1",
-        "--port",
-        str(port),
-        "--save",
-        "",
-        "--dir",
-        directory,
-        *arguments,
-    ]
-    with subprocess.Popen(command) as process:
-        try:
-            until(
-                lambda: (
-                    process.poll() is not None or attempt(lambda: connect(port, None).dbsize()) is not None
-                )
-            )
-            with connect(port, None) as client:
-                yield client
-        finally:
-            process.kill()
+    with running_peer(program, directory, *arguments) as port, connect(port, None) as client:
+        yield client
 
 
 def refused(pattern):

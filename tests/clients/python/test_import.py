@@ -6,12 +6,12 @@ import os
 import re
 import shutil
 import signal
-import socket
 import subprocess
 
 import pytest
 import redis
 
+from peers import running_peer
 from samples import content, fill
 from server import BINARY, PATIENCE_SECONDS, Server
 
@@ -25,21 +25,9 @@ FUNCTIONS_NOTE = (
 
 @contextlib.contextmanager
 def source(tmp_path, *arguments, program="redis-server"):
-    """A server to copy from, on a free port; its word that it is ready is awaited."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    command = [program, "--port", str(port), "--save", "", "--dir", str(tmp_path), *arguments]
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-    try:
-        for line in process.stdout:
-            if "Ready to accept connections" in line:
-                break
-        with redis.Redis(port=port) as client:
-            yield client
-    finally:
-        process.kill()
-        process.wait(PATIENCE_SECONDS)
-        process.stdout.close()
+    """Yields a client of a server to copy from."""
+    with running_peer(program, tmp_path, *arguments) as port, redis.Redis(port=port) as client:
+        yield client
 
 
 def port_of(client):
