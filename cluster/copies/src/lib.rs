@@ -18,9 +18,11 @@
 //! | `disk/` | what the journal and snapshots get of a node's changes |
 //! | `fresh/` | when a replica may answer a read |
 //! | `memory.rs` | what full replicas ask their primaries to evict |
+//! | `delivery.rs` | how far such a replica lags behind those evictions |
 //! | `losses.rs` | replicas that have lost cold values |
 //! | `pending_ack.rs` | consistency levels, and replies that wait for replicas |
 
+mod delivery;
 pub mod disk;
 pub mod fresh;
 mod group;
@@ -230,7 +232,7 @@ impl Replicas {
     ) -> Result<(), Malformed> {
         let mut batch = Batch::open(message)?;
         let ahead_ms = (store.now().steady.0 as i64).wrapping_sub(batch.steady.0 as i64);
-        self.memory.heard_from(from, false);
+        self.memory.heard_from(from, false, now);
         self.report_losses(store, now);
         self.now = now;
         loop {
@@ -239,7 +241,7 @@ impl Replicas {
             let input = match replication_message? {
                 ReplicationMessage::Ask(sent) => {
                     self.links.asked(from, sent);
-                    self.memory.heard_from(from, true);
+                    self.memory.heard_from(from, true, now);
                     LaneInput::Ping { from, ping: Ping::Ask }
                 }
                 ReplicationMessage::Answer(taken) => {
@@ -259,7 +261,7 @@ impl Replicas {
                     LaneInput::Message { from, shard, message }
                 }
                 ReplicationMessage::Memory(note) => {
-                    self.memory.hear(from, &note, now)?;
+                    self.memory.hear(from, &note)?;
                     continue;
                 }
                 ReplicationMessage::AskLast(moment) => {
@@ -541,7 +543,11 @@ impl Replicas {
                 self.stats.replaced += 1;
             }
             Output::Discard => self.shadow.discard(shard),
-            Output::Read { to, sync, from: _ } => self.outgoing.want(SyncJob { shard, to, sync }),
+            Output::Read { to, sync, from } => {
+                let assignment = self.lane.replica(shard).and_then(|it| it.row().assignment(to));
+                let discards = from == 0 && assignment.is_some_and(|it| !it.in_sync);
+                self.outgoing.want(SyncJob { shard, to, sync }, discards);
+            }
             Output::Report(report) => outputs.reports.push(report),
             Output::Ask(change) => outputs.reports.push(Report::Ask(change)),
             Output::Tell { epoch, last } => {

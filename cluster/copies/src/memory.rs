@@ -14,14 +14,15 @@ use ringlane_cluster_core::batch::MemoryNote;
 use ringlane_cluster_core::lane::Lane;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
-use ringlane_store::{ClassSet, Demand, HolderId, Laps, Pacer, Store, Supply};
+use ringlane_store::{ClassSet, Demand, HolderId, Lag, Laps, Pacer, Store, Supply};
 
+use crate::delivery::{Delivery, Unsent};
 use crate::group::Group;
 
 /// How soon a message is repeated while its answer is missing, and how often a changing supply is reported.
 pub const AGAIN_MS: u64 = 100;
 
-/// A primary that has met no demand and reported nothing for so long is not counted on.
+/// A primary that has sent nothing for so long while a demand is unmet is not counted on.
 const SILENT_MS: u64 = 1000;
 
 /// While a node has at least this much room, a change of less than the room divided by `ROOM_DIVISOR` is reported only
@@ -30,15 +31,12 @@ const AMPLE_ROOM_BYTES: u64 = 64 << 20;
 const ROOM_DIVISOR: u64 = 64;
 const SLIGHT_MS: u64 = 1000;
 
-/// After so many turns every shard has had one in which to send its changes.
-const TURNS_TO_SEND: u8 = 16;
-
 /// What evicts for the replicas of a lane: the lane itself in `spread`, and all lanes of its node in `single`. The
 /// methods are those of `Pacer`.
 pub trait Evictor {
     /// The pacer of this lane, which knows the demand of its own node.
     fn pacer(&mut self) -> &mut Pacer;
-    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, is_behind: bool);
+    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, lag: Lag);
     fn forget(&mut self, holder: HolderId);
     fn done(&self, holder: HolderId) -> Option<Laps>;
     fn supply(&self, holder: HolderId) -> Option<Supply>;
@@ -54,8 +52,8 @@ impl Evictor for OneLane<'_> {
         self.pacer
     }
 
-    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, is_behind: bool) {
-        self.pacer.hear(holder, Some(shards), demand, is_behind, self.store);
+    fn hear(&mut self, holder: HolderId, shards: ShardSet, demand: Demand, lag: Lag) {
+        self.pacer.hear(holder, Some(shards), demand, lag, self.store);
     }
 
     fn forget(&mut self, holder: HolderId) {
@@ -81,14 +79,15 @@ struct Holder {
     reported: Option<(Supply, Millis)>,
     /// The supply may have changed, or the last report may be lost.
     wants_report: bool,
-    /// The turns since the hands have met a demand that is not reported yet.
-    turns: u8,
+    delivery: Delivery,
 }
 
 /// A lane whose replicas this one holds.
 #[derive(Default)]
 struct Primary {
-    supply: Option<(Supply, Millis)>,
+    supply: Option<Supply>,
+    /// When it last sent something, or last had no demand to meet.
+    silent_since: Millis,
     sent: Option<(Demand, Millis)>,
     /// It has sent something since the last demand, so that demand's room may be used up.
     has_spoken: bool,
@@ -106,6 +105,8 @@ pub struct MemoryLinks {
     /// Something has happened since the last exchange, which went by this demand.
     has_news: bool,
     exchanged: Option<(Demand, Millis)>,
+    /// Changes wait to be sent to a holder, so each turn may make a report due.
+    has_pending_delivery: bool,
 }
 
 impl MemoryLinks {
@@ -145,7 +146,7 @@ impl MemoryLinks {
                     is_new: false,
                     reported: None,
                     wants_report: true,
-                    turns: 0,
+                    delivery: Delivery::default(),
                 }
             });
             let has_changed = holder.shards != shards;
@@ -158,9 +159,9 @@ impl MemoryLinks {
     }
 
     /// A batch has come from a lane. If it contains a ping, both sides repeat their last message.
-    pub fn heard_from(&mut self, from: Member, is_probe: bool) {
+    pub fn heard_from(&mut self, from: Member, is_probe: bool, now: Millis) {
         if let Some(primary) = self.primaries.get_mut(&from) {
-            primary.has_spoken = true;
+            (primary.has_spoken, primary.silent_since) = (true, now);
             primary.wants_demand |= is_probe;
         }
         if let Some(holder) = self.holders.get_mut(&from) {
@@ -169,12 +170,12 @@ impl MemoryLinks {
         self.has_news |= is_probe;
     }
 
-    pub fn hear(&mut self, from: Member, note: &MemoryNote, now: Millis) -> Result<(), Malformed> {
+    pub fn hear(&mut self, from: Member, note: &MemoryNote) -> Result<(), Malformed> {
         let mut reader = Reader::new(&note.0);
         if bool::read(&mut reader)? {
             let supply = read_supply(&mut reader)?;
             if let Some(primary) = self.primaries.get_mut(&from) {
-                (primary.supply, self.has_new_supply) = (Some((supply, now)), true);
+                (primary.supply, self.has_new_supply) = (Some(supply), true);
             }
         } else {
             let demand = read_demand(&mut reader)?;
@@ -192,7 +193,7 @@ impl MemoryLinks {
     pub fn broke(&mut self, member: Member) {
         if let Some(holder) = self.holders.get_mut(&member) {
             self.gone.extend(holder.demand.take().map(|_| holder.id));
-            holder.reported = None;
+            (holder.reported, holder.delivery) = (None, Delivery::default());
         }
         if let Some(primary) = self.primaries.get_mut(&member) {
             *primary = Primary::default();
@@ -206,12 +207,18 @@ impl MemoryLinks {
         !demand.is_some_and(|demand| demand.refuses_syncs) || !holds(Rule::PlaceWhereItFits)
     }
 
+    /// Whether a lane holds back full syncs while its node is nearly full.
+    pub fn is_too_full_for_syncs(&self, member: Member) -> bool {
+        let demand = self.holders.get(&member).and_then(|holder| holder.demand);
+        demand.is_some_and(|demand| demand.refuses_syncs && demand.is_nearly_full)
+    }
+
     /// The supplies of the primaries that can be counted on.
     pub fn supplies(&self, now: Millis) -> impl Iterator<Item = Supply> {
         self.primaries.values().filter_map(move |primary| {
-            let (supply, heard_at) = primary.supply?;
-            let owes = primary.sent.is_some_and(|(demand, _)| demand.laps != supply.done);
-            (!owes || now.since(heard_at) < SILENT_MS).then_some(supply)
+            let is_silent =
+                primary.has_unmet_demand() && now.since(primary.silent_since) >= SILENT_MS;
+            primary.supply.filter(|_| !is_silent)
         })
     }
 
@@ -225,7 +232,14 @@ impl MemoryLinks {
         }
         for (member, holder) in &mut self.holders {
             if let (true, Some(demand)) = (std::mem::take(&mut holder.is_new), holder.demand) {
-                evictor.hear(holder.id, holder.shards, demand, lane.is_behind(*member));
+                let lag = if demand.is_nearly_full && holder.delivery.is_lagging() {
+                    Lag::Lasting
+                } else if lane.is_behind(*member) {
+                    Lag::Brief
+                } else {
+                    Lag::None
+                };
+                evictor.hear(holder.id, holder.shards, demand, lag);
             }
         }
         if std::mem::take(&mut self.has_new_supply) {
@@ -250,12 +264,16 @@ impl MemoryLinks {
         demand.refuses_syncs |= refuses_syncs;
         let is_same =
             self.exchanged.is_some_and(|(it, at)| it == demand && now.since(at) < AGAIN_MS);
-        if is_same && !self.has_news {
+        if is_same && !self.has_news && !self.has_pending_delivery {
             return (Vec::new(), false);
         }
         (self.exchanged, self.has_news) = (Some((demand, now)), false);
+        self.has_pending_delivery = false;
         let mut messages = Vec::new();
         for (member, primary) in &mut self.primaries {
+            if !primary.has_unmet_demand() {
+                primary.silent_since = now;
+            }
             if primary.is_due(demand, now) {
                 (primary.sent, primary.has_spoken, primary.wants_demand) =
                     (Some((demand, now)), false, false);
@@ -269,21 +287,21 @@ impl MemoryLinks {
             let Some(done) = evictor.done(holder.id).filter(|_| holder.demand.is_some()) else {
                 continue;
             };
-            let is_due = match holder.reported {
-                // The report must not overtake the evictions, or the holder would ask for them again.
-                Some((supply, _)) if supply.done != done => {
-                    let can_send = !lane.is_behind(*member);
-                    holder.turns += u8::from(can_send);
-                    let are_sent = can_send && (!lane.has_more() || holder.turns > TURNS_TO_SEND);
-                    self.has_news |= can_send && !are_sent;
-                    are_sent
-                }
-                Some((_, at)) => holder.wants_report && now.since(at) >= AGAIN_MS,
-                None => true,
-            };
+            let Holder { delivery, shards, .. } = holder;
+            if (holder.demand.is_some_and(|it| it.is_nearly_full) || delivery.is_pending())
+                && delivery.check_lag(shards, unsent(lane, *member), now)
+            {
+                (holder.is_new, self.has_news) = (true, true);
+            }
+            let done = delivery.reportable(done, shards, unsent(lane, *member));
+            self.has_pending_delivery |= delivery.is_pending();
+            // Reports go on while the evictions wait, or the holder would conclude that nothing can be evicted.
+            let is_due = holder.reported.is_none_or(|(supply, at)| {
+                supply.done != done || (holder.wants_report && now.since(at) >= AGAIN_MS)
+            });
             if let Some(supply) = is_due.then(|| evictor.supply(holder.id)).flatten() {
-                (holder.reported, holder.wants_report, holder.turns) =
-                    (Some((supply, now)), false, 0);
+                let supply = Supply { done, ..supply };
+                (holder.reported, holder.wants_report) = (Some((supply, now)), false);
                 messages.push((*member, write_supply(supply)));
             }
         }
@@ -292,12 +310,20 @@ impl MemoryLinks {
     }
 }
 
+fn unsent(lane: &Lane<Group>, to: Member) -> impl Unsent {
+    move |shard| lane.replica(shard)?.unsent(to)
+}
+
 impl Primary {
+    fn has_unmet_demand(&self) -> bool {
+        self.sent.zip(self.supply).is_some_and(|((demand, _), supply)| demand.laps != supply.done)
+    }
+
     fn is_due(&self, demand: Demand, now: Millis) -> bool {
         let Some((sent, at)) = self.sent else { return true };
         let is_urgent =
             Demand { room: sent.room, ..demand } != sent || (demand.room == 0) != (sent.room == 0);
-        let is_unanswered = self.supply.is_none_or(|(supply, _)| supply.done != demand.laps);
+        let is_unanswered = self.supply.is_none_or(|supply| supply.done != demand.laps);
         let can_wait = !demand.is_nearly_full
             && demand.room >= AMPLE_ROOM_BYTES
             && demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ringlane_base::Shard;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::replication::{Read, SyncNumber};
-use ringlane_store::{Copied, Role, Store, SyncId};
+use ringlane_store::{Copied, Role, Store, SyncId, begin_group_in};
 
 use crate::group::Group;
 use crate::memory::MemoryLinks;
@@ -26,12 +26,27 @@ pub struct SyncJob {
 /// The approximate size of one slice. A turn reads one, which takes about 100 µs if the values are small.
 pub const SLICE_BYTES: usize = 32 << 10;
 
+/// A sync that needs its next slice.
+struct Wanted {
+    job: SyncJob,
+    /// The slice makes the receiver discard its old data of the shard.
+    discards: bool,
+}
+
+impl Wanted {
+    /// Whether an empty slice is due. Evictions do not reach a replica's old data, so a node that is full of such data
+    /// would otherwise never accept a sync.
+    fn makes_room(&self, memory: &MemoryLinks) -> bool {
+        self.discards && memory.is_too_full_for_syncs(self.job.to)
+    }
+}
+
 pub struct OutgoingSyncs {
     pub slice_bytes: usize,
     /// The syncs that have begun.
     begun: Vec<(SyncJob, SyncId)>,
     /// The syncs that need their next slice, oldest request first.
-    wanted: VecDeque<SyncJob>,
+    wanted: VecDeque<Wanted>,
 }
 
 impl Default for OutgoingSyncs {
@@ -41,8 +56,9 @@ impl Default for OutgoingSyncs {
 }
 
 impl OutgoingSyncs {
-    pub fn want(&mut self, job: SyncJob) {
-        self.wanted.push_back(job);
+    /// Queues the next slice of a sync. `discards` means that it is the first, and does not go into a shadow copy.
+    pub fn want(&mut self, job: SyncJob, discards: bool) {
+        self.wanted.push_back(Wanted { job, discards });
     }
 
     pub fn is_idle(&self) -> bool {
@@ -51,7 +67,7 @@ impl OutgoingSyncs {
 
     /// Cancels the syncs that are no longer wanted.
     pub fn keep(&mut self, is_wanted: &dyn Fn(SyncJob) -> bool, store: &mut Store) {
-        self.wanted.retain(|job| is_wanted(*job));
+        self.wanted.retain(|wanted| is_wanted(wanted.job));
         self.begun.retain(|(job, id)| {
             let keeps = is_wanted(*job);
             if !keeps {
@@ -74,7 +90,13 @@ impl OutgoingSyncs {
         let can_read = |job: &SyncJob| {
             self.id(*job).map_or_else(|| begins(job), |id| !store.is_sync_fetching(id))
         };
-        self.wanted.iter().position(|job| can_read(job) && memory.accepts_syncs(job.to))
+        // An empty shard needs no room, and its shadow copy replaces data that eviction cannot reach either.
+        let fits =
+            |job: &SyncJob| memory.accepts_syncs(job.to) || store.shard_counts(job.shard).keys == 0;
+        self.wanted.iter().position(|wanted @ Wanted { job, .. }| {
+            (can_read(job) && fits(job))
+                || (wanted.makes_room(memory) && store.role(job.shard) == Role::Own)
+        })
     }
 
     fn id(&self, job: SyncJob) -> Option<SyncId> {
@@ -87,14 +109,21 @@ impl OutgoingSyncs {
         store: &mut Store,
         memory: &MemoryLinks,
     ) -> Option<(SyncJob, Read<Group>)> {
-        let job = self.wanted.remove(self.next(store, memory)?)?;
+        let wanted = self.wanted.remove(self.next(store, memory)?)?;
+        let (job, now) = (wanted.job, store.now().steady);
+        if wanted.makes_room(memory) {
+            let mut empty = Vec::new();
+            begin_group_in(&mut empty, now);
+            let payload = Group::take(&mut empty, now);
+            return Some((job, Read::Slice { payload, next: Some(1) }));
+        }
         let begun = self.id(job);
         let id = begun.unwrap_or_else(|| store.begin_sync(job.shard));
         if begun.is_none() {
             self.begun.push((job, id));
         }
         let (copied, mut bytes) = store.next_sync_part(id, self.slice_bytes);
-        let payload = Group::take(&mut bytes, store.now().steady);
+        let payload = Group::take(&mut bytes, now);
         let read = match copied {
             Copied::Some => Read::Slice { payload, next: Some(1) },
             Copied::All => Read::Slice { payload, next: None },
@@ -103,7 +132,7 @@ impl OutgoingSyncs {
             Copied::Waits if begun.is_none() => Read::Slice { payload, next: Some(1) },
             // The turn that ends the fetch continues, which is sooner than the primary would ask again.
             Copied::Waits if store.is_sync_fetching(id) => {
-                self.wanted.push_back(job);
+                self.wanted.push_back(wanted);
                 return None;
             }
             Copied::Waits => Read::Waits,

@@ -99,7 +99,7 @@ pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};
-pub use pace::pacer::{HolderId, Pacer};
+pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 pub use read_ahead::TaskStatus;
 pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ringlane_base::{LaneId, Millis, ShardSet};
-use ringlane_store::{Demand, HolderId, Laps, Pacer, Store, Supply};
+use ringlane_store::{Demand, HolderId, Lag, Laps, Pacer, Store, Supply};
 
 use super::message::{Outbox, ToLane};
 use crate::memory::{AGAIN_MS, Evictor};
@@ -33,16 +33,16 @@ impl Evictor for AllLanes<'_> {
         self.pacer
     }
 
-    fn hear(&mut self, holder: HolderId, _: ShardSet, demand: Demand, is_behind: bool) {
+    fn hear(&mut self, holder: HolderId, _: ShardSet, demand: Demand, lag: Lag) {
         let lanes = self.outbox.lanes;
         self.supplies.0.entry(holder.0).or_insert_with(|| vec![None; lanes.into()]);
         let demand = Some(Demand { room: demand.room / u64::from(lanes), ..demand });
-        self.outbox.send_to_all(&ToLane::Demand { holder, demand, is_behind });
+        self.outbox.send_to_all(&ToLane::Demand { holder, demand, lag });
     }
 
     fn forget(&mut self, holder: HolderId) {
         self.supplies.0.remove(&holder.0);
-        self.outbox.send_to_all(&ToLane::Demand { holder, demand: None, is_behind: false });
+        self.outbox.send_to_all(&ToLane::Demand { holder, demand: None, lag: Lag::None });
     }
 
     fn done(&self, holder: HolderId) -> Option<Laps> {

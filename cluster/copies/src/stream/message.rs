@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_cluster_core::{Member, Version};
-use ringlane_store::{Copied, Demand, HolderId, Supply};
+use ringlane_store::{Copied, Demand, HolderId, Lag, Supply};
 
 use super::changes::Changes;
 use super::order::Ticket;
@@ -95,7 +95,7 @@ pub(super) enum ToLane {
     Demand {
         holder: HolderId,
         demand: Option<Demand>,
-        is_behind: bool,
+        lag: Lag,
     },
     Confirmed {
         id: u64,

@@ -465,8 +465,8 @@ impl Stream {
                 outputs.more = true;
             }
             ToLane::EndSync(job) => self.slices.end(|other| other == job, store),
-            ToLane::Demand { holder, demand: Some(demand), is_behind } => {
-                pacer.hear(holder, None, demand, is_behind, store);
+            ToLane::Demand { holder, demand: Some(demand), lag } => {
+                pacer.hear(holder, None, demand, lag, store);
                 self.supply_reports.add(holder);
             }
             ToLane::Demand { holder, demand: None, .. } => {

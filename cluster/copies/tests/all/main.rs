@@ -9,6 +9,7 @@ mod world;
 
 mod cold;
 mod encoding;
+mod lag;
 mod lanes;
 mod random;
 mod steady;

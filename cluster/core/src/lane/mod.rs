@@ -613,7 +613,8 @@ impl<P: Payload> Lane<P> {
             let Some(replica) = self.replicas.get_mut(shard) else { return };
             let kept = &mut self.log_bytes[shard.index()];
             let before = *kept;
-            replica.trim(before / 4); // It may have two logs.
+            // Only the excess goes, because one log may be the whole backlog, as it is in `single`.
+            replica.trim(before.saturating_sub(bytes - self.limits.log_bytes).max(before / 4));
             *kept = replica.log_bytes();
             bytes = bytes - before + *kept;
         }

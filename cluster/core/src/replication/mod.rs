@@ -331,6 +331,11 @@ impl<P: Payload> Replica<P> {
         self.primary.iter().flat_map(move |primary| primary.equals(last))
     }
 
+    /// On a primary whose groups wait to be sent to a member, the last group that it was sent and the last of all.
+    pub fn unsent(&self, to: Member) -> Option<std::ops::Range<u64>> {
+        Some(self.primary.as_ref()?.sent_to(to)?..self.last()?.number).filter(|it| !it.is_empty())
+    }
+
     /// Whether it is the primary and is not handing over. The lane checks the lease itself.
     pub fn takes_writes(&self) -> bool {
         self.clears.is_none()
@@ -426,8 +431,11 @@ impl<P: Payload> Replica<P> {
 
     /// Forgets the oldest groups, so that the rest takes no more than this.
     pub fn trim(&mut self, bytes_max: usize) {
-        let logs = self.held.iter_mut().chain(self.building.as_mut().map(|b| &mut b.log));
-        logs.for_each(|log| log.trim(bytes_max));
+        let mut left = bytes_max;
+        for log in self.held.iter_mut().chain(self.building.as_mut().map(|it| &mut it.log)) {
+            log.trim(left);
+            left -= log.bytes();
+        }
     }
 
     fn read(&mut self, row: &Row, context: RowContext, out: &mut Outputs<P>) {

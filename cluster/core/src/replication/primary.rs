@@ -250,6 +250,16 @@ impl<P: Payload> Primary<P> {
         self.others.iter().filter(equal).map(|other| other.member)
     }
 
+    /// The last group that a member was sent, if it is being sent groups.
+    pub fn sent_to(&self, member: Member) -> Option<u64> {
+        let other = self.other(member).filter(|other| other.works)?;
+        match &other.progress {
+            Progress::Streaming => Some(other.sent),
+            Progress::Syncing(transfer) => (transfer.slices > 0).then_some(other.sent),
+            Progress::Unknown | Progress::NeedsSync => None,
+        }
+    }
+
     /// The other members, each with the number up to which it has everything.
     pub fn others(&self) -> impl Iterator<Item = (Member, u64)> + '_ {
         self.others.iter().map(|other| (other.member, other.has()))

@@ -14,7 +14,7 @@ use crate::table::found::Found;
 use crate::{Policy, Role, Store};
 
 /// How far a hand may run ahead of the pace.
-const LEAD_MAX: u64 = LAP / 8;
+pub(super) const LEAD_MAX: u64 = LAP / 8;
 
 /// A lap is expected to free at least this part of what it can.
 const YIELD_PART_MIN: u64 = 8;
@@ -217,7 +217,14 @@ impl Store {
     }
 
     /// Has a hand of a dial move ahead of the pace, for a holder in this state. False if it is as far ahead as it may be.
-    pub(super) fn run_ahead(&mut self, dial: usize, laps: u64, spilling: SpillState) -> bool {
+    /// With `is_lead`, the hand moves that much less for later demands.
+    pub(super) fn run_ahead(
+        &mut self,
+        dial: usize,
+        laps: u64,
+        spilling: SpillState,
+        is_lead: bool,
+    ) -> bool {
         let Some(method) = self.method() else { return false };
         let hand = if spilling == SpillState::Full {
             COLD
@@ -227,8 +234,7 @@ impl Store {
             PROBATION
         };
         self.dial(dial).removes |= matches!(spilling, SpillState::Lags | SpillState::Fails);
-        if spilling == SpillState::Lags {
-            // That node counts on its disk, so it asks for no laps that would make up for these.
+        if !is_lead {
             self.advance(dial, hand, laps);
             return true;
         }

@@ -4,7 +4,7 @@
 
 use ringlane_base::{Millis, ShardSet};
 
-use super::dials::Urgency;
+use super::dials::{LEAD_MAX, Urgency};
 use super::ledger::scale;
 use super::{Account, COLD, Demand, HANDS, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 use crate::caching::classes::ClassSet;
@@ -46,11 +46,21 @@ impl HolderId {
     const OWN_NODE: Self = Self(u64::MAX);
 }
 
+/// Whether changes wait to be sent to a holder. Its room does not count them yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lag {
+    None,
+    Brief,
+    /// The holder is nearly full, and its demands come too late to keep up with the writes.
+    Lasting,
+}
+
 struct Holder {
     id: HolderId,
     /// None: all of the lane's.
     shards: Option<ShardSet>,
     demand: Demand,
+    lag: Lag,
     /// How much of the demand the hands have been given, and how much they have done.
     begun: Laps,
     done: Laps,
@@ -85,6 +95,8 @@ pub struct Pacer {
     over_since: Option<Millis>,
     /// The hands are as far ahead as they may be.
     is_ahead: bool,
+    /// How far the hands have moved for lagging holders since requests began to wait.
+    lag_laps: u64,
     refused: ShardSet,
     imports: Imports,
 }
@@ -192,7 +204,7 @@ impl Pacer {
         if !sharing.is_short {
             self.imports.excess_bytes = 0;
         }
-        self.hear(HolderId::OWN_NODE, None, self.outlook.demand, false, store);
+        self.hear(HolderId::OWN_NODE, None, self.outlook.demand, Lag::None, store);
         // A wait must also end on a lane that settles in each of its turns.
         if self.must_wait() {
             self.look_closely(store);
@@ -242,14 +254,13 @@ impl Pacer {
         }
     }
 
-    /// Takes the demand of a holder of these shards. `is_behind`: changes wait to be sent to it, which its room does
-    /// not count yet.
+    /// Takes the demand of a holder of these shards.
     pub fn hear(
         &mut self,
         id: HolderId,
         shards: Option<ShardSet>,
         demand: Demand,
-        is_behind: bool,
+        lag: Lag,
         store: &Store,
     ) {
         // The store itself decides what becomes of a victim that its own disk cannot take.
@@ -266,6 +277,7 @@ impl Pacer {
                 id,
                 shards,
                 demand,
+                lag,
                 begun: laps,
                 done: laps,
                 ceiling,
@@ -277,9 +289,10 @@ impl Pacer {
         let has_new_state = holder.demand.spilling != demand.spilling;
         self.has_news |= has_new_state;
         let is_renewed =
-            holder.shards != shards || has_new_state || (demand.room > 0 && !is_behind);
+            holder.shards != shards || has_new_state || (demand.room > 0 && lag == Lag::None);
         holder.ceiling = if is_renewed { ceiling } else { ceiling.min(holder.ceiling) };
         holder.over = if demand.refuses_writes { 0 } else { bytes.saturating_sub(holder.ceiling) };
+        holder.lag = lag;
         let laps = HANDS.map(|hand| demand.laps[hand].max(holder.demand.laps[hand]));
         (holder.shards, holder.demand) = (shards, Demand { laps, ..demand });
         self.sum_up(store.now().steady);
@@ -298,7 +311,9 @@ impl Pacer {
             self.refused.append(&mut holder.shards.unwrap_or(ShardSet::ALL));
         }
         let is_over = self.holders.iter().any(|holder| holder.over > 0);
-        self.is_ahead &= is_over;
+        if !is_over {
+            (self.is_ahead, self.lag_laps) = (false, 0);
+        }
         self.over_since = is_over.then(|| self.over_since.unwrap_or(now));
     }
 
@@ -446,8 +461,13 @@ impl Pacer {
                 SpillState::Fails | SpillState::Full => (SpillState::Fails, in_memory),
             };
             let laps = scale(LAP, 2 * holder.over as u64, evictable).clamp(AHEAD_MIN, AHEAD_MAX);
+            // The limit for one wait keeps a hand from passing a key twice before its client can use it again.
+            let is_for_lag = holder.lag == Lag::Lasting && self.lag_laps < LEAD_MAX;
+            self.lag_laps += if is_for_lag { laps } else { 0 };
+            // A node that lags, or counts on its disk, asks for no laps that would make up for these.
+            let is_lead = !is_for_lag && spilling != SpillState::Lags;
             for dial in store.dials_of(shards) {
-                has_moved |= evictable > 0 && store.run_ahead(dial, laps, spilling);
+                has_moved |= evictable > 0 && store.run_ahead(dial, laps, spilling, is_lead);
             }
         }
         self.is_ahead = !has_moved;

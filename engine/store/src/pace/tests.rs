@@ -2,7 +2,7 @@
 
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, Shard, ShardSet};
 
-use super::pacer::{HolderId, Pacer, WAIT_MS_MAX};
+use super::pacer::{HolderId, Lag, Pacer, WAIT_MS_MAX};
 use super::*;
 use crate::{Budget, ColdOptions, Expiry, Limits, NewValue, Options, Policy, Store, TestDisk};
 
@@ -170,7 +170,7 @@ fn a_shard_moves_at_the_greatest_pace_of_its_holders_and_others_stand_still() {
     let before = [keys(&store, 0), keys(&store, 1)];
     for (holder, laps) in [(1, 0), (2, 0), (1, LAP / 10), (2, LAP / 5)] {
         let demand = Demand { laps: [laps, 0, 0], room: u64::MAX, ..Demand::default() };
-        pacer.hear(HolderId(holder), Some(lower), demand, false, &store);
+        pacer.hear(HolderId(holder), Some(lower), demand, Lag::None, &store);
     }
     while pacer.is_due(&store) {
         pacer.work(&mut store, Budget { units: 100 });
@@ -184,7 +184,7 @@ fn a_shard_moves_at_the_greatest_pace_of_its_holders_and_others_stand_still() {
 fn a_lane_evicts_ahead_for_a_full_holder_within_bounds_and_waits_for_a_limited_time() {
     let ((mut store, lower), mut pacer) = (sharded(), Pacer::default());
     let full = Demand { is_nearly_full: true, ..Demand::default() };
-    pacer.hear(HolderId(1), Some(lower), full, false, &store);
+    pacer.hear(HolderId(1), Some(lower), full, Lag::None, &store);
     for (keys, waits) in [(0..500, false), (500..10_000, true)] {
         for key in keys {
             let name = format!("new:{key}");
@@ -203,7 +203,13 @@ fn a_lane_evicts_ahead_for_a_full_holder_within_bounds_and_waits_for_a_limited_t
     pacer.look(&store);
     assert!(!pacer.must_wait());
 
-    pacer.hear(HolderId(1), Some(lower), Demand { refuses_writes: true, ..full }, false, &store);
+    pacer.hear(
+        HolderId(1),
+        Some(lower),
+        Demand { refuses_writes: true, ..full },
+        Lag::None,
+        &store,
+    );
     assert_eq!(*pacer.refused(), lower);
     pacer.forget(HolderId(1), &store);
     assert!(pacer.refused().is_empty());

@@ -48,6 +48,8 @@ pub struct Node {
     pub disk: TestDisk,
     pub memory: storage::Memory,
     inbox: VecDeque<(Member, Vec<u8>)>,
+    /// The node reads messages until it has read this many bytes.
+    pub receivable_bytes: isize,
     /// The table as it has read it.
     pub table: Topology,
 }
@@ -106,6 +108,7 @@ impl Node {
             disk,
             memory,
             inbox: VecDeque::new(),
+            receivable_bytes: isize::MAX,
             table,
         };
         node.begin_turn(now);
@@ -164,6 +167,13 @@ impl World {
             steady_batches: 0,
             random: fastrand::Rng::with_seed(7),
         }
+    }
+
+    /// Replaces the backlog limit of a node that has no shards yet.
+    pub fn set_backlog_bytes(&mut self, at: usize, bytes: usize) {
+        let node = &mut self.nodes[at];
+        node.replicas = Replicas::new(node.me, bytes, &mut node.lane.store);
+        node.replicas.set_delay_ms(DELAY_MS);
     }
 
     pub fn upgrade(&mut self) {
@@ -246,7 +256,7 @@ impl World {
             for at in 0..self.nodes.len() {
                 self.turn(at);
             }
-            if self.nodes.iter().all(|node| node.inbox.is_empty()) {
+            if self.nodes.iter().all(|node| node.inbox.is_empty() || node.receivable_bytes <= 0) {
                 break;
             }
         }
@@ -259,12 +269,15 @@ impl World {
         node.begin_turn(now);
         let mut outputs = Outputs::default();
         node.disk.step(&mut node.lane.store);
-        let Node { lane, replicas, inbox, table, .. } = node;
+        let Node { lane, replicas, inbox, table, receivable_bytes, .. } = node;
         if *table != self.table {
             table.clone_from(&self.table);
             replicas.read_table(table, &mut lane.store, boot, &mut outputs);
         }
-        for (from, message) in inbox.drain(..) {
+        while *receivable_bytes > 0
+            && let Some((from, message)) = inbox.pop_front()
+        {
+            *receivable_bytes -= message.len() as isize;
             replicas.hear(from, &message, &mut lane.store, boot, &mut outputs).unwrap();
         }
         lane.store.work(Budget { units: 50 });
