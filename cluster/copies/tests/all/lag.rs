@@ -117,3 +117,16 @@ fn an_idle_primary_is_not_taken_for_one_that_cannot_evict() {
         }
     }
 }
+
+#[test]
+fn a_lagging_replica_reaches_a_lower_limit_within_a_few_round_trips() {
+    let mut cluster = Cluster::new(2, 1, Policy::AllkeysLru);
+    cluster.write(2 * POOL, 1000);
+    cluster.write(POOL / 4, 50);
+    cluster.world.nodes[REPLICA].storage.limit = Some((POOL / 2, Policy::AllkeysLru));
+    // The replica is an eighth of its former memory behind.
+    cluster.write(4 * POOL / 8, 100);
+    for bytes in [PRIMARY, REPLICA].map(|at| cluster.value_bytes(at)) {
+        assert!((POOL / 3..POOL / 2).contains(&bytes), "{bytes}");
+    }
+}

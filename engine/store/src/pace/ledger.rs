@@ -15,8 +15,8 @@ const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// The same for the cold keys.
 const COLD_AHEAD: u64 = LAP / 2048;
 
-/// Demands that are not met yet can evict this part of the keys at most. What a lap frees may jump from nothing to
-/// everything, as after the first lap over a cache that has just filled.
+/// Demands that are not met yet can evict this part of the keys at most, or the excess if that is more. What a lap
+/// frees may jump from nothing to everything, as after the first lap over a cache that has just filled.
 const RISK_PART: u64 = 32;
 
 /// While nothing can be evicted and a disk lags, writes wait. They are refused once they have filled this many gaps.
@@ -243,8 +243,8 @@ impl Ledger {
                 .fold(0, u64::saturating_add)
         };
         let coming = self.supplied(|it| unmet(it, it.lap_bytes));
-        let risk_max =
-            (self.supplied(|it| it.evictable_bytes.max(it.spillable_bytes)) / RISK_PART).max(ahead);
+        let freeable = self.supplied(|it| it.evictable_bytes.max(it.spillable_bytes));
+        let risk_max = (freeable / RISK_PART).max(ahead).max(excess);
         let risk_left = risk_max.saturating_sub(self.supplied(|it| unmet(it, it.lap_bytes_max)));
         if coming >= excess || risk_left < risk_max / 4 {
             return;
