@@ -30,12 +30,22 @@ from_conda() {
     "$environment/bin/$program" --version >/dev/null 2>&1 && ln -sf "$environment/bin/$program" "$tools/bin/"
 }
 
-# from_debian PACKAGE PROGRAM: takes one program out of a package, which would start a service if it were installed.
-from_debian() {
-    local directory
+# unpack_debian PACKAGE...: unpacks packages into $tools/debian, because installing them would start a service.
+unpack_debian() {
+    local directory code
     directory=$(mktemp -d) || return 1
-    (cd "$directory" && apt-get download -qq "$1" && dpkg-deb --extract ./*.deb . && cp "usr/bin/$2" "$tools/bin/")
+    (cd "$directory" && apt-get download -qq "$@" && for file in *.deb; do dpkg-deb --extract "$file" "$tools/debian" || exit 1; done)
+    code=$?
     rm -rf "$directory"
+    return $code
+}
+
+# from_debian PACKAGE PROGRAM: puts one program of a package on the PATH.
+from_debian() { unpack_debian "$1" && ln -sf "$tools/debian/usr/bin/$2" "$tools/bin/"; }
+
+# Debian's Redis and its redis.conf, from which the tests move keys. The package redis-tools has the program.
+install_debian_redis() {
+    [ -e "$tools/debian/etc/redis/redis.conf" ] || unpack_debian redis-server redis-tools
 }
 
 # from_pypi NAME REQUIREMENT...: keeps the virtual environment $tools/NAME at these requirements.

@@ -66,6 +66,7 @@ stage_failovers() {
 # It also runs the recoveries of clusters, and the other client tests that take too long for the usual run.
 stage_restarts() {
     need ss:iproute2
+    install_debian_redis
     install_redis_py_suite && from_npm tests/clients/node || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&

@@ -87,6 +87,8 @@ stage_python() {
     php -m | grep -qx redis || need no-such-command:php-redis
     [ -d /usr/share/php/Symfony/Component/Cache ] || need no-such-command:php-symfony-cache
     need sidekiq:ruby-sidekiq ss:iproute2
+    [ -x "$tools/debian/usr/sbin/nginx" ] || unpack_debian nginx
+    install_debian_redis
     # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
     # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.

@@ -2,17 +2,44 @@
 
 import contextlib
 import pathlib
+import shutil
 import subprocess
 import tempfile
 
+import pytest
+
 from cluster import free_port, until
+from server import ROOT
+
+# `scripts/test` unpacks Debian's packages here.
+DEBIAN = ROOT / ".tools" / "debian"
+DEBIAN_REDIS = str(DEBIAN / "usr/bin/redis-server")
+DEBIAN_CONFIGURATION = DEBIAN / "etc/redis/redis.conf"
+
+
+def peer_parameter(name, program, *values):
+    """A test parameter that is skipped if the program is missing."""
+    missing = pytest.mark.skipif(not shutil.which(program), reason=f"{name} is not installed")
+    return pytest.param(program, *values, id=name, marks=missing)
+
+
+PEERS = [
+    peer_parameter("debian-redis", DEBIAN_REDIS),
+    peer_parameter("redis", "redis-server"),
+    peer_parameter("valkey", "valkey-server"),
+]
 
 
 @contextlib.contextmanager
-def running_peer(program, directory, *arguments):
-    """Yields the port of a server that has loaded the directory. A test that fails shows the server's log."""
+def running_peer(program, directory, *arguments, configuration=None):
+    """Yields the port of a server that has loaded the directory. A test that fails shows the server's log.
+
+    Apart from its address and directory, the server has its default settings, or those of a configuration file.
+    """
     port = free_port()
-    command = [program, "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", directory]
+    in_foreground = ["--daemonize", "no", "--logfile", "", "--pidfile", ""]
+    command = [program, *([configuration, *in_foreground] if configuration else [])]
+    command += ["--bind", "127.0.0.1", "--port", str(port), "--dir", directory]
     with (
         tempfile.NamedTemporaryFile() as log,
         subprocess.Popen([*command, *arguments], stdout=log, stderr=log) as process,
