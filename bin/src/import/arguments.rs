@@ -46,6 +46,12 @@ pub fn command(name: &'static str) -> Command {
                 .conflicts_with("keep-existing")
                 .help("Remove the target's keys and functions first; only with --follow or a file"),
         )
+        .arg(
+            Arg::new("skip-unsupported")
+                .long("skip-unsupported")
+                .action(ArgAction::SetTrue)
+                .help("Skip and count the keys of types that Ringlane lacks, such as those of modules"),
+        )
         .arg(number("match", "PATTERN", "Copy only the keys that match this glob pattern"))
         .arg(
             number("database", "N", "Copy only this database; may be repeated [default: all]")
@@ -87,6 +93,7 @@ pub fn read(matches: &ArgMatches) -> Result<Import, String> {
         state: matches.get_one::<PathBuf>("state").cloned(),
         follow: matches.get_flag("follow"),
         flush: matches.get_flag("flush"),
+        skips_unsupported: matches.get_flag("skip-unsupported"),
     };
     check_access(&import)?;
     Ok(import)

@@ -74,6 +74,8 @@ pub struct Import {
     pub follow: bool,
     /// The keys and functions of the target are removed first.
     pub flush: bool,
+    /// Keys of types that Ringlane lacks are counted instead of stopping the import.
+    pub skips_unsupported: bool,
 }
 
 impl Import {

@@ -196,6 +196,8 @@ pub struct LiveSettings {
     pub rdb_flavour: RdbFlavour,
     /// Whether expiry and eviction are suspended for an import.
     pub import_mode: bool,
+    /// `replicaof` skips the keys of types that Ringlane lacks.
+    pub skips_unsupported: bool,
     /// The host and port of the Redis or Valkey that this server replicates.
     pub replica_of: Option<(String, u16)>,
     pub primary_user: Option<String>,
@@ -265,6 +267,8 @@ pub struct StartSettings {
     /// The name of Redis's directory of append-only files, which is only read.
     pub append_directory_name: String,
     pub damaged_files: DamagedFiles,
+    /// A node that bootstraps a cluster keeps the keys of its standalone files.
+    pub adopts_keys: bool,
     /// With None, no value is spilled to disk.
     pub cold: Option<ColdSettings>,
     pub test_values: TestValues,
@@ -618,6 +622,7 @@ impl LiveSettings {
             rdb_compression: values.flag(Id::Rdbcompression),
             rdb_flavour: RdbFlavour::of(values),
             import_mode: values.flag(Id::ImportMode),
+            skips_unsupported: values.flag(Id::SkipUnsupported),
             replica_of: persistence::primary(values),
             primary_user: text(Id::Primaryuser),
             primary_password: text(Id::Primaryauth),
@@ -678,6 +683,7 @@ impl StartSettings {
             append_file_name: persistence::file_name(values, Id::Appendfilename),
             append_directory_name: persistence::file_name(values, Id::Appenddirname),
             damaged_files: DamagedFiles::of(values),
+            adopts_keys: values.flag(Id::AdoptKeys),
             cold: ColdSettings::of(values),
             test_values: values.test_switch,
             cluster: ClusterSettings::of(values),

@@ -535,6 +535,10 @@ settings! {
         "Sets the user with which `replicaof` authenticates. If it is empty, the default user is used";
     Primaryauth "primaryauth" Migration Live Text, Fixed(""),
         "Sets the password with which `replicaof` authenticates";
+    SkipUnsupported "skip-unsupported" Migration Live Flag, Fixed("no"),
+        "Makes `replicaof` skip and count the keys of types that Ringlane lacks, such as those of modules, instead of stopping";
+    AdoptKeys "adopt-keys" Migration Start Flag, Fixed("no"),
+        "Makes a node that bootstraps a new cluster keep the keys of the snapshot or journal that it wrote as a standalone server. Set it on one node only";
     ImportMode "import-mode" Migration Live Flag, Fixed("no"),
         "Suspends expiry and eviction while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed";
 }
