@@ -1,5 +1,5 @@
 //! Simulates a cluster in one thread. It runs the server's own protocol code (`cluster/core`,
-//! `cluster/replicas`) and store over a network, disks and clocks that fail. A seed always gives the same run.
+//! `cluster/copies`) and store over a network, disks and clocks that fail. A seed always gives the same run.
 //!
 //! | file | owns |
 //! |---|---|

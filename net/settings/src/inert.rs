@@ -58,7 +58,7 @@ inert! {
     "replica-ignore-disk-write-errors" Live Flag, "no", "A cluster node whose disk fails keeps serving from memory";
     "replica-lazy-flush" Live Flag, "yes", "Memory is always freed incrementally";
     "replica-priority" Live Integer { min: 0, max: i64::MAX }, "100", "A failover always promotes the most up-to-date in-sync replica";
-    "replica-announced" Live Flag, "yes", "Only the primary of a shard serves clients";
+    "replica-announced" Live Flag, "yes", "Ringlane does not announce replicas to Sentinel clients";
     "replica-announce-ip" Live Text, "", "`announce-host` sets the address that a node announces";
     "replica-announce-port" Live Integer { min: 0, max: 65535 }, "0", "A node announces the ports on which it listens";
     "replica-full-sync-buffer-limit" Live Memory { min: 0, max: u64::MAX }, "0", "A cluster uses its own replication protocol, not Redis's";
@@ -81,7 +81,7 @@ inert! {
     "cluster-config-file" Start Text, "nodes.conf", "A node stores its cluster state in `dir`";
     "cluster-config-save-behavior" Live Choice(|| vec!["sync", "best-effort"]), "sync", "A node stores its cluster state in `dir`";
     "cluster-port" Start Integer { min: 0, max: 65535 }, "0", "Nodes connect to each other at `node-port`";
-    "cluster-databases" Start Integer { min: 1, max: i64::MAX }, "1", "A cluster has one database, and a standalone server has `databases` on all its ports";
+    "cluster-databases" Start Integer { min: 1, max: i64::MAX }, "1", "The layout `spread` has one database. A standalone server and the layout `single` have `databases` on all their ports";
     "cluster-node-timeout" Live Integer { min: 0, max: i64::MAX }, "15000", "`failure-timeout` sets when a node counts as failed";
     "cluster-manual-failover-timeout" Live Integer { min: 0, max: i64::MAX }, "5000", "CLUSTER FAILOVER is not supported";
     "cluster-blacklist-ttl" Live Integer { min: 0, max: i64::MAX }, "60", "CLUSTER FORGET is not supported. Remove nodes with `ringlane cluster`";
