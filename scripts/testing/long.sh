@@ -4,8 +4,8 @@ fuzz_seconds=${TEST_FUZZ_SECONDS:-120}
 chaos_minutes=${TEST_CHAOS_MINUTES:-3}
 simulation_seeds=${TEST_SIMULATION_SEEDS:-5000}
 
-# Every later version must open this commit's files and join its clusters.
-first_release=9c438f5693cbffd2a1e8dafe972bea78e8721eb9
+# Every later version must open the files of these commits and join their clusters.
+releases=(9c438f5693cbffd2a1e8dafe972bea78e8721eb9 189f4fadb864362d8a2f4e7838a2e86de1daa46f)
 
 # build_release COMMIT BINARY: builds the server of that commit as its users would, outside this clone.
 build_release() {
@@ -19,13 +19,13 @@ build_release() {
     return $code
 }
 
-# Tests this build against the first release and against the newest tagged one.
+# Tests this build against the released commits and against the newest tagged release.
 stage_upgrade() {
-    git cat-file -e "$first_release^{commit}" 2>/dev/null ||
-        { skip "the released commit is not in this clone's history (git fetch --unshallow)" && return; }
+    git cat-file -e "${releases[0]}^{commit}" 2>/dev/null ||
+        { skip "the released commits are not in this clone's history (git fetch --unshallow)" && return; }
     local newest commit binary arguments=()
-    newest=$(git describe --tags --match 'v[0-9]*' --abbrev=0 2>/dev/null) || newest=$first_release
-    for commit in $(git rev-parse "$first_release" "$newest^{commit}" | uniq); do
+    newest=$(git describe --tags --match 'v[0-9]*' --abbrev=0 2>/dev/null) || newest=${releases[-1]}
+    for commit in $(git rev-parse "${releases[@]}" "$newest^{commit}" | uniq); do
         binary=$tools/released/${commit:0:7}/ringlane
         [ -x "$binary" ] || build_release "$commit" "$binary" || return 1
         arguments+=("--released=$binary")

@@ -75,9 +75,9 @@ class Region:
 class Regions:
     """Regions by name and kind, all with the same `settings`. Each link passes through a proxy of its own."""
 
-    def __init__(self, directory, settings=None, delay_seconds=0, **kinds):
+    def __init__(self, directory, settings=None, delay_seconds=0, binary=BINARY, **kinds):
         self.all = [Region(directory / name, name, kind, **settings or {}) for name, kind in kinds.items()]
-        self.delay_seconds = delay_seconds
+        self.delay_seconds, self.binary = delay_seconds, binary
         # By receiver and sender.
         self.proxies = {}
         self.markers = itertools.count()
@@ -85,7 +85,7 @@ class Regions:
     def __enter__(self):
         with contextlib.ExitStack() as stack:
             for region in self.all:
-                stack.enter_context(region).start()
+                stack.enter_context(region).start(binary=self.binary)
             for receiver, sender in itertools.permutations(self.all, 2):
                 proxy = Proxy([("127.0.0.1", port) for port in sender.nodes.ports], self.delay_seconds)
                 self.proxies[receiver, sender] = stack.enter_context(proxy)
