@@ -430,8 +430,6 @@ def rdb(between=b"", version=10, checksum=0):
 DAMAGED_RDBS = {
     "cut": rdb()[:-11],
     "checksum": rdb(checksum=1),
-    "newer": rdb(version=9999),
-    "unknown-type": rdb(b"\x63\x01k\x011"),
     "huge-length": rdb(b"\x00\x01k\x81" + (1 << 60).to_bytes(8, "big")),
 }
 

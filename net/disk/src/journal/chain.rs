@@ -20,15 +20,18 @@ pub struct Damage {
     pub path: PathBuf,
     pub offset: u64,
     pub reason: String,
+    /// Whether the bytes are known to be wrong. Otherwise another release or another attempt may be able to read them.
+    pub is_corruption: bool,
 }
 
 impl Damage {
     fn new(path: &Path, offset: u64, reason: impl fmt::Display) -> Self {
-        Self { path: path.into(), offset, reason: format!("{reason}") }
+        Self { path: path.into(), offset, reason: format!("{reason}"), is_corruption: true }
     }
 
     fn of(path: &Path, fault: Fault) -> Self {
-        Self::new(path, fault.offset, fault.cause)
+        let is_corruption = fault.cause.is_corruption();
+        Self { is_corruption, ..Self::new(path, fault.offset, fault.cause) }
     }
 }
 
@@ -93,7 +96,7 @@ impl Chain {
     pub(super) fn scan_in(directory: Directory) -> Result<Option<Self>, Damage> {
         let names = directory
             .live_names()
-            .map_err(|error| Damage::new(directory.path(), 0, Cause::Io(error)))?;
+            .map_err(|error| Damage::of(directory.path(), Cause::Io(error).at(0)))?;
         let mut files = Vec::new();
         for name in names {
             let (path, is_complete) = (directory.path_of(name), name.kind == Kind::Complete);
@@ -175,11 +178,8 @@ impl Chain {
         let reader = open(self.directory.disk(), &file.path, Some(file.summary.end));
         let reader = reader.map_err(|fault| Damage::of(&file.path, fault))?;
         if reader.header() != file.summary.header {
-            return Err(Damage::new(
-                &file.path,
-                0,
-                "the file was replaced while it was being read",
-            ));
+            let reason = "the file was replaced while it was being read";
+            return Err(Damage { is_corruption: false, ..Damage::new(&file.path, 0, reason) });
         }
         Ok(reader)
     }

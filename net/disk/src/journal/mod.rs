@@ -21,5 +21,5 @@ mod writer;
 pub use active::SyncJob;
 pub use chain::{Chain, Damage, Frame};
 pub use directory::exists;
-pub use repair::{set_aside, truncate};
+pub use repair::{keep_copy, set_aside, truncate};
 pub use writer::Journal;

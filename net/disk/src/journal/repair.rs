@@ -17,12 +17,18 @@ pub(super) const PLACES_MAX: u64 = 100;
 
 /// Durably moves the files to where no start reads them, and returns that place. A lock on the directory stays valid.
 pub fn set_aside(directory: &Path, reason: &str) -> io::Result<PathBuf> {
+    // If the files were renamed one by one, a crash could leave half of the journal in each place.
+    let place = keep_copy(directory, reason)?;
+    Directory::real(directory).remove_all()?;
+    Ok(place)
+}
+
+/// Durably gives the files second names, under which they outlive a rewrite, and returns that place.
+pub fn keep_copy(directory: &Path, reason: &str) -> io::Result<PathBuf> {
     let place =
         create_place(directory, reason, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
-    let directory = Directory::real(directory);
-    // If the files were renamed one by one, a crash could leave half of the journal in each place.
-    link_files(&directory, &place).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
-    directory.remove_all()?;
+    link_files(&Directory::real(directory), &place)
+        .inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
     Ok(place)
 }
 

@@ -68,7 +68,8 @@ fn setting_aside_never_reuses_a_directory() {
 #[test]
 fn a_journal_is_truncated_only_while_no_server_has_it() {
     let (_root, path, mut journal) = journal_with("a");
-    let damage = Damage { path: path.join(FIRST), offset: journal.bytes(), reason: String::new() };
+    let (offset, reason) = (journal.bytes(), String::new());
+    let damage = Damage { path: path.join(FIRST), offset, reason, is_corruption: true };
     journal.append(&[b"b"], NOW).unwrap();
     write_partial(&mut journal, "c");
     assert_eq!(truncate(&damage).unwrap_err().kind(), ErrorKind::WouldBlock);

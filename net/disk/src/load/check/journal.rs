@@ -62,6 +62,7 @@ fn read(path: &Path, now: Now, report: &mut Report) -> Result<bool, Damage> {
             path: frame.path.to_path_buf(),
             offset: frame.offset,
             reason: format!("a record is invalid: {cause}"),
+            is_corruption: true,
         })?;
     }
     report.add("format", format_args!("journal version {}", chain.version()));

@@ -116,7 +116,7 @@ fn options(server: &Server) -> Options {
 
 fn load_journal(server: &Server) -> Result<Option<(Chain, bool)>, LoadError> {
     let (begun, directory) = (Instant::now(), &server.paths.journal);
-    let damaged = |Damage { path, offset, reason }| {
+    let damaged = |Damage { path, offset, reason, .. }| {
         LoadError::Damaged(format!(
             "{} cannot be read at offset {offset}: {reason}",
             path.display()
