@@ -150,8 +150,11 @@ impl Shared {
         let (mut buffer, mut unspooled) = (vec![0; READ_BYTES], 0..0);
         let (mut heard_at, mut acknowledged_at) = (Instant::now(), Instant::now());
         let mut stopped_at: Option<Instant> = None;
+        // A source begins a diskless copy only once the replica has been silent for `repl-diskless-sync-delay`. Until it
+        // answers PSYNC, it sends only newlines.
+        let mut is_answered = false;
         while !self.is_dropped.load(Ordering::Relaxed) {
-            if acknowledged_at.elapsed() >= ACK_INTERVAL {
+            if is_answered && acknowledged_at.elapsed() >= ACK_INTERVAL {
                 self.acknowledge();
                 acknowledged_at = Instant::now();
             }
@@ -167,7 +170,10 @@ impl Shared {
             }
             match socket.read(&mut buffer) {
                 Ok(0) => return io::Error::other("the source closed the connection"),
-                Ok(length) => unspooled = 0..length,
+                Ok(length) => {
+                    is_answered = is_answered || buffer[..length].iter().any(|byte| *byte != b'\n');
+                    unspooled = 0..length;
+                }
                 Err(error) => match error.kind() {
                     ErrorKind::WouldBlock if stopped_at.is_some() => break,
                     ErrorKind::WouldBlock if heard_at.elapsed() < SILENCE_MAX => {}
