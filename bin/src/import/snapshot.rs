@@ -81,7 +81,7 @@ impl<R: BufRead> Snapshot<R> {
                     copied.stream_database =
                         String::from_utf8_lossy(value).parse().unwrap_or(0).max(0);
                 }
-                Item::Module { name, key: Some(key) } if selection.has_key(key) => {
+                Item::Module { name, key: Some(key), .. } if selection.has_key(key) => {
                     copied
                         .of_modules
                         .get_or_insert_with(|| (0, format!("'{}' ({name})", shown(key))))

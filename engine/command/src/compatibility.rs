@@ -708,8 +708,8 @@ const DIFFERENT: &[(&str, &str)] = &[
     ),
     (
         "restore",
-        "IDLETIME, FREQ and the idempotency records of a stream (IDMP) are accepted and discarded. A stream with \
-         entries that XNACK released is refused.",
+        "IDLETIME, FREQ and the idempotency records of a stream (IDMP) are accepted and discarded. Entries that \
+         XNACK released go to a consumer with an empty name. The error for an array or a module's value names the type.",
     ),
     (
         "role",

@@ -8,7 +8,7 @@ use ringlane_store::{KEY_BYTES_MAX, Key, NoticeClasses, Store};
 
 use crate::lookups::Lookups;
 use crate::script::Scripts;
-use crate::{CommandError, Reply};
+use crate::{CommandError, Reply, Rules};
 
 /// The arguments of one command, its name first.
 #[derive(Clone, Copy)]
@@ -282,6 +282,11 @@ impl<'a> Context<'a> {
             return Err(CommandError::KeyTooLong);
         }
         Ok(self.key(index))
+    }
+
+    #[inline]
+    pub fn rules(&self) -> Rules {
+        if self.store.serves_importer() { Rules::Importer } else { Rules::Client }
     }
 
     /// Says what the command has just done to the key, by the class and the name that Redis gives the

@@ -19,8 +19,10 @@ mod durations;
 pub mod error;
 mod error_codes;
 pub mod merge;
+pub mod propagated;
 pub mod renames;
 pub mod reply;
+mod rules;
 pub mod slow;
 pub mod spec;
 
@@ -62,6 +64,7 @@ pub use error_codes::ErrorCodes;
 pub use lookups::{FormedKeys, Lookups};
 pub use merge::Merge;
 pub use reply::Reply;
+pub use rules::Rules;
 pub use script::{ScriptCommand, ScriptHost, ScriptSource};
 pub use spec::{
     Access, Arity, Categories, CommandSpec, Flags, Group, Handler, KeyPositions, Keys, Needs, Run,

@@ -5,7 +5,7 @@ use ringlane_store::{Key, NoticeClasses, Store, bytes_to_patch};
 use crate::bitmap::field_offset;
 use crate::parse::{self, is};
 use crate::strings::{length_of, with_bytes};
-use crate::{Args, CommandError, Context};
+use crate::{Args, CommandError, Context, Rules};
 
 const BAD_TYPE: CommandError = CommandError::Fixed(
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
@@ -113,9 +113,9 @@ pub fn bitfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     if changed {
         context.store.set_range(&key, last, &[0])?;
     }
-    let mut answers = Vec::with_capacity(fields.len());
+    let (mut answers, rules) = (Vec::with_capacity(fields.len()), context.rules());
     for field in &fields {
-        answers.push(run(context.store, &key, *field, &mut changed)?);
+        answers.push(run(context.store, &key, *field, rules, &mut changed)?);
     }
     if changed {
         context.notify(NoticeClasses::STRING, "setbit", &key);
@@ -225,6 +225,7 @@ fn run(
     store: &mut Store,
     key: &Key<'_>,
     field: Field,
+    rules: Rules,
     changed: &mut bool,
 ) -> Result<Option<i64>, CommandError> {
     let Field { action, width, .. } = field;
@@ -236,6 +237,15 @@ fn run(
     let old = width.read(before >> field.bits_behind());
     let (wanted, overflow) = match action {
         Action::Get => return Ok(Some(old as i64)),
+        // The source's range check overflows for such a value, and takes it to be too high.
+        Action::Set(value, Overflow::Saturate)
+            if rules == Rules::Importer
+                && width.signed
+                && width.bits < 64
+                && (width.most() as i64).checked_sub(value).is_none() =>
+        {
+            (width.most(), Overflow::Saturate)
+        }
         // As in Redis: a negative number for an unsigned field is one beyond its range.
         Action::Set(value, overflow) if width.signed => (i128::from(value), overflow),
         Action::Set(value, overflow) => (i128::from(value as u64), overflow),

@@ -192,7 +192,7 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         Some(_) => context.limits.claim(payload.len() / BYTES_AN_ELEMENT)?,
     }
     let (body, version) = checked(&context.args[3])?;
-    let restored = read::value(body, version).ok_or(CommandError::Fixed("ERR Bad data format"))?;
+    let restored = read::value(body, version).ok_or_else(|| unreadable(body, version))?;
     if context.store.is_counter(key.bytes)
         && !matches!(&restored, Restored::Text(text) if parse::integer(text).is_ok())
     {
@@ -218,6 +218,18 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     context.notify(NoticeClasses::GENERIC, "restore", &key);
     context.reply.simple("OK");
     Ok(())
+}
+
+/// Tells a type that Ringlane lacks from wrong bytes.
+#[cold]
+fn unreadable(body: &[u8], version: u16) -> CommandError {
+    match body.first() {
+        Some(&kind) if !rdb_type::is_supported(kind, version) => {
+            let name = rdb_type::unsupported_name(kind);
+            CommandError::Text(format!("ERR Bad data format: unsupported type {name}"))
+        }
+        Some(_) | None => CommandError::Fixed("ERR Bad data format"),
+    }
 }
 
 /// Makes the value at a key that is not there.

@@ -1,6 +1,10 @@
 //! Defines the type codes of Redis's serialisation format. The code precedes a value and gives its type and
 //! encoding. The source is the `RDB_TYPE_*` constants in <https://github.com/redis/redis/blob/unstable/src/rdb.h>.
 
+use ringlane_store::TypeName;
+
+use super::VERSION_VALKEY;
+
 /// The server whose encoding of expiring hash fields a file has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Flavour {
@@ -9,8 +13,6 @@ pub enum Flavour {
     Valkey,
 }
 
-use ringlane_store::TypeName;
-
 pub const TEXT: u8 = 0;
 pub const LIST: u8 = 1;
 pub const SET: u8 = 2;
@@ -18,6 +20,8 @@ pub const SET: u8 = 2;
 pub const SORTED_TEXT_SCORES: u8 = 3;
 pub const HASH: u8 = 4;
 pub const SORTED: u8 = 5;
+/// A module's value as the release candidates of Redis 4.0 wrote it. Only the module can find its end.
+pub const MODULE_EARLY: u8 = 6;
 pub const MODULE: u8 = 7;
 
 pub const HASH_ZIPMAP: u8 = 9;
@@ -43,11 +47,28 @@ pub const HASH_EXPIRY: u8 = 24;
 pub const HASH_LISTPACK_EXPIRY: u8 = 25;
 pub const STREAM_8_6: u8 = 26;
 pub const STREAM_8_8: u8 = 27;
+pub const ARRAY: u8 = 28;
 
 /// Every form of a stream.
 pub const STREAMS: [u8; 5] = [STREAM_5, STREAM_7_0, STREAM_7_2, STREAM_8_6, STREAM_8_8];
 
-/// The type of a value with a known code other than `MODULE`.
+/// Whether Ringlane has the type that this code means in this version of the format.
+#[inline]
+pub fn is_supported(code: u8, version: u16) -> bool {
+    let last = if version == VERSION_VALKEY { HASH_EXPIRY_EARLY } else { STREAM_8_8 };
+    code <= SORTED || (HASH_ZIPMAP..=last).contains(&code)
+}
+
+/// Names a type that Ringlane lacks.
+pub fn unsupported_name(code: u8) -> String {
+    match code {
+        ARRAY => "array".to_owned(),
+        MODULE | MODULE_EARLY => "module".to_owned(),
+        _ => code.to_string(),
+    }
+}
+
+/// The type of a value with a supported code.
 #[inline]
 pub fn type_name(code: u8) -> TypeName {
     match code {

@@ -20,6 +20,16 @@ pub enum Restored {
 }
 
 impl Restored {
+    /// Whether it is a collection that cannot exist. Only a stream may have no elements.
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Text(_) | Self::Stream(_) => false,
+            Self::List(elements) | Self::Set(elements) => elements.is_empty(),
+            Self::Sorted(members) => members.is_empty(),
+            Self::Hash(fields) => fields.is_empty(),
+        }
+    }
+
     /// What is left at this instant, if anything is: fields that are due are gone.
     pub fn without_due_fields(mut self, now: Now) -> Option<Self> {
         if let Self::Hash(fields) = &mut self {
@@ -133,15 +143,7 @@ impl<'a> Bytes<'a> {
 /// The value of a payload's body; None: it is not well-formed, or of a type that is not known.
 pub fn value(bytes: &[u8], version: u16) -> Option<Restored> {
     let (kind, rest) = bytes.split_first()?;
-    let restored = body(*kind, rest, version)?;
-    // Redis knows no empty collections but streams.
-    let empty = match &restored {
-        Restored::Text(_) | Restored::Stream(_) => false,
-        Restored::List(elements) | Restored::Set(elements) => elements.is_empty(),
-        Restored::Sorted(members) => members.is_empty(),
-        Restored::Hash(fields) => fields.is_empty(),
-    };
-    (!empty).then_some(restored)
+    body(*kind, rest, version).filter(|restored| !restored.is_empty())
 }
 
 /// The value that follows a type code. It may be an empty collection.

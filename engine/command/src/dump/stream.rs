@@ -18,7 +18,7 @@
 //! ```
 //!
 //! These records are skipped, because XADD does not support IDMP. Since 8.8, a group ends with the ids of the
-//! entries that XNACK released. That list must be empty, because here every pending entry belongs to a consumer.
+//! entries that XNACK released. They go to the consumer that `stream::release` describes.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,7 @@ use super::rdb_type;
 use super::read::{Bytes, TEXT_BYTES_MAX};
 use super::write::{Encoding, length, string};
 use crate::CommandError;
+use crate::stream::release::NOBODY;
 
 const DELETED: i64 = 1;
 const SAME_NAMES: i64 = 2;
@@ -78,7 +79,11 @@ struct RestoredGroup {
     last: StreamId,
     read: Read,
     consumers: Vec<RestoredConsumer>,
+    released: Vec<PendingEntry>,
 }
+
+/// An id, when its entry was delivered, and how often.
+type PendingEntry = (StreamId, Millis, u64);
 
 /// What the payload says of how many entries a group has read.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -94,8 +99,7 @@ struct RestoredConsumer {
     name: Vec<u8>,
     seen: Millis,
     active: Option<Millis>,
-    /// Id, when it was given out, how often.
-    pending: Vec<(StreamId, Millis, u64)>,
+    pending: Vec<PendingEntry>,
 }
 
 /// Writes the value without its type.
@@ -250,10 +254,11 @@ pub fn read(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredStream> {
     let entries: usize = stream.nodes.iter().map(|node| node.entries.len()).sum();
     let count = bytes.length()?;
     stream.last = bytes.lengths_id()?;
-    if count != entries as u64 || stream.last < above {
+    // Old versions of Redis could store too high a length, and later ones keep it.
+    if count < entries as u64 || stream.last < above {
         return None;
     }
-    stream.added = count;
+    stream.added = entries as u64;
     if form != rdb_type::STREAM_5 {
         bytes.lengths_id()?; // The first is where the first entry is.
         stream.deleted = bytes.lengths_id()?;
@@ -371,20 +376,26 @@ fn read_group(form: u8, bytes: &mut Bytes<'_>) -> Option<RestoredGroup> {
         let name = bytes.string()?.into_owned();
         let seen = millis(bytes.time()?).unwrap_or_default();
         let active = if form >= rdb_type::STREAM_7_2 { millis(bytes.time()?) } else { Some(seen) };
-        let mut its = Vec::new();
-        for _ in 0..bytes.count(16)? {
-            let id = bytes.id()?;
-            // The entry is removed, so that no second consumer can own it.
-            let (at, deliveries) = pending.remove(&id)?;
-            its.push((id, at, deliveries));
-        }
-        consumers.push(RestoredConsumer { name, seen, active, pending: its });
+        let pending = take_pending(bytes, &mut pending)?;
+        consumers.push(RestoredConsumer { name, seen, active, pending });
     }
-    if form >= rdb_type::STREAM_8_8 && bytes.count(16)? > 0 {
-        return None;
-    }
+    let released =
+        if form >= rdb_type::STREAM_8_8 { take_pending(bytes, &mut pending)? } else { Vec::new() };
     let fine = pending.is_empty() && is_distinct(&consumers, |consumer| &consumer.name);
-    fine.then_some(RestoredGroup { name, last, read, consumers })
+    fine.then_some(RestoredGroup { name, last, read, consumers, released })
+}
+
+/// Reads a list of ids, and removes their entries from those of the group, so that no other list can have them.
+fn take_pending(
+    bytes: &mut Bytes<'_>,
+    of_group: &mut BTreeMap<StreamId, (Millis, u64)>,
+) -> Option<Vec<PendingEntry>> {
+    let count = bytes.count(16)?;
+    let take = |_| {
+        let id = bytes.id()?;
+        of_group.remove(&id).map(|(at, deliveries)| (id, at, deliveries))
+    };
+    (0..count).map(take).collect()
 }
 
 fn is_distinct<T>(items: &[T], name: fn(&T) -> &Vec<u8>) -> bool {
@@ -443,6 +454,9 @@ impl RestoredStream {
                     let delivery = Delivery { consumer: &consumer.name, at, count };
                     stream.deliver(&group.name, id, delivery);
                 }
+            }
+            for &(id, at, count) in &group.released {
+                stream.deliver(&group.name, id, Delivery { consumer: NOBODY, at, count });
             }
         }
     }

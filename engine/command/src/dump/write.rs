@@ -13,6 +13,8 @@ use crate::CommandError;
 
 /// The first byte of a compressed string.
 const COMPRESSED: u8 = 0xC3;
+/// Redis refuses a file or payload with a later expiry of a field. Only data from Valkey can have one.
+const REDIS_FIELD_EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
 
 /// Writes type and value; returns the version of the form.
 ///
@@ -99,7 +101,11 @@ impl Encoding {
 
     fn hash(&mut self, hash: HashView<'_>, now: Now, out: &mut Vec<u8>) -> u8 {
         // The form knows times of the wall clock alone: a span becomes the time at which it ends.
-        let wall = |at: Due| at.wall(now).0;
+        let latest = match self.flavour {
+            Flavour::Redis => REDIS_FIELD_EXPIRY_MS_MAX,
+            Flavour::Valkey => u64::MAX,
+        };
+        let wall = |at: Due| at.wall(now).0.min(latest);
         // Those that are due are not shown, so they are counted by walking.
         let mut count = 0;
         let first =

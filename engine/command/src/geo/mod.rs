@@ -11,11 +11,15 @@ use crate::geo::geohash::Point;
 use crate::parse::is;
 use crate::sorted::add_scored;
 use crate::sorted::score::score;
-use crate::{CommandError, Context, Reply};
+use crate::{CommandError, Context, Reply, Rules};
 
 /// Reads two arguments as a place.
-pub(crate) fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Point, CommandError> {
-    let place = Point { longitude: score(longitude)?, latitude: score(latitude)? };
+pub(crate) fn parse_place(
+    longitude: &[u8],
+    latitude: &[u8],
+    rules: Rules,
+) -> Result<Point, CommandError> {
+    let place = Point { longitude: score(longitude, rules)?, latitude: score(latitude, rules)? };
     if !place.is_valid() {
         return Err(CommandError::Text(format!(
             "ERR invalid longitude,latitude pair {:.6},{:.6}",
@@ -62,7 +66,7 @@ pub fn geoadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let members: Vec<(f64, &[u8])> = places
         .chunks_exact(3)
-        .map(|three| Ok((parse_place(three[0], three[1])?.score(), three[2])))
+        .map(|three| Ok((parse_place(three[0], three[1], context.rules())?.score(), three[2])))
         .collect::<Result<_, CommandError>>()?;
     add_scored(context, options, &members)
 }

@@ -9,7 +9,7 @@ use crate::hash::write_item;
 use crate::parse::{self, is, printable};
 use crate::sorted::score::float;
 use crate::sorted::store_members;
-use crate::{Args, CommandError, Context, Reply};
+use crate::{Args, CommandError, Context, Reply, Rules};
 
 /// Bytes of the command's name that an error text repeats: all of it.
 const NAME_BYTES_MAX: usize = 32;
@@ -86,6 +86,7 @@ impl Shown {
 
 /// What a search command asks for.
 struct Request {
+    rules: Rules,
     centre: Option<Centre>,
     shape: Option<Shape>,
     /// Metres in the unit of distances.
@@ -101,14 +102,14 @@ struct Request {
     store_distances: bool,
 }
 
-fn distance(text: &[u8], refusal: &'static str) -> Result<f64, CommandError> {
-    float(text, CommandError::Fixed(refusal))
-}
-
 impl Request {
+    fn distance(&self, text: &[u8], refusal: &'static str) -> Result<f64, CommandError> {
+        float(text, self.rules, CommandError::Fixed(refusal))
+    }
+
     /// `radius unit`
     fn set_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), CommandError> {
-        let radius = distance(radius, "ERR need numeric radius")?;
+        let radius = self.distance(radius, "ERR need numeric radius")?;
         if radius < 0.0 {
             return Err(CommandError::Fixed("ERR radius cannot be negative"));
         }
@@ -119,8 +120,8 @@ impl Request {
 
     /// `width height unit`
     fn set_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), CommandError> {
-        let width = distance(width, "ERR need numeric width")?;
-        let height = distance(height, "ERR need numeric height")?;
+        let width = self.distance(width, "ERR need numeric width")?;
+        let height = self.distance(height, "ERR need numeric height")?;
         if width < 0.0 || height < 0.0 {
             return Err(CommandError::Fixed("ERR height or width cannot be negative"));
         }
@@ -141,8 +142,9 @@ impl Request {
                 "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
             ));
         }
-        let corners =
-            pairs[..count].iter().map(|[longitude, latitude]| parse_place(longitude, latitude));
+        let corners = pairs[..count]
+            .iter()
+            .map(|[longitude, latitude]| parse_place(longitude, latitude, self.rules));
         let corners = corners.collect::<Result<Vec<Point>, CommandError>>()?;
         self.centre = Some(Centre::Middle(Point::middle_of(&corners)));
         self.shape = Some(Shape::Polygon { corners });
@@ -169,8 +171,10 @@ impl Request {
         form: Form,
         may_store: bool,
         set: Option<SortedView<'_>>,
+        rules: Rules,
     ) -> Result<Self, CommandError> {
         let mut request = Self {
+            rules,
             centre: None,
             shape: None,
             unit: 1.0,
@@ -183,7 +187,7 @@ impl Request {
         };
         match form {
             Form::AroundPlace => {
-                request.centre = Some(Centre::Point(parse_place(&args[2], &args[3])?));
+                request.centre = Some(Centre::Point(parse_place(&args[2], &args[3], rules)?));
                 request.set_circle(&args[4], &args[5])?;
             }
             Form::AroundMember => {
@@ -273,7 +277,7 @@ impl Request {
                 Ok(1)
             }
             [option, longitude, latitude, ..] if is(option, "fromlonlat") && !by_member => {
-                self.centre = Some(Centre::Point(parse_place(longitude, latitude)?));
+                self.centre = Some(Centre::Point(parse_place(longitude, latitude, self.rules)?));
                 Ok(2)
             }
             [option, radius, unit, ..] if is(option, "byradius") && round => {
@@ -412,9 +416,9 @@ struct Found<'a> {
 }
 
 fn search(context: &mut Context<'_>, form: Form, may_store: bool) -> Result<(), CommandError> {
-    let key = context.key(form.key());
+    let (key, rules) = (context.key(form.key()), context.rules());
     let set = context.store.view::<SortedSet>(&key)?;
-    let request = Request::parse(context.args, form, may_store, set)?;
+    let request = Request::parse(context.args, form, may_store, set, rules)?;
     if let Some(set) = set {
         let visits = request.visits(set);
         context.limits.claim_of(visits, (set.len(), set.bytes()))?;

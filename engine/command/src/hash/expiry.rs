@@ -9,17 +9,17 @@ use crate::hash::{claim_values, growth, notify_gone, write_or_null};
 use crate::keys::expiry::ExpireFlags;
 use crate::options::{TimeUnit, due};
 use crate::parse::{self, is};
-use crate::{Args, CommandError, Context};
+use crate::{Args, CommandError, Context, Rules};
 
-/// The latest time at which a field may be due, as in Redis: 46 bits of milliseconds.
+/// The latest time at which a field may be due, as in Redis: 46 bits of milliseconds. Valkey has no limit.
 const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
-/// The fields after `FIELDS numfields`, which stands behind the key.
-fn fields(args: Args<'_>) -> Result<&[&[u8]], CommandError> {
+/// The fields after `FIELDS numfields`, which stands behind the key. Valkey accepts any word for FIELDS.
+fn fields(args: Args<'_>, rules: Rules) -> Result<&[&[u8]], CommandError> {
     const NO_POSITIVE: CommandError =
         CommandError::Fixed("ERR Number of fields must be a positive integer");
     let [word, rest @ ..] = args.from(2) else { return Err(CommandError::Syntax) };
-    if !is(word, "fields") {
+    if !is(word, "fields") && rules == Rules::Client {
         return Err(CommandError::Fixed(
             "ERR Mandatory argument FIELDS is missing or not at the right position",
         ));
@@ -44,7 +44,7 @@ fn fields_among_options<'a>(
     mut rest: &'a [&'a [u8]],
     width: usize,
     count: impl Fn(&[&[u8]]) -> Result<usize, CommandError>,
-    mut option: impl FnMut(&[u8], &mut &'a [&'a [u8]]) -> Result<bool, CommandError>,
+    mut option: impl FnMut(&'a [u8], &mut &'a [&'a [u8]]) -> Result<bool, CommandError>,
 ) -> Result<&'a [&'a [u8]], CommandError> {
     let mut fields = None;
     while let [word, behind @ ..] = rest {
@@ -72,19 +72,21 @@ fn field_count(text: &[u8]) -> Option<usize> {
     count.and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0)
 }
 
-/// When fields are due by this argument: not negative, and not later than `EXPIRY_MS_MAX`. `name` is
+/// When fields are due by this argument: not negative, and for a client not later than `EXPIRY_MS_MAX`. `name` is
 /// the command's, for the error.
 fn field_expiry(
     unit: TimeUnit,
     text: &[u8],
     now: Now,
+    rules: Rules,
     name: &'static str,
 ) -> Result<Due, CommandError> {
     let amount = parse::integer(text)?;
     if amount < 0 {
         return Err(CommandError::Fixed("ERR invalid expire time, must be >= 0"));
     }
-    let at = due(unit, amount, now).filter(|at| at.wall(now).0 <= EXPIRY_MS_MAX);
+    let at = due(unit, amount, now)
+        .filter(|at| at.wall(now).0 <= EXPIRY_MS_MAX || rules == Rules::Importer);
     at.ok_or(CommandError::InvalidExpire(name))
 }
 
@@ -115,8 +117,8 @@ fn expire(
 ) -> Result<(), CommandError> {
     let key = context.key(1);
     context.store.glance::<Hash>(&key)?;
-    let now = context.store.now();
-    let at = field_expiry(unit, &context.args[2], now, name)?;
+    let (now, rules) = (context.store.now(), context.rules());
+    let at = field_expiry(unit, &context.args[2], now, rules, name)?;
     let count = |behind: &[&[u8]]| match behind {
         [] | [_] => Err("ERR FIELDS requires at least numfields and one field argument"),
         [count, ..] => {
@@ -131,17 +133,16 @@ fn expire(
         |word, _| {
             let known = ["nx", "xx", "gt", "lt"].iter().any(|condition| is(word, condition));
             if known {
-                conditions.push(ExpireFlags::parse_options(&[word])?);
+                conditions.push(word);
             }
             Ok(known)
         },
     )?;
-    conditions.dedup();
-    let flags = match conditions[..] {
-        [] => ExpireFlags::default(),
-        [flags] => flags,
-        [..] => return Err(CommandError::Fixed("ERR Multiple condition flags specified")),
-    };
+    if rules == Rules::Client && conditions.iter().any(|it| !it.eq_ignore_ascii_case(conditions[0]))
+    {
+        return Err(CommandError::Fixed("ERR Multiple condition flags specified"));
+    }
+    let flags = ExpireFlags::parse_options(&conditions)?;
     let answers = context.store.edit::<Hash, _>(&key, fields.len() * 8, |hash| {
         let answer = |field: &&[u8]| expire_field(hash, field, flags, at);
         fields.iter().map(answer).collect::<Vec<i64>>()
@@ -182,9 +183,9 @@ fn write_integers(context: &mut Context<'_>, integers: &[i64]) {
 
 /// `HPERSIST key FIELDS numfields field [field …]`
 pub fn hpersist(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let key = context.key(1);
+    let (key, rules) = (context.key(1), context.rules());
     context.store.glance::<Hash>(&key)?;
-    let fields = fields(context.args)?;
+    let fields = fields(context.args, rules)?;
     let answers = context.store.edit::<Hash, _>(&key, 0, |hash| {
         let mut persist = |field: &&[u8]| match hash.view().expiry(field) {
             None => -2,
@@ -226,9 +227,9 @@ pub fn hpexpiretime(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 fn times(context: &mut Context<'_>, tell: fn(Due, Now) -> u64) -> Result<(), CommandError> {
     let key = context.key(1);
-    let now = context.store.now();
+    let (now, rules) = (context.store.now(), context.rules());
     let view = context.store.view::<Hash>(&key)?;
-    let fields = fields(context.args)?;
+    let fields = fields(context.args, rules)?;
     context.reply.array(fields.len());
     for field in fields {
         context.reply.integer(match view.and_then(|hash: HashView<'_>| hash.expiry(field)) {
@@ -242,9 +243,9 @@ fn times(context: &mut Context<'_>, tell: fn(Due, Now) -> u64) -> Result<(), Com
 
 /// `HGETDEL key FIELDS numfields field [field …]`
 pub fn hgetdel(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let key = context.key(1);
+    let (key, rules) = (context.key(1), context.rules());
     let view = context.store.glance::<Hash>(&key)?;
-    let fields = fields(context.args)?;
+    let fields = fields(context.args, rules)?;
     claim_values(context.limits, view, fields)?;
     let reply = &mut *context.reply;
     reply.array(fields.len());
@@ -304,12 +305,13 @@ impl ExpiryWords {
         word: &[u8],
         rest: &mut &[&[u8]],
         now: Now,
+        rules: Rules,
     ) -> Result<bool, CommandError> {
         let unit = TimeUnit::of_word(word);
         if unit.is_none() && !is(word, self.untimed.0) {
             return Ok(false);
         }
-        if *wanted != Wanted::Unsaid {
+        if *wanted != Wanted::Unsaid && rules == Rules::Client {
             return Err(CommandError::Fixed(self.several));
         }
         *wanted = self.untimed.1;
@@ -317,7 +319,7 @@ impl ExpiryWords {
             let (amount, behind) =
                 rest.split_first().ok_or(CommandError::Fixed("ERR missing expire time"))?;
             *rest = behind;
-            *wanted = Wanted::At(field_expiry(unit, amount, now, self.command)?);
+            *wanted = Wanted::At(field_expiry(unit, amount, now, rules, self.command)?);
         }
         Ok(true)
     }
@@ -346,13 +348,13 @@ const HSETEX: ExpiryWords = ExpiryWords {
 pub fn hgetex(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     context.store.glance::<Hash>(&key)?;
-    let now = context.store.now();
+    let (now, rules) = (context.store.now(), context.rules());
     let mut wanted = Wanted::Unsaid;
     let fields = fields_among_options(
         context.args.from(2),
         1,
         |behind| HGETEX.count(behind),
-        |word, rest| HGETEX.take(&mut wanted, word, rest, now),
+        |word, rest| HGETEX.take(&mut wanted, word, rest, now, rules),
     )?;
     let expiry = match wanted {
         Wanted::Unsaid | Wanted::Keep => return write_values(context, &key, fields),
@@ -411,7 +413,7 @@ struct SetRequest<'a> {
 
 impl<'a> SetRequest<'a> {
     /// Reads the arguments from the second on.
-    fn parse(args: Args<'a>, now: Now) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, now: Now, rules: Rules) -> Result<Self, CommandError> {
         let mut request =
             Self { key: None, presence: Presence::Any, wanted: Wanted::Unsaid, pairs: &[] };
         request.pairs = fields_among_options(
@@ -419,14 +421,15 @@ impl<'a> SetRequest<'a> {
             2,
             |behind| HSETEX.count(behind),
             |word, rest| {
-                Ok(HSETEX.take(&mut request.wanted, word, rest, now)? || request.restrict(word)?)
+                Ok(HSETEX.take(&mut request.wanted, word, rest, now, rules)?
+                    || request.restrict(word, rules)?)
             },
         )?;
         Ok(request)
     }
 
     /// Reads a condition; whether it was one.
-    fn restrict(&mut self, word: &[u8]) -> Result<bool, CommandError> {
+    fn restrict(&mut self, word: &[u8], rules: Rules) -> Result<bool, CommandError> {
         let absent = is(word, "fnx");
         if is(word, "nx") || is(word, "xx") {
             let there = is(word, "xx");
@@ -435,7 +438,7 @@ impl<'a> SetRequest<'a> {
             }
             self.key = Some(there);
         } else if absent || is(word, "fxx") {
-            if self.presence != Presence::Any {
+            if self.presence != Presence::Any && rules == Rules::Client {
                 return Err(CommandError::Fixed(
                     "ERR Only one of FXX or FNX arguments can be specified",
                 ));
@@ -451,9 +454,9 @@ impl<'a> SetRequest<'a> {
 /// `HSETEX key [NX | XX] [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields field
 /// value …`, the options also at the end
 pub fn hsetex(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let now = context.store.now();
+    let (now, rules) = (context.store.now(), context.rules());
     let SetRequest { key: key_wanted, presence, wanted, pairs } =
-        SetRequest::parse(context.args, now)?;
+        SetRequest::parse(context.args, now, rules)?;
     let key = context.new_key(1)?;
     let there = context.store.view_to_change::<Hash>(&key)?.is_some();
     if key_wanted.is_some_and(|wanted| wanted != there) {

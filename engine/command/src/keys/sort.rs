@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringlane_base::{Slot, number};
+use ringlane_base::Slot;
 use ringlane_store::types::{Item, List, ListView, Set, SetView, SortedSet, SortedView};
 use ringlane_store::{
     CollectionType, Edit, End, Expiry, Key, NewValue, NoticeClasses, OwnedCollection, Removal,
@@ -20,7 +20,7 @@ use crate::cold::TOO_MUCH_COLD_DATA;
 use crate::compressed::UNITS_AN_ELEMENT;
 use crate::lookups::{Elements, FormedKeys, Lookups, Pattern, Stage, look_up, pattern_slot};
 use crate::parse::{self, is};
-use crate::{CommandError, Context};
+use crate::{CommandError, Context, Rules};
 
 /// What follows the key.
 struct Options<'a> {
@@ -34,6 +34,7 @@ struct Options<'a> {
     alpha: bool,
     /// Which argument is the key to store to.
     store: Option<usize>,
+    rules: Rules,
 }
 
 /// Which keys the patterns among these arguments form (`count` of them, the name included). Of
@@ -103,6 +104,7 @@ impl<'a> Options<'a> {
             descending: false,
             alpha: false,
             store: None,
+            rules: context.rules(),
         };
         let mut at = 2;
         while let Some(option) = args.get(at) {
@@ -408,9 +410,9 @@ fn sorted(
         let found = found.map(|found| found[index].as_deref());
         let weight = match found {
             Some(found) if alpha => Weight::Text(found),
-            Some(found) => Weight::Score(found.map_or(Ok(0.0), score)?),
+            Some(found) => Weight::Score(found.map_or(Ok(0.0), |it| score(it, options.rules))?),
             None if alpha => Weight::Itself,
-            None => Weight::Score(score(element)?),
+            None => Weight::Score(score(element, options.rules)?),
         };
         weighed.push((weight, element));
     }
@@ -432,17 +434,17 @@ fn sorted(
 }
 
 /// A number up to a zero byte; an empty text is 0.
-fn score(text: &[u8]) -> Result<f64, CommandError> {
+fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
     const REFUSAL: CommandError =
         CommandError::Fixed("ERR One or more scores can't be converted into double");
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
     if text.is_empty() {
         return Ok(0.0);
     }
-    let value = number::parse_double(text).ok_or(REFUSAL)?;
+    let value = rules.double(text).ok_or(REFUSAL)?;
     // Beyond the range of a double it is an error, unless it was meant.
     let digits = || text.iter().any(u8::is_ascii_digit);
-    if value.is_infinite() && digits() { Err(REFUSAL) } else { Ok(value) }
+    if value.is_infinite() && digits() && rules == Rules::Client { Err(REFUSAL) } else { Ok(value) }
 }
 
 /// What is answered: for each chosen element, itself or what each GET names.
@@ -569,7 +571,7 @@ mod tests {
             ("nan", None),
             ("3\u{0}x", Some(3.0)),
         ] {
-            assert_eq!(score(text.as_bytes()).ok(), value, "{text:?}");
+            assert_eq!(score(text.as_bytes(), Rules::Client).ok(), value, "{text:?}");
         }
     }
 }

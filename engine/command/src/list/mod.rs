@@ -10,7 +10,7 @@ use ringlane_store::{CollectionType, End, Key, NoticeClasses, Removal, Store, Ty
 
 use crate::hash::notify_gone;
 use crate::parse::{self, is};
-use crate::{CommandError, Context, Reply};
+use crate::{CommandError, Context, Reply, Rules};
 
 /// What an element takes in a list besides its bytes, at most: lengths to walk by, both ways.
 const ELEMENT_OVERHEAD: usize = 10;
@@ -287,7 +287,11 @@ pub fn lindex(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn lset(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     let length = peek(context.store, &key)?.ok_or(CommandError::NoSuchKey)?.len();
-    let index = parse::integer(&context.args[2])?;
+    let index = match (parse::integer(&context.args[2])?, context.rules()) {
+        (index, Rules::Client) => index,
+        // Since Redis 7.2, only the lowest 32 bits count.
+        (index, Rules::Importer) => (index as i32).into(),
+    };
     let index = resolve_index(index, length).filter(|&index| index < length);
     let index = index.ok_or(CommandError::Fixed("ERR index out of range"))?;
     let element = context.args.get(3).expect("arity was checked");

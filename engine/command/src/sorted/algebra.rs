@@ -11,7 +11,7 @@ use crate::list::positive;
 use crate::parse::{self, is};
 use crate::sorted::score::float;
 use crate::sorted::{Scored, VISITS_A_MEMBER, store_members, write_members};
-use crate::{CommandError, Context, HandlerLimits};
+use crate::{CommandError, Context, HandlerLimits, Rules};
 
 /// What is made of the sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -198,7 +198,7 @@ impl Request {
             with_scores: false,
             limit: usize::MAX,
         };
-        request.parse_options(args.from(first + count), answer)?;
+        request.parse_options(args.from(first + count), answer, context.rules())?;
         request.claim(context.limits)?;
         if operation != Operation::Difference {
             // The sums of scores come out as in Redis, which begins with the smallest set.
@@ -228,7 +228,12 @@ impl Request {
         limits.claim_bytes(bytes)
     }
 
-    fn parse_options(&mut self, mut rest: &[&[u8]], answer: Answer) -> Result<(), CommandError> {
+    fn parse_options(
+        &mut self,
+        mut rest: &[&[u8]],
+        answer: Answer,
+        rules: Rules,
+    ) -> Result<(), CommandError> {
         let takes_weights = self.operation != Operation::Difference && answer != Answer::Count;
         while let [option, after @ ..] = rest {
             rest = after;
@@ -236,7 +241,7 @@ impl Request {
                 let (weights, after) = rest.split_at(self.inputs.len());
                 for (input, weight) in self.inputs.iter_mut().zip(weights) {
                     let refusal = CommandError::Fixed("ERR weight value is not a float");
-                    input.weight = float(weight, refusal)?;
+                    input.weight = float(weight, rules, refusal)?;
                 }
                 rest = after;
             } else if let (true, [word, after @ ..]) =

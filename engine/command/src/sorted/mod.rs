@@ -178,8 +178,9 @@ fn add(
     pairs: &[&[u8]],
     options: AddOptions,
 ) -> Result<Additions, CommandError> {
+    let rules = context.rules();
     for pair in pairs.chunks_exact(2) {
-        score(pair[0])?;
+        score(pair[0], rules)?;
     }
     let key = context.new_key(1)?;
     if options.condition == Condition::Present && context.store.peek(&key).is_none() {
@@ -189,7 +190,7 @@ fn add(
     let additions = context.store.edit::<SortedSet, _>(&key, growth, |set| {
         let mut additions = Additions::default();
         for pair in pairs.chunks_exact(2) {
-            additions.add(set, options, (score(pair[0])?, pair[1]))?;
+            additions.add(set, options, (score(pair[0], rules)?, pair[1]))?;
         }
         Ok::<_, CommandError>(additions)
     })??;
@@ -396,7 +397,7 @@ fn rank(context: &mut Context<'_>, reverse: bool, name: &'static str) -> Result<
 
 /// `ZCOUNT key min max`
 pub fn zcount(context: &mut Context<'_>) -> Result<(), CommandError> {
-    count(context, Span::of_scores(&context.args[2], &context.args[3])?)
+    count(context, Span::of_scores(&context.args[2], &context.args[3], context.rules())?)
 }
 
 /// `ZLEXCOUNT key min max`

@@ -10,7 +10,7 @@ use crate::hash::notify_gone;
 use crate::parse::{self, is};
 use crate::sorted::score::Span;
 use crate::sorted::{VISITS_A_MEMBER, claim_members, store_members, write_members};
-use crate::{Args, CommandError, Context};
+use crate::{Args, CommandError, Context, Rules};
 
 /// By what a range is meant.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ enum Bounds<'a> {
 }
 
 impl<'a> Request<'a> {
-    fn parse(args: Args<'a>, form: Form) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, form: Form, rules: Rules) -> Result<Self, CommandError> {
         let (mut by, mut reverse) = (form.by, form.reverse);
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
         let mut rest = args.from(form.key + 3);
@@ -93,7 +93,7 @@ impl<'a> Request<'a> {
             By::Rank => {
                 Bounds::Ranks { start: parse::integer(first)?, stop: parse::integer(second)? }
             }
-            By::Score => Bounds::Span(Span::of_scores(min, max)?),
+            By::Score => Bounds::Span(Span::of_scores(min, max, rules)?),
             By::Member => Bounds::Span(Span::of_members(min, max)?),
         };
         Ok(Self { bounds, reverse, offset, limit, with_scores })
@@ -137,7 +137,7 @@ fn range(context: &mut Context<'_>, by: By, reverse: bool) -> Result<(), Command
 }
 
 fn answer(context: &mut Context<'_>, form: Form) -> Result<(), CommandError> {
-    let request = Request::parse(context.args, form)?;
+    let request = Request::parse(context.args, form, context.rules())?;
     let key = context.key(form.key);
     match context.store.view::<SortedSet>(&key)? {
         None => context.reply.array(0),
@@ -183,7 +183,7 @@ pub fn zrevrangebylex(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `ZRANGESTORE to key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
 pub fn zrangestore(context: &mut Context<'_>) -> Result<(), CommandError> {
     let form = Form { key: 2, by: None, reverse: None, stores: true };
-    let request = Request::parse(context.args, form)?;
+    let request = Request::parse(context.args, form, context.rules())?;
     let (to, from) = (context.new_key(1)?, context.key(2));
     let members: Vec<_> = match context.store.view::<SortedSet>(&from)? {
         None => Vec::new(),
@@ -207,7 +207,7 @@ pub fn zremrangebyrank(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// `ZREMRANGEBYSCORE key min max`
 pub fn zremrangebyscore(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let span = Span::of_scores(&context.args[2], &context.args[3])?;
+    let span = Span::of_scores(&context.args[2], &context.args[3], context.rules())?;
     remove(context, "zremrangebyscore", |set| span.ranks(set))
 }
 

@@ -1,17 +1,16 @@
 //! Parses scores and the bounds of sorted set ranges. It does not access the store.
 //!
-//! Numbers must be decimal. Redis accepted hexadecimal ones until it changed its float parser in 8.0.
+//! A client's numbers must be decimal. Redis accepts hexadecimal ones too, and so does an importer.
 
-use ringlane_base::number;
 use ringlane_store::types::{Edge, SortedView};
 
-use crate::CommandError;
+use crate::{CommandError, Rules};
 
-/// A finite or infinite number that its type can hold: what overflows or vanishes is refused.
-pub fn float(text: &[u8], refusal: CommandError) -> Result<f64, CommandError> {
-    let Some(value) = number::parse_double(text) else { return Err(refusal) };
+/// A finite or infinite number that its type can hold: what overflows or vanishes is refused to a client.
+pub fn float(text: &[u8], rules: Rules, refusal: CommandError) -> Result<f64, CommandError> {
+    let Some(value) = rules.double(text) else { return Err(refusal) };
     let overflows = value.is_infinite() && text.iter().any(u8::is_ascii_digit);
-    if overflows || (value == 0.0 && vanishes(text)) {
+    if (overflows || (value == 0.0 && vanishes(text))) && rules == Rules::Client {
         return Err(refusal);
     }
     Ok(value)
@@ -24,8 +23,8 @@ fn vanishes(text: &[u8]) -> bool {
 }
 
 /// A score, a weight of one place, a coordinate.
-pub fn score(text: &[u8]) -> Result<f64, CommandError> {
-    float(text, CommandError::NotAFloat)
+pub fn score(text: &[u8], rules: Rules) -> Result<f64, CommandError> {
+    float(text, rules, CommandError::NotAFloat)
 }
 
 /// Where a range of a sorted set begins or ends.
@@ -57,9 +56,9 @@ pub struct Span<'a> {
 
 impl<'a> Span<'a> {
     /// `min max`: numbers, each included unless a `(` stands before it.
-    pub fn of_scores(min: &[u8], max: &[u8]) -> Result<Self, CommandError> {
-        let (min, min_excluded) = score_bound(min)?;
-        let (max, max_excluded) = score_bound(max)?;
+    pub fn of_scores(min: &[u8], max: &[u8], rules: Rules) -> Result<Self, CommandError> {
+        let (min, min_excluded) = score_bound(min, rules)?;
+        let (max, max_excluded) = score_bound(max, rules)?;
         Ok(Self {
             from: Bound::At(Edge::Score { score: min, behind: min_excluded }),
             to: Bound::At(Edge::Score { score: max, behind: !max_excluded }),
@@ -80,13 +79,12 @@ impl<'a> Span<'a> {
 
 /// A bound and whether it is excluded. More is taken than as a score, as in Redis: nothing at all for 0,
 /// and what overflows for infinity.
-fn score_bound(text: &[u8]) -> Result<(f64, bool), CommandError> {
+fn score_bound(text: &[u8], rules: Rules) -> Result<(f64, bool), CommandError> {
     let (text, excluded) = text.strip_prefix(b"(").map_or((text, false), |rest| (rest, true));
     if text.is_empty() {
         return Ok((0.0, excluded));
     }
-    let value =
-        number::parse_double(text).ok_or(CommandError::Fixed("ERR min or max is not a float"))?;
+    let value = rules.double(text).ok_or(CommandError::Fixed("ERR min or max is not a float"))?;
     Ok((value, excluded))
 }
 
@@ -109,7 +107,11 @@ mod tests {
     #[test]
     fn numbers_that_their_type_cannot_hold_are_refused() {
         for text in ["1e400", "-1e400", "1e-400", "nan", "", " 1", "1 ", "0x10", "1e", "+-1", "."] {
-            assert_eq!(score(text.as_bytes()), Err(CommandError::NotAFloat), "{text}");
+            assert_eq!(
+                score(text.as_bytes(), Rules::Client),
+                Err(CommandError::NotAFloat),
+                "{text}"
+            );
         }
         for (text, value) in [
             ("0e-400", 0.0),
@@ -120,7 +122,7 @@ mod tests {
             ("5.", 5.0),
             ("5e-324", 5e-324),
         ] {
-            assert_eq!(score(text.as_bytes()), Ok(value), "{text}");
+            assert_eq!(score(text.as_bytes(), Rules::Client), Ok(value), "{text}");
         }
     }
 
@@ -128,11 +130,15 @@ mod tests {
     fn bounds_are_read_more_freely() {
         let taken = [("(1.5", 1.5, true), ("", 0.0, false), ("(", 0.0, true)];
         for (text, value, excluded) in taken {
-            assert_eq!(score_bound(text.as_bytes()), Ok((value, excluded)), "{text}");
+            assert_eq!(
+                score_bound(text.as_bytes(), Rules::Client),
+                Ok((value, excluded)),
+                "{text}"
+            );
         }
-        assert_eq!(score_bound(b"1e400"), Ok((f64::INFINITY, false)));
+        assert_eq!(score_bound(b"1e400", Rules::Client), Ok((f64::INFINITY, false)));
         for text in ["nan", "((1", "1(", "x", " ", " 7", "( 7"] {
-            assert!(score_bound(text.as_bytes()).is_err(), "{text}");
+            assert!(score_bound(text.as_bytes(), Rules::Client).is_err(), "{text}");
         }
     }
 }

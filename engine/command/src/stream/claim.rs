@@ -6,7 +6,7 @@ use ringlane_store::{Edit, Key, NoticeClasses};
 
 use crate::parse::{self, is};
 use crate::stream::group::{find_group, no_key_or_group};
-use crate::stream::{claim_bytes_of, id, interval_start, write_entry, write_id};
+use crate::stream::{claim_bytes_of, id, interval_start, release, write_entry, write_id};
 use crate::{Args, CommandError, Context, Reply};
 
 /// Pending entries that XAUTOCLAIM looks at for each that it may answer.
@@ -141,6 +141,9 @@ pub fn xclaim(context: &mut Context<'_>) -> Result<(), CommandError> {
     let group = context.args.from(2)[0];
     if find_group(context, &key, group)?.is_none() {
         return Err(no_key_or_group(&key, group));
+    }
+    if release::is_meant(context) {
+        return release::release(context);
     }
     let claimant = claimant(context.args, "XCLAIM")?;
     let arguments = context.args.from(5);

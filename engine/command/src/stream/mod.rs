@@ -6,6 +6,7 @@ pub mod claim;
 pub mod group;
 pub mod info;
 pub mod read;
+pub mod release;
 pub mod rows;
 pub mod trim;
 
@@ -158,7 +159,7 @@ impl NewId {
 /// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT n]] id
 /// field value [field value …]`, where the id may be `*`.
 pub fn xadd(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let options = Options::parse(context.args, true)?;
+    let options = Options::parse(context.args, true, context.rules())?;
     let wanted = context.args.get(options.end).map(NewId::parse).transpose()?;
     let trim = options.trim(context.store.pack_limits())?;
     let wanted = wanted.ok_or(CommandError::WrongArity("xadd"))?;

@@ -6,7 +6,7 @@ use ringlane_store::{Edit, NoticeClasses, PackLimits};
 
 use crate::parse::{self, is};
 use crate::stream::{id, ids};
-use crate::{Args, CommandError, Context, HandlerLimits};
+use crate::{Args, CommandError, Context, HandlerLimits, Rules};
 
 /// Entries that a trim to about a threshold takes out at most, unless LIMIT says otherwise: those of
 /// this many blocks, or so many.
@@ -46,7 +46,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub fn parse(args: Args<'_>, adds: bool) -> Result<Self, CommandError> {
+    pub fn parse(args: Args<'_>, adds: bool, rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self {
             no_stream: false,
             references: References::Keep,
@@ -73,12 +73,21 @@ impl Options {
                 options.end += 1;
             } else if adds && is(word, "nomkstream") {
                 options.no_stream = true;
+            } else if adds && rules == Rules::Importer && is(word, "idmpauto") {
+                // The source has already found that the entry is no duplicate.
+                options.end += 1;
+            } else if adds && rules == Rules::Importer && is(word, "idmp") {
+                options.end += 2;
             } else if adds {
                 break;
             } else {
                 return Err(CommandError::Syntax);
             }
             options.end += 1;
+        }
+        // A primary replaces `~` with the exact threshold that it has reached, but leaves LIMIT in the command.
+        if rules == Rules::Importer && !options.about {
+            options.limit = None;
         }
         Ok(options)
     }
@@ -210,7 +219,7 @@ fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT n] [KEEPREF | DELREF | ACKED]`
 pub fn xtrim(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let options = Options::parse(context.args, false)?;
+    let options = Options::parse(context.args, false, context.rules())?;
     let trim = options.trim(context.store.pack_limits())?.ok_or(CommandError::Fixed(
         "ERR syntax error, XTRIM must be called with a trimming strategy",
     ))?;

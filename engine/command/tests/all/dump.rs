@@ -271,17 +271,43 @@ fn streams_of_every_form_are_read() {
 }
 
 #[test]
-fn entries_that_were_given_back_are_refused() {
-    // In the form of 8.8 a group ends with their ids: here with one.
-    let body = stream_of_form(27);
+fn released_entries_go_to_a_consumer_without_a_name() {
+    // In the form of 8.8 a group ends with their ids. The one id of its consumer precedes them.
+    const ID_LIST_BYTES: usize = 17;
+    let mut body = stream_of_form(27);
     let at = body.windows(3).position(|bytes| bytes == [0, 0x40, 100]).unwrap();
-    let mut given_back = body.clone();
-    given_back.splice(at..=at, [1, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 1]);
+    let mut owned_twice = body.clone();
+    owned_twice.splice(at..=at, body[at - ID_LIST_BYTES..at].to_vec());
+    body[at - ID_LIST_BYTES..=at].rotate_right(1);
     let mut lane = Lane::default();
     let mut restore =
         |body: &[u8]| show(&lane.run(&[b"RESTORE", b"k", b"0", &with_footer(body, 14)]));
-    assert_eq!(restore(&given_back), "-ERR Bad data format");
+    assert_eq!(restore(&owned_twice), "-ERR Bad data format");
     assert_eq!(restore(&body), "+OK");
+    lane.check("XPENDING k g", r#"[:1 "3-1" "3-1" [["" "1"]]]"#);
+}
+
+#[test]
+fn a_stream_whose_stored_length_is_too_high_has_its_real_length() {
+    for form in [15, 19] {
+        let (mut lane, mut body) = (Lane::default(), stream_of_form(form));
+        body[2] = 5;
+        assert_eq!(lane.run(&[b"RESTORE", b"k", b"0", &with_footer(&body, 10)]), b"+OK\r\n");
+        lane.check("XLEN k", ":0");
+    }
+}
+
+#[test]
+fn an_unsupported_type_is_told_from_wrong_bytes() {
+    for (kind, cause) in [
+        (28, ": unsupported type array"),
+        (7, ": unsupported type module"),
+        (99, ": unsupported type 99"),
+        (2, ""),
+    ] {
+        let reply = Lane::default().run(&[b"RESTORE", b"k", b"0", &with_footer(&[kind, 1], 14)]);
+        assert_eq!(show(&reply), format!("-ERR Bad data format{cause}"));
+    }
 }
 
 /// `DUMP` of a real server: its version, what it holds there, the payload in hexadecimal.

@@ -17,6 +17,12 @@ impl Store {
         self.import_mode
     }
 
+    /// Whether the current command comes from an importer.
+    #[inline]
+    pub fn serves_importer(&self) -> bool {
+        self.traces.imports
+    }
+
     /// The time that decides whether a key or field is due for the current command. Nothing is due for an importer.
     #[inline]
     pub fn expiry_now(&self) -> Now {

@@ -142,7 +142,8 @@ impl Store {
         let mut editing = Edit {
             value: &mut value,
             limits: &self.pack_limits,
-            now: self.expiry_now(),
+            // A hash compares the time with its fields' expiries, whereas a stream stores it.
+            now: if T::TYPE == TypeName::Hash { self.expiry_now() } else { self.now },
             changes: changes.as_mut(),
         };
         let result = edit(&mut editing);

@@ -49,6 +49,11 @@ pub struct Delivery<'a> {
     pub count: u64,
 }
 
+impl Delivery<'_> {
+    /// The count stays here, because replies and files hold it as a signed integer.
+    pub const COUNT_MAX: u64 = i64::MAX as u64;
+}
+
 /// A consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer {
@@ -329,6 +334,7 @@ impl Edit<'_, Stream> {
 
     /// Delivers an entry to a consumer of an existing group, even if another consumer had it before.
     pub fn deliver(&mut self, group: &[u8], id: StreamId, delivery: Delivery<'_>) {
+        let delivery = Delivery { count: delivery.count.min(Delivery::COUNT_MAX), ..delivery };
         self.with_group(group, |group| group.deliver(id, delivery));
         self.record(|| StreamChange::Pending {
             group,

@@ -59,6 +59,16 @@ impl Entry<'_> {
             && read_metadata(self.metadata).is_ok_and(|(_, (it, _))| it.marks.contains(Marks::KEPT))
     }
 
+    /// Whether the value is an empty collection, which old versions of Redis could leave behind. A load ignores it,
+    /// whereas RESTORE refuses it.
+    pub fn is_empty(&self) -> bool {
+        /// The longest encoding is a list of one empty ziplist.
+        const BYTES_MAX: usize = 13;
+        self.kind != rdb_type::TEXT
+            && self.body.len() <= BYTES_MAX
+            && read::body(self.kind, self.body, self.version).is_some_and(|it| it.is_empty())
+    }
+
     /// Decodes the value to see whether it can be restored.
     pub fn is_valid(&self) -> bool {
         read::body(self.kind, self.body, self.version).is_some()

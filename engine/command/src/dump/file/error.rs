@@ -9,12 +9,15 @@ pub struct ReadError {
     pub cause: Cause,
 }
 
+/// The bytes are wrong, unless the variant says otherwise.
 #[derive(Debug)]
 pub enum Cause {
     /// The source has failed, or there is no memory for a value. The file may be intact.
     Io(io::Error),
     NotRdb,
+    /// The file is too new, and may be intact.
     UnknownVersion(u16),
+    /// The same. `Reader::of_whole_file` has also found its checksum to be right, if it has one.
     UnknownType(u8),
     Truncated,
     /// The text says what is invalid.

@@ -32,9 +32,11 @@ pub enum Item<'a> {
         name: &'a [u8],
         value: &'a [u8],
     },
-    /// The data of a module has been skipped. It was the value of this key, if there is one.
+    /// Data of a type that Ringlane lacks has been skipped: that of a module, or an array. It was the value of this
+    /// key, if there is one. Otherwise it was a module's own state, and no key is missing.
     Module {
         name: String,
+        database: u32,
         key: Option<&'a [u8]>,
     },
 }
@@ -66,6 +68,8 @@ pub struct Reader<R> {
     version: u16,
     flavour: Flavour,
     is_from_ringlane: bool,
+    /// The source ends where the file does.
+    is_whole_file: bool,
     has_ended: bool,
     offset: u64,
     database: u32,
@@ -88,6 +92,7 @@ impl<R: Read> Reader<R> {
             version,
             flavour,
             is_from_ringlane: false,
+            is_whole_file: false,
             has_ended: false,
             offset: 0,
             database: 0,
@@ -97,6 +102,12 @@ impl<R: Read> Reader<R> {
             value: Vec::new(),
             metadata: Vec::new(),
         })
+    }
+
+    /// The same for a source that ends with the file. At an unknown type, this reader uses the checksum to tell a new
+    /// type from a wrong byte.
+    pub fn of_whole_file(source: R) -> Result<Self, ReadError> {
+        Ok(Self { is_whole_file: true, ..Self::new(source)? })
     }
 
     pub fn version(&self) -> u16 {
@@ -153,7 +164,7 @@ impl<R: Read> Reader<R> {
             Located::Regions => Item::Regions(&self.value),
             Located::Aux => Item::Aux { name: &self.name, value: &self.value },
             Located::Module { name, has_key } => {
-                Item::Module { name, key: has_key.then_some(&self.name) }
+                Item::Module { name, database: self.database, key: has_key.then_some(&self.name) }
             }
             Located::End => return Ok(None),
         }))
@@ -165,7 +176,7 @@ impl<R: Read> Reader<R> {
             self.window.begin_item();
             self.offset = self.window.consumed();
             match self.window.byte()? {
-                kind if skip::is_known(kind, self.version) => {
+                kind if rdb_type::is_supported(kind, self.version) => {
                     let key = self.window.string()?;
                     skip::value(&mut self.window, kind, self.version)?;
                     return Ok(Located::Entry { kind, key });
@@ -234,16 +245,25 @@ impl<R: Read> Reader<R> {
                 skip::module_fields(window)?;
                 return Ok(Some(Located::Module { name, has_key }));
             }
+            rdb_type::ARRAY if self.version != VERSION_VALKEY => {
+                read_string(window, &mut self.name)?;
+                self.pending = Pending::default();
+                skip::array(window)?;
+                let name = rdb_type::unsupported_name(code);
+                return Ok(Some(Located::Module { name, has_key: true }));
+            }
             opcode::END => {
-                // Redis writes a zero if checksums are turned off.
-                if self.version >= VERSION_WITH_CHECKSUM
-                    && ![0, window.checksum()].contains(&u64::from_le_bytes(window.array()?))
-                {
-                    return Err(Cause::Checksum);
+                if self.version >= VERSION_WITH_CHECKSUM {
+                    window.verify()?;
                 }
                 self.has_ended = true;
             }
-            _ => return Err(Cause::UnknownType(code)),
+            _ => {
+                if self.is_whole_file && self.version >= VERSION_WITH_CHECKSUM {
+                    window.verify_rest()?;
+                }
+                return Err(Cause::UnknownType(code));
+            }
         }
         Ok(None)
     }

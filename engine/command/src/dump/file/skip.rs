@@ -9,14 +9,6 @@ use crate::dump::{VERSION_VALKEY, rdb_type};
 const TIME_BYTES: usize = 8;
 const STREAM_ID_BYTES: usize = 16;
 
-/// Whether `value` knows this type.
-#[inline]
-pub fn is_known(kind: u8, version: u16) -> bool {
-    let last =
-        if version == VERSION_VALKEY { rdb_type::HASH_EXPIRY_EARLY } else { rdb_type::STREAM_8_8 };
-    kind <= rdb_type::SORTED || (rdb_type::HASH_ZIPMAP..=last).contains(&kind)
-}
-
 pub fn value(from: &mut Window<impl Read>, kind: u8, version: u16) -> Result<(), Cause> {
     if matches!(kind, rdb_type::HASH_EXPIRY | rdb_type::HASH_LISTPACK_EXPIRY) {
         from.skip(TIME_BYTES)?;
@@ -107,4 +99,29 @@ pub fn module_fields(from: &mut Window<impl Read>) -> Result<(), Cause> {
             _ => return Err(Cause::Invalid("the data of a module")),
         }
     }
+}
+
+/// Skips an array of Redis 8.8. The window does not keep it, nor anything before it.
+///
+/// ```text
+/// array:   | count | 0, or 1 and the index of the next insertion | element .. |
+/// element: | index | 0 or 3 and a string, 1 and an integer 8, or 2 and a double 8 |
+/// ```
+pub fn array(from: &mut Window<impl Read>) -> Result<(), Cause> {
+    const INVALID: Cause = Cause::Invalid("an array");
+    let count = from.length()?;
+    match from.length()? {
+        0 => {}
+        1 => from.skip_lengths(1)?,
+        _ => return Err(INVALID),
+    }
+    (0..count).try_for_each(|_| {
+        from.begin_item();
+        from.skip_lengths(1)?;
+        match from.length()? {
+            0 | 3 => from.skip_string(),
+            1 | 2 => from.skip(size_of::<u64>()),
+            _ => Err(INVALID),
+        }
+    })
 }

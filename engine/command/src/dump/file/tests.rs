@@ -30,7 +30,9 @@ fn items(source: impl Read) -> Result<Vec<String>, ReadError> {
                 format!("{} {key} {expiry:?} {:?}", entry.database, entry.eviction_bits)
             }
             Item::Library(source) => String::from_utf8_lossy(source).into(),
-            Item::Module { name, key } => format!("{name} {:?}", key.map(String::from_utf8_lossy)),
+            Item::Module { name, key, .. } => {
+                format!("{name} {:?}", key.map(String::from_utf8_lossy))
+            }
             Item::Classes(_) | Item::Clock(_) | Item::Regions(_) | Item::Aux { .. } => continue,
         });
     }
@@ -83,11 +85,46 @@ fn modules_are_skipped_and_reported() {
 }
 
 #[test]
+fn an_array_is_skipped_with_its_expiry() {
+    let array = b"\x1c\x01a\x04\x01\x09\0\0\x01x\x01\x01........\x02\x02........\x09\x03\x01y";
+    let file = [&b"REDIS0014\xfc\x09\0\0\0\0\0\0\0"[..], array, b"\0\x01k\x01v", END].concat();
+    assert_eq!(items(Trickle(&file)).unwrap(), ["array Some(\"a\")", "0 k None None"]);
+}
+
+#[test]
+fn the_checksum_tells_a_new_type_from_a_wrong_byte() {
+    let mut file = [&b"REDIS0014\x63"[..], &vec![7; 300_000], b"\xff"].concat();
+    file.extend(crate::dump::CRC.checksum(&file).to_le_bytes());
+    let cause = |file: &[u8]| Reader::of_whole_file(file).unwrap().next_item().err().unwrap().cause;
+    assert!(matches!(cause(&file), Cause::UnknownType(99)));
+    assert!(matches!(cause(&file[..12]), Cause::Truncated));
+    file[9] = 98;
+    assert!(matches!(cause(&file), Cause::Checksum));
+}
+
+#[test]
+fn empty_collections_are_recognised() {
+    let ziplists = b"\x0e\x01k\x01\x0b\x0b\0\0\0\x0a\0\0\0\0\0\xff";
+    for (item, is_empty) in [
+        (&b"\x02\x01k\0"[..], true),
+        (ziplists, true),
+        (b"\x02\x01k\x01\0", false),
+        (b"\0\x01k\0", false),
+    ] {
+        let file = [b"REDIS0009", item].concat();
+        let mut reader = Reader::new(&file[..]).unwrap();
+        let Some(Item::Entry(entry)) = reader.next_item().unwrap() else { panic!("{item:?}") };
+        assert_eq!(entry.is_empty(), is_empty, "{item:?}");
+    }
+}
+
+#[test]
 fn errors_name_their_cause_and_offset() {
     for (file, expected) in [
         (&b"*1\r\n$4\r\nPING"[..], "the signature of an RDB file is missing at offset 0"),
         (b"REDIS0080", "RDB version 80 is not supported at offset 0"),
-        (b"REDIS0014\xfe\0\x1c", "a value has the unknown type 28 at offset 11"),
+        (b"REDIS0014\xfe\0\x1d", "a value has the unknown type 29 at offset 11"),
+        (b"REDIS0014\x1c\x01k\x01\0\0\x04", "an array is invalid at offset 9"),
         (b"VALKEY080\x17", "a value has the unknown type 23 at offset 9"),
         (b"REDIS0010\0\x80\x40\0\0\0", "the file ends too early at offset 9"),
         (b"REDIS0010\0\x80\x40\0\0\x01", "the length of a string is invalid at offset 9"),

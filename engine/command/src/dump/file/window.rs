@@ -58,10 +58,26 @@ impl<R: Read> Window<R> {
         self.dropped + self.next as u64
     }
 
-    pub fn checksum(&self) -> u64 {
+    /// Reads a checksum, and compares it with that of the bytes before it.
+    pub fn verify(&mut self) -> Result<(), Cause> {
         let mut digest = self.digest.clone();
         digest.update(&self.buffer[..self.next]);
-        digest.finalize()
+        // Redis writes a zero if checksums are turned off.
+        let is_right = [0, digest.finalize()].contains(&u64::from_le_bytes(self.array()?));
+        if is_right { Ok(()) } else { Err(Cause::Checksum) }
+    }
+
+    /// Reads the source to its end, and checks that its last bytes are the checksum of the others.
+    pub fn verify_rest(&mut self) -> Result<(), Cause> {
+        const CHECKSUM_BYTES: usize = size_of::<u64>();
+        loop {
+            self.next = self.next.max(self.end.saturating_sub(CHECKSUM_BYTES));
+            self.begin_item();
+            match self.fill(CHECKSUM_BYTES + 1) {
+                Err(Cause::Truncated) => return self.verify(),
+                result => result?,
+            }
+        }
     }
 
     pub fn into_rest(self) -> (Vec<u8>, R) {

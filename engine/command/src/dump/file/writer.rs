@@ -78,6 +78,13 @@ impl<T: Target> Writer<T> {
         Ok(writer)
     }
 
+    /// Adds an AUX field, which readers that do not know it ignore.
+    pub fn add_aux(&mut self, name: &[u8], value: &[u8]) -> io::Result<()> {
+        let mut out = Vec::new();
+        write_aux(name, value, &mut out);
+        self.append(&out)
+    }
+
     /// Databases may come in any order and repeatedly, but no key may come twice.
     pub fn add(&mut self, batch: &Batch) -> io::Result<()> {
         if batch.keys == 0 {

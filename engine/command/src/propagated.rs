@@ -1,0 +1,81 @@
+//! Translates the commands of a log or a replication stream that Ringlane does not have. Those that it has reach their
+//! handlers unchanged, under `Rules::Importer`.
+
+use std::borrow::Cow;
+use std::ops::RangeInclusive;
+
+use ringlane_base::Slot;
+
+use crate::parse::{self, is};
+use crate::stream::release;
+
+/// What an importer does for a command of its source.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step<'a> {
+    Send(Cow<'a, [&'a [u8]]>),
+    /// The command changes nothing that Ringlane keeps.
+    Skip,
+    /// The keys of these slots are removed.
+    RemoveSlots(Slots),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Slots(Vec<RangeInclusive<i64>>);
+
+impl Slots {
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        let slot = i64::from(Slot::of(key).number());
+        self.0.iter().any(|range| range.contains(&slot))
+    }
+}
+
+/// These concern the link, the idempotency records of a stream, or the encoding of a `HyperLogLog`.
+const SKIPPED: [&str; 5] = ["ping", "replconf", "xcfgset", "xidmprecord", "pfdebug"];
+
+/// A malformed command is sent as it is, so that the target's refusal names it.
+pub fn translate<'a>(words: &'a [&'a [u8]]) -> Step<'a> {
+    let translated = match words {
+        [name, ..] if SKIPPED.iter().any(|skipped| is(name, skipped)) => Some(Step::Skip),
+        [name, rest @ ..] if is(name, "restore-asking") => {
+            Some(Step::Send([&[&b"RESTORE"[..]], rest].concat().into()))
+        }
+        [name, key, group, rest @ ..] if is(name, "xnack") => {
+            Some(Step::Send(release::command(key, group, rest).into()))
+        }
+        // A primary tells its replicas how a migration of slots stands. The keys come in other commands.
+        [name, action, ..] if is(name, "cluster") && is(action, "syncslots") => Some(Step::Skip),
+        [name, action, slot, ..] if is(name, "cluster") && is(action, "flushslot") => {
+            remove_slots(&[slot, slot])
+        }
+        [name, _, _, bounds @ ..] if is(name, "trimslots") => remove_slots(bounds),
+        _ => None,
+    };
+    translated.unwrap_or(Step::Send(words.into()))
+}
+
+/// The bounds are the first and the last slot of each range.
+fn remove_slots<'a>(bounds: &[&[u8]]) -> Option<Step<'a>> {
+    let range =
+        |pair: &[&[u8]]| Some(parse::integer(pair[0]).ok()?..=parse::integer(pair.get(1)?).ok()?);
+    Some(Step::RemoveSlots(Slots(bounds.chunks(2).map(range).collect::<Option<_>>()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_about_slots_are_translated() {
+        for (line, expected) in [
+            ("TRIMSLOTS RANGES 2 0 5 9 9", Some(Step::RemoveSlots(Slots(vec![0..=5, 9..=9])))),
+            ("cluster flushslot 7 ASYNC", Some(Step::RemoveSlots(Slots(vec![7..=7])))),
+            ("CLUSTER SYNCSLOTS FINISH", Some(Step::Skip)),
+            ("TRIMSLOTS RANGES 1 0", None),
+            ("CLUSTER FLUSHSLOT x", None),
+        ] {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let expected = expected.unwrap_or(Step::Send(words.as_slice().into()));
+            assert_eq!(translate(&words), expected, "{line}");
+        }
+    }
+}
