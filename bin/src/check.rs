@@ -7,8 +7,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use ringlane_base::{Millis, Now};
 
 const AFTER_HELP: &str = "\
-Reads all of the file without loading it, and prints what it holds. The exit code is 1 if it is damaged or cannot be \
-read. An unfinished write at the end of a journal is not damage.
+Reads all of the file without loading it, and prints what it holds. The exit code is 1 if it is damaged, too new or \
+unreadable. An unfinished write at the end of a journal is not damage.
 
 --truncate discards every change from the damage on, so keys that were deleted or overwritten later come back. Copy the \
 journal's directory first. A journal that a server is using is refused.";

@@ -4,6 +4,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -20,6 +21,16 @@ pub fn notify(state: &str) {
     let Some(name) = std::env::var_os(SOCKET_VARIABLE) else { return };
     if let Err(error) = send(name.as_bytes(), state) {
         tracing::warn!(%error, "could not notify systemd");
+    }
+}
+
+/// Leaves the file at which the unit's `ExecStopPost` cancels the restart. Each start would only read the same files again
+/// and fail, but the exit code does not tell this failure from one that passes, such as a missing address.
+pub fn forbid_restart() {
+    if let Some(directory) = std::env::var_os("RUNTIME_DIRECTORY").filter(|_| waits())
+        && let Err(error) = std::fs::write(Path::new(&directory).join("load-failed"), "")
+    {
+        tracing::warn!(%error, "cannot keep systemd from restarting the server");
     }
 }
 

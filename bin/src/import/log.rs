@@ -1,9 +1,12 @@
 //! This module replays the append-only log of Redis or Valkey: a single file, or the files that a manifest lists.
 
+use std::cell::Cell;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use ringlane_command::dump::file::Flavour;
+use ringlane_disk::load::{self, LogLoad};
 use ringlane_serve::Lanes;
 use tracing::{info, warn};
 
@@ -28,8 +31,11 @@ pub struct Replayed {
 }
 
 /// Loads a log into the lanes of this process, which must be in import mode. The files are not changed.
-pub fn load_log(path: &Path, lanes: &Lanes) -> Result<(), String> {
-    let replayed = Log::open(path)?.replay(&mut Target::local(lanes)?, &|_| Ok(()))?;
+pub fn load_log(load: &LogLoad<'_>, lanes: &Lanes) -> Result<Option<Flavour>, String> {
+    let (log, mut target) = (Log::open(load.path)?, Target::local(lanes)?);
+    let replayed = log.replay_files(&mut target, |file, target, replayed| {
+        replayed.add_within_limit(file, target, load)
+    })?;
     for problem in replayed.truncation.iter().chain(&replayed.omission) {
         warn!("{problem}");
     }
@@ -37,9 +43,9 @@ pub fn load_log(path: &Path, lanes: &Lanes) -> Result<(), String> {
         "replayed {} keys and {} commands from {}",
         replayed.keys,
         replayed.commands,
-        path.display()
+        load.path.display()
     );
-    Ok(())
+    Ok(log.0.first().and_then(|(path, _)| load::head(path).ok()).map(|head| head.flavour))
 }
 
 impl Log {
@@ -63,52 +69,129 @@ impl Log {
         self.0.iter().flat_map(|(_, file)| file.metadata()).map(|it| it.len()).sum()
     }
 
-    /// Applies the whole log. As in Redis, only the last file may be truncated, and only after its RDB preamble.
+    /// Reads the whole log, and fails where `replay` would fail because of its bytes.
+    pub fn verify(&self, on_read: OnRead<'_>) -> Result<(), String> {
+        for (index, (path, file)) in self.0.iter().enumerate() {
+            let (mut input, failed) =
+                (Watched::buffered(file, on_read), |it| unreadable(path, &it));
+            let seek = |offset| (&mut &*file).seek(SeekFrom::Start(offset)).map_err(failed);
+            if has_signature(input.fill_buf().map_err(failed)?) {
+                let bytes_read = seek(load::verify_preamble(path, &mut input)?)?;
+                input = Watched::buffered(file, on_read);
+                input.get_mut().bytes_read = bytes_read;
+            }
+            self.check_end(index, read_groups(&mut input, |_| Ok(())))?;
+            seek(0)?;
+        }
+        Ok(())
+    }
+
+    /// Applies the whole log.
     pub fn replay(&self, target: &mut Target, on_read: OnRead<'_>) -> Result<Replayed, String> {
+        self.replay_files(target, |file, target, replayed| {
+            let mut input = Watched::buffered(file, on_read);
+            replayed.add_preamble(&mut input, target)?;
+            read_groups(&mut input, |group| {
+                replayed.commands += group.commands().len() as u64;
+                Ok(target.replay_group(group)?)
+            })
+        })
+    }
+
+    fn replay_files(
+        &self,
+        target: &mut Target,
+        replay: impl Fn(&File, &mut Target, &mut Replayed) -> FileEnd,
+    ) -> Result<Replayed, String> {
         let mut replayed = Replayed::default();
         for (index, (path, file)) in self.0.iter().enumerate() {
-            let path = path.display();
-            let end = replayed.add(&mut Watched::buffered(file, on_read), target);
-            target.settle().map_err(|failure| format!("{path}: {failure}"))?;
-            if let Some(offset) = end.map_err(|reason| format!("{path}: {reason}"))? {
-                let text = format!(
-                    "{path} ends with an incomplete command or transaction at offset {offset}"
-                );
-                if index + 1 < self.0.len() {
-                    return Err(format!("{text}, but is not the last file of the log"));
-                }
-                replayed.truncation = Some(format!("{text}, which was left out"));
-            }
+            let end = replay(file, target, &mut replayed);
+            target.settle().map_err(|failure| format!("{}: {failure}", path.display()))?;
+            replayed.truncation = self.check_end(index, end)?;
         }
         Ok(replayed)
+    }
+
+    /// Describes the incomplete tail of a file. As in Redis, only the last file may have one, after its RDB preamble.
+    fn check_end(&self, index: usize, end: FileEnd) -> Result<Option<String>, String> {
+        let path = self.0[index].0.display();
+        let Some(offset) = end.map_err(|reason| format!("{path}: {reason}"))? else {
+            return Ok(None);
+        };
+        let text =
+            format!("{path} ends with an incomplete command or transaction at offset {offset}");
+        if index + 1 < self.0.len() {
+            return Err(format!("{text}, but is not the last file of the log"));
+        }
+        Ok(Some(format!("{text}, which was left out")))
     }
 }
 
 impl Replayed {
-    /// Replays one file, and returns the offset of its incomplete tail if it has one.
-    fn add(
+    /// Copies the RDB file with which a file of the log may begin.
+    fn add_preamble(
         &mut self,
         input: &mut BufReader<Watched<'_>>,
         target: &mut Target,
-    ) -> Result<Option<u64>, String> {
+    ) -> Result<(), String> {
         if has_signature(input.fill_buf().map_err(|error| error.to_string())?) {
             let copied = Snapshot::open(&mut *input)?.copy(target, &Selection::default())?;
             self.keys += copied.keys;
             self.omission = copied.check_complete().err();
         }
-        target.select(0)?;
-        let mut group = Group::default();
-        while !input.fill_buf().map_err(|error| error.to_string())?.is_empty() {
-            let offset = input.get_ref().bytes_read - input.buffer().len() as u64;
-            match group.read(input) {
-                Ok(()) => target.replay_group(&group)?,
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(Some(offset)),
-                Err(error) => return Err(format!("{error} at offset {offset}")),
+        Ok(target.select(0)?)
+    }
+
+    /// Replays one file, and has `load` make room after each read. No client sees the keys yet, so the commands of a
+    /// transaction are sent singly.
+    fn add_within_limit(
+        &mut self,
+        file: &File,
+        target: &mut Target,
+        load: &LogLoad<'_>,
+    ) -> FileEnd {
+        let (is_in_preamble, has_read) = (Cell::new(true), Cell::new(false));
+        let on_read = |_| {
+            has_read.set(true);
+            // Each key of a preamble is written once, so no command on its way can concern an evicted key.
+            if is_in_preamble.get() { load.make_room().map_err(io::Error::other) } else { Ok(()) }
+        };
+        let mut input = Watched::buffered(file, &on_read);
+        self.add_preamble(&mut input, target)?;
+        is_in_preamble.set(false);
+        load.admit(&[b"SELECT", b"0"], &mut |words| Ok(target.replay(words)?))?;
+        let end = read_groups(&mut input, |group| {
+            if has_read.take() {
+                target.settle()?;
+                load.make_room()?;
             }
             self.commands += group.commands().len() as u64;
-        }
-        Ok(None)
+            let mut send = |words: &[&[u8]]| Ok(target.replay(words)?);
+            group.commands().try_for_each(|words| load.admit(&words, &mut send))
+        })?;
+        target.settle()?;
+        load.make_room().map(|()| end)
     }
+}
+
+/// The offset of a file's incomplete tail, if it has one.
+type FileEnd = Result<Option<u64>, String>;
+
+/// Passes on the commands and transactions up to the end of a file.
+fn read_groups(
+    input: &mut BufReader<Watched<'_>>,
+    mut take: impl FnMut(&Group) -> Result<(), String>,
+) -> FileEnd {
+    let mut group = Group::default();
+    while !input.fill_buf().map_err(|error| error.to_string())?.is_empty() {
+        let offset = input.get_ref().bytes_read - input.buffer().len() as u64;
+        match group.read(input) {
+            Ok(()) => take(&group)?,
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(Some(offset)),
+            Err(error) => return Err(format!("{error} at offset {offset}")),
+        }
+    }
+    Ok(None)
 }
 
 /// Is told the length of each read, and can end the reading with an error.

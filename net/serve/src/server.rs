@@ -11,11 +11,12 @@ use std::{fmt, io};
 
 use ringlane_base::{HashSeed, Owners};
 use ringlane_disk::cold;
+use ringlane_disk::load::{LogLoad, LogReplay};
 use ringlane_settings::{Io, LiveSettings, Settings, StartSettings, UnixSocket};
 use ringlane_tls::{Handshakes, Listening};
 use tracing::{info, warn};
 
-use crate::disk::thread::start::{self, LogReplay, Start};
+use crate::disk::thread::start::{self, Start};
 use crate::disk::thread::{Persistence, host};
 use crate::io::clock;
 use crate::io::listeners::{Listener, Listeners};
@@ -213,7 +214,7 @@ pub fn start_with_hash_seed(
     hash_seed: HashSeed,
 ) -> Result<Server, StartError> {
     let mut server = start_unloaded(settings, Some(hash_seed), settings.start().directory)?;
-    let no_replay = |_: &Path| Err("only the program ringlane can replay it".to_owned());
+    let no_replay = |_: &LogLoad<'_>| Err("only the program ringlane can replay it".to_owned());
     if let Err(reason) = server.load(&no_replay) {
         server.stopper().stop();
         server.wait();
@@ -222,8 +223,8 @@ pub fn start_with_hash_seed(
     Ok(server)
 }
 
-/// Starts a server on which `Server::load` has to be called. If the directory has anything to load, it answers LOADING
-/// until then.
+/// Starts a server on which `Server::load` has to be called. If it has anything to load, it answers LOADING
+/// until then. A cluster node keeps its files in `directory`, and a standalone server in `dir`.
 ///
 /// # Errors
 /// As `start`.
@@ -241,12 +242,17 @@ pub fn start_unloaded(
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
+    let paths = if start.cluster.is_some() {
+        shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
+        host::Paths::of_node(directory, &start)
+    } else {
+        host::Paths::of_standalone(settings)
+    };
     let shared = Arc::new(shared);
     if let Some(files) = cold_files {
         start_cold_threads(files, &shared).map_err(StartError::Thread)?;
     }
-    let paths = host::Paths::new(directory, &start);
-    if settings.live().append_only || paths.journal.exists() || paths.rdb.is_file() {
+    if settings.live().append_only || start.adopts_keys || paths.has_files() {
         shared.disk.status().orders.stage = Stage::Loading;
     }
     let mut boxes = mailboxes(start.lanes);
@@ -373,6 +379,11 @@ impl Server {
         Stopper(Arc::clone(&self.shared))
     }
 
+    /// This cluster node as the standalone server that has its settings.
+    pub(crate) fn as_standalone(&self) -> host::Server {
+        host::Server::as_standalone(Arc::clone(&self.shared), Arc::clone(&self.settings))
+    }
+
     /// Loads the files, and begins to keep them. Returns false if the server was told to stop meanwhile.
     ///
     /// # Errors
@@ -383,13 +394,14 @@ impl Server {
             Arc::clone(&self.settings),
             self.paths.clone(),
         );
-        let start = if self.shared.disk.is_loading() {
-            start::load(&server, replay)?
-        } else {
-            Start::default()
-        };
-        // Keys that are loaded in part must never be saved.
-        if self.shared.running() == Running::Serving {
+        if server.is_cluster() && self.shared.disk.found.get().is_none() {
+            start::log_ignored(&self.as_standalone());
+        }
+        let was_loading = self.shared.disk.is_loading();
+        let start = if was_loading { start::load(&server, replay)? } else { Start::default() };
+        // Keys that are loaded in part must never be saved. A server without files has been taking writes, so its last
+        // save is due even if it has been told to stop.
+        if !was_loading || self.shared.running() == Running::Serving {
             let (serving, is_serving) = flume::bounded(0);
             let thread = std::thread::Builder::new()
                 .name("disk".to_owned())

@@ -128,6 +128,9 @@ impl Store {
             Some(_) | None => Ok(()),
         });
         if made.is_err() {
+            if self.loading.overflows() {
+                return Ok(());
+            }
             self.note_refused();
         }
         made
@@ -197,6 +200,9 @@ impl Store {
 
     #[cold]
     fn make_bytes(&mut self, cell: usize, outside: usize, max: usize) -> Result<(), OutOfMemory> {
+        if self.loading.overflows() && !self.has_spillable() {
+            return Ok(());
+        }
         let alone_max = self.alone_max(max);
         if outside + cell > alone_max && !self.passes_limit {
             return Err(OutOfMemory);
@@ -339,7 +345,7 @@ impl Store {
         self.unpinned_victim(self.limits.policy).map(|found| self.evict(found)).is_some()
     }
 
-    fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
+    pub(crate) fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
         for _ in 0..PINNED_TRIES_MAX {
             let found = self.victim(policy)?;
             if !self.is_pinned(found.slot()) {

@@ -8,10 +8,12 @@
 //! | `fetching.rs` | reading them back for the effects that need them |
 //! | `shedding.rs` | leaving out the least used keys when that is not enough |
 //! | `skipped.rs` | the memory of those keys, which prevents partial values |
+//! | `overflow.rs` | exceeding the limit and evicting on request, while Redis's log is replayed |
 //! | `shards.rs` | flushing and swapping databases in only some shards |
 
 pub mod adapter;
 mod fetching;
+mod overflow;
 pub mod shards;
 pub mod shedding;
 mod skipped;
@@ -26,8 +28,11 @@ use skipped::Skipped;
 const HEAT_MAX: u8 = 1 + LEVEL;
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub(crate) struct Loading {
     is_on: bool,
+    /// No write is refused for lack of memory.
+    overflows: bool,
     /// The file may change a key after it has created it.
     has_edits: bool,
     skipped_keys: u64,
@@ -85,5 +90,9 @@ impl Loading {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    pub fn overflows(&self) -> bool {
+        self.overflows
     }
 }

@@ -29,7 +29,7 @@ pub fn load(path: &Path, lanes: &Lanes<'_>, options: Options) -> Result<Loaded, 
         options,
     );
     if let Err(Failure::Other(LoadError::Unusable(_))) = result {
-        // A wrong database number or library may be damage that only the checksum reveals.
+        // A wrong database number, value or library may be damage that only the checksum reveals.
         while reader.next_item().map_err(|it| read_error(path, &it))?.is_some() {}
     }
     result.map_err(|failure| match failure {
@@ -44,12 +44,12 @@ pub fn open(path: &Path) -> Result<(Reader<File>, u64), LoadError> {
         |error| LoadError::Unusable(format!("cannot read {}: {error}", path.display()));
     let file = File::open(path).map_err(unreadable)?;
     let bytes = file.metadata().map_err(unreadable)?.len();
-    Ok((Reader::new(file).map_err(|it| read_error(path, &it))?, bytes))
+    Ok((Reader::of_whole_file(file).map_err(|it| read_error(path, &it))?, bytes))
 }
 
 pub fn read_error(path: &Path, error: &ReadError) -> LoadError {
     let text = Place { path: path.into(), offset: error.offset }.describe(&error.cause);
-    if matches!(error.cause, Cause::Io(_)) {
+    if matches!(error.cause, Cause::Io(_) | Cause::UnknownVersion(_) | Cause::UnknownType(_)) {
         LoadError::Unusable(text)
     } else {
         LoadError::Damaged(text)
@@ -119,7 +119,8 @@ impl Loader<'_> {
                     drop(self.lanes.ask(move |store| store.raise_clock(stamp))?);
                 }
                 Some(Item::Regions(effects)) => self.push_regions(effects, offset)?,
-                Some(Item::Module { .. }) => loaded.module_values += 1,
+                Some(Item::Module { key: Some(_), .. }) => loaded.module_values += 1,
+                Some(Item::Module { key: None, .. }) => loaded.has_module_data = true,
                 Some(Item::Aux { .. }) => {}
             }
         }
@@ -176,10 +177,11 @@ impl Batch {
             store.fetch_places(&keys);
             for ((offset, entry), key) in entries.drain(..).zip(&keys) {
                 self.restorer.restore(store, key, &entry).map_err(|misfit| {
-                    Place { path: Arc::clone(&self.path), offset }.error(match misfit {
-                        Misfit::Differs | Misfit::Malformed => Unloadable::Malformed,
-                        Misfit::OutOfMemory => Unloadable::OutOfMemory,
-                    })
+                    let place = Place { path: Arc::clone(&self.path), offset };
+                    match misfit {
+                        Misfit::Differs | Misfit::Malformed => place.entry_error(),
+                        Misfit::OutOfMemory => place.error(Unloadable::OutOfMemory),
+                    }
                 })?;
             }
             store.note_loaded(&keys);

@@ -41,6 +41,11 @@ impl Place {
         )
     }
 
+    /// The key is damaged only if the checksum at the end of its RDB file says so.
+    pub fn entry_error(&self) -> LoadError {
+        LoadError::Unusable(self.describe("a key has a value that Ringlane cannot decode"))
+    }
+
     pub fn error(&self, cause: Unloadable) -> LoadError {
         match cause {
             Unloadable::Malformed => LoadError::Damaged(self.describe("a key or its value is invalid")),
@@ -81,6 +86,11 @@ pub struct Lanes<'h> {
 }
 
 impl<'h> Lanes<'h> {
+    pub fn new(host: &'h dyn Host, may_skip_keys: bool) -> Self {
+        let permits = (0..host.lanes()).map(|_| flume::bounded(TASKS_MAX)).collect();
+        Self { host, may_skip_keys: Cell::new(may_skip_keys), signals: Arc::default(), permits }
+    }
+
     /// Puts the stores into their loading state, has `read` fill them, and empties them again if that fails.
     pub fn load(
         host: &'h dyn Host,
@@ -88,13 +98,7 @@ impl<'h> Lanes<'h> {
         is_journal: bool,
         read: impl FnOnce(&Self) -> Result<Loaded, LoadError>,
     ) -> Result<Loaded, LoadError> {
-        let permits = (0..host.lanes()).map(|_| flume::bounded(TASKS_MAX)).collect();
-        let lanes = Self {
-            host,
-            may_skip_keys: Cell::new(!options.is_cluster),
-            signals: Arc::default(),
-            permits,
-        };
+        let lanes = Self::new(host, !options.is_cluster);
         lanes.ask(move |store| store.begin_loading(is_journal))?;
         let result = read(&lanes).and_then(|loaded| lanes.finish(loaded));
         if let Err(LoadError::Damaged(_) | LoadError::Unusable(_)) = result {
@@ -214,7 +218,7 @@ impl<'h> Lanes<'h> {
     }
 
     /// Has every lane call a function once a turn until that has an answer.
-    fn poll<T: Send + 'static, F: FnMut(&mut Store) -> Option<T> + Send + 'static>(
+    pub fn poll<T: Send + 'static, F: FnMut(&mut Store) -> Option<T> + Send + 'static>(
         &self,
         create: impl Fn() -> F,
     ) -> Result<Vec<T>, LoadError> {
@@ -227,6 +231,18 @@ impl<'h> Lanes<'h> {
         }
         drop(sender);
         self.all().map(|_| answers.recv().map_err(|_| LoadError::Stopped)).collect()
+    }
+
+    /// The memory of the stores that have a limit.
+    pub fn pressures(&self) -> Result<Vec<LoadPressure>, LoadError> {
+        // A lane updates its store's limit between two turns.
+        let pressures = self.poll(|| {
+            let mut has_waited = false;
+            move |store: &mut Store| {
+                std::mem::replace(&mut has_waited, true).then(|| store.load_pressure())
+            }
+        })?;
+        Ok(pressures.into_iter().flatten().collect())
     }
 
     /// Runs a task on every lane, and waits until all are done.
@@ -243,15 +259,9 @@ impl<'h> Lanes<'h> {
     fn make_room(&self) -> Result<(), LoadError> {
         self.complete(|| |store: &mut Store| store.prepare_load(UNITS_A_CALL))?;
         loop {
-            // A lane updates its store's limit between two turns.
-            let pressures = self.poll(|| {
-                let mut has_waited = false;
-                move |store: &mut Store| {
-                    std::mem::replace(&mut has_waited, true).then(|| store.load_pressure())
-                }
-            })?;
+            let pressures = self.pressures()?;
             let heat_to_free = |of: fn(&LoadPressure) -> (i64, Option<u8>)| {
-                let all = pressures.iter().flatten().map(of);
+                let all = pressures.iter().map(of);
                 let excess: i128 = all.clone().map(|it| i128::from(it.0)).sum();
                 all.filter_map(|it| it.1).min().filter(|_| excess > 0)
             };

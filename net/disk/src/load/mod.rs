@@ -7,13 +7,18 @@
 //! | `lanes` | running tasks on the lanes, and the memory limit |
 //! | `records`, `effects` | the records of a journal, and sorting their effects by lane |
 //! | `entries` | the entries of an RDB file |
+//! | `head` | what an RDB file says about itself |
+//! | `log`, `evicted` | the memory limit while a client replays Redis's log |
 //! | `progress` | reporting progress |
 //! | `check` | verifying a file without loading it |
 
 mod check;
 mod effects;
 mod entries;
+mod evicted;
+mod head;
 mod lanes;
+mod log;
 mod progress;
 mod records;
 #[cfg(test)]
@@ -25,11 +30,13 @@ use std::path::Path;
 use ringlane_base::Shard;
 use ringlane_command::dump::file::Flavour;
 
-use crate::journal::Chain;
+use crate::journal::{Chain, Damage};
 use crate::{Host, Stopped};
 use lanes::Lanes;
 
-pub use check::{Report, check};
+pub use check::{Report, Verified, check, verify_preamble, verify_rdb};
+pub use head::{Head, head};
+pub use log::{LogLoad, LogOptions, LogReplay, redis_log};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -43,10 +50,12 @@ pub struct Loaded {
     pub keys: u64,
     /// The keys of an RDB file that had expired. Those of a journal count in `keys`, and expire after loading.
     pub expired_keys: u64,
-    /// Keys that were left out or evicted for lack of memory. If there are any, the loaded journal must not be continued.
+    /// Keys that were left out or evicted for lack of memory.
     pub skipped_keys: u64,
-    /// Values and other data of modules, which were left out.
+    /// Keys that were left out, because they have types that Ringlane lacks.
     pub module_values: u64,
+    /// Data of modules that belongs to no key was left out.
+    pub has_module_data: bool,
     /// The server whose encodings an RDB file has.
     pub flavour: Option<Flavour>,
     /// The last `Record::Cluster`.
@@ -57,9 +66,10 @@ pub struct Loaded {
 
 #[derive(Clone, Debug)]
 pub enum LoadError {
-    /// The text names the file, the offset and the cause. The stores are empty again.
+    /// The file's bytes are wrong. The text names the file, the offset and the cause. The stores are empty again.
     Damaged(String),
-    /// The file could not be read, or does not fit the settings. The text says why. The stores are empty again.
+    /// The file could not be read, is too new, or does not fit the settings. The text says why. The stores are
+    /// empty again.
     Unusable(String),
     Stopped,
 }
@@ -67,6 +77,13 @@ pub enum LoadError {
 impl From<Stopped> for LoadError {
     fn from(_: Stopped) -> Self {
         Self::Stopped
+    }
+}
+
+impl From<Damage> for LoadError {
+    fn from(damage: Damage) -> Self {
+        let text = records::describe(&damage);
+        if damage.is_corruption { Self::Damaged(text) } else { Self::Unusable(text) }
     }
 }
 

@@ -21,7 +21,7 @@ pub fn load(chain: &Chain, lanes: &Lanes<'_>) -> Result<Loaded, LoadError> {
         Loader { host, sorter: Sorter::new(lanes), writers, layouts, loaded: Loaded::default() };
     let mut progress = Progress::begin(host, chain.bytes());
     for frame in chain.frames(host.now()) {
-        let frame = frame.map_err(|it| LoadError::Damaged(describe(&it)))?;
+        let frame = frame?;
         let place = Place { path: frame.path.clone(), offset: frame.offset };
         let mut records = Reader::new(&frame.records);
         while !records.is_empty() {

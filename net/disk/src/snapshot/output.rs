@@ -5,9 +5,15 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
-use ringlane_base::Now;
+use ringlane_base::{Now, ShardSet};
 use ringlane_command::dump::file::{Encoder, Flavour, Preface, Target, Writer};
 use ringlane_store::Classes;
+
+use super::shards::format_shards;
+
+/// The names of the AUX fields with `Options::lineage`, and with the shards of which the file has all keys.
+pub const LINEAGE_FIELD: &[u8] = b"ringlane-lineage";
+pub const SHARDS_FIELD: &[u8] = b"ringlane-shards";
 
 /// The kernel is told to start writing after every so many bytes, so that the final sync has little left to do.
 const WRITEBACK_BYTES: u64 = 4 << 20;
@@ -22,6 +28,8 @@ pub struct Options {
     pub classes: Classes,
     /// The snapshot's instant.
     pub now: Now,
+    /// Names the history of the data. A snapshot supersedes an earlier one with the same lineage.
+    pub lineage: String,
 }
 
 impl Options {
@@ -30,10 +38,18 @@ impl Options {
     }
 
     /// Begins to write an empty file, whose cursor stays at its start.
-    pub(super) fn begin<'a>(&self, file: &'a File) -> io::Result<Writer<Output<'a>>> {
+    pub(super) fn begin<'a>(
+        &self,
+        file: &'a File,
+        shards: ShardSet,
+    ) -> io::Result<Writer<Output<'a>>> {
         let output = Output { file, has_name: file.metadata()?.nlink() > 0, written_back: 0 };
         let Self { flavour, classes, libraries, now, .. } = self;
-        Writer::begin(output, &Preface { flavour: *flavour, created: now.wall, classes, libraries })
+        let preface = Preface { flavour: *flavour, created: now.wall, classes, libraries };
+        let mut writer = Writer::begin(output, &preface)?;
+        writer.add_aux(LINEAGE_FIELD, self.lineage.as_bytes())?;
+        writer.add_aux(SHARDS_FIELD, format_shards(shards).as_bytes())?;
+        Ok(writer)
     }
 }
 

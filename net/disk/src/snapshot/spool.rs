@@ -223,7 +223,7 @@ impl Spool {
         // On Linux this concerns only the calling thread. A save at the old priority is still correct.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         let MemoryReport(control) = &self.memory;
-        let (mut writer, mut encoder) = (options.begin(file)?, options.encoder());
+        let (mut writer, mut encoder) = (options.begin(file, self.frozen)?, options.encoder());
         let buffers_bytes = self.file.bytes() + EXTENT_BYTES + BATCH_BYTES;
         let report = |bytes| {
             self.memory.set(buffers_bytes + bytes);

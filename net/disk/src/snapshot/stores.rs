@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use flume::{RecvTimeoutError, Sender};
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, ShardSet};
 use ringlane_command::dump::file::{Batch, Encoder};
 use ringlane_store::{SnapshotWalk, Stamp, Store, TaskStatus};
 
@@ -35,7 +35,7 @@ pub(super) fn write_within(
     silence_max: Duration,
 ) -> io::Result<u64> {
     let ended = || io::Error::other("a lane has ended before its keys were saved");
-    let mut writer = options.begin(file)?;
+    let mut writer = options.begin(file, ShardSet::ALL)?;
     let (sender, deliveries) = flume::bounded(BATCHES_MAX);
     for lane in 0..host.lanes() {
         host.run(LaneId(lane), encoding_task(options.encoder(), sender.clone()))

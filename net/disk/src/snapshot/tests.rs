@@ -80,6 +80,7 @@ fn options() -> Options {
         libraries: Vec::new(),
         classes: Classes::default(),
         now: NOW,
+        lineage: String::new(),
     }
 }
 

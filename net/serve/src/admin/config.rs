@@ -34,7 +34,14 @@ const SEPARATE_CHANGES: CommandError = CommandError::Fixed(
 
 /// `CONFIG GET pattern …`.
 fn get(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
-    let pairs = state.settings.get(args.from(2));
+    let mut pairs = state.settings.get(args.from(2));
+    // Scripts look for the snapshot in `dir`. The setting itself stays as it was given, for CONFIG REWRITE.
+    if let Some(directory) = &state.shared.node_directory
+        && let Some((_, value)) =
+            pairs.iter_mut().find(|(name, _)| row_named(name).is_some_and(|row| row.is(Id::Dir)))
+    {
+        *value = directory.display().to_string();
+    }
     done(state, id, |reply| {
         reply.map(pairs.len());
         for (name, value) in &pairs {

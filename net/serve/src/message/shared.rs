@@ -2,6 +2,7 @@
 //! server.
 
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -134,6 +135,8 @@ pub struct Shared {
     pub scripts: Arc<ringlane_script::Registry>,
     /// None on a standalone server.
     pub cluster_state: Option<SharedClusterState>,
+    /// The absolute path of the directory with a cluster node's files.
+    pub node_directory: Option<PathBuf>,
     /// The permit to keep slots while waiting for others. One command has it at a time.
     pub permit: Permit,
     /// The I/O backend, as INFO reports it.
@@ -250,6 +253,7 @@ impl Shared {
             lane_ids,
             scripts: Arc::new(ringlane_script::Registry::new(fastrand::u64(..))),
             cluster_state: None,
+            node_directory: None,
             permit: Permit::default(),
             way: "",
             main_port,

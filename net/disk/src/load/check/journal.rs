@@ -43,7 +43,8 @@ pub fn check(path: &Path, truncates: bool, now: Now) -> Result<Report, String> {
                 path.display()
             ));
         }
-        Err(damage) => report.damage = Some(describe(&damage)),
+        Err(damage) if damage.is_corruption => report.damage = Some(describe(&damage)),
+        Err(damage) => return Err(describe(&damage)),
     }
     Ok(report)
 }

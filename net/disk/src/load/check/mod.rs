@@ -10,12 +10,13 @@ use std::path::Path;
 
 use ringlane_base::Now;
 
+pub use rdb::{Verified, verify_preamble, verify_rdb};
 pub use report::Report;
 
 /// Examines an RDB file, a journal file or a journal directory. With `truncates`, a damaged journal is cut off at its damage.
 ///
 /// # Errors
-/// The path cannot be read or holds no journal, or truncating is impossible.
+/// The path cannot be read, is too new or holds no journal, or truncating is impossible.
 pub fn check(path: &Path, truncates: bool, now: Now) -> Result<Report, String> {
     if path.is_dir()
         || is_journal_file(path).map_err(|it| format!("cannot read {}: {it}", path.display()))?

@@ -142,6 +142,7 @@ fn save_host(host: &Threads, path: &Path) -> u64 {
         libraries,
         classes: classes(),
         now: WRITTEN,
+        lineage: "sample".to_owned(),
     };
     snapshot::write_stores(host, &File::create(path).unwrap(), &options).unwrap()
 }

@@ -1,7 +1,7 @@
 //! This file shows the server to `net/disk`, and knows where its files are.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use flume::SendTimeoutError;
@@ -11,6 +11,9 @@ use ringlane_script::LaneScripts;
 use ringlane_settings::{Catalog, Settings, StartSettings};
 use ringlane_store::{Classes, Store, TaskStatus};
 
+use super::start::journal_place::{JournalPlace, may_be_file};
+use super::start::old_snapshot::OldSnapshot;
+use super::start::redis_log::RedisLog;
 use crate::io::clock;
 use crate::lane::state::SCRIPT_CLOCKS;
 use crate::message::shared::{Running, Shared};
@@ -23,33 +26,40 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Paths {
     pub directory: PathBuf,
     pub rdb: PathBuf,
-    pub journal: PathBuf,
-    /// Redis's directory of append-only files, and its single file before version 7.
-    redis_logs: [PathBuf; 2],
+    pub journal: JournalPlace,
+    pub redis_log: RedisLog,
 }
 
 impl Paths {
-    pub fn new(directory: PathBuf, start: &StartSettings) -> Self {
-        Self {
-            rdb: directory.join(&start.rdb_file_name),
-            journal: directory.join("journal"),
-            redis_logs: [&start.append_directory_name, &start.append_file_name]
-                .map(|it| directory.join(it)),
-            directory,
-        }
+    /// The paths of a cluster node with this directory.
+    pub fn of_node(directory: PathBuf, start: &StartSettings) -> Self {
+        Self::new(JournalPlace::of_node(&directory), directory, start)
     }
 
-    /// This file says that a journal has taken the place of Redis's log, which is outdated even if the journal is gone.
+    /// The paths that a standalone server with these settings has. It changes no file.
+    pub fn of_standalone(settings: &Settings) -> Self {
+        let start = settings.start();
+        let journal = JournalPlace::of_standalone(&start, settings.live().append_only);
+        Self::new(journal, start.directory.clone(), &start)
+    }
+
+    fn new(journal: JournalPlace, directory: PathBuf, start: &StartSettings) -> Self {
+        let (rdb, redis_log) =
+            (directory.join(&start.rdb_file_name), RedisLog::new(&directory, start));
+        Self { directory, rdb, journal, redis_log }
+    }
+
     pub fn redis_log_marker(&self) -> PathBuf {
         self.journal.join("replaces-redis-log")
     }
 
-    pub fn redis_log(&self) -> Option<&PathBuf> {
-        if self.redis_log_marker().exists() {
-            return None;
-        }
-        let has_files = |path: &PathBuf| path.read_dir().is_ok_and(|mut it| it.next().is_some());
-        self.redis_logs.iter().find(|path| path.is_file() || has_files(path))
+    pub fn redis_log(&self) -> Option<&std::path::Path> {
+        self.redis_log.unloaded(&self.journal)
+    }
+
+    /// Whether there is a snapshot or a journal.
+    pub fn has_files(&self) -> bool {
+        self.journal.exists() || may_be_file(&self.rdb)
     }
 }
 
@@ -57,10 +67,14 @@ pub struct Server {
     pub shared: Arc<Shared>,
     pub settings: Arc<Settings>,
     pub paths: Paths,
+    pub old_snapshot: Arc<OldSnapshot>,
+    is_cluster: bool,
     owners: Arc<Owners>,
     configured_classes: Classes,
     /// The classes that the journal of a cluster's node had.
     loaded_classes: Mutex<Classes>,
+    /// The lineage of a standalone server's data.
+    lineage: OnceLock<String>,
 }
 
 impl Server {
@@ -70,12 +84,50 @@ impl Server {
             None => Arc::clone(&shared.owners),
         };
         Self {
+            old_snapshot: Arc::new(OldSnapshot::new(&paths.rdb)),
+            is_cluster: shared.cluster_state.is_some(),
             configured_classes: settings.live().classes.clone(),
             loaded_classes: Mutex::default(),
+            lineage: OnceLock::new(),
             shared,
             settings,
             paths,
             owners,
+        }
+    }
+
+    /// Shows a cluster node as the standalone server that has its settings, so that it can load that server's files.
+    pub fn as_standalone(shared: Arc<Shared>, settings: Arc<Settings>) -> Self {
+        let paths = Paths::of_standalone(&settings);
+        Self { is_cluster: false, ..Self::new(shared, settings, paths) }
+    }
+
+    /// Names the history of the data, and changes whenever data is lost at a restart. A standalone server continues only the
+    /// lineage of its journal. That of a cluster ends when a shard begins empty.
+    pub fn lineage(&self) -> String {
+        let Some(table) = self.shared.cluster_state.as_ref().and_then(|it| it.newer_than(0)) else {
+            return self.lineage.get_or_init(|| format!("{:016x}", fastrand::u64(..))).clone();
+        };
+        let born = table.table.rows().map(|(_, row)| row.born.0).max().unwrap_or(0);
+        let id: Vec<_> = table.cluster_id.iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{}-{born}", id.concat())
+    }
+
+    pub fn continue_lineage(&self, lineage: String) {
+        self.lineage.get_or_init(|| lineage);
+    }
+
+    /// Whether a file has brought function libraries or classes to a standalone server.
+    pub fn has_loaded_definitions(&self) -> bool {
+        !self.shared.scripts.libraries().1.is_empty()
+            || self.settings.live().classes != self.configured_classes
+    }
+
+    /// Records beside the locked journal, which has just been completed, whose it is and what it replaces.
+    pub fn note_complete_journal(&self) {
+        self.paths.journal.claim();
+        if !self.is_cluster {
+            self.paths.redis_log.mark(&self.paths.journal);
         }
     }
 
@@ -96,7 +148,7 @@ impl Server {
     }
 
     pub fn is_cluster(&self) -> bool {
-        self.shared.cluster_state.is_some()
+        self.is_cluster
     }
 
     /// Has every lane do something after its earlier tasks, and waits for that.

@@ -19,6 +19,7 @@ use tracing::info;
 
 use super::encoding::{owners_of, record_of};
 use super::host::Server;
+use super::start::lineage;
 use crate::message::disk::{Problem, Snapshot};
 use crate::message::inbox::Message;
 use crate::message::returns::{Finished, Written};
@@ -42,6 +43,8 @@ enum Pass {
 pub struct Saving {
     current: Option<(Snapshot, Pass)>,
     loaded_flavour: Flavour,
+    /// The flavour that is recorded beside the journal.
+    recorded_flavour: Option<Flavour>,
     /// The copy of the last successful save, and when that save or else the loading ended.
     saved: (u64, Millis),
     retry_at: Millis,
@@ -67,6 +70,7 @@ impl Saving {
             lacks_disk: error.is_some(),
             current: None,
             loaded_flavour,
+            recorded_flavour: None,
             saved: (0, now),
             retry_at: now,
         }
@@ -109,6 +113,7 @@ impl Saving {
 
     /// Ends the second pass if it has finished and, with `may_begin`, begins the next snapshot.
     pub fn tend(&mut self, may_begin: bool, server: &Server) {
+        self.record_lineage(server);
         if let Some((_, Pass::Second { output, .. })) = &self.current
             && let Ok(output) = output.try_recv()
         {
@@ -171,18 +176,17 @@ impl Saving {
             self.retry_at = server.now().steady.plus(RETRY_MS);
             return refuse(target, "This node has no shards to save.", server);
         }
-        let (shared, paths, options) =
-            (Arc::clone(&server.shared), server.paths.clone(), self.options(server));
+        let (shared, options) = (Arc::clone(&server.shared), self.options(server));
+        let (directory, old) = (server.paths.directory.clone(), Arc::clone(&server.old_snapshot));
         let (is_download, (done, output)) =
             (matches!(target, Snapshot::Download(..)), flume::bounded(1));
         self.current = Some((target, Pass::Second { copy, output }));
         let started = std::thread::Builder::new().name("snapshot".to_owned()).spawn(move || {
             let write = |file: &File| spool.write(file, &options);
             let output = if is_download {
-                snapshot::nameless_file(&paths.directory)
-                    .and_then(|file| Ok((write(&file)?, Some(file))))
+                snapshot::nameless_file(&directory).and_then(|file| Ok((write(&file)?, Some(file))))
             } else {
-                snapshot::replace_file(&paths.rdb, write).map(|keys| (keys, None))
+                old.replace(&options.lineage, write).map(|keys| (keys, None))
             };
             // The disk thread waits for this before it ends.
             let _ = done.send(output);
@@ -212,22 +216,38 @@ impl Saving {
     pub fn save_stores(&self, server: &Server) -> Result<(), String> {
         let (path, options) = (&server.paths.rdb, self.options(server));
         info!("Saving {} before the shutdown.", path.display());
-        let keys =
-            snapshot::replace_file(path, |file| snapshot::write_stores(server, file, &options));
+        let keys = server
+            .old_snapshot
+            .replace(&options.lineage, |file| snapshot::write_stores(server, file, &options));
         let keys =
             keys.map_err(|error| format!("{} could not be saved: {error}", path.display()))?;
         info!("Saved {keys} keys in {}.", path.display());
         Ok(())
     }
 
+    fn flavour(&self, live: &LiveSettings) -> Flavour {
+        match live.rdb_flavour {
+            RdbFlavour::Auto => self.loaded_flavour,
+            RdbFlavour::Redis => Flavour::Redis,
+            RdbFlavour::Valkey => Flavour::Valkey,
+        }
+    }
+
+    /// Lets a server that starts from the journal continue the snapshots of this one.
+    fn record_lineage(&mut self, server: &Server) {
+        let has_journal = server.shared.disk.status().has_journal;
+        let flavour = has_journal.then(|| self.flavour(&server.settings.live()));
+        if std::mem::replace(&mut self.recorded_flavour, flavour) != flavour
+            && let Some(flavour) = flavour
+        {
+            lineage::write(&server.paths.journal, &server.lineage(), flavour);
+        }
+    }
+
     fn options(&self, server: &Server) -> Options {
         let live = server.settings.live();
         Options {
-            flavour: match live.rdb_flavour {
-                RdbFlavour::Auto => self.loaded_flavour,
-                RdbFlavour::Redis => Flavour::Redis,
-                RdbFlavour::Valkey => Flavour::Valkey,
-            },
+            flavour: self.flavour(&live),
             compresses: live.rdb_compression,
             libraries: server
                 .shared
@@ -239,6 +259,7 @@ impl Saving {
                 .collect(),
             classes: live.classes.clone(),
             now: server.now(),
+            lineage: server.lineage(),
         }
     }
 

@@ -1,27 +1,44 @@
 //! This file decides which file is loaded at the start, and what happens if it cannot be.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `journal_place` | which journal is this server's |
+//! | `redis_log` | Redis's append-only files, and whether a journal has replaced them |
+//! | `old_snapshot` | keeping a snapshot that was not loaded |
+//! | `lineage` | what a journal records for later snapshots |
+
+pub mod journal_place;
+pub mod lineage;
+pub mod old_snapshot;
+pub mod redis_log;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use ringlane_cluster_copies::disk::Found;
 use ringlane_command::dump::file::Flavour;
 use ringlane_disk::Host;
-use ringlane_disk::journal::{self, Chain, Damage, Journal};
-use ringlane_disk::load::{self, LoadError, Loaded, Options};
+use ringlane_disk::journal::{self, Chain, Journal};
+use ringlane_disk::load::{self, LoadError, Loaded, LogOptions, LogReplay, Options};
 use ringlane_settings::DamagedFiles;
 use tracing::{info, warn};
 
-use super::host::Server;
+use super::host::{Paths, Server};
 use crate::message::disk::Problem;
 use crate::message::shared::Running;
+use journal_place::may_be_file;
+use old_snapshot::unused_name;
 
 /// How long a start waits for the previous process to release the journal.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Replays an append-only file or directory of Redis, as a client of the server.
-pub type LogReplay<'a> = &'a dyn Fn(&Path) -> Result<(), String>;
+/// A full cache loses a few keys at each restart. Up to this fraction, that counts as eviction, and its file is not kept.
+const EVICTED_PART: u64 = 8;
+
+const START_WITHOUT: &str = "Start without its keys with `damaged-files set-aside`";
 
 /// What loading leaves for the disk thread.
 #[derive(Default)]
@@ -32,46 +49,101 @@ pub struct Start {
     pub flavour: Option<Flavour>,
 }
 
-/// Loads the first of the journal, Redis's log and the RDB file that applies.
+/// What a standalone server loads.
+pub enum Source {
+    Journal,
+    RedisLog(PathBuf),
+    Rdb,
+}
+
+/// The first of the journal, Redis's log and the RDB file that applies. It changes no file.
+pub fn source(server: &Server) -> Option<Source> {
+    if server.settings.live().append_only && journal::exists(&server.paths.journal) {
+        Some(Source::Journal)
+    } else if let Some(log) = unloaded_log(server) {
+        Some(Source::RedisLog(log.into()))
+    } else {
+        may_be_file(&server.paths.rdb).then_some(Source::Rdb)
+    }
+}
+
+/// Loads the first of the journal, Redis's log and the RDB file that applies. A cluster node loads only its journal.
 ///
 /// # Errors
 /// The server must not start, for this reason.
 pub fn load(server: &Server, replay: LogReplay<'_>) -> Result<Start, String> {
     let (mut start, paths) = (Start::default(), &server.paths);
-    let is_append_only = server.settings.live().append_only;
-    if is_append_only && journal::exists(&paths.journal) {
-        let opened = open_journal(&paths.journal);
-        if !is_locked(&opened) {
-            start.journal = opened.ok();
-            match load_journal(server) {
-                Ok(None) => {}
-                Ok(chain) => return Ok(Start { chain, ..start }),
-                Err(error) => return give_up_journal(server, error).map(|()| start),
-            }
-        }
-    }
-    if server.is_cluster() {
+    if server.shared.disk.found.get().is_some() {
+        // The node has adopted the keys of a standalone server.
         return Ok(start);
     }
-    if let Some(log) = paths.redis_log().filter(|_| is_append_only) {
-        load_redis_log(server, log, replay).or_else(|error| give_up_file(server, log, error))?;
-    } else if paths.rdb.is_file() {
-        match load_rdb(server) {
-            Ok(flavour) => start.flavour = flavour,
-            Err(error) => give_up_file(server, &paths.rdb, error)?,
-        }
+    if !server.settings.live().append_only {
+        return load_without_journal(server, &mut start, replay).map(|()| start);
     }
+    let mut is_in_use = false;
+    if !server.is_cluster() || journal::exists(&paths.journal) {
+        let opened = wait_for_lock(|| paths.journal.open());
+        (is_in_use, start.journal) = (is_locked(&opened), opened.ok());
+    }
+    paths.journal.warn_if_displaced();
+    if paths.redis_log.path().is_some() && unloaded_log(server).is_none() {
+        paths.redis_log.note_loaded(paths.redis_log.list());
+    }
+    match if is_in_use { Ok(None) } else { load_journal(server) } {
+        Ok(None) => load_without_journal(server, &mut start, replay)?,
+        Ok(Some((chain, loaded))) => continue_journal(server, &mut start, chain, &loaded, replay)?,
+        Err(error) => give_up_journal(server, &mut start, error)?,
+    }
+    paths.redis_log.note_start_ended();
     Ok(start)
 }
 
-fn is_locked(opened: &std::io::Result<Journal>) -> bool {
+/// Loads the journal or the RDB file that `source` names, and changes no file.
+///
+/// # Errors
+/// It cannot be loaded, for this reason.
+pub fn load_unchanged(server: &Server) -> Result<(), String> {
+    let result = if matches!(source(server), Some(Source::Journal)) {
+        let lock = wait_for_lock(|| Journal::open(&server.paths.journal));
+        if is_locked(&lock) {
+            return Err(format!("another process uses {}", server.paths.journal.display()));
+        }
+        load_journal(server).map(drop)
+    } else {
+        load_rdb(server).map(drop)
+    };
+    match result {
+        Ok(()) | Err(LoadError::Stopped) => Ok(()),
+        Err(LoadError::Damaged(reason) | LoadError::Unusable(reason)) => Err(reason),
+    }
+}
+
+/// Logs the files of a standalone server that a cluster node finds in `dir`.
+pub fn log_ignored(server: &Server) {
+    let paths = Paths::of_standalone(&server.settings);
+    let files = [
+        Some(&*paths.journal).filter(|it| journal::exists(it)),
+        paths.redis_log.path(),
+        Some(&*paths.rdb).filter(|it| may_be_file(it)),
+    ];
+    let names: Vec<_> = files.iter().flatten().map(|it| it.display().to_string()).collect();
+    if !names.is_empty() {
+        warn!(
+            "This node ignores the files of a standalone server: {}. Only a node that bootstraps a new cluster with \
+             `adopt-keys yes` keeps their keys.",
+            names.join(", ")
+        );
+    }
+}
+
+fn is_locked(opened: &io::Result<Journal>) -> bool {
     opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
-fn open_journal(directory: &Path) -> std::io::Result<Journal> {
+fn wait_for_lock(open: impl Fn() -> io::Result<Journal>) -> io::Result<Journal> {
     let since = Instant::now();
     loop {
-        let opened = Journal::open(directory);
+        let opened = open();
         if !is_locked(&opened) || since.elapsed() >= LOCK_WAIT_MAX {
             return opened;
         }
@@ -79,27 +151,101 @@ fn open_journal(directory: &Path) -> std::io::Result<Journal> {
     }
 }
 
-/// Gives the RDB file a second name, under which it outlives the next save. Returns the end of a sentence about that.
-fn keep_rdb(server: &Server, suffix: &str) -> String {
-    let path = &server.paths.rdb;
-    let copy = with_suffix(path, suffix);
-    let kept = if copy.exists() {
-        Ok(())
-    } else {
-        std::fs::hard_link(path, &copy).or_else(|_| std::fs::copy(path, &copy).map(drop))
-    };
-    kept.map_or_else(
-        |error| format!("could not be copied: {error}"),
-        |()| format!("is kept as {}", copy.display()),
-    )
+/// Redis's log, if this server reads it and no journal has its keys.
+fn unloaded_log(server: &Server) -> Option<&Path> {
+    let Paths { redis_log, journal, .. } = &server.paths;
+    (server.settings.live().append_only && !server.is_cluster())
+        .then(|| redis_log.unloaded(journal))?
 }
 
-/// Keeps the RDB file of a server that starts empty, because it may be the only intact copy of the keys.
-fn keep_unloaded_rdb(server: &Server) {
-    if server.paths.rdb.is_file() && !server.is_cluster() {
-        let fate = keep_rdb(server, &format!("unloaded-{}", server.now().wall.seconds()));
-        warn!("{} was not loaded, and {fate}.", server.paths.rdb.display());
+fn load_without_journal(
+    server: &Server,
+    start: &mut Start,
+    replay: LogReplay<'_>,
+) -> Result<(), String> {
+    let (paths, live) = (&server.paths, server.settings.live());
+    if server.is_cluster() {
+        if may_be_file(&paths.rdb) {
+            info!(
+                "{} is not loaded, because a cluster node loads only its journal.",
+                paths.rdb.display()
+            );
+        }
+        return Ok(());
     }
+    if let Some(log) = unloaded_log(server) {
+        return load_redis_log(server, start, log, replay);
+    }
+    if live.append_only {
+        paths.redis_log.warn_of_other_names();
+    }
+    if !may_be_file(&paths.rdb) {
+        return Ok(());
+    }
+    match load_rdb(server) {
+        Ok(loaded) => start.flavour = loaded.flavour,
+        Err(error) => return give_up_rdb(server, error),
+    }
+    if live.save_points.is_empty() && !live.append_only {
+        warn!(
+            "{} was loaded, but only SAVE and BGSAVE will update it, so each restart returns to its old keys. Unlike \
+             Redis, Ringlane has no default for `save`. Set `save 3600 1 300 100 60 10000` to save as Redis does, or \
+             delete the file to start empty.",
+            paths.rdb.display()
+        );
+    }
+    Ok(())
+}
+
+/// Acts on a journal that has been loaded.
+fn continue_journal(
+    server: &Server,
+    start: &mut Start,
+    chain: Chain,
+    loaded: &Loaded,
+    replay: LogReplay<'_>,
+) -> Result<(), String> {
+    let directory = &server.paths.journal;
+    let (lineage, flavour) = lineage::read(directory).unzip();
+    (start.chain, start.flavour) = (Some((chain, loaded.skipped_keys == 0)), flavour);
+    if lacks_many_keys(loaded) {
+        let place = journal::keep_copy(directory, "unloaded").map_err(|error| {
+            format!(
+                "the journal in {} does not fit into maxmemory, and cannot be kept under another name: {error}. Raise \
+                 maxmemory, or move the journal away",
+                directory.display()
+            )
+        })?;
+        warn!(
+            "The whole journal is kept in {}. Delete it once you no longer need it.",
+            place.display()
+        );
+    } else if let Some(lineage) = lineage {
+        server.continue_lineage(lineage);
+    }
+    let Some(log) = unloaded_log(server).filter(|_| !server.paths.redis_log.is_empty()) else {
+        return Ok(());
+    };
+    if loaded.keys + loaded.skipped_keys == 0 && !server.has_loaded_definitions() {
+        // Nothing is lost if the log takes the place of this journal.
+        let _ = server.on_each_lane(|_, store| store.end_loading());
+        return load_redis_log(server, start, log, replay);
+    }
+    let reason = format!(
+        "Redis's log {} has changes that were never loaded, and the journal in {} takes precedence. To load the log, \
+         stop the server and move the journal's directory away. To keep the journal, move the log away",
+        log.display(),
+        directory.display()
+    );
+    if server.settings.start().damaged_files == DamagedFiles::Stop {
+        return Err(reason);
+    }
+    server.shared.disk.report(Problem::Load, &format!("{reason}."));
+    Ok(())
+}
+
+fn lacks_many_keys(loaded: &Loaded) -> bool {
+    loaded.skipped_keys > (loaded.keys + loaded.skipped_keys) / EVICTED_PART
 }
 
 fn options(server: &Server) -> Options {
@@ -114,15 +260,9 @@ fn options(server: &Server) -> Options {
     }
 }
 
-fn load_journal(server: &Server) -> Result<Option<(Chain, bool)>, LoadError> {
+fn load_journal(server: &Server) -> Result<Option<(Chain, Loaded)>, LoadError> {
     let (begun, directory) = (Instant::now(), &server.paths.journal);
-    let damaged = |Damage { path, offset, reason, .. }| {
-        LoadError::Damaged(format!(
-            "{} cannot be read at offset {offset}: {reason}",
-            path.display()
-        ))
-    };
-    let Some(chain) = Chain::scan(directory).map_err(damaged)? else { return Ok(None) };
+    let Some(chain) = Chain::scan(directory)? else { return Ok(None) };
     let age = server.now().wall.since(chain.written_at().wall) / 1000;
     info!(
         "Loading the journal in {}, which has {} bytes and is {age} seconds old.",
@@ -137,9 +277,7 @@ fn load_journal(server: &Server) -> Result<Option<(Chain, bool)>, LoadError> {
     }
     if server.is_cluster() {
         let owners = Arc::new(server.owners().clone());
-        server
-            .on_each_lane(move |lane, store| Found::prepare(store, lane, &owners))
-            .map_err(|_| LoadError::Stopped)?;
+        server.on_each_lane(move |lane, store| Found::prepare(store, lane, &owners))?;
     }
     let mut result = load::journal(&chain, server, options(server));
     if server.is_cluster() {
@@ -151,42 +289,69 @@ fn load_journal(server: &Server) -> Result<Option<(Chain, bool)>, LoadError> {
     }
     let loaded = result?;
     note_loaded(server, &loaded, begun);
-    Ok(Some((chain, loaded.skipped_keys == 0)))
+    Ok(Some((chain, loaded)))
 }
 
-fn load_rdb(server: &Server) -> Result<Option<Flavour>, LoadError> {
+fn load_rdb(server: &Server) -> Result<Loaded, LoadError> {
     let (begun, path) = (Instant::now(), &server.paths.rdb);
-    let modified = path
-        .metadata()
-        .and_then(|it| it.modified())
-        .ok()
-        .and_then(|it| it.duration_since(UNIX_EPOCH).ok());
-    let modified = modified.unwrap_or_default().as_secs();
+    let age = path.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
     info!(
         "Loading {}, which is {} seconds old.",
         path.display(),
-        server.now().wall.seconds().saturating_sub(modified)
+        age.unwrap_or_default().as_secs()
     );
     let loaded = load::rdb(path, server, options(server))?;
     note_loaded(server, &loaded, begun);
     if loaded.module_values > 0 {
-        let fate = keep_rdb(server, &format!("modules-{modified}"));
         warn!(
-            "{} values of modules were left out, because modules are not supported. The file {fate}.",
+            "{} keys were left out, because they have types that Ringlane lacks, such as those of modules.",
             loaded.module_values
         );
     }
-    Ok(loaded.flavour)
+    let is_foreign = || !load::head(path).is_ok_and(|it| it.is_from_ringlane);
+    if loaded.module_values > 0 || loaded.has_module_data {
+        server.old_snapshot.keep_as(Some("modules"));
+    } else if !(lacks_many_keys(&loaded) || (loaded.skipped_keys > 0 && is_foreign())) {
+        server.old_snapshot.keep_as(None);
+    }
+    Ok(loaded)
 }
 
-fn load_redis_log(server: &Server, path: &Path, replay: LogReplay<'_>) -> Result<(), LoadError> {
+fn load_redis_log(
+    server: &Server,
+    start: &mut Start,
+    path: &Path,
+    replay: LogReplay<'_>,
+) -> Result<(), String> {
+    let (begun, live) = (Instant::now(), server.settings.live());
     info!("Loading Redis's append-only log {}.", path.display());
     server.shared.disk.status().orders.is_replaying_log = true;
     server.shared.disk.raise_version();
-    let Err(reason) = replay(path) else { return Ok(()) };
-    server.on_each_lane(|_, store| store.flush(None)).map_err(|_| LoadError::Stopped)?;
-    server.forget_definitions();
-    Err(LoadError::Damaged(format!("{} cannot be loaded: {reason}", path.display())))
+    let options = LogOptions {
+        maxmemory: live.maxmemory,
+        is_volatile: live.policy.is_volatile(),
+        classes: live.classes.clone(),
+        skips_unsupported: live.skips_unsupported,
+    };
+    let listing = server.paths.redis_log.list();
+    match load::redis_log(path, server, &options, replay) {
+        Ok(loaded) => {
+            note_loaded(server, &loaded, begun);
+            server.paths.redis_log.note_loaded(listing);
+            // An empty journal must not be continued. If it stays, it is set aside as one that was not loaded.
+            if start.chain.take().is_some() {
+                start.journal.take_if(|journal| journal.remove().is_err());
+            }
+            start.flavour = loaded.flavour;
+            Ok(())
+        }
+        Err(LoadError::Stopped) => Ok(()),
+        Err(LoadError::Damaged(reason) | LoadError::Unusable(reason)) => {
+            give_up_file(server, &reason, || {
+                "the log is unchanged. The next start tries it again, unless the journal has keys by then".to_owned()
+            })
+        }
+    }
 }
 
 fn note_loaded(server: &Server, loaded: &Loaded, begun: Instant) {
@@ -202,13 +367,14 @@ fn note_loaded(server: &Server, loaded: &Loaded, begun: Instant) {
         (keys, expired_keys, skipped_keys);
 }
 
-fn give_up_journal(server: &Server, error: LoadError) -> Result<(), String> {
+fn give_up_journal(server: &Server, start: &mut Start, error: LoadError) -> Result<(), String> {
     let directory = &server.paths.journal;
-    let (reason, repair) = match error {
+    let (reason, label, repair) = match error {
         LoadError::Stopped => return Ok(()),
-        LoadError::Unusable(reason) => (reason, String::new()),
+        LoadError::Unusable(reason) => (reason, "unloaded", String::new()),
         LoadError::Damaged(reason) => (
             reason,
+            "damaged",
             format!(
                 ", or drop everything from the damage on with `ringlane check --truncate {}`",
                 directory.display()
@@ -217,50 +383,63 @@ fn give_up_journal(server: &Server, error: LoadError) -> Result<(), String> {
     };
     let policy = server.settings.start().damaged_files;
     if policy == DamagedFiles::Stop || (policy == DamagedFiles::Auto && !server.is_cluster()) {
-        return Err(format!(
-            "{reason}. Start without its keys with `damaged-files set-aside`{repair}"
-        ));
+        return Err(format!("{reason}. {START_WITHOUT}{repair}"));
     }
-    keep_unloaded_rdb(server);
-    let place = journal::set_aside(directory, "damaged")
-        .map_err(|error| format!("{reason}, and it cannot be set aside: {error}"))?;
-    server.shared.disk.report(
-        Problem::Load,
-        &format!(
-            "{reason}. The server has started empty, and the journal is kept in {}.",
-            place.display()
-        ),
-    );
+    let fate = match set_journal_aside(server, start, label) {
+        Ok(place) => format!("is kept in {}", place.display()),
+        // The cluster could later take the journal for a current one.
+        Err(error) if server.is_cluster() => {
+            return Err(format!("{reason}, and it cannot be set aside: {error}"));
+        }
+        Err(error) => format!("stays in place, because it cannot be set aside: {error}"),
+    };
+    let text = format!("{reason}. The server has started empty, and the journal {fate}.");
+    server.shared.disk.report(Problem::Load, &text);
     Ok(())
 }
 
-fn give_up_file(server: &Server, path: &Path, error: LoadError) -> Result<(), String> {
-    let (LoadError::Damaged(reason) | LoadError::Unusable(reason)) = error else { return Ok(()) };
+fn set_journal_aside(server: &Server, start: &mut Start, label: &str) -> io::Result<PathBuf> {
+    let directory = &server.paths.journal;
+    let lock = match start.journal.take() {
+        // Unless it can be opened, the journal may be another server's.
+        None if !server.is_cluster() => Some(directory.open()?),
+        lock => lock,
+    };
+    if let Ok(place) = journal::set_aside(directory, label) {
+        start.journal = lock;
+        return Ok(place);
+    }
+    // Files that may not be read can be neither linked nor copied.
+    let place = unused_name(directory, label);
+    fs::rename(&**directory, &place).map(|()| place)
+}
+
+fn give_up_rdb(server: &Server, error: LoadError) -> Result<(), String> {
+    let path = &server.paths.rdb;
+    match error {
+        LoadError::Stopped => Ok(()),
+        LoadError::Unusable(reason) => give_up_file(server, &reason, || {
+            "the file stays in place. A save would keep it under another name".to_owned()
+        }),
+        LoadError::Damaged(reason) => give_up_file(server, &reason, || {
+            let place = unused_name(path, "damaged");
+            fs::rename(path, &place).map_or_else(
+                |error| format!("the file could not be renamed: {error}"),
+                |()| format!("the file is kept as {}", place.display()),
+            )
+        }),
+    }
+}
+
+/// Starts without a snapshot or a log if `damaged-files` allows it. `keep` then says what becomes of the file.
+fn give_up_file(server: &Server, reason: &str, keep: impl Fn() -> String) -> Result<(), String> {
     if server.shared.running() != Running::Serving {
         return Ok(());
     }
     if server.settings.start().damaged_files == DamagedFiles::Stop {
-        return Err(format!("{reason}. Start without its keys with `damaged-files set-aside`"));
+        return Err(format!("{reason}. {START_WITHOUT}"));
     }
-    if path != server.paths.rdb {
-        keep_unloaded_rdb(server);
-    }
-    let mut places = (server.now().wall.seconds()..u64::MAX)
-        .map(|it| with_suffix(path, &format!("damaged-{it}")));
-    let place = places.find(|place| !place.exists()).unwrap_or_default();
-    let fate = std::fs::rename(path, &place).map_or_else(
-        |error| format!("could not be renamed: {error}"),
-        |()| format!("is kept as {}", place.display()),
-    );
-    server.shared.disk.report(
-        Problem::Load,
-        &format!("{reason}. The server has started empty, and the file {fate}."),
-    );
+    let text = format!("{reason}. The server has started empty, and {}.", keep());
+    server.shared.disk.report(Problem::Load, &text);
     Ok(())
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{suffix}"));
-    name.into()
 }
