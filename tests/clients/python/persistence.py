@@ -30,6 +30,7 @@ class Instance:
         self.directory, self.rdb, self.environment = directory, directory / "dump.rdb", environment
         self.arguments, self.settings = [], {"dir": directory, "requirepass": PASSWORD, "bind": "127.0.0.1"}
         self.server, self.connections = None, contextlib.ExitStack()
+        self.binary, self.prepare = BINARY, None
 
     def __enter__(self):
         return self
@@ -41,7 +42,10 @@ class Instance:
     def launch(self, **settings):
         """Starts the process. The settings also apply to later starts."""
         self.settings |= settings
-        self.server = Server(*self.arguments, environment=self.environment, **self.settings)
+        self.server = Server(
+            *self.arguments, binary=self.binary, environment=self.environment, **self.settings
+        )
+        self.server.prepare = self.prepare
         self.server.launch()
 
     def wait_until_ready(self):
