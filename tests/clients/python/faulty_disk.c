@@ -110,6 +110,7 @@ int fsync(int descriptor) {
     struct file file;
     if (!find(descriptor, &file)) return syscall(SYS_fsync, descriptor);
     if (fails("sync", file.path)) return -1;
+    if (S_ISDIR(file.status.st_mode) && fails("sync-directory", file.path)) return -1;
     // The file may have been removed meanwhile, but the descriptor keeps its inode from being reused.
     record_length(&file.status);
     return 0;

@@ -21,7 +21,10 @@ def journal_files(directory):
 
 
 class FaultyDisk:
-    """The operations are read, write, sync, change and tmpfile. A fault applies to paths that contain `only`."""
+    """The operations are read, write, sync, sync-directory, change and tmpfile.
+
+    A fault applies to paths that contain `only`.
+    """
 
     def __init__(self, library, directory):
         self.data, self.control = directory / "data", directory / "faults"

@@ -189,13 +189,17 @@ def test_outdated_and_damaged_journals_bring_no_deleted_key_back(cluster, tmp_pa
 
 
 @pytest.mark.long
-def test_a_node_removes_a_journal_that_it_stops_writing_or_else_ends(cluster):
+def test_a_node_sets_aside_a_journal_that_it_stops_writing_or_else_ends(cluster):
     failing, (disabled, stuck) = cluster.primary, cluster.replicas
+    for port in (failing, stuck):
+        with connect(port) as client:
+            client.config_set("appendfsync", "everysec")
     with cluster.disk.failing("sync", errno.EIO, f"cluster-{failing}/journal/"), connect(disabled) as client:
         client.config_set("appendonly", "no")
         cluster.update()
-        assert not list(cluster.directory(failing).glob("journal/*.journal"))
-        until(lambda: not journal_files(cluster.directory(disabled)))
+        for directory in map(cluster.directory, (failing, disabled)):
+            until(lambda directory=directory: not list(directory.glob("journal/*.journal")))
+            assert list(directory.glob("journal.outdated-*/*.journal"))
     with connect(failing) as client:
         assert client.mget(KEYS) == [None, b"new"] * len(KEPT)
 
@@ -209,6 +213,25 @@ def test_a_node_removes_a_journal_that_it_stops_writing_or_else_ends(cluster):
     assert server.process.returncode > 0
     server.expected_code = server.process.returncode
     cluster.stop(stuck)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", ["single"], indirect=True)
+def test_under_always_a_node_whose_disk_stays_broken_ends_and_keeps_its_journal(cluster):
+    failing, server = cluster.primary, cluster.servers[cluster.primary]
+    files = journal_files(cluster.directory(failing))
+    with cluster.disk.failing("sync", errno.EIO, f"cluster-{failing}/journal/"), Caller(failing) as call:
+        assert attempt(call, "SET unacknowledged 1") != "OK"
+        until(lambda: server.process.poll() is not None)
+    assert "other nodes take over" in server.logged()
+    server.expected_code = 1
+    cluster.stop(failing)
+    assert set(files) <= set(journal_files(cluster.directory(failing)))
+    cluster.primary = cluster.replicas[0]
+    cluster.update()
+    cluster.start(failing)
+    cluster.wait_until_replicated(failing)
+    cluster.check_update()
 
 
 @pytest.mark.long

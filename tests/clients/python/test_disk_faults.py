@@ -165,7 +165,7 @@ def test_a_late_sync_holds_back_writers_but_not_readers(instance, disk):
     assert replies.result()[1::2] == list(values.values())
 
 
-def test_a_full_disk_refuses_writes_until_a_rewrite_succeeds(instance, disk):
+def test_a_full_disk_refuses_writes_until_it_has_space_again(instance, disk):
     client = instance.start(appendonly="yes")
     client.mset(dict.fromkeys(KEYS, 1))
     with disk.failing("write", errno.ENOSPC):
@@ -312,22 +312,33 @@ def test_a_failed_save_stops_writes_only_after_one_has_succeeded(instance, disk)
         assert client.set("k", 1) and instance.info("persistence_problems") == 0
 
 
-def test_a_read_only_directory_refuses_writes_only_if_it_has_a_journal(instance, disk):
+def test_a_read_only_directory_refuses_writes_under_always_or_if_it_has_a_journal(instance, disk):
     with disk.failing("change", errno.EROFS):
-        assert start_with_problem(instance, appendonly="yes", appendfsync="always").set("k", 1)
-        assert "Read-only" in instance.stop()
-    instance.start().set("k", 2)
+        client = start_with_problem(instance, appendonly="yes", appendfsync="always")
+        with refused("MISCONF"):
+            client.set("k", 1)
+        client.config_set("appendfsync", "everysec")
+        until(lambda: attempt(client.set, "k", 1))
+        log = instance.stop()
+        assert "Read-only" in log and "only in memory" in log
+    instance.start(appendfsync="everysec").set("k", 2)
     instance.stop()
     with disk.failing("change", errno.EROFS):
         assert start_with_problem(instance).get("k") == b"2"
         with refused("MISCONF"):
             instance.client.set("k", 3)
+    until(lambda: attempt(instance.client.set, "k", 4))
+    assert instance.restart().get("k") == b"4"
 
 
 def test_a_second_process_leaves_a_locked_journal_alone(instance):
     instance.start(appendonly="yes").set("first", 1)
     with Instance(instance.directory) as second:
-        assert start_with_problem(second, appendonly="yes").set("second", 1)
+        client = start_with_problem(second, appendonly="yes", appendfsync="always")
+        with refused("MISCONF"):
+            client.set("second", 1)
+        client.config_set("appendfsync", "everysec")
+        until(lambda: attempt(client.set, "second", 1))
         assert second.restart(appendonly="no").set("second", 1)
         second.stop()
     assert instance.restart().keys() == [b"first"]

@@ -1,4 +1,4 @@
-//! This module appends to the current file of the journal, while another thread syncs it.
+//! This module appends to a file of the journal, while another thread syncs it.
 
 use std::io::{self, IoSlice};
 use std::iter;
@@ -11,11 +11,17 @@ use ringlane_journal::{FileHeader, FrameHeader, Predecessor};
 use super::directory::{Directory, Kind, Name};
 use super::disk::Output;
 
+/// A rewrite leaves this part of its own size free on the disk, up to the limit, for the journal and for other files.
+const RESERVE_PART: u64 = 8;
+const RESERVE_BYTES_MAX: u64 = 64 << 20;
+
 pub struct ActiveFile {
     shared: Arc<Shared>,
     header: FileHeader,
     bytes: u64,
     written_at: Now,
+    /// A failed write may have left a part of a frame after `bytes`.
+    is_torn: bool,
 }
 
 /// What the appending thread shares with the syncing one.
@@ -24,18 +30,22 @@ struct Shared {
     directory: Directory,
     partial_name: Name,
     synced: AtomicU64,
+    /// The file is synced with its seal, so that its renaming has begun.
+    is_sealed: AtomicBool,
     is_complete: AtomicBool,
     failure: OnceLock<(io::ErrorKind, String)>,
 }
 
 impl Shared {
-    /// Runs an operation unless one has failed before. A failed write leaves a part of a frame, and after a failed sync
-    /// Linux treats the pages as clean, so that a second sync would succeed without storing them.
+    /// Runs an operation whose failure is final. After a failed sync, Linux treats the pages as clean, so that a second
+    /// sync would succeed without storing them.
     fn attempt<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        if let Some((kind, text)) = self.failure.get() {
-            return Err(io::Error::new(*kind, text.clone()));
-        }
+        self.check()?;
         operation().inspect_err(|error| self.fail(error))
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.failure.get().map_or(Ok(()), |(kind, text)| Err(io::Error::new(*kind, text.clone())))
     }
 
     fn fail(&self, error: &io::Error) {
@@ -54,6 +64,7 @@ impl Shared {
 
     fn complete(&self) -> io::Result<()> {
         if !self.is_complete.load(Ordering::Acquire) {
+            self.is_sealed.store(true, Ordering::Release);
             self.attempt(|| self.directory.rename(self.partial_name, Kind::Complete))?;
             self.is_complete.store(true, Ordering::Release);
         }
@@ -81,10 +92,11 @@ impl ActiveFile {
             directory: directory.clone(),
             partial_name,
             synced: bytes.into(),
+            is_sealed: false.into(),
             is_complete: false.into(),
             failure: OnceLock::new(),
         });
-        Ok(Self { shared, header, bytes, written_at: header.created_at })
+        Ok(Self { shared, header, bytes, written_at: header.created_at, is_torn: false })
     }
 
     pub fn bytes(&self) -> u64 {
@@ -94,6 +106,31 @@ impl ActiveFile {
     /// Whether a start would read this file.
     pub fn counts(&self) -> bool {
         self.header.predecessor.is_some() || self.shared.is_complete.load(Ordering::Acquire)
+    }
+
+    pub fn unsynced_bytes(&self) -> u64 {
+        self.bytes - self.shared.synced.load(Ordering::Acquire)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.shared.failure.get().is_some()
+    }
+
+    /// Whether the file may have been renamed as complete, even if that has ended in an error.
+    pub fn may_be_complete(&self) -> bool {
+        let Shared { directory, partial_name, is_sealed, .. } = &*self.shared;
+        is_sealed.load(Ordering::Acquire)
+            && !directory.names().is_ok_and(|names| names.contains(partial_name))
+    }
+
+    /// Fails if a frame of this size would take the space that a rewrite has to leave free.
+    pub fn check_space(&self, frame_bytes: u64) -> io::Result<()> {
+        let reserve = ((self.bytes + frame_bytes) / RESERVE_PART).min(RESERVE_BYTES_MAX);
+        if self.shared.output.free_bytes().is_some_and(|free| free < frame_bytes + reserve) {
+            let text = "the disk has too little free space for a new file";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        Ok(())
     }
 
     /// Syncs the file, and describes it for the header of the next one.
@@ -109,9 +146,10 @@ impl ActiveFile {
 
     /// Closes the file, and removes it unless it counts.
     pub fn abandon(self) {
-        if !self.counts() {
-            // If this fails, the file is removed before the next one is created, and that reports the error.
-            let _ = self.shared.directory.remove(self.shared.partial_name);
+        // If this fails, the file is removed before the next one is created, and that reports the error.
+        if !self.counts() && self.shared.directory.remove(self.shared.partial_name).is_ok() {
+            // The next write may need the space, while other threads still have the file open.
+            let _ = self.shared.output.truncate(0);
         }
     }
 
@@ -130,13 +168,20 @@ impl ActiveFile {
         let header = frame.encode(self.header.id, self.bytes);
         let mut slices: Vec<_> =
             iter::once(&header[..]).chain(parts.iter().copied()).map(IoSlice::new).collect();
-        self.bytes =
-            self.shared.attempt(|| self.shared.output.write_all(&mut slices, self.bytes))?;
+        let output = &self.shared.output;
+        self.shared.check()?;
+        if self.is_torn {
+            output.truncate(self.bytes)?;
+        }
+        let written = output.write_all(&mut slices, self.bytes);
+        self.is_torn = written.is_err() && output.truncate(self.bytes).is_err();
+        self.bytes = written?;
         Ok(())
     }
 
     pub fn sync_job(&self) -> SyncJob {
-        SyncJob { file: Ok(Arc::clone(&self.shared)), bytes: self.bytes, completes: false }
+        let file = Ok(Arc::clone(&self.shared));
+        SyncJob { file, bytes: self.bytes, completes: false, rewrite: None }
     }
 
     pub fn completion_job(&mut self) -> SyncJob {
@@ -153,16 +198,25 @@ pub struct SyncJob {
     file: io::Result<Arc<Shared>>,
     bytes: u64,
     completes: bool,
+    rewrite: Option<Box<SyncJob>>,
 }
 
 impl SyncJob {
     pub(super) fn failed(error: io::Error) -> Self {
-        Self { file: Err(error), bytes: 0, completes: false }
+        Self { file: Err(error), bytes: 0, completes: false, rewrite: None }
+    }
+
+    pub(super) fn along_with(self, rewrite: Option<Self>) -> Self {
+        Self { rewrite: rewrite.map(Box::new), ..self }
     }
 
     pub fn run(self) -> io::Result<()> {
         let file = self.file?;
         file.sync(self.bytes)?;
+        if let Some(rewrite) = self.rewrite {
+            // Its failure does not concern this file, and fails the next operation on its own.
+            let _ = rewrite.run();
+        }
         if self.completes { file.complete() } else { Ok(()) }
     }
 }

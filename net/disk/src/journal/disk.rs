@@ -8,10 +8,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::thread;
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, flock, fstatvfs};
 
 /// A removed file of this size is freed by a thread of its own, so that the next sync does not wait for that.
 const BACKGROUND_FREE_BYTES_MIN: u64 = 64 << 20;
+
+/// The file in a journal's directory that is locked together with the directory.
+const LOCK_FILE: &str = "lock";
 
 pub trait Disk: Send + Sync {
     fn list(&self, directory: &Path) -> io::Result<Vec<OsString>>;
@@ -36,6 +39,8 @@ pub trait Output: Send + Sync {
     fn write(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
     fn truncate(&self, size: u64) -> io::Result<()>;
     fn sync(&self) -> io::Result<()>;
+    /// How much more this process may write to the file system, if that tells.
+    fn free_bytes(&self) -> Option<u64>;
 
     /// Writes all parts, and returns the offset of their end.
     fn write_all(&self, mut parts: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<u64> {
@@ -86,15 +91,20 @@ impl Disk for RealDisk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         let opened = self.read(path);
         fs::remove_file(path)?;
-        if let Ok((file, BACKGROUND_FREE_BYTES_MIN..)) = opened {
-            // The last close frees the blocks. If no thread can be started, it happens here.
-            drop(thread::Builder::new().name("journal-free".into()).spawn(move || drop(file)));
+        if let Ok((file, bytes)) = opened {
+            close_removed(file, bytes);
         }
         Ok(())
     }
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
-        open_directory(directory)?.sync_all()
+        match open_directory(directory)?.sync_all() {
+            // Some network and FUSE file systems cannot sync a directory.
+            Err(it) if matches!(it.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+                Ok(())
+            }
+            result => result,
+        }
     }
 }
 
@@ -119,16 +129,55 @@ impl Output for File {
         }
         Ok(())
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let facts = fstatvfs(self).ok().filter(|it| it.f_blocks > 0)?;
+        let is_root = rustix::process::geteuid().is_root();
+        Some((if is_root { facts.f_bfree } else { facts.f_bavail }).saturating_mul(facts.f_frsize))
+    }
+}
+
+/// Closes a file of this size that has no name. The last close frees its blocks.
+pub fn close_removed(file: impl Send + 'static, bytes: u64) {
+    if bytes >= BACKGROUND_FREE_BYTES_MIN {
+        // If no thread can be started, it happens here.
+        drop(thread::Builder::new().name("journal-free".into()).spawn(move || drop(file)));
+    }
+}
+
+/// Whether freeing space on the disk would help.
+pub fn lacks_space(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// Excludes other processes from a directory until it is dropped.
-pub struct Lock(File);
+pub struct Lock(Vec<File>);
 
 impl Lock {
+    /// Older releases lock only the directory. NFS keeps such a lock to one host, and shares only that of a regular file.
     pub fn take(directory: &Path) -> io::Result<Self> {
-        let file = open_directory(directory)?;
+        let (mut lock, path) = (Self(Vec::new()), directory.join(LOCK_FILE));
+        lock.add(open_directory(directory)?)?;
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        match options.open(&path).and_then(|file| lock.add(file)) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
+            // A journal on a full or read-only disk must still be loaded.
+            Err(error) => tracing::warn!(
+                "The journal is locked only against processes on this host, because {} cannot be locked: {error}.",
+                path.display()
+            ),
+            Ok(()) => {}
+        }
+        Ok(lock)
+    }
+
+    fn add(&mut self, file: File) -> io::Result<()> {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self(file)),
+            Ok(()) => {
+                self.0.push(file);
+                Ok(())
+            }
             Err(rustix::io::Errno::WOULDBLOCK) => {
                 Err(io::Error::new(ErrorKind::WouldBlock, "another process has locked the journal"))
             }
@@ -139,14 +188,23 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing alone would leave the lock with a child process that is just being started.
-        let _ = flock(&self.0, FlockOperation::Unlock);
+        for file in self.0.iter().rev() {
+            // Closing alone would leave the lock with a child process that is just being started.
+            let _ = flock(file, FlockOperation::Unlock);
+        }
     }
 }
 
-/// Durably creates a directory that only its owner can enter.
+/// Durably creates a directory that only its owner can enter, and likewise its missing parents.
 pub fn create_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(path)?;
+    let create = || DirBuilder::new().mode(0o700).create(path);
+    match create() {
+        Err(error) if error.kind() == ErrorKind::NotFound && parent(path) != path => {
+            create_directory(parent(path))?;
+            create()?;
+        }
+        result => result?,
+    }
     RealDisk.sync_directory(parent(path))
 }
 

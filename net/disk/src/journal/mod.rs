@@ -5,7 +5,7 @@
 //! | `disk` | the file system, as a trait that tests simulate |
 //! | `directory` | the names of the files, and which of them count |
 //! | `writer` | beginning, abandoning and removing files |
-//! | `active` | appending to the current file, and syncing it |
+//! | `active` | appending to a file, and syncing it |
 //! | `chain` | verifying and reading the files at a start |
 //! | `repair` | setting a journal aside, and truncating it |
 
@@ -21,5 +21,6 @@ mod writer;
 pub use active::SyncJob;
 pub use chain::{Chain, Damage, Frame};
 pub use directory::exists;
+pub use disk::lacks_space;
 pub use repair::{keep_copy, set_aside, truncate};
-pub use writer::Journal;
+pub use writer::{Journal, RewriteEnd, Target};

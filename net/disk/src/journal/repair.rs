@@ -10,7 +10,7 @@ use ringlane_journal::{Fault, FileReader, FrameHeader};
 use super::Damage;
 use super::chain::{is_named_complete, open};
 use super::directory::{Directory, Kind, Name};
-use super::disk::{Disk, Lock, RealDisk, create_directory, parent};
+use super::disk::{Disk, Lock, RealDisk, create_directory, lacks_space, parent};
 
 /// How many names are tried for the directory to which a journal is moved.
 pub(super) const PLACES_MAX: u64 = 100;
@@ -25,11 +25,23 @@ pub fn set_aside(directory: &Path, reason: &str) -> io::Result<PathBuf> {
 
 /// Durably gives the files second names, under which they outlive a rewrite, and returns that place.
 pub fn keep_copy(directory: &Path, reason: &str) -> io::Result<PathBuf> {
-    let place =
-        create_place(directory, reason, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())?;
-    link_files(&Directory::real(directory), &place)
-        .inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
-    Ok(place)
+    let (source, time) = (Directory::real(directory), UNIX_EPOCH.elapsed().unwrap_or_default());
+    match create_place(directory, reason, time.as_secs()) {
+        Ok(place) => {
+            link_files(&source, &place).inspect_err(|_| drop(fs::remove_dir_all(&place)))?;
+            Ok(place)
+        }
+        // A new directory needs a block, and further names in the old one usually do not.
+        Err(error) if lacks_space(&error) => {
+            let suffix = format!("{reason}-{}", time.as_secs());
+            for name in source.names()? {
+                let second = directory.join(format!("{}.{suffix}", name.text()));
+                fs::hard_link(source.path_of(name), second)?;
+            }
+            source.sync().map(|()| directory.join(format!("*.{suffix}")))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 pub(super) fn create_place(directory: &Path, reason: &str, unix_time: u64) -> io::Result<PathBuf> {

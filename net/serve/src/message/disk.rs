@@ -133,7 +133,10 @@ impl Runs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Problem {
+    /// No file takes the changes.
     Journal,
+    /// The last rewrite has failed, and the journal is still in use.
+    Rewrite,
     Save,
     Load,
 }

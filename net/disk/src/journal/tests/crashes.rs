@@ -1,14 +1,12 @@
 //! This test drives the journal at random on a failing disk, and cuts the power before every disk operation. What is
 //! left must never be damaged, and must load as a state that the model allows.
 
-use std::io;
-
 use fastrand::Rng;
-use ringlane_base::wire::{bytes_of, read_whole};
+use ringlane_base::wire::{Reader, Wire, bytes_of};
 
 use super::NOW;
 use super::simulated_disk::{Faults, Files, SimulatedDisk};
-use crate::journal::{Chain, Journal};
+use crate::journal::{Chain, Journal, RewriteEnd, Target};
 
 /// `RINGLANE_SEEDS` overrides this number.
 const SEEDS: u64 = 60;
@@ -22,18 +20,22 @@ type Entry = (Option<Version>, Version);
 
 fn load(chain: &Chain) -> Version {
     let mut version = None;
-    for frame in chain.frames(NOW).map(Result::unwrap).filter(|it| !it.records.is_empty()) {
-        match read_whole::<Entry>(&frame.records).unwrap() {
-            (None, slice) if frame.has_valid_slices => version = Some(slice),
-            (Some(before), after) if version.is_some() => {
-                assert_eq!(version.replace(after), Some(before), "a change is missing");
+    for frame in chain.frames(NOW).map(Result::unwrap) {
+        let mut entries = Reader::new(&frame.records);
+        while !entries.is_empty() {
+            match Entry::read(&mut entries).unwrap() {
+                (None, slice) if frame.has_valid_slices => version = Some(slice),
+                (Some(before), after) if version.is_some() => {
+                    assert_eq!(version.replace(after), Some(before), "a change is missing");
+                }
+                _ => {}
             }
-            _ => {}
         }
     }
     version.expect("the chain has a complete copy")
 }
 
+/// It uses the journal as a server does.
 struct Simulation {
     seed: u64,
     random: Rng,
@@ -42,8 +44,12 @@ struct Simulation {
     version: Version,
     /// What a start may find. `None` stands for no journal.
     allowed: Vec<Option<Version>>,
-    /// Whether a start may read what is appended now.
-    counts: bool,
+    /// The changes that the current file lacks. None unless a start would read them once they are written.
+    unwritten: Option<Vec<u8>>,
+    is_rewriting: bool,
+    /// How often a failed rewrite and a failed write were followed by a sync of the same file.
+    survivals: [u32; 2],
+    has_survived: [bool; 2],
 }
 
 impl Simulation {
@@ -67,79 +73,149 @@ impl Simulation {
         self.allowed.drain(..at);
     }
 
-    fn change(&mut self) -> io::Result<()> {
-        let before = self.version;
-        self.version = self.random.u64(..);
-        self.allowed.extend(self.counts.then_some(Some(self.version)));
-        self.journal.append(&[&bytes_of(&Some(before)), &bytes_of(&self.version)], NOW)
+    /// Returns the records of a new change, which the current file has yet to get.
+    fn new_change(&mut self) -> Vec<u8> {
+        let before = std::mem::replace(&mut self.version, self.random.u64(..));
+        let records = bytes_of(&(Some(before), self.version));
+        self.allowed.push(Some(self.version));
+        self.unwritten.iter_mut().for_each(|it| it.extend(&records));
+        records
     }
 
-    fn sync(&mut self, completes: bool) -> io::Result<()> {
-        let version = self.version;
-        let job = if completes {
-            self.journal.append(&[&bytes_of(&(None::<Version>, version))], NOW)?;
-            self.counts = true;
-            self.allowed.push(Some(version));
-            self.journal.completion_job()
-        } else {
-            self.journal.sync_job()
-        };
-        let appended = (0..self.random.u8(..3)).try_for_each(|_| self.change());
-        job.run()?;
-        if self.counts {
-            self.promise(Some(version));
+    fn change(&mut self) {
+        let records = self.new_change();
+        if self.is_rewriting && self.journal.append_to(Target::Rewrite, &records, NOW).is_err() {
+            self.end_rewrite();
         }
-        appended
+        self.flush();
     }
 
-    fn restart(&mut self, loses_power: bool) -> io::Result<()> {
+    fn flush(&mut self) {
+        let Some(unwritten) = &mut self.unwritten else { return };
+        let mut result = Ok(());
+        if !self.journal.has_current_file() {
+            if self.is_rewriting {
+                return;
+            }
+            result = self.journal.begin_file(NOW);
+        }
+        if !unwritten.is_empty() {
+            result = result.and_then(|()| self.journal.append_to(Target::Current, unwritten, NOW));
+        }
+        match result {
+            Ok(()) => unwritten.clear(),
+            Err(_) if self.journal.can_continue() => self.has_survived[1] = true,
+            Err(_) => self.give_up(),
+        }
+    }
+
+    fn is_written(&self) -> bool {
+        self.unwritten.as_ref().is_some_and(Vec::is_empty) && self.journal.has_current_file()
+    }
+
+    fn give_up(&mut self) {
+        self.journal.give_up();
+        (self.unwritten, self.has_survived) = (None, [false; 2]);
+    }
+
+    fn end_rewrite(&mut self) -> RewriteEnd {
+        self.is_rewriting = false;
+        let end = self.journal.end_rewrite();
+        match end {
+            RewriteEnd::Completed => {
+                (self.unwritten, self.has_survived) = (Some(Vec::new()), [false; 2])
+            }
+            RewriteEnd::Abandoned => self.has_survived[0] = self.unwritten.is_some(),
+            RewriteEnd::Uncertain => self.give_up(),
+        }
+        end
+    }
+
+    fn sync(&mut self) {
+        let (version, job) = (self.version, self.journal.sync_job());
+        for _ in 0..self.random.u8(..3) {
+            self.change();
+        }
+        if job.run().is_err() {
+            return self.give_up();
+        }
+        self.promise(Some(version));
+        for (count, has_survived) in self.survivals.iter_mut().zip(&mut self.has_survived) {
+            *count += u32::from(std::mem::take(has_survived));
+        }
+    }
+
+    /// Changes go to both files during the completion. One that the rewrite refuses waits for the result.
+    fn complete(&mut self) {
+        let (version, mut refused) = (self.version, None);
+        let slice = bytes_of(&(None::<Version>, version));
+        if self.journal.append_to(Target::Rewrite, &slice, NOW).is_err() {
+            self.end_rewrite();
+            return;
+        }
+        self.allowed.push(Some(version));
+        let job = self.journal.completion_job();
+        for _ in 0..self.random.u8(..3) {
+            let records = self.new_change();
+            if self.journal.append_to(Target::Rewrite, &records, NOW).is_err() {
+                refused = Some(records);
+                break;
+            }
+            self.flush();
+        }
+        let result = job.run();
+        assert_eq!(result.is_ok(), self.end_rewrite() == RewriteEnd::Completed);
+        if result.is_ok() {
+            self.promise(Some(version));
+            self.unwritten = Some(refused.unwrap_or_default());
+        }
+    }
+
+    fn restart(&mut self, loses_power: bool) {
         if loses_power {
             self.disk = SimulatedDisk::new(self.disk.after_power_failure(), self.random.u64(..));
             self.check(self.disk.files());
         }
-        self.journal = self.disk.journal();
-        self.counts = false;
+        (self.journal, self.is_rewriting) = (self.disk.journal(), false);
+        self.give_up();
         if let Some(chain) = self.disk.scan().unwrap() {
             self.version = load(&chain);
-            self.journal.resume(&chain)?;
-            self.check_crashes();
-            (self.allowed, self.counts) = (vec![Some(self.version)], true);
+            if self.journal.resume(&chain).is_ok() {
+                self.check_crashes();
+                (self.allowed, self.unwritten) = (vec![Some(self.version)], Some(Vec::new()));
+                self.flush();
+            }
         }
-        self.journal.begin_file(NOW)
     }
 
-    fn remove(&mut self) -> io::Result<()> {
-        self.counts = false;
+    fn remove(&mut self) {
         self.allowed.push(None);
-        self.journal.remove()?;
-        self.promise(None);
-        assert!(self.disk.after_power_failure().is_empty());
-        Ok(())
+        let result = self.journal.remove();
+        self.is_rewriting = false;
+        self.give_up();
+        if result.is_ok() {
+            self.promise(None);
+            assert!(self.disk.after_power_failure().is_empty());
+        }
     }
 
     fn step(&mut self) {
         let percent = [0, 0, 3, 30][self.random.usize(..4)];
-        let capacity = (self.random.u8(..20) == 0).then(|| self.random.usize(..1_500));
+        let capacity = (self.random.u8(..10) == 0).then(|| self.random.usize(..1_500));
         self.disk.set_faults(Faults { percent, capacity, fails_syncs: false });
-        let result = match self.random.u8(..40) {
+        match self.random.u8(..40) {
             0 => self.remove(),
             1..3 => self.restart(true),
-            3..7 => self.restart(false),
-            _ if self.journal.bytes() == 0 => self.journal.begin_file(NOW),
-            // A caller may go on with the old file if a new one cannot be begun.
-            7..12 if self.counts => self.journal.begin_file(NOW).or(Ok(())),
-            7..12 => self.journal.begin_file(NOW),
-            12..17 => self.sync(true),
-            17..24 => self.sync(false),
+            3..6 => self.restart(false),
+            6..12 if self.is_rewriting => self.complete(),
+            12 if self.is_rewriting => assert_eq!(self.end_rewrite(), RewriteEnd::Abandoned),
+            6..13 => self.is_rewriting = self.journal.begin_rewrite(NOW).is_ok(),
+            13..22 if self.is_written() => self.sync(),
             _ => self.change(),
-        };
-        if result.is_err() {
-            self.journal.give_up();
-            (self.version, self.counts) = (self.random.u64(..), false);
         }
         self.check_crashes();
         self.check(self.disk.files());
-        if self.counts {
+        if self.is_written() {
             assert_eq!(
                 load(&self.disk.chain()),
                 self.version,
@@ -152,6 +228,7 @@ impl Simulation {
 
 #[test]
 fn no_crash_damages_the_journal_or_loses_a_synced_change() {
+    let mut survivals = [0; 2];
     for seed in 0..std::env::var("RINGLANE_SEEDS").map_or(SEEDS, |it| it.parse().unwrap()) {
         let disk = SimulatedDisk::new(Files::new(), !seed);
         let (random, journal) = (Rng::with_seed(seed), disk.journal());
@@ -162,10 +239,15 @@ fn no_crash_damages_the_journal_or_loses_a_synced_change() {
             journal,
             version: 0,
             allowed: vec![None],
-            counts: false,
+            unwritten: None,
+            is_rewriting: false,
+            survivals,
+            has_survived: [false; 2],
         };
         for _ in 0..STEPS {
             simulation.step();
         }
+        survivals = simulation.survivals;
     }
+    assert!(survivals.iter().all(|&count| count > 0), "no file was used again after a failure");
 }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
 use super::{NOW, text_of, write_complete, write_partial};
@@ -55,6 +56,21 @@ fn setting_aside_keeps_the_files_private_and_the_directory_locked() {
 }
 
 #[test]
+fn either_of_the_two_locks_excludes_a_server() {
+    let root = TempDir::new().unwrap();
+    let path = root.path().join("missing/journal");
+    drop(Journal::open(&path).unwrap());
+    // An older release locks only the directory, and NFS shows other hosts only the lock of the file.
+    for locked in [path.clone(), path.join("lock")] {
+        let file = fs::File::open(locked).unwrap();
+        flock(&file, FlockOperation::NonBlockingLockExclusive).unwrap();
+        assert_eq!(Journal::open(&path).err().unwrap().kind(), ErrorKind::WouldBlock);
+        flock(&file, FlockOperation::Unlock).unwrap();
+    }
+    Journal::open(&path).unwrap();
+}
+
+#[test]
 fn setting_aside_never_reuses_a_directory() {
     let root = TempDir::new().unwrap();
     let path = root.path().join("journal/");
@@ -89,7 +105,7 @@ fn removal_leaves_other_files_alone() {
         fs::write(path.join(name), "").unwrap();
     }
     journal.remove().unwrap();
-    assert_eq!((exists(&path), fs::read_dir(&path).unwrap().count()), (false, 2));
+    assert_eq!((exists(&path), fs::read_dir(&path).unwrap().count()), (false, 3), "with the lock");
 }
 
 #[test]

@@ -99,6 +99,11 @@ impl State {
             .collect()
     }
 
+    fn free_bytes(&self) -> Option<usize> {
+        let used = self.names.values().map(|&it| self.inodes[it].cached.len()).sum();
+        self.faults.capacity.map(|it| it.saturating_sub(used))
+    }
+
     fn find(&self, path: &Path) -> io::Result<usize> {
         Ok(*self.names.get(path).ok_or(ErrorKind::NotFound)?)
     }
@@ -232,8 +237,7 @@ impl Output for OpenFile {
         if state.is_unlucky() {
             bytes.truncate(state.random.usize(1..=bytes.len()));
         }
-        let used = state.names.values().map(|&it| state.inodes[it].cached.len()).sum();
-        bytes.truncate(state.faults.capacity.unwrap_or(usize::MAX).saturating_sub(used));
+        bytes.truncate(state.free_bytes().unwrap_or(usize::MAX));
         if bytes.is_empty() {
             return Err(ErrorKind::StorageFull.into());
         }
@@ -260,5 +264,9 @@ impl Output for OpenFile {
             inode.flushed(inode.cached.len(), GARBAGE, || succeeds || state.random.bool());
         inode.dirty_pages.clear();
         if succeeds { Ok(()) } else { Err(io::Error::other("the sync failed")) }
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.state().free_bytes().map(|it| it as u64)
     }
 }

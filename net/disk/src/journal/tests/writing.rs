@@ -2,6 +2,7 @@
 
 use super::simulated_disk::{Faults, SimulatedDisk};
 use super::{NOW, text_of, write_complete, write_partial};
+use crate::journal::{RewriteEnd, Target};
 
 #[test]
 fn a_frame_takes_one_write_and_one_sync() {
@@ -46,6 +47,22 @@ fn retries_on_a_full_disk_keep_the_old_chain_and_leave_no_files() {
     disk.set_faults(Faults::default());
     write_complete(&mut journal, "c");
     assert_eq!((&*text_of(&disk.chain()), disk.files().len()), ("c", 1));
+}
+
+#[test]
+fn a_rewrite_leaves_room_for_the_current_file_and_gives_its_space_back() {
+    let disk = SimulatedDisk::empty();
+    let mut journal = disk.journal();
+    write_complete(&mut journal, "a");
+    disk.set_faults(Faults { capacity: Some(4000), ..Faults::default() });
+    journal.begin_rewrite(NOW).unwrap();
+    while journal.append_to(Target::Rewrite, &[0; 20], NOW).is_ok() {}
+    journal.append(&[&[b'b'; 300]], NOW).unwrap();
+    assert!(journal.append(&[&[b'c'; 3000]], NOW).is_err());
+    assert_eq!(journal.end_rewrite(), RewriteEnd::Abandoned);
+    journal.append(&[&[b'c'; 3000]], NOW).unwrap();
+    assert_eq!(text_of(&disk.chain()), format!("a{}{}", "b".repeat(300), "c".repeat(3000)));
+    assert_eq!(disk.files().len(), 1);
 }
 
 #[test]

@@ -12,6 +12,9 @@ use ringlane_store::Classes;
 
 use super::host::Server;
 
+/// A larger buffer is not kept for the next frame.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
+
 /// The record of a piece that has one. A slice has one only if it belongs to this copy.
 pub fn record_of<'a>(piece: &'a Piece, copy: Option<u64>, server: &Server) -> Option<Record<'a>> {
     match piece {
@@ -33,9 +36,39 @@ pub fn owners_of(server: &Server) -> Vec<u8> {
     Shard::all().flat_map(|shard| server.owners().lane_of_shard(shard).0.to_le_bytes()).collect()
 }
 
+/// The records that wait to become the next frame of one file of the journal.
+#[derive(Default)]
+pub struct Unwritten {
+    definitions: Definitions,
+    bytes: Vec<u8>,
+}
+
+impl Unwritten {
+    /// Adds these pieces, with the slices of this copy.
+    pub fn push(&mut self, pieces: &[Piece], copy: Option<u64>, server: &Server) {
+        self.definitions.write_changes(server, &mut self.bytes);
+        for piece in pieces {
+            if let Piece::Records { bytes, .. } = piece {
+                self.bytes.extend_from_slice(bytes);
+            } else if let Some(record) = record_of(piece, copy, server) {
+                record.write(&mut self.bytes);
+            }
+        }
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(BUFFER_BYTES_MAX);
+    }
+}
+
 /// What one file of the journal has besides keys.
 #[derive(Default)]
-pub struct Definitions {
+struct Definitions {
     versions: Option<(u64, u64)>,
     classes: Option<Classes>,
     libraries: HashSet<Bytes>,
@@ -43,7 +76,7 @@ pub struct Definitions {
 
 impl Definitions {
     /// Writes the records of what has changed.
-    pub fn write_changes(&mut self, server: &Server, out: &mut Vec<u8>) {
+    fn write_changes(&mut self, server: &Server, out: &mut Vec<u8>) {
         let versions = (server.settings.version(), server.shared.scripts.libraries_version());
         let before = self.versions.replace(versions);
         if before == Some(versions) {

@@ -4,6 +4,7 @@
 mod encoding;
 pub mod host;
 mod journaling;
+mod left_out;
 mod saving;
 pub mod start;
 mod writer;
@@ -211,12 +212,7 @@ impl Persistence {
             saving.schedule(live, server);
         }
         saving.tend(may_begin, server);
-        journaling.tend(
-            self.position,
-            may_begin && !is_leaving && !saving.needs_copy(),
-            live,
-            server,
-        );
+        journaling.tend(may_begin && !is_leaving && !saving.needs_copy(), live, server);
         if journaling.failure().is_some() && server.shared.running() == Running::Serving {
             server.shared.set_running(Running::Draining);
             server.shared.ring_doorbells();
@@ -236,11 +232,11 @@ impl Persistence {
     fn give_orders(&self, live: &LiveSettings) -> Orders {
         let (shared, (promise, durability)) = (&self.server.shared, self.journaling.promise(live));
         let (records, copy) = (
-            self.journaling.is_writing() || self.saving.needs_copy(),
+            self.journaling.records(live) || self.saving.needs_copy(),
             self.copy.as_ref().map(|it| it.order),
         );
         let mut status = shared.disk.status();
-        status.has_journal = self.journaling.is_writing() && !self.journaling.is_beginning();
+        status.has_journal = self.journaling.is_binding();
         let saves = !live.save_points.is_empty();
         let orders = Orders {
             stage: self.stage,

@@ -85,14 +85,14 @@ pub const PERSISTENCE: &[Metric] = metrics! {
     "aof_rewrites" Counter Count Process(|it| status(it).rewrites.count.into()),
         "Successful rewrites since the start.";
     "aof_rewrites_consecutive_failures" Gauge Count Process(|it| status(it).rewrites.consecutive_failures.into()),
-        "Failures of the journal since its last successful rewrite.";
+        "Failed rewrites of the journal since the last successful one.";
     "aof_last_write_status" Text Count Process(|it| health(!status(it).problems.contains_key(&Problem::Journal))),
         "`err` while the journal cannot be written, and `ok` otherwise."
         => "redis_aof_last_write_status" Gauge;
     "aof_last_cow_size" Gauge Bytes Always("0"), "Always 0: the process never forks."
         => "redis_aof_last_cow_size_bytes";
     "aof_current_size" Gauge Bytes Process(|it| status(it).journal_bytes.into()),
-        "The size of the journal's newest file."
+        "The size of the journal, without a rewrite in progress."
         => "redis_aof_current_size_bytes";
     "aof_base_size" Gauge Bytes Process(|it| status(it).base_bytes.into()),
         "The size of the journal after its last rewrite."
