@@ -222,6 +222,8 @@ fn problems(status: &Status) -> Vec<String> {
     let nodes = nodes.map(|node| format!("{} is down.", node.address));
     let links = status.broken_links.iter();
     let links = links.map(|[one, other]| format!("{one} and {other} cannot reach each other."));
+    let journals = status.nodes_without_journal.iter();
+    let journals = journals.map(|address| format!("{address} runs without its journal."));
     let ShardsStatus { total, led, whole, moving, down } = status.shards;
     let counts = [
         (down.max(total.saturating_sub(led)), ["has", "have"], "no primary"),
@@ -233,7 +235,7 @@ fn problems(status: &Status) -> Vec<String> {
         format!("{} {} {what}.", shard_count(count), verbs[usize::from(count > 1)])
     });
     let leader = (!status.is_from_leader()).then(|| SILENT_LEADER.to_owned());
-    leader.into_iter().chain(nodes).chain(links).chain(shards).collect()
+    leader.into_iter().chain(nodes).chain(links).chain(journals).chain(shards).collect()
 }
 
 const HEADER: [&str; 11] = [

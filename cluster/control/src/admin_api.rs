@@ -48,6 +48,11 @@ pub enum Question {
     Layout {
         layout: String,
     },
+    /// Tells the Raft leader why this node cannot write its journal. Only nodes send it.
+    NoJournal {
+        node: String,
+        problem: String,
+    },
 }
 
 /// A request from an operator, or one that another node has forwarded.
@@ -108,6 +113,8 @@ pub struct Status {
     pub survives_zone_loss: Option<bool>,
     /// Why it would not, a sentence each.
     pub zone_risks: Vec<String>,
+    /// The addresses of the nodes that have `appendonly yes` and cannot write their journals. `warnings` has the causes.
+    pub nodes_without_journal: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +131,7 @@ pub struct ZoneStatus {
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     Ok,
-    /// Every key is served, but a replica, a node or a link is missing, or the Raft leader did not answer.
+    /// Every key is served, but a replica, a node, a link or a journal is missing, or the Raft leader did not answer.
     Degraded,
     /// Some or all keys are not served.
     Down,
@@ -230,6 +237,7 @@ impl Status {
             || !self.is_from_leader()
             || self.nodes.iter().any(is_missing)
             || !self.broken_links.is_empty()
+            || !self.nodes_without_journal.is_empty()
         {
             Health::Degraded
         } else {

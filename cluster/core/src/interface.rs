@@ -151,6 +151,11 @@ pub trait Lanes: Send + Sync {
 
     fn set_nodes_wanted(&self, _: u16) {}
 
+    /// Why the node cannot write the journal that its settings ask for.
+    fn journal_problem(&self) -> Option<String> {
+        None
+    }
+
     /// Whether the node is shutting down.
     fn resigns(&self) -> bool;
 

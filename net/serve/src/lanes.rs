@@ -324,6 +324,10 @@ impl interface::Lanes for Lanes {
         self.0.disk.is_loading()
     }
 
+    fn journal_problem(&self) -> Option<String> {
+        self.0.disk.status().problems.get(&crate::message::disk::Problem::Journal).cloned()
+    }
+
     fn resigns(&self) -> bool {
         self.0.cluster_state.as_ref().is_some_and(SharedClusterState::resigns)
     }

@@ -101,7 +101,7 @@ impl Directory {
             // It may belong to another user, or its file system may have no permissions.
             tracing::warn!("cannot make {} private to its owner: {error}", path.display());
         }
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        sync_directory(dir).map_err(failed)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK));
         let lock = lock.map_err(failed)?;
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
@@ -183,7 +183,7 @@ impl Directory {
         file.write_all(&content)?;
         file.sync_all()?;
         fs::rename(&unfinished, self.file(name))?;
-        File::open(&self.path)?.sync_all()?;
+        sync_directory(&self.path)?;
         Ok(file)
     }
 
@@ -202,6 +202,15 @@ impl Directory {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes the changes of names in a directory durable. Some network and FUSE file systems cannot do that.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    match File::open(path)?.sync_all() {
+        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
+        result => result,
     }
 }
 

@@ -59,7 +59,7 @@ impl Marks {
             } else if path.exists() {
                 fs::remove_file(&path)?;
             }
-            File::open(directory.path())?.sync_all()
+            super::directory::sync_directory(directory.path())
         };
         change().map_err(|error| DiskError::Io(path, error))?;
         if is_set {

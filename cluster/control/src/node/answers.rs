@@ -74,6 +74,12 @@ impl Node {
                 return Ok(());
             }
             Question::Takeover => return self.request_takeover(answer).await,
+            Question::NoJournal { node, problem } => {
+                self.note_journal_problem(&node, problem);
+                // The node does not depend on the answer.
+                let _ = answer.send(Answer::Taken);
+                return Ok(());
+            }
             Question::Watch { version } if version >= self.control.read().0 => {
                 let until = clock::now().plus(WATCH_MS);
                 if self.watchers.len() < WATCHERS_MAX {

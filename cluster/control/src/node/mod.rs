@@ -20,6 +20,7 @@
 //! | `takeover.rs` | whether this node may take over the cluster |
 //! | `layout.rs` | requests to change the layout |
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
+//! | `journals.rs` | the nodes that cannot write their journals |
 //! | `scaling.rs` | reports of the load, and the number of nodes that it needs |
 //! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
@@ -31,6 +32,7 @@ mod events;
 mod generation;
 mod guests;
 mod joining;
+mod journals;
 mod lanes;
 mod layout;
 mod leading;
@@ -72,6 +74,7 @@ use events::EventLog;
 use generation::Generation;
 use joining::Joining;
 pub use joining::names as names_of_join;
+use journals::Journals;
 use layout::LayoutRequest;
 use leading::StepDown;
 use scaling::Scaling;
@@ -113,6 +116,7 @@ pub struct Node {
     settings: SettingsSync,
     reported_at: Millis,
     scaling: Scaling,
+    journals: Journals,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -182,6 +186,7 @@ impl Node {
             settings: SettingsSync::new(options.live.shared_settings()),
             reported_at: Millis(0),
             scaling: Scaling::default(),
+            journals: Journals::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -294,6 +299,7 @@ impl Node {
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.report_load();
+        self.report_journal();
         self.look_at_lease();
         self.event_log.look_as_leader(&self.control);
         self.change_members();

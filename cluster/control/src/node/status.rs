@@ -111,6 +111,7 @@ impl Node {
             ..Status::default()
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
+        self.describe_journals(&mut status);
         status.health = Some(status.judge());
         status
     }
