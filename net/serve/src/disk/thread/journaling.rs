@@ -113,7 +113,7 @@ impl Journaling {
         loaded: Option<Rc<Chain>>,
         server: &Server,
     ) -> io::Result<&mut Writer> {
-        let journal = journal.map_or_else(|| Journal::open(&server.paths.journal), Ok)?;
+        let journal = journal.map_or_else(|| server.paths.journal.open(), Ok)?;
         // The rewrite would delete files that this process has not loaded.
         if !self.is_binding && journal.has_files() {
             keep_outdated(server)?;
@@ -208,7 +208,7 @@ impl Journaling {
         // In a cluster, any message from another node may outdate the files.
         if self.is_stale && (self.is_cluster || changes(server) > 0) {
             self.is_stale = false;
-            let kept = Journal::open(&server.paths.journal).and_then(|_lock| keep_outdated(server));
+            let kept = server.paths.journal.open().and_then(|_lock| keep_outdated(server));
             if let Some(error) = kept.err().filter(|it| it.kind() != ErrorKind::WouldBlock) {
                 self.note_outdated(&error, server);
             }
@@ -257,11 +257,7 @@ impl Journaling {
 
     fn note_rewritten(&mut self, bytes: u64, server: &Server) {
         (self.is_binding, self.retry_at) = (true, Millis(0));
-        if server.paths.redis_log().is_some()
-            && let Err(error) = std::fs::File::create(server.paths.redis_log_marker())
-        {
-            warn!("The journal cannot be marked as replacing Redis's log: {error}.");
-        }
+        server.note_complete_journal();
         info!("The journal has been rewritten, and has {bytes} bytes.");
         let mut status = server.shared.disk.status();
         status.base_bytes = bytes;
