@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringlane_base::HashSeed;
 use ringlane_http::{Http, HttpListeners};
 use ringlane_origin::Origins;
-use ringlane_serve::Server;
+use ringlane_serve::{Adoption, Server};
 use ringlane_settings::Settings;
 
 use crate::background::Background;
@@ -75,7 +75,7 @@ pub fn serve(
         settings: Arc::clone(settings),
     };
     signal_handler.start().map_err(|error| format!("cannot start the signal thread: {error}"))?;
-    let loaded = load(&mut server, settings);
+    let loaded = load(&mut server, node.as_deref(), settings);
     if loaded == Ok(true) {
         announce(&server, &http, settings);
         if let Some(Err(error)) = background.map(Background::ready) {
@@ -92,11 +92,16 @@ pub fn serve(
 }
 
 /// Loads the data, and begins to follow the setting `replicaof`. Returns false if the server was told to stop meanwhile.
-fn load(server: &mut Server, settings: &Arc<Settings>) -> Result<bool, String> {
-    let (start, lanes, _extension) = (settings.start(), server.lanes(), systemd::extend_timeout());
+fn load(
+    server: &mut Server,
+    node: Option<&Node>,
+    settings: &Arc<Settings>,
+) -> Result<bool, String> {
+    let (lanes, _extension) = (server.lanes(), systemd::extend_timeout());
+    node.map_or(Ok(()), Node::load_standalone_keys)?;
     let is_serving = server.load(&|path| import::load_log(path, &lanes))?;
     ringlane_region::start(settings, lanes.clone());
-    if is_serving && start.cluster.is_none() {
+    if is_serving {
         import::replica::start(settings, lanes)?;
     }
     Ok(is_serving)
@@ -110,12 +115,13 @@ fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<Node>), Stri
             .map_err(|error| error.to_string())?;
         return Ok((server, None));
     };
-    let options = node::options(settings, cluster)?;
+    let (options, knows_cluster) = node::options(settings, cluster)?;
     let directory = ringlane_cluster_control::directory(&start.directory, start.port);
     let server =
         ringlane_serve::start_unloaded(settings, Some(HashSeed(options.hash_seed)), directory)
             .map_err(|error| error.to_string())?;
-    match Node::start(&server, options) {
+    let adoption = start.adopts_keys.then(|| Adoption::new(&server, knows_cluster));
+    match Node::start(&server, options, adoption) {
         Ok(node) => Ok((server, Some(node))),
         Err(reason) => {
             end(server);
@@ -146,6 +152,9 @@ fn log_ineffective_settings(settings: &Settings) {
         );
     }
     let start = settings.start();
+    if start.adopts_keys && start.cluster.is_none() {
+        tracing::info!("adopt-keys has no effect without --join");
+    }
     // A cluster node creates the directory itself.
     if start.cluster.is_none() && !start.directory.is_dir() {
         let directory = start.directory;

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use ringlane_cluster_control::{
     Address, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options, find_start_facts,
+    has_cluster,
 };
 use ringlane_http::ClusterStatus;
-use ringlane_serve::{Lanes, Server, Stopper};
+use ringlane_serve::{Adoption, Lanes, Server, Stopper};
 use ringlane_settings::{ClusterSettings, Settings, StartSettings};
 
 use super::settings::{NodeSettings, derived_hash_seed};
@@ -27,14 +28,19 @@ pub struct Node {
     lanes: Lanes,
     leadership: Leadership,
     observer: Observer,
+    adoption: Option<Arc<Adoption>>,
     failure: Arc<OnceLock<String>>,
 }
 
-/// Returns the options of the control plane, as far as they are known before the server listens.
+/// Returns the options of the control plane, as far as they are known before the server listens, and whether this node
+/// or one that `--join` names is known to be in a cluster.
 ///
 /// # Errors
 /// The node cannot start with these settings or this directory. The message says what to change.
-pub fn options(settings: &Arc<Settings>, cluster: &ClusterSettings) -> Result<Options, String> {
+pub fn options(
+    settings: &Arc<Settings>,
+    cluster: &ClusterSettings,
+) -> Result<(Options, bool), String> {
     let start = settings.start();
     let mut options = Options {
         dir: start.directory.clone(),
@@ -53,13 +59,15 @@ pub fn options(settings: &Arc<Settings>, cluster: &ClusterSettings) -> Result<Op
         lanes: start.lanes as u16,
         weight: cluster.weight,
         layout: Layout::named(cluster.layout).filter(|_| settings.was_layout_given()),
+        standalone_keys: None,
     };
+    let has_cluster = has_cluster(&options).map_err(|error| error.to_string())?;
     let facts = find_start_facts(&options).map_err(|error| error.to_string())?;
     options.hash_seed = facts.hash_seed.unwrap_or(options.hash_seed);
     if facts.has_users {
         settings.expect_cluster_users();
     }
-    Ok(options)
+    Ok((options, has_cluster || facts.hash_seed.is_some()))
 }
 
 /// Returns the node port.
@@ -90,11 +98,17 @@ fn node_port(start: &StartSettings, cluster: &ClusterSettings) -> Result<u16, St
 }
 
 impl Node {
-    /// Starts the control plane for this server's lanes.
+    /// Starts the control plane for this server's lanes. `adoption` is set with `adopt-keys yes`.
     ///
     /// # Errors
     /// The control plane could not start. The message says what to change, and the server keeps running.
-    pub fn start(server: &Server, mut options: Options) -> Result<Self, String> {
+    pub fn start(
+        server: &Server,
+        mut options: Options,
+        adoption: Option<Adoption>,
+    ) -> Result<Self, String> {
+        let adoption = adoption.map(Arc::new);
+        options.standalone_keys = adoption.clone().map(|it| it as _);
         let (addresses, node_port) = (server.client_addresses().iter(), options.address.node_port);
         options.listen =
             addresses.map(|address| SocketAddr::new(address.ip(), node_port)).collect();
@@ -108,7 +122,15 @@ impl Node {
         watch(handle, server.stopper(), Arc::clone(&failure)).map_err(|error| {
             format!("cannot start the thread that watches the control plane: {error}")
         })?;
-        Ok(Self { lanes, leadership, observer, failure })
+        Ok(Self { lanes, leadership, observer, adoption, failure })
+    }
+
+    /// Loads the keys of the standalone server that this node was, if it supplies them to a new cluster.
+    ///
+    /// # Errors
+    /// The keys cannot be adopted, and the server must be stopped. The files are unchanged.
+    pub fn load_standalone_keys(&self) -> Result<(), String> {
+        self.adoption.as_ref().map_or(Ok(()), |it| it.load())
     }
 
     /// Returns the function from which HTTP gets the cluster's status.

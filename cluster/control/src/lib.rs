@@ -17,7 +17,7 @@
 //! | `event.rs` | the events that the thread receives |
 //! | `warnings.rs` | warnings for the log and the status |
 //! | `live.rs` | the settings that may change while the node runs |
-//! | `start_facts.rs` | the cluster's hash seed and whether it has users, found before the server starts |
+//! | `start_facts.rs` | whether the node has a cluster, its hash seed and whether it has users, found before the server starts |
 //! | `own_host.rs` | the address that this node announces |
 //! | `clock.rs` | the clock for leases |
 //!
@@ -42,7 +42,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use ringlane_cluster_core::interface::Lanes;
+use ringlane_cluster_core::interface::{Lanes, StandaloneKeys};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::{mpsc, oneshot};
 
@@ -59,7 +59,7 @@ pub use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting};
 pub use ringlane_cluster_core::topology::Address;
 pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
 pub use ringlane_cluster_core::zones::Zone;
-pub use start_facts::find_start_facts;
+pub use start_facts::{find_start_facts, has_cluster};
 pub use transport::StartFacts;
 #[doc(hidden)]
 pub use transport::read_all;
@@ -94,6 +94,8 @@ pub struct Options {
     pub weight: u64,
     /// The layout of a new cluster, if the operator has named one.
     pub layout: Option<Layout>,
+    /// It is set with `adopt-keys yes`.
+    pub standalone_keys: Option<Arc<dyn StandaloneKeys>>,
 }
 
 /// Why a node cannot start. Each message is one line that says what to change.

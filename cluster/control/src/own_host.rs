@@ -83,6 +83,7 @@ mod tests {
             addresses.iter().map(|address| SocketAddr::new(address.parse().unwrap(), 16379));
         let options = Options {
             layout: None,
+            standalone_keys: None,
             dir: "/nowhere".into(),
             listen: listen.collect(),
             source: None,

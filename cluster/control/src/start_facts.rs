@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::disk::{Directory, Mark, Marks};
+use crate::disk::{Directory, Mark, Marks, NodeRecord};
 use crate::node::names_of_join;
 use crate::transport::{Answer, Caller, Introduction, LOOKUPS_MAX, Purpose, Request, StartFacts};
 use crate::{Options, StartError};
@@ -16,6 +16,32 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 
 /// How long a restarted node waits to hear whether the cluster got its first users while it was down.
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(250);
+
+/// Whether the node's directory belongs to a cluster. A cluster that this node was still founding is forgotten first,
+/// because nothing has used it and its keys are still in the standalone server's files.
+pub fn has_cluster(options: &Options) -> Result<bool, StartError> {
+    let directory = Directory::of_node(&options.dir, &options.address)?;
+    let mut marks = Marks::read(directory.path());
+    if let Some(record) = directory.node()?.filter(|it| it.cluster.is_some()) {
+        if !marks.has(Mark::Founding) {
+            return Ok(true);
+        }
+        tracing::warn!(
+            "this node was stopped before its new cluster served, so the bootstrap begins again"
+        );
+        marks.set(&directory, Mark::HasUsers, false)?;
+        marks.set(&directory, Mark::RequiresTls, false)?;
+        directory.keep_node(&NodeRecord {
+            cluster: None,
+            is_founder: false,
+            hash_seed: None,
+            ..record
+        })?;
+    }
+    marks.set(&directory, Mark::Adopting, false)?;
+    marks.set(&directory, Mark::Founding, false)?;
+    Ok(false)
+}
 
 /// Reads the facts from the node's directory, and asks the nodes that `--join` names for the missing ones.
 pub fn find_start_facts(options: &Options) -> Result<StartFacts, StartError> {

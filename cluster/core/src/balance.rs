@@ -4,6 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlane_base::owners::lane_in_runs;
+
 use crate::durable::{Recovery, Verdict};
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Version};
 use crate::lane_assignment::{self, Place};
@@ -170,6 +172,17 @@ impl Planner {
         }
         changes
     }
+}
+
+/// Begins all shards of a new cluster on the node that supplies its keys, each on the lane into which it was loaded. The
+/// lanes keep their keys only under protocol 3.
+pub(crate) fn begin_on_supplier(node: NodeId, table: &Topology) -> Vec<RowChange> {
+    let Some(facts) = table.node(node).filter(|_| table.is_upgraded()) else { return Vec::new() };
+    let begin = |(shard, row): (Shard, &Row)| {
+        let member = Member { node, start: facts.start, lane: lane_in_runs(shard, facts.lanes) };
+        RowChange { shard, version: row.version, step: Step::Begin(member) }
+    };
+    table.rows().map(begin).collect()
 }
 
 /// Whether a node has been without a lease for so long that others take its place.
@@ -432,7 +445,7 @@ impl Placing<'_> {
         };
         let able = hosts.iter().filter(|(host, _)| can_take(host.node));
         let (host, lanes) = able.min_by_key(|(host, _)| in_zone_of(host.node))?;
-        Some((host.node, ringlane_base::owners::lane_in_runs(self.shard, *lanes)))
+        Some((host.node, lane_in_runs(self.shard, *lanes)))
     }
 
     /// Once all wanted replicas are in sync, moves the primary and then drops the replicas that are left over.

@@ -72,7 +72,7 @@ pub enum BootstrapInput {
     },
     /// `ringlane cluster found`: bootstrap with the nodes that are reachable.
     BeginAnyway,
-    /// The first entry could not be written.
+    /// The first entry could not be written, or must not be written yet.
     Failed,
     Tick,
 }
@@ -182,13 +182,19 @@ impl Bootstrap {
         free && first
     }
 
+    /// The nodes that have recently answered that they have no cluster, with their addresses.
+    pub fn alone(&self, now: Millis) -> impl Iterator<Item = (NodeId, &str)> {
+        self.heard.iter().filter_map(move |(address, (asked_at, known))| match known {
+            Known::Alone { node, .. } if now.since(*asked_at) < PROMISE_MS => {
+                Some((*node, &**address))
+            }
+            Known::Alone { .. } | Known::Cluster(_) => None,
+        })
+    }
+
     /// The nodes that have answered recently, including this one.
     fn nodes(&self, now: Millis) -> impl Iterator<Item = NodeId> {
-        let heard = self.heard.values().filter_map(move |(asked_at, known)| match known {
-            Known::Alone { node, .. } if now.since(*asked_at) < PROMISE_MS => Some(*node),
-            Known::Alone { .. } | Known::Cluster(_) => None,
-        });
-        heard.chain([self.me])
+        self.alone(now).map(|(node, _)| node).chain([self.me])
     }
 
     fn clusters(&self) -> impl Iterator<Item = (&String, ClusterId)> {

@@ -124,6 +124,8 @@ pub struct Control {
     founders: usize,
     /// The layout that this node gives a new cluster.
     first_layout: Layout,
+    /// The shards of a new cluster begin on this node, because it has their keys.
+    is_supplier: bool,
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
     sent_classes: Throttle,
@@ -150,6 +152,7 @@ impl Control {
             sent: BTreeMap::new(),
             founders: 0,
             first_layout: Layout::default(),
+            is_supplier: false,
             first_classes: None,
             sent_classes: Throttle::default(),
             first_users: None,
@@ -168,6 +171,11 @@ impl Control {
     /// Sets the layout that the cluster gets if this node is its Raft leader before any shard has begun.
     pub fn bootstrap_as(&mut self, layout: Layout) {
         self.first_layout = layout;
+    }
+
+    /// Sets whether all shards begin on this node, if it is the Raft leader before any shard has begun.
+    pub fn set_supplier(&mut self, is_supplier: bool) {
+        self.is_supplier = is_supplier;
     }
 
     /// Sets the classes that are proposed while the log has never held any. If this node is the Raft leader of a new
@@ -577,6 +585,7 @@ impl Control {
             || (self.awaits_tls_ports && self.misses_tls_facts());
         let Some(leadership) = &mut self.leadership else { return };
         leadership.note_own_journal(self.is_loading || self.inventories.has_journal());
+        leadership.set_supplier(self.is_supplier.then_some(self.me));
         leadership.await_configuration(is_incomplete, &self.table);
         leadership.bootstrap_as(self.first_layout, (&self.table, self.read), now);
         out.extend(leadership.layout_step(&self.table, now).map(ControlOutput::Propose));

@@ -159,3 +159,22 @@ pub trait Lanes: Send + Sync {
         false
     }
 }
+
+/// The keys and files of the standalone server that this node was. Only the control plane's thread makes these calls.
+pub trait StandaloneKeys: Debug + Send + Sync {
+    /// Whether this node loads the keys in order to bootstrap a cluster with them. It is false after a restart.
+    fn is_supplier(&self) -> bool;
+
+    /// The encoded classes of the files and of the configuration, if there are any.
+    fn classes(&self) -> Option<Arc<[u8]>>;
+
+    /// Gives up all that was loaded, because the node is about to join an existing cluster.
+    fn discard(&self);
+
+    /// Has the keys written to the node's journal, if it keeps one. Returns true once that is done. The lanes must have
+    /// become the primaries before the first call.
+    fn write_journal(&self) -> bool;
+
+    /// Renames the files, so that no start loads them again. The error is one line.
+    fn set_files_aside(&self) -> Result<(), String>;
+}

@@ -47,6 +47,8 @@ pub struct Leader {
     awaits_first_layout: bool,
     /// The same, because it does not have its classes, its users or the TLS ports of its nodes.
     awaits_configuration: bool,
+    /// The node on which the shards of a new cluster begin, because it has their keys.
+    supplier: Option<NodeId>,
     proposed_classes: Throttle,
     proposed_users: Throttle,
     usages: Usages,
@@ -200,6 +202,10 @@ impl Leader {
         self.awaits_configuration = is_incomplete && !table.has_begun();
     }
 
+    pub fn set_supplier(&mut self, supplier: Option<NodeId>) {
+        self.supplier = supplier;
+    }
+
     /// An entry with this change, unless it is outdated or another one has just been proposed.
     pub fn set_classes(
         &mut self,
@@ -329,10 +335,10 @@ impl Leader {
         let mut changes = self.reports.plan(table, grants);
         changes.extend(std::mem::take(&mut self.asked).into_values());
         let may_move = !self.changes_layout(table) && !self.awaits_configuration;
-        let moves = if may_move {
-            self.planner.plan(table, grants, &circumstances.obstacles)
-        } else {
-            Vec::new()
+        let moves = match self.supplier.filter(|_| !table.has_begun()) {
+            _ if !may_move => Vec::new(),
+            Some(supplier) => balance::begin_on_supplier(supplier, table),
+            None => self.planner.plan(table, grants, &circumstances.obstacles),
         };
         let all_known = table.nodes().all(|(node, facts)| {
             facts.standing == Standing::Removed || grants.may_be_primary(node).is_some()

@@ -17,6 +17,7 @@
 //! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
 //! | `caching/` | invalidation, classes, origins and hot copies |
 //! | `disk/` | loading, the journal and snapshots |
+//! | `adoption.rs` | the keys and files of a standalone server that becomes the first node of a cluster |
 //! | `cold/` | commands that wait for cold values, and the jobs for the cold file |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
@@ -26,6 +27,7 @@
 
 mod access;
 mod admin;
+mod adoption;
 mod caching;
 mod clients;
 mod cold;
@@ -51,6 +53,7 @@ mod wait;
 
 pub use access::credentials::{Credentials, LoginError};
 pub use admin::renames::rename_commands;
+pub use adoption::Adoption;
 pub use execute::scope::Scope;
 pub use io::address::SpeaksFor;
 pub use io::listeners::listen;

@@ -16,6 +16,10 @@ pub enum Mark {
     RequiresTls,
     /// The directory is named after `tls-port`.
     TlsOnly,
+    /// This node has bootstrapped its cluster with a standalone server's keys, and no client or node has used it yet.
+    Founding,
+    /// The cluster has begun with those keys, and the standalone server's files are not yet set aside.
+    Adopting,
 }
 
 impl Mark {
@@ -24,6 +28,8 @@ impl Mark {
             Self::HasUsers => "has-users",
             Self::RequiresTls => "requires-tls",
             Self::TlsOnly => "tls-only",
+            Self::Founding => "founding",
+            Self::Adopting => "adopting",
         }
     }
 }
@@ -34,8 +40,9 @@ pub struct Marks(BTreeSet<Mark>);
 
 impl Marks {
     pub fn read(directory: &Path) -> Self {
-        let all = [Mark::HasUsers, Mark::RequiresTls, Mark::TlsOnly].into_iter();
-        Self(all.filter(|mark| directory.join(mark.name()).exists()).collect())
+        let all =
+            [Mark::HasUsers, Mark::RequiresTls, Mark::TlsOnly, Mark::Founding, Mark::Adopting];
+        Self(all.into_iter().filter(|mark| directory.join(mark.name()).exists()).collect())
     }
 
     pub fn has(&self, mark: Mark) -> bool {

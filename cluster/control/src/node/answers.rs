@@ -143,6 +143,8 @@ impl Node {
     ) -> Result<(), String> {
         let reply = if self.record.cluster.is_some() {
             Err(IN_CLUSTER.to_owned())
+        } else if let Some(obstacle) = self.bootstrap_obstacle() {
+            Err(obstacle.to_string())
         } else {
             self.step_bootstrap(BootstrapInput::BeginAnyway).await?;
             Ok(self.status())

@@ -19,7 +19,8 @@ impl Node {
     /// A cluster with an older node cannot record any of this, and must not wait for it.
     pub fn offer_configuration(&mut self) {
         let (live, is_wanted) = (&self.options.live, self.old_nodes().is_empty());
-        self.control.offer_classes(live.configured_classes().filter(|_| is_wanted));
+        let classes = self.adopted_classes().or_else(|| live.configured_classes());
+        self.control.offer_classes(classes.filter(|_| is_wanted));
         self.control.offer_users(live.configured_users().filter(|_| is_wanted));
         self.control.offer_tls(live.tls().offers());
         self.control.set_zone(live.zone());

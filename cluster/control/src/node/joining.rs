@@ -82,6 +82,16 @@ impl Joining {
         self.bootstrap.founders()
     }
 
+    /// The number of addresses that `--join` resolves to.
+    pub fn address_count(&self) -> usize {
+        self.addresses.len()
+    }
+
+    /// The suppliers that wait for a bootstrap, with the addresses of their node ports.
+    pub fn suppliers(&self) -> BTreeMap<NodeId, &str> {
+        self.bootstrap.alone(clock::now()).filter(|(node, _)| node.is_supplier()).collect()
+    }
+
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
@@ -246,7 +256,7 @@ impl Node {
 
     /// Answers a node that looks for a cluster.
     pub fn answer_seeker(&mut self, from: NodeId, wants_promise: bool) -> Answer {
-        if let Some(cluster) = self.record.cluster {
+        if let Some(cluster) = self.record.cluster.filter(|_| !self.is_founding()) {
             return Answer::Known(Known::Cluster(cluster));
         }
         let (question, mut out) = (BootstrapInput::Question { from, wants_promise }, Vec::new());
@@ -288,9 +298,21 @@ impl Node {
                 }
                 BootstrapOutput::Answer { .. } => continue, // `answer_seeker` gives these.
                 BootstrapOutput::Join { cluster, .. } => {
+                    if !self.give_up_adoption() {
+                        continue;
+                    }
                     return self.join_cluster(cluster, false).await;
                 }
+                BootstrapOutput::CreateCluster if self.bootstrap_obstacle().is_some() => {
+                    self.bootstrap_failed();
+                    continue;
+                }
                 BootstrapOutput::CreateCluster => {
+                    if let Err(error) = self.mark_founding() {
+                        self.bootstrap_failed();
+                        self.shared.warnings.raise(&error.to_string());
+                        continue;
+                    }
                     let mut drawn = [0; 16];
                     fill_randomly(&mut drawn).map_err(|error| error.to_string())?;
                     let drawn = u128::from_le_bytes(drawn);

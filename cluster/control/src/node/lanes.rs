@@ -69,7 +69,7 @@ impl Node {
                 }
             }
         }
-        if let Some(until) = self.control.writes_until() {
+        if let Some(until) = self.control.writes_until().filter(|_| !self.is_founding()) {
             self.lanes.allow_writes(until);
         }
     }

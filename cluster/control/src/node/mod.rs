@@ -15,6 +15,7 @@
 //! | `leading.rs` | Raft leadership: elections, confirmations and proposals |
 //! | `members.rs` | Raft voters and learners |
 //! | `joining.rs` | finding or bootstrapping a cluster, and finding its Raft leader |
+//! | `adoption.rs` | bootstrapping a cluster with the keys of a standalone server |
 //! | `guests.rs` | which peers are accepted |
 //! | `answers.rs` | the requests of `ringlane cluster` |
 //! | `takeover.rs` | whether this node may take over the cluster |
@@ -24,6 +25,7 @@
 //! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
 mod access;
+mod adoption;
 mod answers;
 mod configuration;
 mod dialer;
@@ -65,6 +67,7 @@ use crate::disk::{Directory, Mark, Marks, NodeRecord};
 use crate::event::Event;
 use crate::transport::{self, Answer, Caller, Links, Now, Request, Shared, StartFacts};
 use crate::{Options, Order, StartError, clock};
+use adoption::Adoption;
 use answers::Watcher;
 use configuration::Compared;
 use dialer::Dialer;
@@ -99,6 +102,7 @@ pub struct Node {
     control: Control,
     election: Election,
     joining: Joining,
+    adoption: Option<Adoption>,
     /// Set once the node is in a cluster.
     generation: Option<Generation>,
     /// The offset between Raft log indexes and the versions of the shard table that the lanes see.
@@ -135,7 +139,8 @@ impl Node {
         let directory = Arc::new(Directory::of_node(&options.dir, &options.address)?);
         let mut marks = Marks::read(directory.path());
         marks.set(&directory, Mark::TlsOnly, options.address.port == 0)?;
-        let record = count_start(&directory)?;
+        let adoption = Adoption::at_start(options.standalone_keys.take(), &marks);
+        let record = count_start(&directory, adoption.as_ref().is_some_and(Adoption::is_waiting))?;
         let identity = record.identity;
         options.weight = record.weight.unwrap_or(options.weight);
         let (events, taken) = mpsc::channel(EVENTS_MAX);
@@ -171,6 +176,7 @@ impl Node {
             ),
             election: Election::new(clock::now()),
             joining: Joining::new(names, identity.node),
+            adoption,
             generation: None,
             version_base: 1,
             version: 0,
@@ -290,6 +296,7 @@ impl Node {
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
         self.control.bootstrap_as(self.options.layout.unwrap_or_default());
+        self.advance_adoption();
         self.offer_configuration();
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
@@ -370,12 +377,15 @@ impl Node {
 }
 
 /// Gives this start its identity, and saves that before any other node can learn it.
-fn count_start(directory: &Directory) -> Result<NodeRecord, StartError> {
-    let found = directory.node()?;
+fn count_start(directory: &Directory, is_supplier: bool) -> Result<NodeRecord, StartError> {
+    // A node without a cluster has cast no vote, so it can take another id.
+    let fits =
+        |it: &NodeRecord| it.cluster.is_some() || it.identity.node.is_supplier() == is_supplier;
+    let found = directory.node()?.filter(fits);
     let mut drawn = [0; 8];
     transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
-    let identity =
-        Identity::at_start(found.map(|record| record.identity), u64::from_le_bytes(drawn));
+    let drawn = NodeId::new(u64::from_le_bytes(drawn), is_supplier);
+    let identity = Identity::at_start(found.map(|record| record.identity), drawn.0);
     let nothing =
         NodeRecord { identity, cluster: None, is_founder: false, weight: None, hash_seed: None };
     let record = NodeRecord { identity, ..found.unwrap_or(nothing) };

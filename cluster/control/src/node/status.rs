@@ -77,6 +77,7 @@ impl Node {
             |node| census.nodes.get(&node).map_or(0, |it: &Holdings| it.replicas + it.takes);
         let capacity = usages.and_then(|usages| usages.capacity(total, replicas));
         let mut warnings = self.shared.warnings.recent();
+        warnings.extend(self.adoption_progress());
         warnings.extend(super::recovery::waits(&self.control).into_values());
         warnings.extend(obstacles.broken_links.iter().map(|link| broken_link(*link, table)));
         let full = obstacles.replicas_max.iter().filter(|(node, most)| {
@@ -117,7 +118,7 @@ impl Node {
 
     fn is_settled(&self, old_nodes: &[String]) -> bool {
         let is_up_to_date = self.control.table().is_upgraded() && self.has_settled_tls();
-        self.control.is_settled() && (is_up_to_date || !old_nodes.is_empty())
+        self.control.is_settled() && !self.is_founding() && (is_up_to_date || !old_nodes.is_empty())
     }
 
     /// Why this node or its new cluster has not begun to serve.
@@ -149,8 +150,13 @@ impl Node {
         others.map(|(node, facts)| Identity { node, start: facts.start }).collect()
     }
 
-    /// Answers whether all other nodes with primaries are running.
+    /// Answers whether all other nodes with primaries are running, and those that will copy adopted keys have joined.
     pub fn ask_heirs(&self, answer: oneshot::Sender<bool>) {
+        if self.awaits_founders() {
+            // The caller may have stopped waiting.
+            let _ = answer.send(false);
+            return;
+        }
         let primaries = self.control.table().rows().filter_map(|(_, row)| row.primary);
         let heirs: BTreeMap<NodeId, Start> = primaries
             .map(|it| (it.node, it.start))
@@ -167,7 +173,9 @@ impl Node {
         let holders = table.shards().map(|(_, row)| {
             row.in_sync().filter(|it| !table.is_gone(*it)).map(|it| it.node).collect::<Vec<_>>()
         });
-        let mine: Vec<Vec<NodeId>> = holders.filter(|nodes| nodes.contains(&me)).collect();
+        // A node that is still founding its cluster loads the keys again at its next start.
+        let mine: Vec<Vec<NodeId>> =
+            holders.filter(|nodes| nodes.contains(&me) && !self.is_founding()).collect();
         let others: BTreeSet<NodeId> =
             mine.iter().flatten().copied().filter(|it| *it != me).collect();
         let mut answers = JoinSet::new();

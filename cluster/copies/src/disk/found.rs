@@ -1,10 +1,11 @@
-//! Turns what a node has loaded from its journal into replicas of its cluster.
+//! Turns what a node has loaded, from its journal or from the files of a standalone server, into replicas of its cluster.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringlane_base::wire::read_whole;
 use ringlane_base::{LaneId, Owners, Shard, ShardSet};
-use ringlane_cluster_core::durable::{ReplicaState, found_for};
+use ringlane_cluster_core::durable::{ReplicaState, found_for, supplied_by};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::{Member, Version};
 use ringlane_store::{Role, Store};
@@ -12,10 +13,12 @@ use ringlane_store::{Role, Store};
 use crate::Replicas;
 
 /// The replicas of a journal whose keys are in the stores.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Found {
     cluster: Vec<u8>,
     states: BTreeMap<(Version, Shard), Option<ReplicaState>>,
+    /// The keys are those of a standalone server, and the shards of a new cluster begin with them.
+    is_supplied: AtomicBool,
 }
 
 impl Found {
@@ -34,12 +37,27 @@ impl Found {
             }
             ((Version(layout), row), state)
         });
-        Self { cluster, states: states.collect() }
+        Self { cluster, states: states.collect(), ..Self::default() }
+    }
+
+    /// Stands for the keys of a standalone server, with which this node is going to bootstrap a cluster.
+    pub fn supplied() -> Self {
+        Self { is_supplied: true.into(), ..Self::default() }
+    }
+
+    /// Has the lanes drop the supplied keys. It must be called before the node joins an existing cluster.
+    pub fn withdraw_supply(&self) {
+        self.is_supplied.store(false, Ordering::SeqCst);
+    }
+
+    fn is_supplied(&self) -> bool {
+        self.is_supplied.load(Ordering::SeqCst)
     }
 
     /// Whether replication can begin with this table. A node that restarts first replays tables that may be outdated.
-    pub fn can_begin(table: &Published) -> bool {
+    pub fn can_begin(&self, table: &Published) -> bool {
         !table.cluster_id.is_empty()
+            && (table.table.has_begun() || !self.is_supplied())
             && table.table.node(table.me.node).is_some_and(|facts| facts.start >= table.me.start)
     }
 
@@ -56,8 +74,13 @@ impl Found {
         log_bytes_max: usize,
         store: &mut Store,
     ) -> Replicas {
-        let counts = !self.is_foreign(table) && table.table.is_upgraded();
-        let mut found = if counts { found_for(&table.table, &self.states) } else { Vec::new() };
+        let mut found = if self.is_supplied() {
+            supplied_by(table.me, &table.table)
+        } else if !self.is_foreign(table) && table.table.is_upgraded() {
+            found_for(&table.table, &self.states)
+        } else {
+            Vec::new()
+        };
         if !table.table.is_single() {
             store.end_whole();
             found.retain(|(shard, _)| store.role(*shard) != Role::Absent);

@@ -72,6 +72,13 @@ impl ReplicaState {
     }
 }
 
+/// The states of the replicas that a supplier has loaded from a standalone server's files, once the shards of a new
+/// cluster have begun on it.
+pub fn supplied_by(holder: Identity, table: &Topology) -> Vec<(Shard, ReplicaState)> {
+    let state = |row: &Row| ReplicaState { holder, born: row.born, history: History::default() };
+    table.rows().map(|(shard, row)| (shard, state(row))).collect()
+}
+
 /// Selects the journaled states that count for the rows of a table, which must have the current start of the node.
 /// `states` has the last record of each row under each `LayoutState::since`, with `None` for `StateChange::Gone`.
 pub fn found_for(

@@ -456,7 +456,7 @@ impl<P: Payload> Replica<P> {
         if assignment.since != self.assignment {
             let is_inherited = assignment.since == self.layout_since;
             let is_first = self.assignment == Version::default();
-            let found = self.held.take().filter(|_| is_first && assignment.since != row.born);
+            let found = self.held.take().filter(|_| is_first);
             self.clears = (!is_inherited && found.is_none()).then_some(Clear::Empty);
             self.born = row.born;
             self.disk.note_replacement();

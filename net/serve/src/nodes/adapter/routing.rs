@@ -3,7 +3,6 @@
 use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
-use ringlane_cluster_copies::disk::Found;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
 use ringlane_settings::Catalog;
@@ -54,8 +53,8 @@ impl LaneState {
         }
         let resigns = cluster_state.resigns() && !nodes.replication.has_resigned();
         if let Some(table) = cluster_state.newer_than(nodes.table.version()) {
-            let has_found = nodes.table.version() == 0 && self.shared.disk.found.get().is_some();
-            if self.disk.is_loading() || (has_found && !Found::can_begin(&table)) {
+            let found = self.shared.disk.found.get().filter(|_| nodes.table.version() == 0);
+            if self.disk.is_loading() || found.is_some_and(|it| !it.can_begin(&table)) {
                 // A lane without a table serves nothing, so the node may have its lease.
                 return cluster_state.adopt(self.lane, table.version);
             }
