@@ -43,7 +43,8 @@ pub fn check(path: &Path, truncates: bool, now: Now) -> Result<Report, String> {
                 path.display()
             ));
         }
-        Err(damage) => report.damage = Some(describe(&damage)),
+        Err(damage) if damage.is_corruption => report.damage = Some(describe(&damage)),
+        Err(damage) => return Err(describe(&damage)),
     }
     Ok(report)
 }
@@ -62,6 +63,7 @@ fn read(path: &Path, now: Now, report: &mut Report) -> Result<bool, Damage> {
             path: frame.path.to_path_buf(),
             offset: frame.offset,
             reason: format!("a record is invalid: {cause}"),
+            is_corruption: true,
         })?;
     }
     report.add("format", format_args!("journal version {}", chain.version()));
