@@ -98,8 +98,10 @@ fn load(
     settings: &Arc<Settings>,
 ) -> Result<bool, String> {
     let (lanes, _extension) = (server.lanes(), systemd::extend_timeout());
-    node.map_or(Ok(()), Node::load_standalone_keys)?;
-    let is_serving = server.load(&|path| import::load_log(path, &lanes))?;
+    let is_serving = node
+        .map_or(Ok(()), Node::load_standalone_keys)
+        .and_then(|()| server.load(&|log| import::load_log(log, &lanes)))
+        .inspect_err(|_| systemd::forbid_restart())?;
     ringlane_region::start(settings, lanes.clone());
     if is_serving {
         import::replica::start(settings, lanes)?;
