@@ -8,6 +8,9 @@ pub enum Failure {
     Source(String),
     /// The connection to the target broke, so it is unknown which commands have run. Only a full copy repairs that.
     Target(String),
+    /// The target was briefly unable to run a command, or cannot say whether it has. Later commands may have run, and a
+    /// failover may have undone earlier ones, so only a full copy repairs that. The connection remains usable.
+    Unconfirmed(String),
     /// Another attempt would fail in the same way.
     Permanent(String),
 }
@@ -26,7 +29,10 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Source(text) | Self::Target(text) | Self::Permanent(text)) = self;
+        let (Self::Source(text)
+        | Self::Target(text)
+        | Self::Unconfirmed(text)
+        | Self::Permanent(text)) = self;
         formatter.write_str(text)
     }
 }

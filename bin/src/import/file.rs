@@ -96,6 +96,8 @@ fn copy_snapshot(
     let cold_bytes =
         connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
     let mut target = Target::new(connection);
+    let skips = import.skips_unsupported;
+    target.skip_unsupported(move || skips);
     flush_if_asked(import, &mut target)?;
     if import.keep_existing {
         target.keep_existing();
@@ -103,6 +105,7 @@ fn copy_snapshot(
     let selection = Selection {
         pattern: import.pattern.as_deref(),
         databases: &import.databases,
+        shards: None,
         keeps_existing: import.keep_existing,
         only_keys: is_selective(import),
         has_cold_file: cold_bytes.is_some_and(|bytes| bytes > 0),
@@ -113,7 +116,8 @@ fn copy_snapshot(
     let (kept, stripped) = (target.kept(), copied.stripped);
     let summary = Tally::new(copied.keys.saturating_sub(kept), kept, stripped).counts();
     copied.check_complete().map_err(|omission| format!("{summary}; {omission}"))?;
-    Ok(summary + "\n")
+    let skipped = target.skipped().summary().map(|it| format!("; {it}")).unwrap_or_default();
+    Ok(format!("{summary}{skipped}\n"))
 }
 
 fn replay_log(
@@ -130,11 +134,14 @@ fn replay_log(
     import.check_empty(&mut import.connect_target()?)?;
     let _mode = ImportMode::begin(import.target()?)?;
     let mut target = Target::importing(import.connect_target()?)?;
+    let skips = import.skips_unsupported;
+    target.skip_unsupported(move || skips);
     flush_if_asked(import, &mut target)?;
     let replayed = log.replay(&mut target, on_read)?;
     let mut summary =
         format!("{} keys copied and {} commands replayed", replayed.keys, replayed.commands);
-    for problem in replayed.truncation.iter().chain(&replayed.omission) {
+    let skipped = target.skipped().summary();
+    for problem in replayed.truncation.iter().chain(&replayed.omission).chain(&skipped) {
         summary = format!("{summary}; {problem}");
     }
     if replayed.omission.is_some() { Err(summary) } else { Ok(summary + "\n") }

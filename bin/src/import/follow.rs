@@ -8,13 +8,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ringlane_client::{Connection, Endpoint, Error, Login};
+use ringlane_command::dump::file::Flavour;
 
 use super::failure::Failure;
 use super::follower::{Follower, Progress, Scope, wait_to_retry};
 use super::link::check_source;
-use super::mode::ImportMode;
+use super::mode::{ImportMode, RENEW_INTERVAL};
+use super::stall::OnStall;
 use super::target::Target;
 use super::topology::Partition;
+use super::unsupported::Skipped;
 use super::{Import, POLL_INTERVAL, QUESTION_MAX, describe, info_number, lock, spawn};
 use crate::address::Address;
 use crate::signals::Signals;
@@ -23,16 +26,27 @@ use crate::signals::Signals;
 const LAG_MAX: Duration = Duration::from_secs(1);
 /// How long the import waits after a signal for writes that the source has acknowledged but not yet sent.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// How often import mode is turned on again, for nodes that have joined or restarted.
-const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// The import fails when this many copies in a row have ended with `Failure::Unconfirmed`.
+const UNCONFIRMED_COPIES_MAX: u32 = 5;
 
-/// The server that a follower is connected to and the offset that it has applied, while it has a link and a copy.
-type Applied = Mutex<Option<(Endpoint, i64)>>;
+/// What a follower tells the main thread.
+#[derive(Default)]
+struct Status {
+    /// The server that it is connected to and the offset that it has applied, while it has a link and a copy.
+    applied: Option<(Endpoint, i64)>,
+    flavour: Option<Flavour>,
+}
 
 struct Running {
-    applied: Arc<Applied>,
+    status: Arc<Mutex<Status>>,
     /// Returns a line for the summary.
     thread: JoinHandle<Result<String, String>>,
+}
+
+impl Running {
+    fn applied(&self) -> Option<(Endpoint, i64)> {
+        lock(&self.status).applied.clone()
+    }
 }
 
 pub fn run(import: &Import) -> Result<String, String> {
@@ -54,23 +68,22 @@ pub fn run(import: &Import) -> Result<String, String> {
             .as_ref()
             .map_or(vec![source.endpoint.clone()], |it| it.nodes().cloned().collect());
         let scope = Scope { partition, has_functions: all.is_empty(), is_empty: !import.flush };
-        let follower = Follower::new(
-            Target::importing(import.connect_target()?)?,
-            scope,
-            std::env::temp_dir(),
-            Arc::clone(&stop),
-        );
-        let applied = Arc::new(Applied::default());
-        let (login, shared, stop) = (source.login.clone(), Arc::clone(&applied), Arc::clone(&stop));
+        let mut target = Target::importing(import.connect_target()?)?;
+        let skips = import.skips_unsupported;
+        target.skip_unsupported(move || skips);
+        let follower = Follower::new(target, scope, std::env::temp_dir(), Arc::clone(&stop));
+        let status = Arc::new(Mutex::new(Status::default()));
+        let (login, shared, stop) = (source.login.clone(), Arc::clone(&status), Arc::clone(&stop));
         let thread =
             spawn("import", move || follow(follower, &nodes, login.as_ref(), &shared, &stop))?;
-        all.push(Running { applied, thread });
+        all.push(Running { status, thread });
         Ok::<(), String>(())
     });
     if started.is_ok() {
         watch(&all, &signals, &mut mode, source.login.as_ref());
         catch_up(&all, source.login.as_ref());
     }
+    mode.set_flavour(flavour(&all));
     // The follower that ended first has the cause of a failure.
     all.sort_by_cached_key(|running| !running.thread.is_finished());
     stop.store(true, Ordering::Relaxed);
@@ -118,30 +131,58 @@ fn follow(
     mut follower: Follower,
     nodes: &[Endpoint],
     login: Option<&Login>,
-    applied: &Applied,
+    status: &Mutex<Status>,
     stop: &AtomicBool,
 ) -> Result<String, String> {
     let (mut index, mut has_begun, mut last_reason) = (0, false, None);
+    let (mut unconfirmed_copies, mut skipped) = (0, Skipped::default());
     loop {
-        let (node, attempted_at, mut was_linked) = (&nodes[index], Instant::now(), false);
-        let result = follower.follow(node.clone(), login.cloned(), &mut |progress| {
-            (has_begun, was_linked, last_reason) = (true, true, None);
-            match progress {
-                Progress::Copying => eprintln!("ringlane: receiving a full copy from {node}"),
-                Progress::Applied(offset) => *lock(applied) = Some((node.clone(), offset)),
-            }
-        });
-        *lock(applied) = None;
-        match result {
-            Ok(()) => {}
-            Err(Failure::Source(reason)) if has_begun => {
-                if last_reason.as_ref() != Some(&reason) {
-                    eprintln!("ringlane: the link to {node} is down: {reason}; reconnecting");
+        let (node, attempted_at) = (&nodes[index], Instant::now());
+        let (mut was_linked, mut is_copying) = (false, false);
+        let result =
+            follower.follow(node.clone(), login.cloned(), printing(node), &mut |progress| {
+                (has_begun, was_linked, last_reason) = (true, true, None);
+                match progress {
+                    Progress::Copying => {
+                        is_copying = true;
+                        eprintln!("ringlane: receiving a full copy from {node}");
+                    }
+                    Progress::Copied(flavour) => {
+                        (is_copying, unconfirmed_copies) = (false, 0);
+                        lock(status).flavour = Some(flavour);
+                    }
+                    Progress::Applied(offset, now_skipped) => {
+                        if std::mem::replace(&mut skipped, now_skipped) == Skipped::default()
+                            && let Some(summary) = skipped.summary()
+                        {
+                            eprintln!("ringlane: so far, {summary}");
+                        }
+                        lock(status).applied = Some((node.clone(), offset));
+                    }
                 }
-                last_reason = Some(reason);
+            });
+        lock(status).applied = None;
+        unconfirmed_copies +=
+            u32::from(is_copying && matches!(result, Err(Failure::Unconfirmed(_))));
+        let reason = match result {
+            Ok(()) => None,
+            Err(Failure::Source(reason)) if has_begun => {
+                let text = format!("the link to {node} is down: {reason}; reconnecting");
                 index = (index + usize::from(!was_linked)) % nodes.len();
+                Some((reason, text))
+            }
+            Err(Failure::Unconfirmed(reason)) if unconfirmed_copies < UNCONFIRMED_COPIES_MAX => {
+                let text = format!(
+                    "{reason}; the target is out of step, and gets a new full copy from {node} once it is ready"
+                );
+                Some((reason, text))
             }
             Err(failure) => return Err(format!("the import from {node} failed: {failure}")),
+        };
+        if let Some((reason, text)) = reason
+            && last_reason.replace(reason) != last_reason
+        {
+            eprintln!("ringlane: {text}");
         }
         if !wait_to_retry(attempted_at, stop) {
             let offset = follower
@@ -149,9 +190,23 @@ fn follow(
                 .ok_or_else(|| format!("interrupted before the copy from {node} was complete"))?;
             let warning =
                 last_reason.map_or("", |_| "; the link was down, so later writes are missing");
-            return Ok(format!("stopped following {node} at offset {offset}{warning}\n"));
+            let skipped = skipped.summary().map(|it| format!("; {it}")).unwrap_or_default();
+            return Ok(format!("stopped following {node} at offset {offset}{warning}{skipped}\n"));
         }
     }
+}
+
+fn printing(node: &Endpoint) -> OnStall {
+    let node = node.to_string();
+    Arc::new(move |reason| match reason {
+        Some(reason) => eprintln!("ringlane: the import from {node} makes no progress: {reason}"),
+        None => eprintln!("ringlane: the import from {node} continues"),
+    })
+}
+
+/// The kind of the source, once a copy is complete.
+fn flavour(all: &[Running]) -> Option<Flavour> {
+    all.iter().find_map(|it| lock(&it.status).flavour)
 }
 
 /// Prints a line whenever the target comes into step, until a signal arrives or a follower ends.
@@ -162,15 +217,14 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
     while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none()
         && !all.iter().any(|it| it.thread.is_finished())
     {
-        if renewed_at.elapsed() >= RENEW_INTERVAL {
+        let applied = all.iter().map(Running::applied).collect::<Option<Vec<_>>>();
+        if mode.set_flavour(flavour(all)) || renewed_at.elapsed() >= RENEW_INTERVAL {
             if let Err(error) = mode.renew() {
                 eprintln!("ringlane: {error}");
             }
             renewed_at = Instant::now();
         }
-        let Some(applied) =
-            all.iter().map(|it| lock(&it.applied).clone()).collect::<Option<Vec<_>>>()
-        else {
+        let Some(applied) = applied else {
             (goals, is_in_step) = (None, false);
             continue;
         };
@@ -200,11 +254,9 @@ fn catch_up(all: &[Running], login: Option<&Login>) {
     let deadline = Instant::now() + CATCH_UP_MAX;
     let may_wait = || Instant::now() < deadline && !all.iter().any(|it| it.thread.is_finished());
     for running in all.iter().take_while(|_| may_wait()) {
-        let Some((node, _)) = lock(&running.applied).clone() else { continue };
+        let Some((node, _)) = running.applied() else { continue };
         let Some(goal) = goal(&node, login) else { continue };
-        while may_wait()
-            && lock(&running.applied).as_ref().is_some_and(|(_, offset)| *offset < goal)
-        {
+        while may_wait() && running.applied().is_some_and(|(_, offset)| offset < goal) {
             std::thread::sleep(POLL_INTERVAL);
         }
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ringlane_client::{Endpoint, Login};
+use ringlane_command::dump::file::Flavour;
 use ringlane_command::table;
 
 use super::POLL_INTERVAL;
@@ -15,8 +16,10 @@ use super::commands::{Group, length, read_line};
 use super::failure::Failure;
 use super::link::{Link, Position, READ_BYTES, Request};
 use super::snapshot::{Selection, Snapshot};
+use super::stall::OnStall;
 use super::target::{Target, shown};
 use super::topology::Partition;
+use super::unsupported::Skipped;
 
 /// The shortest time between two attempts to connect.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,8 +34,10 @@ type Input<'a> = BufReader<&'a Link>;
 pub enum Progress {
     /// The source prepares or sends a full copy.
     Copying,
-    /// The target has everything up to this offset.
-    Applied(i64),
+    /// The target has a full copy from a source of this kind.
+    Copied(Flavour),
+    /// The target has everything up to this offset, apart from what was skipped.
+    Applied(i64, Skipped),
 }
 
 /// The part of the target that a source fills.
@@ -52,6 +57,8 @@ pub struct Follower {
     stop: Arc<AtomicBool>,
     /// It is None until a copy is complete.
     position: Option<Position>,
+    /// The last attempt ended with `Failure::Unconfirmed`.
+    is_unconfirmed: bool,
     kept_alive_at: Instant,
 }
 
@@ -62,7 +69,15 @@ impl Follower {
         spool_directory: PathBuf,
         stop: Arc<AtomicBool>,
     ) -> Self {
-        Self { target, scope, spool_directory, stop, position: None, kept_alive_at: Instant::now() }
+        Self {
+            target,
+            scope,
+            spool_directory,
+            stop,
+            position: None,
+            is_unconfirmed: false,
+            kept_alive_at: Instant::now(),
+        }
     }
 
     /// The offset that the target has reached, unless it lacks a complete copy.
@@ -70,15 +85,38 @@ impl Follower {
         self.position.as_ref().map(|position| position.offset)
     }
 
+    /// Whether the import has failed only because keys of unsupported types could not be skipped.
+    pub fn needs_skipping(&mut self) -> bool {
+        self.target.unsupported().has_refused()
+    }
+
     /// Follows over one connection, until that fails or the import is stopped. Everything that has arrived is applied.
-    /// It may be called again after `Failure::Source`.
+    /// It may be called again after `Failure::Source` and `Failure::Unconfirmed`.
     pub fn follow(
         &mut self,
         endpoint: Endpoint,
         login: Option<Login>,
+        on_stall: OnStall,
         report: &mut dyn FnMut(Progress),
     ) -> Result<(), Failure> {
-        let request = Request { endpoint, login, position: self.position.clone() };
+        // A copy is costly for the source, so it is not asked for one until the target can take it.
+        if self.is_unconfirmed {
+            self.target.recover()?;
+        }
+        let request = Request { endpoint, login, position: self.position.clone(), on_stall };
+        let result = self.follow_link(request, report);
+        self.is_unconfirmed = matches!(result, Err(Failure::Unconfirmed(_)));
+        if self.is_unconfirmed {
+            self.position = None;
+        }
+        result
+    }
+
+    fn follow_link(
+        &mut self,
+        request: Request,
+        report: &mut dyn FnMut(Progress),
+    ) -> Result<(), Failure> {
         let link = Link::open(request, self.spool_directory.clone(), Arc::clone(&self.stop))?;
         let input = &mut BufReader::with_capacity(READ_BYTES, &link);
         match self.synchronize(input, report).and_then(|()| self.stream(input, report)) {
@@ -87,9 +125,8 @@ impl Follower {
                 match link.failure() {
                     _ if self.is_stopped() => Ok(()),
                     Some(failure @ Failure::Permanent(_)) => Err(failure),
-                    Some(Failure::Source(_) | Failure::Target(_)) | None => {
-                        Err(Failure::Source(reason))
-                    }
+                    Some(Failure::Source(_) | Failure::Target(_) | Failure::Unconfirmed(_))
+                    | None => Err(Failure::Source(reason)),
                 }
             }
             result => result,
@@ -114,7 +151,7 @@ impl Follower {
             (["+FULLRESYNC", id, offset], _) => {
                 let offset = offset.parse().map_err(|_| unexpected(&reply))?;
                 report(Progress::Copying);
-                self.copy(input)?;
+                report(Progress::Copied(self.copy(input)?));
                 self.position = Some(Position { replication_id: (*id).to_owned(), offset });
             }
             _ => return Err(unexpected(&reply)),
@@ -123,7 +160,7 @@ impl Follower {
     }
 
     /// Replaces the target's keys with a full copy.
-    fn copy(&mut self, input: &mut Input<'_>) -> Result<(), Failure> {
+    fn copy(&mut self, input: &mut Input<'_>) -> Result<Flavour, Failure> {
         let header = self.next_line(input)?;
         // A diskless transfer has no length, and ends with a random mark instead.
         let (bytes, mark) = match header.strip_prefix(b"$EOF:") {
@@ -139,6 +176,7 @@ impl Follower {
         self.clear()?;
         let selection = Selection { only_keys: !self.scope.has_functions, ..Selection::default() };
         let copied = snapshot.copy(&mut self.target, &selection)?;
+        self.target.settle()?;
         copied.check_complete().map_err(Failure::Permanent)?;
         let mut end = vec![0; mark.len()];
         transfer.read_exact(&mut end).map_err(Failure::reading)?;
@@ -147,10 +185,12 @@ impl Follower {
                 "the source's copy has unexpected bytes at its end".to_owned(),
             ));
         }
-        self.target.select(copied.stream_database)
+        self.target.select(copied.stream_database)?;
+        Ok(copied.flavour)
     }
 
     fn clear(&mut self) -> Result<(), Failure> {
+        self.target.unsupported().reset();
         if !std::mem::take(&mut self.scope.is_empty) {
             match &self.scope.partition {
                 Some(partition) => self.target.remove_everywhere(&|key| partition.has_key(key))?,
@@ -170,28 +210,27 @@ impl Follower {
         report: &mut dyn FnMut(Progress),
     ) -> Result<(), Failure> {
         let (link, mut group) = (*input.get_ref(), Group::default());
-        let mut is_asked = true;
-        let mut settled_at = Instant::now();
+        let mut settled_at: Option<Instant> = None;
         loop {
+            // GETACK is the only REPLCONF in a stream.
+            let question_bytes = if group.has(b"REPLCONF") { group.encoded_bytes() } else { 0 };
             let is_idle = input.buffer().is_empty() && !link.is_readable(Duration::ZERO);
-            if is_asked || is_idle || settled_at.elapsed() >= SETTLE_INTERVAL {
+            if question_bytes > 0
+                || is_idle
+                || settled_at.is_none_or(|at| at.elapsed() >= SETTLE_INTERVAL)
+            {
                 self.target.settle()?;
                 let offset = self.offset().unwrap_or(0);
-                link.set_applied(offset);
-                report(Progress::Applied(offset));
-                if is_asked {
-                    link.acknowledge();
-                }
+                report(Progress::Applied(offset, self.target.skipped()));
+                link.set_applied(offset, question_bytes);
                 self.wait_for(input)?;
-                settled_at = Instant::now();
+                settled_at = Some(Instant::now());
             }
             group.read(input).map_err(Failure::reading)?;
             self.apply(&group)?;
             if let Some(position) = &mut self.position {
                 position.offset = position.offset.saturating_add_unsigned(group.encoded_bytes());
             }
-            // GETACK is the only REPLCONF in a stream.
-            is_asked = group.has(b"REPLCONF");
         }
     }
 

@@ -2,26 +2,40 @@
 //! arrives and sends acknowledgements. So a slow target does not hold up the source, and a source that hangs does not
 //! hold up the end of an import.
 
+mod acknowledgement;
+mod silence;
+
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use ringlane_client::{Connection, Endpoint, Error, Login, Socket};
 use ringlane_resp::write_command;
 
+use self::acknowledgement::Acknowledgement;
+use self::silence::Silence;
 use super::failure::Failure;
 use super::spool::Spool;
+use super::stall::{OnStall, STALL_AFTER, Stall};
 use super::{POLL_INTERVAL, SILENCE_MAX, lock};
 
 /// The limit on connecting, on each reply before PSYNC, and on each write.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+/// The same for a question on a second connection. It ends within ten seconds of the source's last bytes.
+const ASKING_MAX: Duration = Duration::from_secs(2);
+/// A reader that has waited for bytes this recently is taken to be waiting still.
+const AWAITED_WITHIN: Duration = Duration::from_secs(1);
 /// After a diskless transfer, the source holds its commands back until the next acknowledgement.
 const ACK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a source that keeps sending is still read after the import was told to stop.
 const DRAIN_MAX: Duration = Duration::from_millis(250);
 pub const READ_BYTES: usize = 256 << 10;
+
+const CONNECTING: &str = "the source's name is still being resolved, or the source is slow to accept the connection and the login";
+const CLOSED: &str = "the source closed the connection (its log says why; if a replica's output buffer \
+    was full, raise its client-output-buffer-limit)";
 
 /// A point in a source's replication stream.
 #[derive(Clone, Debug)]
@@ -35,6 +49,7 @@ pub struct Request {
     pub login: Option<Login>,
     /// What the target already has. None asks for a full copy.
     pub position: Option<Position>,
+    pub on_stall: OnStall,
 }
 
 /// Reads everything from the reply to PSYNC on. Its end is always an error, whose cause `failure` returns.
@@ -46,7 +61,10 @@ struct Shared {
     /// It is set once PSYNC has been sent.
     socket: OnceLock<Socket>,
     writing: Mutex<()>,
-    applied_offset: AtomicI64,
+    acknowledgement: Mutex<Acknowledgement>,
+    opened_at: Instant,
+    /// It covers the time until PSYNC has been sent.
+    slow_handshake: Mutex<Stall>,
     stop: Arc<AtomicBool>,
     is_dropped: AtomicBool,
 }
@@ -57,6 +75,8 @@ struct Queue {
     overflow: Option<String>,
     /// Why nothing more will arrive.
     end: Option<Failure>,
+    /// When the reader last waited for bytes.
+    awaited_at: Instant,
 }
 
 impl Link {
@@ -66,12 +86,20 @@ impl Link {
         directory: PathBuf,
         stop: Arc<AtomicBool>,
     ) -> Result<Self, Failure> {
+        let now = Instant::now();
         let shared = Arc::new(Shared {
-            queue: Mutex::new(Queue { spool: Spool::new(directory), overflow: None, end: None }),
+            queue: Mutex::new(Queue {
+                spool: Spool::new(directory),
+                overflow: None,
+                end: None,
+                awaited_at: now,
+            }),
             changed: Condvar::new(),
             socket: OnceLock::new(),
             writing: Mutex::new(()),
-            applied_offset: AtomicI64::new(0),
+            acknowledgement: Mutex::default(),
+            opened_at: now,
+            slow_handshake: Mutex::new(Stall::new(Arc::clone(&request.on_stall))),
             stop,
             is_dropped: AtomicBool::new(false),
         });
@@ -84,7 +112,7 @@ impl Link {
     pub fn is_readable(&self, timeout: Duration) -> bool {
         let is_idle = |queue: &Queue| queue.spool.is_empty() && queue.end.is_none();
         let queue = lock(&self.0.queue);
-        !is_idle(&queue) || (!timeout.is_zero() && !is_idle(&self.0.wait(queue, timeout)))
+        !is_idle(&queue) || (!timeout.is_zero() && !is_idle(&self.await_bytes(queue, timeout)))
     }
 
     /// Why the link has ended, if it has.
@@ -93,13 +121,26 @@ impl Link {
         queue.end.clone().filter(|_| queue.spool.is_empty())
     }
 
-    /// Sets the offset that is acknowledged from now on.
-    pub fn set_applied(&self, offset: i64) {
-        self.0.applied_offset.store(offset, Ordering::Relaxed);
+    /// Notes that the target has everything up to `offset`. If that ends with a GETACK of `question_bytes`, the source is
+    /// answered at once.
+    pub fn set_applied(&self, offset: i64, question_bytes: u64) {
+        lock(&self.0.acknowledgement).set_applied(offset, question_bytes);
+        if question_bytes > 0 {
+            self.0.acknowledge();
+        }
     }
 
-    pub fn acknowledge(&self) {
-        self.0.acknowledge();
+    fn await_bytes<'a>(
+        &self,
+        mut queue: MutexGuard<'a, Queue>,
+        timeout: Duration,
+    ) -> MutexGuard<'a, Queue> {
+        queue.awaited_at = Instant::now();
+        // The link's own thread cannot report this, because resolving a name has no timeout.
+        if self.0.socket.get().is_none() && self.0.opened_at.elapsed() >= STALL_AFTER {
+            lock(&self.0.slow_handshake).set(Some(CONNECTING));
+        }
+        self.0.wait(queue, timeout)
     }
 }
 
@@ -113,7 +154,7 @@ impl Read for &Link {
             if self.0.socket.get().is_none() && self.0.stop.load(Ordering::Relaxed) {
                 return Err(stopped());
             }
-            queue = self.0.wait(queue, POLL_INTERVAL);
+            queue = self.await_bytes(queue, POLL_INTERVAL);
         }
         self.0.changed.notify_all();
         queue
@@ -133,7 +174,9 @@ impl Shared {
     fn run(&self, request: &Request) {
         let failure = match request.send() {
             Ok(socket) => {
-                let error = Error::Io(self.receive(self.socket.get_or_init(|| socket)));
+                let socket = self.socket.get_or_init(|| socket);
+                lock(&self.slow_handshake).set(None);
+                let error = Error::Io(self.receive(socket, request));
                 Failure::Source(match &lock(&self.queue).overflow {
                     Some(overflow) => format!("{error}, after {overflow}"),
                     None => error.to_string(),
@@ -146,21 +189,19 @@ impl Shared {
     }
 
     /// Spools what arrives, and returns the reason why that has ended.
-    fn receive(&self, mut socket: &Socket) -> io::Error {
+    fn receive(&self, mut socket: &Socket, request: &Request) -> io::Error {
         let (mut buffer, mut unspooled) = (vec![0; READ_BYTES], 0..0);
-        let (mut heard_at, mut acknowledged_at) = (Instant::now(), Instant::now());
-        let mut stopped_at: Option<Instant> = None;
-        // A source begins a diskless copy only once the replica has been silent for `repl-diskless-sync-delay`. Until it
-        // answers PSYNC, it sends only newlines.
-        let mut is_answered = false;
+        let mut silence = Silence::new(Arc::clone(&request.on_stall), self.opened_at);
+        let (mut acknowledged_at, mut stopped_at) = (Instant::now(), None::<Instant>);
         while !self.is_dropped.load(Ordering::Relaxed) {
-            if is_answered && acknowledged_at.elapsed() >= ACK_INTERVAL {
+            // A source begins a diskless copy only once the replica has been silent for `repl-diskless-sync-delay`.
+            if silence.is_answered() && acknowledged_at.elapsed() >= ACK_INTERVAL {
                 self.acknowledge();
                 acknowledged_at = Instant::now();
             }
             if !unspooled.is_empty() {
+                silence.hear(&buffer[unspooled.clone()]);
                 unspooled.start += self.spool(&buffer[unspooled.clone()]);
-                heard_at = Instant::now();
                 continue;
             }
             if self.stop.load(Ordering::Relaxed)
@@ -169,20 +210,37 @@ impl Shared {
                 break;
             }
             match socket.read(&mut buffer) {
-                Ok(0) => return io::Error::other("the source closed the connection"),
-                Ok(length) => {
-                    is_answered = is_answered || buffer[..length].iter().any(|byte| *byte != b'\n');
-                    unspooled = 0..length;
-                }
+                Ok(0) => return io::Error::other(CLOSED),
+                Ok(length) => unspooled = 0..length,
                 Err(error) => match error.kind() {
                     ErrorKind::WouldBlock if stopped_at.is_some() => break,
-                    ErrorKind::WouldBlock if heard_at.elapsed() < SILENCE_MAX => {}
+                    ErrorKind::WouldBlock if silence.duration() < SILENCE_MAX => {
+                        self.look_into_pause(request, &mut silence);
+                    }
                     ErrorKind::Interrupted => {}
                     _ => return error,
                 },
             }
         }
         stopped()
+    }
+
+    /// Asks a source that sends nothing whether it is shutting down, or why else it is silent.
+    fn look_into_pause(&self, request: &Request, silence: &mut Silence) {
+        let pause = lock(&self.acknowledgement).take_pause();
+        if let Some(offset) = pause {
+            let is_shutting_down =
+                request.ask("server").is_ok_and(|info| info.contains("shutdown_in_milliseconds:"));
+            lock(&self.acknowledgement).release(offset, is_shutting_down);
+            return;
+        }
+        let queue = lock(&self.queue);
+        let is_awaited = queue.spool.is_empty() && queue.awaited_at.elapsed() < AWAITED_WITHIN;
+        drop(queue);
+        if is_awaited {
+            let applied = lock(&self.acknowledgement).applied();
+            silence.check(request, applied);
+        }
     }
 
     /// Returns how many of the bytes the spool took. If it took none, this waits briefly for room.
@@ -203,7 +261,7 @@ impl Shared {
     fn acknowledge(&self) {
         let Some(mut socket) = self.socket.get() else { return };
         let _writing = lock(&self.writing);
-        let (mut request, offset) = (Vec::new(), self.applied_offset.load(Ordering::Relaxed));
+        let (mut request, offset) = (Vec::new(), lock(&self.acknowledgement).offset());
         write_command(&mut request, &[b"REPLCONF", b"ACK", offset.to_string().as_bytes()]);
         // Reading reports a broken connection, after it has delivered what has arrived.
         let _ = socket.write_all(&request);
@@ -216,11 +274,21 @@ impl Shared {
 
 impl Request {
     fn send(&self) -> Result<Socket, Failure> {
-        let failed = |error: Error| Failure::Source(error.to_string());
-        let socket = self.endpoint.connect(HANDSHAKE_MAX).map_err(|error| failed(error.into()))?;
+        let failed_at = |step: &str, error: Error| {
+            Failure::Source(if error.is_timeout() {
+                format!("{error} while the import was {step}")
+            } else {
+                error.to_string()
+            })
+        };
+        let failed = |error| failed_at("introducing itself as a replica", error);
+        let socket = self
+            .endpoint
+            .connect(HANDSHAKE_MAX)
+            .map_err(|error| failed_at("connecting", error.into()))?;
         let mut source = Connection::new(&socket);
         if let Some(login) = &self.login {
-            source.log_in(login).map_err(failed)?;
+            source.log_in(login).map_err(|error| failed_at("logging in", error))?;
         }
         match source.info("server") {
             Ok(info) => check_source(&info).map_err(Failure::Permanent)?,
@@ -246,13 +314,18 @@ impl Request {
         socket.set_read_timeout(POLL_INTERVAL).map_err(Failure::reading)?;
         Ok(socket)
     }
+
+    /// Returns a section of the source's INFO, which it asks for on a second connection.
+    fn ask(&self, section: &str) -> Result<String, Error> {
+        Connection::open(&self.endpoint, self.login.as_ref(), ASKING_MAX)?.info(section)
+    }
 }
 
 /// Checks by its INFO that a server can be followed.
 pub fn check_source(info: &str) -> Result<(), String> {
     if info.contains("ringlane_version:") {
-        return Err("the source is a Ringlane server, and only Redis and Valkey can be followed; \
-            use --join to replicate between Ringlane servers, or `ringlane import` without --follow to copy the keys"
+        return Err("the source is a Ringlane server, and REPLICAOF follows only Redis and Valkey; \
+            use --join to replicate between Ringlane servers, or `ringlane import --follow` to move the keys"
             .to_owned());
     }
     Ok(())

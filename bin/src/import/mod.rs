@@ -11,7 +11,8 @@
 //! | `snapshot`, `log`, `commands` | reading RDB files, append-only logs and the commands in them |
 //! | `target`, `metadata`, `mode` | writing to the target, the options of RESTORE, and `import-mode` |
 //! | `topology` | the nodes of a cluster |
-//! | `failure` | the kinds of failure |
+//! | `unsupported` | keys of types that Ringlane lacks |
+//! | `failure`, `stall` | the kinds of failure, and reports of long waits |
 
 pub mod arguments;
 mod commands;
@@ -27,8 +28,10 @@ pub mod replica;
 mod scan;
 mod snapshot;
 mod spool;
+mod stall;
 mod target;
 mod topology;
+mod unsupported;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

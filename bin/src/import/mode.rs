@@ -1,23 +1,37 @@
-//! This module turns `import-mode` on at every node of a target, and off again.
+//! This module turns `import-mode` on at every node of a target, and off again. It also sets their `import-flavour`.
+
+pub mod reminder;
+
+use std::time::Duration;
 
 use ringlane_client::{Connection, Endpoint, Error};
+use ringlane_command::dump::file::Flavour;
 
 use super::topology::Partition;
 use super::{QUESTION_MAX, describe, info_number};
 use crate::address::Address;
+
+/// How often an import that follows a source turns the mode on again, for nodes that have joined or restarted.
+pub const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The target is in import mode until this is dropped.
 pub struct ImportMode {
     address: Address,
     /// The ports at which the mode may have been turned on. A node is listed once for each of its lanes.
     nodes: Vec<Endpoint>,
+    flavour: Option<Flavour>,
 }
 
 impl ImportMode {
     pub fn begin(address: Address) -> Result<Self, String> {
-        let mut mode = Self { address, nodes: Vec::new() };
+        let mut mode = Self { address, nodes: Vec::new(), flavour: None };
         mode.renew()?;
         Ok(mode)
+    }
+
+    /// Notes the kind of the source, which the nodes learn at the next renewal or at the end. Returns whether it is new.
+    pub fn set_flavour(&mut self, flavour: Option<Flavour>) -> bool {
+        std::mem::replace(&mut self.flavour, flavour) != flavour
     }
 
     /// Turns the mode on at all nodes, including those that have joined or restarted since the last call.
@@ -50,11 +64,30 @@ impl ImportMode {
     }
 
     fn set(&self, node: &Endpoint, value: &[u8]) -> Result<(), Error> {
-        self.connect(node)?.call(&[b"CONFIG", b"SET", b"import-mode", value]).map(drop)
+        let mut server = self.connect(node)?;
+        server.call(&[b"CONFIG", b"SET", b"import-mode", value])?;
+        if let Some(flavour) = self.flavour {
+            // Valkey and earlier versions of Ringlane lack this setting.
+            let _ = server.call(&[
+                b"CONFIG",
+                b"SET",
+                b"import-flavour",
+                flavour_name(flavour).as_bytes(),
+            ]);
+        }
+        Ok(())
     }
 
     fn connect(&self, node: &Endpoint) -> Result<Connection, Error> {
         Connection::open(node, self.address.login.as_ref(), QUESTION_MAX)
+    }
+}
+
+/// The value of `import-flavour` for a source.
+pub fn flavour_name(flavour: Flavour) -> &'static str {
+    match flavour {
+        Flavour::Redis => "redis",
+        Flavour::Valkey => "valkey",
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
-use ringlane_base::glob;
-use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader};
+use ringlane_base::{Shard, ShardSet, Slot, glob};
+use ringlane_command::dump::file::{Cause, Entry, Flavour, Item, ReadError, Reader};
 use ringlane_store::{COLD_VALUE_BYTES_MIN, Classes};
 
 use super::failure::Failure;
@@ -16,6 +16,8 @@ use super::target::{Target, shown};
 pub struct Selection<'a> {
     pub pattern: Option<&'a str>,
     pub databases: &'a [i64],
+    /// Only the keys of these shards are copied.
+    pub shards: Option<ShardSet>,
     pub keeps_existing: bool,
     /// Functions and classes are left out.
     pub only_keys: bool,
@@ -31,15 +33,16 @@ pub struct Copied {
     pub stripped: u64,
     /// The database that is selected where the replication stream begins.
     pub stream_database: i64,
-    /// The number of keys that hold values of modules, and a description of the first.
-    of_modules: Option<(u64, String)>,
+    pub flavour: Flavour,
+    /// The number of keys of types that Ringlane lacks that could not be skipped, and what to say about them.
+    refused: Option<(u64, String)>,
 }
 
 impl Copied {
     pub fn check_complete(&self) -> Result<(), String> {
-        self.of_modules.as_ref().map_or(Ok(()), |(count, first)| {
+        self.refused.as_ref().map_or(Ok(()), |(count, details)| {
             Err(format!(
-                "{count} keys hold values of modules and cannot be copied, including {first}"
+                "{count} keys hold values of modules or of other types that Ringlane lacks, including {details}"
             ))
         })
     }
@@ -82,10 +85,12 @@ impl<R: BufRead> Snapshot<R> {
                         String::from_utf8_lossy(value).parse().unwrap_or(0).max(0);
                 }
                 Item::Module { name, key: Some(key) } if selection.has_key(key) => {
-                    copied
-                        .of_modules
-                        .get_or_insert_with(|| (0, format!("'{}' ({name})", shown(key))))
-                        .0 += 1;
+                    let unsupported = target.unsupported();
+                    if !unsupported.skip_key(key) {
+                        let details =
+                            || format!("'{}' ({name}); {}", shown(key), unsupported.advice());
+                        copied.refused.get_or_insert_with(|| (0, details())).0 += 1;
+                    }
                 }
                 Item::Entry(_)
                 | Item::Library(_)
@@ -103,6 +108,7 @@ impl<R: BufRead> Snapshot<R> {
             target.settle()?;
             target.send(&words.map(str::as_bytes).collect::<Vec<_>>())?;
         }
+        copied.flavour = self.0.flavour();
         let (rest, Lookahead { mut input, last_read }) = self.0.into_rest();
         input.consume(last_read - rest.len());
         Ok(copied)
@@ -116,6 +122,7 @@ impl Selection<'_> {
 
     fn has_key(&self, key: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern.as_bytes(), key))
+            && self.shards.is_none_or(|shards| shards.has(Shard::of(Slot::of(key))))
     }
 }
 

@@ -3,15 +3,18 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 
 use ringlane_client::{Connection, Error, bytes, elements};
 use ringlane_command::{renames, table};
 use ringlane_resp::{Value, write_command};
 use ringlane_serve::Lanes;
+use tracing::warn;
 
-use super::SILENCE_MAX;
 use super::commands::Group;
 use super::failure::Failure;
+use super::stall::{LocalSocket, OnStall};
+use super::unsupported::{Skipped, Treatment, Unsupported};
 
 /// Commands are sent once they take this many bytes.
 const BATCH_BYTES: usize = 64 << 10;
@@ -21,6 +24,9 @@ const UNANSWERED_BYTES_MAX: usize = 512 << 10;
 const TRANSACTION_BYTES_MAX: u64 = 8 << 20;
 /// How much of a word an error message shows.
 const SHOWN_BYTES_MAX: usize = 100;
+/// The codes of errors that end by themselves, such as those of a cluster during a failover.
+const PASSING_ERRORS: [&str; 6] =
+    ["UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "NOREPLICAS", "LOADING", "BUSY"];
 
 /// Encoded commands. They are kept until they are answered, so that a refused one can be named.
 #[derive(Default)]
@@ -42,6 +48,7 @@ pub struct Target {
     is_in_transaction: bool,
     /// The number of keys that already existed, if that is not a failure.
     kept: Option<u64>,
+    unsupported: Unsupported,
 }
 
 impl Target {
@@ -55,6 +62,7 @@ impl Target {
             takes_transactions: true,
             is_in_transaction: false,
             kept: None,
+            unsupported: Unsupported::new(Unsupported::FLAG_ADVICE),
         }
     }
 
@@ -68,12 +76,20 @@ impl Target {
         Ok(target)
     }
 
-    /// Connects as an importer to the lanes of this process.
+    /// Connects as an importer to the lanes of this process, and logs long waits for them.
     pub fn local(lanes: &Lanes) -> Result<Self, Failure> {
+        let log = |reason: Option<&str>| {
+            if let Some(reason) = reason {
+                warn!("{reason}");
+            }
+        };
+        Self::local_reporting(lanes, Arc::new(log))
+    }
+
+    pub fn local_reporting(lanes: &Lanes, on_stall: OnStall) -> Result<Self, Failure> {
         let connect = || {
             let (ours, theirs) = UnixStream::pair()?;
-            ours.set_read_timeout(Some(SILENCE_MAX))?;
-            ours.set_write_timeout(Some(SILENCE_MAX))?;
+            let ours = LocalSocket::new(ours, on_stall)?;
             theirs.set_nonblocking(true)?;
             lanes
                 .serve_import(theirs.into())
@@ -82,7 +98,21 @@ impl Target {
         };
         let mut target = Self::new(Connection::new(Box::new(connect().map_err(broken)?)));
         target.takes_transactions = is_enabled("multi") && is_enabled("exec");
+        target.unsupported = Unsupported::new(Unsupported::SETTING_ADVICE);
         Ok(target)
+    }
+
+    /// Skips and counts the keys of types that Ringlane lacks, and the commands for them, whenever `is_on` says so.
+    pub fn skip_unsupported(&mut self, is_on: impl Fn() -> bool + Send + 'static) {
+        self.unsupported.skip_if(is_on);
+    }
+
+    pub fn skipped(&self) -> Skipped {
+        self.unsupported.skipped()
+    }
+
+    pub fn unsupported(&mut self) -> &mut Unsupported {
+        &mut self.unsupported
     }
 
     /// From now on, `BUSYKEY` replies are only counted.
@@ -116,16 +146,42 @@ impl Target {
         {
             self.select(database)
         } else if is(b"RESTORE-ASKING") {
-            self.send(&[&[&b"RESTORE"[..]], &words[1..]].concat())
+            self.send_supported(&[&[&b"RESTORE"[..]], &words[1..]].concat())
         } else {
-            self.send(words)
+            self.send_supported(words)
+        }
+    }
+
+    fn send_supported(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
+        match self.unsupported.treat(words) {
+            Treatment::Run => self.send(words),
+            Treatment::Skip => Ok(()),
+            Treatment::Replace(words) => self.send(&words),
+            Treatment::RemoveFirst { key, database } => {
+                let selected = self.database;
+                self.select(database.unwrap_or(selected))?;
+                self.send(&[b"UNLINK", key])?;
+                self.select(selected)?;
+                self.send(words)
+            }
+            Treatment::Refuse => {
+                self.settle()?;
+                Err(Failure::Permanent(format!(
+                    "`{}` is for a type that Ringlane lacks; {}",
+                    named(words),
+                    self.unsupported.advice()
+                )))
+            }
         }
     }
 
     /// Queues the commands of a group, as a transaction if the target allows that.
     pub fn replay_group(&mut self, group: &Group) -> Result<(), Failure> {
+        // Readers must not miss a key that is removed before it is overwritten.
+        let may_split =
+            self.unsupported.has_skipped() && (group.has(b"RENAME") || group.has(b"COPY"));
         if self.takes_transactions
-            && group.commands().len() > 1
+            && (group.commands().len() > 1 || may_split)
             && group.encoded_bytes() <= TRANSACTION_BYTES_MAX
         {
             self.is_in_transaction = true;
@@ -159,7 +215,16 @@ impl Target {
 
     /// Keeps the target from closing an idle connection, and notices if it has gone.
     pub fn keep_alive(&mut self) -> Result<(), Failure> {
-        self.try_call(&[b"PING"]).map(drop)
+        self.settle()?;
+        self.ask(&[b"PING"]).map(drop)
+    }
+
+    /// Prepares for a new copy after `Failure::Unconfirmed`. It fails in that way again until all shards are served.
+    pub fn recover(&mut self) -> Result<(), Failure> {
+        // The command that failed may have been a SELECT.
+        self.call(&[b"SELECT", b"0"])?;
+        self.database = 0;
+        self.try_call(&[b"DBSIZE"]).map(drop)
     }
 
     /// Removes all keys, even if FLUSHALL is disabled.
@@ -219,9 +284,17 @@ impl Target {
         self.try_call(words)?.map_err(|reason| refusal(words, &reason))
     }
 
-    /// Runs a command after all queued ones. The inner error is the reason why it was refused.
+    /// Runs a command after all queued ones. The inner error is the reason why it was refused for good.
     fn try_call(&mut self, words: &[&[u8]]) -> Result<Result<Value, String>, Failure> {
         self.settle()?;
+        match self.ask(words)? {
+            Err(reason) if is_passing(&reason) => Err(refusal(words, &reason)),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Runs a command while no other is unanswered.
+    fn ask(&mut self, words: &[&[u8]]) -> Result<Result<Value, String>, Failure> {
         let mut request = Vec::new();
         if let Err(reason) = encode(&mut request, words) {
             return Ok(Err(reason));
@@ -244,7 +317,7 @@ impl Target {
         {
             for index in 0..batch.starts.len() {
                 match self.check_reply(&batch, index) {
-                    Err(refusal @ Failure::Permanent(_)) => {
+                    Err(refusal @ (Failure::Permanent(_) | Failure::Unconfirmed(_))) => {
                         (result, bytes_max) = (result.and(Err(refusal)), 0);
                     }
                     checked => checked.or_else(|failure| result.clone().and(Err(failure)))?,
@@ -266,24 +339,40 @@ impl Target {
             return Ok(());
         }
         let Ok(Some((reply, _))) = Value::parse(raw) else { return Err(broken(Error::Malformed)) };
-        let refused = if let Value::Array(replies) = &reply {
+        let check = |index: usize, reply: &Value| {
+            let Some(reason) = reason_of(reply) else { return Ok(()) };
+            let words = batch.words(index);
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            if words.first().is_some_and(|name| self.unsupported.excuses(own_name(name), &reason)) {
+                return Ok(());
+            }
+            Err(refusal(&words, &reason))
+        };
+        if let Value::Array(replies) = &reply {
             // The reply to EXEC holds those of the commands before it.
             let first = index.saturating_sub(replies.len());
-            (first..=index).zip(replies).find_map(|(index, reply)| Some((index, reason_of(reply)?)))
+            (first..=index).zip(replies).try_for_each(|(index, reply)| check(index, reply))
         } else {
-            reason_of(&reply).map(|reason| (index, reason))
-        };
-        refused.map_or(Ok(()), |(index, reason)| Err(batch.refusal(index, &reason)))
+            check(index, &reply)
+        }
     }
 }
 
 impl Batch {
-    fn refusal(&self, index: usize, reason: &str) -> Failure {
+    fn words(&self, index: usize) -> Vec<Vec<u8>> {
         let command = Value::parse(&self.bytes[self.starts[index]..]).ok().flatten();
         let words = command.and_then(|(command, _)| elements(command).ok()).unwrap_or_default();
-        let words: Vec<Vec<u8>> = words.into_iter().flat_map(bytes).collect();
-        refusal(&words.iter().map(Vec::as_slice).collect::<Vec<_>>(), reason)
+        words.into_iter().flat_map(bytes).collect()
     }
+}
+
+/// Undoes `rename-command`.
+fn own_name(name: &[u8]) -> &[u8] {
+    table::lookup(name).map_or(name, |spec| spec.name.as_bytes())
+}
+
+fn is_passing(reason: &str) -> bool {
+    reason.split(' ').next().is_some_and(|code| PASSING_ERRORS.contains(&code))
 }
 
 fn is_enabled(name: &'static str) -> bool {
@@ -317,19 +406,24 @@ pub fn shown(word: &[u8]) -> String {
 }
 
 /// Names a command by its first two words.
-fn refusal(words: &[&[u8]], reason: &str) -> Failure {
+fn named(words: &[&[u8]]) -> String {
     let mut named: Vec<String> = words.iter().take(2).map(|word| shown(word)).collect();
     // The new name of a renamed command is a secret.
     if let Some(spec) = words.first().and_then(|name| table::lookup(name)) {
         named[0] = spec.name.to_ascii_uppercase();
     }
+    named.join(" ")
+}
+
+fn refusal(words: &[&[u8]], reason: &str) -> Failure {
     let hint = match reason.split(' ').next() {
         Some("OOM") => " (raise the target's maxmemory)",
         Some("CROSSSLOT") => " (this command needs a standalone server or the layout `single`)",
         Some("MOVED") => " (give --to the main port of a Ringlane node)",
         Some(_) | None => "",
     };
-    Failure::Permanent(format!("the target refused `{}`: {reason}{hint}", named.join(" ")))
+    let text = format!("the target refused `{}`: {reason}{hint}", named(words));
+    if is_passing(reason) { Failure::Unconfirmed(text) } else { Failure::Permanent(text) }
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]

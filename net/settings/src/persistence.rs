@@ -33,7 +33,7 @@ impl Fsync {
 /// Whose encoding a snapshot uses for hashes with expiring fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RdbFlavour {
-    /// That of the file that was loaded, and otherwise Redis's.
+    /// No source was followed, so it is that of the file that was loaded, and otherwise Redis's.
     Auto,
     Redis,
     Valkey,
@@ -41,11 +41,12 @@ pub enum RdbFlavour {
 
 impl RdbFlavour {
     pub(crate) fn of(values: &Values) -> Self {
-        match values.choice(Id::RdbFlavour) {
-            "redis" => Self::Redis,
-            "valkey" => Self::Valkey,
-            _ => Self::Auto,
-        }
+        let named = |id| match values.choice(id) {
+            "redis" => Some(Self::Redis),
+            "valkey" => Some(Self::Valkey),
+            _ => None,
+        };
+        named(Id::RdbFlavour).or(named(Id::ImportFlavour)).unwrap_or(Self::Auto)
     }
 }
 

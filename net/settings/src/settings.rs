@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Instant;
 
 use ringlane_base::glob;
 use ringlane_store::{Classes, NoticeClasses};
@@ -169,6 +170,7 @@ pub struct Settings {
     /// This is held while certificates are read, so that those in use always match the settings.
     loading_tls: Mutex<()>,
     expects_cluster_users: AtomicBool,
+    import_mode_set_at: Mutex<Option<Instant>>,
     live: RwLock<Arc<LiveSettings>>,
     version: AtomicU64,
     listeners: Mutex<Vec<Listener>>,
@@ -218,6 +220,7 @@ impl Settings {
             certificates: None,
             loading_tls: Mutex::default(),
             expects_cluster_users: AtomicBool::new(false),
+            import_mode_set_at: Mutex::default(),
             live,
             version: AtomicU64::new(1),
             listeners: Mutex::default(),
@@ -260,8 +263,16 @@ impl Settings {
         }
         let mut values = self.values();
         *values = self.changed(&values, pairs)?;
+        if pairs.iter().any(|(name, _)| row_named(name).is_some_and(|row| row.is(Id::ImportMode))) {
+            *lock(&self.import_mode_set_at) = Some(Instant::now());
+        }
         self.publish(values);
         Ok(())
+    }
+
+    /// When `set` was last given `import-mode`, even with the value that it had. A running import keeps setting it.
+    pub fn import_mode_set_at(&self) -> Option<Instant> {
+        *lock(&self.import_mode_set_at)
     }
 
     /// Whether `set` reads the certificates for this setting. It does so even if the value stays the same.
@@ -383,6 +394,9 @@ impl Settings {
             // An ACL command has removed the password, and the next start must not restore it.
             values.rows[Id::Requirepass as usize] = Value::Text(String::new());
         }
+        // An import sets these, and the next start has no import.
+        values.rows[Id::ImportMode as usize] = Value::Flag(false);
+        values.rows[Id::ImportFlavour as usize] = Value::Choice("none");
         file::rewrite(path, &values, part, &self.machine)
     }
 

@@ -511,7 +511,7 @@ settings! {
     Rdbcompression "rdbcompression" Persistence Live Flag, Fixed("yes"),
         "Compresses the strings in a snapshot with LZF, and the large frames of the journal with zstd";
     RdbFlavour "rdb-flavour" Persistence Live Choice(|| vec!["auto", "redis", "valkey"]), Fixed(AUTO),
-        "Selects whether Redis or Valkey can load a snapshot that has hashes with expiring fields. Both load any other snapshot. `auto` follows the file that was loaded at startup, and otherwise means `redis`";
+        "Selects whether Redis or Valkey can load a snapshot that has hashes with expiring fields. Both load any other snapshot. `auto` follows `import-flavour`, or else the file that was loaded at startup, and otherwise means `redis`";
     StopWritesOnBgsaveError "stop-writes-on-bgsave-error" Persistence Live Flag, Fixed("no"),
         "Refuses writes with MISCONF from a failed save until the next successful one. It applies only after one save has succeeded";
     Appendonly "appendonly" Persistence Live Flag, Fixed("no"),
@@ -540,7 +540,9 @@ settings! {
     AdoptKeys "adopt-keys" Migration Start Flag, Fixed("no"),
         "Makes a node that bootstraps a new cluster keep the keys of the snapshot or journal that it wrote as a standalone server. Set it on one node only";
     ImportMode "import-mode" Migration Live Flag, Fixed("no"),
-        "Suspends expiry and eviction while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed";
+        "Suspends expiry and eviction while a tool replicates another server into this one. Only connections that have sent CLIENT IMPORT-SOURCE ON see keys whose expiry time has passed. CONFIG REWRITE never saves it as on";
+    ImportFlavour "import-flavour" Migration Live Choice(|| vec!["none", "redis", "valkey"]), Fixed("none"),
+        "Names the kind of server that was last followed, for `rdb-flavour auto`. REPLICAOF and `ringlane import --follow` set it, and CONFIG REWRITE does not save it";
 }
 
 /// The aliases that Redis and Valkey have, each with the name in the table. Both names refer to one value.

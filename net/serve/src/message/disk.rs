@@ -146,6 +146,8 @@ pub struct ImportStatus {
     pub link: ImportLink,
     pub offset: i64,
     pub error: Option<String>,
+    /// The keys of types that Ringlane lacks.
+    pub skipped_keys: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,6 +273,7 @@ impl SharedDisk {
                 link: ImportLink::Connecting,
                 offset: -1,
                 error: None,
+                skipped_keys: 0,
             })
         })
     }

@@ -241,7 +241,9 @@ pub const REPLICATION: &[Metric] = metrics! {
         "The offset of its replication stream that has been applied."
         => "redis_slave_repl_offset";
     "import_error" Text Count Import(|it| it.error.as_deref().unwrap_or_default().replace(['\r', '\n'], " ").into()),
-        "Why the link is down or the import has stopped.";
+        "Why the link is down, or why the import makes no progress or has stopped.";
+    "import_skipped_keys" Gauge Count Import(|it| it.skipped_keys.into()),
+        "Keys of types that Ringlane lacks, which `skip-unsupported` has skipped since the last full copy began.";
     "connected_slaves" Gauge Count Process(|it| replica_nodes(it).into()),
         "Reachable nodes that hold replicas of shards whose primary is this node."
         => "redis_connected_slaves";
