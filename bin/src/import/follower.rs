@@ -290,6 +290,14 @@ pub fn wait_to_retry(attempted_at: Instant, stop: &AtomicBool) -> bool {
 /// Refuses a key that has moved between primaries. Their streams have no common order, so its deletion at the old
 /// primary could overtake its arrival at the new one.
 fn check_slot(partition: &Partition, words: &[&[u8]]) -> Result<(), Failure> {
+    let moved = |what: &str| {
+        Err(Failure::Permanent(format!(
+            "{what} has moved to another primary; start again when the resharding has ended"
+        )))
+    };
+    if words[0].eq_ignore_ascii_case(b"TRIMSLOTS") {
+        return moved("a slot");
+    }
     let position = if words[0].eq_ignore_ascii_case(b"RESTORE-ASKING") {
         Some(1)
     } else {
@@ -298,10 +306,9 @@ fn check_slot(partition: &Partition, words: &[&[u8]]) -> Result<(), Failure> {
             .and_then(|spec| spec.key_positions(words.len(), |index| words[index]).next())
     };
     match position.and_then(|position| words.get(position)) {
-        Some(key) if !partition.has_key(key) => Err(Failure::Permanent(format!(
-            "the slot of the key '{}' has moved to another primary; start again when the resharding has ended",
-            shown(key)
-        ))),
+        Some(key) if !partition.has_key(key) => {
+            moved(&format!("the slot of the key '{}'", shown(key)))
+        }
         Some(_) | None => Ok(()),
     }
 }

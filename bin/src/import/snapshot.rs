@@ -66,8 +66,11 @@ impl<R: BufRead> Snapshot<R> {
             (Copied::default(), Classes::default(), Vec::new());
         while let Some(item) = self.0.next_item()? {
             match item {
+                // Old versions wrote empty collections, which a replica ignores.
                 Item::Entry(entry)
-                    if selection.has_database(entry.database) && selection.has_key(entry.key) =>
+                    if !entry.is_empty()
+                        && selection.has_database(entry.database)
+                        && selection.has_key(entry.key) =>
                 {
                     write(target, &entry, selection, &mut buffer)?;
                     copied.keys += 1;
@@ -84,7 +87,9 @@ impl<R: BufRead> Snapshot<R> {
                     copied.stream_database =
                         String::from_utf8_lossy(value).parse().unwrap_or(0).max(0);
                 }
-                Item::Module { name, key: Some(key) } if selection.has_key(key) => {
+                Item::Module { name, database, key: Some(key) }
+                    if selection.has_database(database) && selection.has_key(key) =>
+                {
                     let unsupported = target.unsupported();
                     if !unsupported.skip_key(key) {
                         let details =

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use ringlane_client::{Connection, Error, bytes, elements};
+use ringlane_command::propagated::{self, Step};
 use ringlane_command::{renames, table};
 use ringlane_resp::{Value, write_command};
 use ringlane_serve::Lanes;
@@ -137,18 +138,16 @@ impl Target {
 
     /// Queues a command of a log or a replication stream.
     pub fn replay(&mut self, words: &[&[u8]]) -> Result<(), Failure> {
-        let is = |name: &[u8]| words[0].eq_ignore_ascii_case(name);
-        if is(b"PING") || is(b"REPLCONF") {
-            Ok(())
-        } else if is(b"SELECT")
-            && let Some(database) =
-                words.get(1).and_then(|it| str::from_utf8(it).ok()?.parse().ok())
+        if let [name, database] = words
+            && name.eq_ignore_ascii_case(b"SELECT")
+            && let Some(database) = str::from_utf8(database).ok().and_then(|it| it.parse().ok())
         {
-            self.select(database)
-        } else if is(b"RESTORE-ASKING") {
-            self.send_supported(&[&[&b"RESTORE"[..]], &words[1..]].concat())
-        } else {
-            self.send_supported(words)
+            return self.select(database);
+        }
+        match propagated::translate(words) {
+            Step::Send(words) => self.send_supported(&words),
+            Step::Skip => Ok(()),
+            Step::RemoveSlots(slots) => self.remove_everywhere(&|key| slots.has_key(key)),
         }
     }
 
@@ -180,9 +179,12 @@ impl Target {
         // Readers must not miss a key that is removed before it is overwritten.
         let may_split =
             self.unsupported.has_skipped() && (group.has(b"RENAME") || group.has(b"COPY"));
+        // Removing the keys of slots needs replies, which a transaction would hold back.
+        let removes_slots = || group.has(b"TRIMSLOTS") || group.has(b"CLUSTER");
         if self.takes_transactions
             && (group.commands().len() > 1 || may_split)
             && group.encoded_bytes() <= TRANSACTION_BYTES_MAX
+            && !removes_slots()
         {
             self.is_in_transaction = true;
             self.send(&[b"MULTI"])?;
