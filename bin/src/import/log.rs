@@ -33,10 +33,13 @@ pub struct Replayed {
 /// Loads a log into the lanes of this process, which must be in import mode. The files are not changed.
 pub fn load_log(load: &LogLoad<'_>, lanes: &Lanes) -> Result<Option<Flavour>, String> {
     let (log, mut target) = (Log::open(load.path)?, Target::local(lanes)?);
+    let skips_unsupported = load.options.skips_unsupported;
+    target.skip_unsupported(move || skips_unsupported);
     let replayed = log.replay_files(&mut target, |file, target, replayed| {
         replayed.add_within_limit(file, target, load)
     })?;
-    for problem in replayed.truncation.iter().chain(&replayed.omission) {
+    let skipped = target.skipped().summary();
+    for problem in replayed.truncation.iter().chain(&replayed.omission).chain(&skipped) {
         warn!("{problem}");
     }
     info!(

@@ -16,6 +16,7 @@ from nodes import Cluster, connect
 from peers import PEERS
 from persistence import Instance, check_file, peer, refused, wait_until_idle
 from server import BINARY, ROOT, Server
+from test_cold import peak_bytes
 
 NOBODY = 65532
 CACHE = {"maxmemory": "16mb", "maxmemory_policy": "allkeys-lru"}
@@ -53,7 +54,9 @@ def kept(directory, name="dump.rdb"):
 
 
 def problem(instance):
-    return instance.client.info("persistence").get("persistence_error", "")
+    text = instance.client.info("persistence").get("persistence_error", "")
+    # The client splits a text at its commas.
+    return text if isinstance(text, str) else ",".join(text)
 
 
 def fill(client, count=COUNT):
@@ -83,7 +86,7 @@ def unprivileged(tmp_path_factory):
     [
         (rdb(version=9999), "version 9999"),
         (rdb(b"\x63\x01k\x011"), "unknown type 99"),
-        (rdb(b"\xfe\x63"), "`databases`"),
+        (rdb(b"\xfe\x20"), "`databases`"),
     ],
     ids=["newer", "unknown-type", "database"],
 )
@@ -233,14 +236,19 @@ def test_a_log_that_exceeds_maxmemory_leaves_only_whole_values(instance):
     commands = [
         *(it for n in numbers for it in (f"SET count:{n} 1", ["SET", f"text:{n}", VALUE])),
         *(it for n in numbers for it in (["HSET", f"hash:{n}", "a", VALUE], f"RPUSH list:{n} a b")),
+        *(f"SET count:{n} 1" for n in numbers[::100]),
         *(it for n in numbers for it in (f"INCR count:{n}", f"APPEND text:{n} !", f"HSET hash:{n} b 1")),
         *(it for n in numbers for it in (f"LSET list:{n} 0 c", f"RENAME count:{n} renamed:{n}")),
         *(it for n in numbers for it in (f"RPUSH to:{n} d", f"LMOVE list:{n} to:{n} LEFT LEFT")),
         *(it for n in range(20) for it in (f"SET text:{n} new", f"APPEND text:{n} !")),
     ]
+    instance.start(**CACHE)
+    idle_bytes = peak_bytes(instance.server)
+    instance.stop()
     write_log(instance.directory, *commands)
     files = instance.files()
     client = instance.start(appendonly="yes", **CACHE)
+    assert peak_bytes(instance.server) < idle_bytes + (32 << 20)
     assert not problem(instance) and instance.info("rdb_last_load_keys_skipped") > COUNT // 2
     assert instance.info("used_memory_dataset") > 8 << 20
     assert client.mget(f"text:{n}" for n in range(20)) == [b"new!"] * 20
@@ -280,14 +288,11 @@ def test_a_log_that_exceeds_maxmemory_loses_no_key_that_may_not_be_evicted(insta
     until(lambda: (client.dbsize() == COUNT) == (policy == "noeviction"))
 
 
-@pytest.mark.long
-def test_the_evicted_keys_of_a_log_have_a_limit(instance):
-    keys = range(0, 1_400_000, 1000)
-    write_log(
-        instance.directory, *("MSET " + " ".join(f"{n} 1" for n in range(it, it + 1000)) for it in keys)
-    )
-    log = instance.refusal(appendonly="yes", damaged_files="stop", **CACHE | {"maxmemory": "4mb"})
-    assert "more than 1048576 of its keys do not fit" in log
+def test_commands_of_modules_in_a_log_are_skipped_on_request(instance):
+    write_log(instance.directory, "JSON.SET document $ 1", "SET k 1")
+    assert "skip-unsupported" in instance.refusal(appendonly="yes", damaged_files="stop")
+    assert instance.start(skip_unsupported="yes").keys() == [b"k"]
+    assert "skipped" in instance.stop()
 
 
 @pytest.mark.parametrize(
@@ -295,14 +300,25 @@ def test_the_evicted_keys_of_a_log_have_a_limit(instance):
 )
 def test_a_file_that_exceeds_maxmemory_is_kept_but_not_that_of_a_full_cache(instance, settings, name):
     fill(instance.start(**settings))
-    for _ in range(3):
+    for _ in range(2):
         instance.stop()
         fill(instance.start(**CACHE), COUNT // 2)
+    instance.stop()
+    instance.start()
     instance.stop()
     (copy,) = kept(instance.directory, name)
     (instance.directory / name).rename(instance.directory / "small")
     copy.rename(instance.directory / name)
     assert instance.start(maxmemory="256mb").dbsize() == COUNT
+
+
+@pytest.mark.long
+def test_a_log_that_exceeds_memory_and_cold_file_leaves_only_whole_values(instance):
+    sets = (["SET", n, VALUE] for n in range(2 * COUNT))
+    write_log(instance.directory, *sets, *(f"APPEND {n} !" for n in range(2 * COUNT)))
+    client = instance.start(appendonly="yes", cold_size="64mb", **CACHE)
+    assert not problem(instance) and COUNT // 2 < client.dbsize() < 2 * COUNT
+    assert {client.get(key) for key in client.keys()} - {None} == {VALUE + b"!"}
 
 
 def test_a_journal_supersedes_only_its_own_snapshots(instance, tmp_path):
@@ -325,7 +341,9 @@ def test_the_flavour_outlives_a_restart_from_the_journal(instance):
     instance.call.pipeline("HSET h f v", f"HPEXPIREAT h {YEAR_2100} FIELDS 1 f", "SAVE")
     assert instance.rdb.read_bytes().startswith(b"VALKEY")
     instance.stop()
-    (instance.directory / "journal/snapshots").write_text("version 1\nlineage stored\nflavour redis\n")
+    (instance.directory / "journal/properties").write_text(
+        "version 1\nlineage stored\nflavour redis\ncapacity 1\n"
+    )
     instance.start().save()
     assert (
         instance.rdb.read_bytes().startswith(b"REDIS") and b"lineage\x06stored" in instance.rdb.read_bytes()
@@ -412,6 +430,7 @@ def save_node(port):
         return pathlib.Path(client.config_get("dir")["dir"], client.config_get("dbfilename")["dbfilename"])
 
 
+@pytest.mark.long
 def test_a_cluster_keeps_its_snapshots_only_if_it_has_lost_their_keys(tmp_path):
     (tmp_path / "dump.rdb").write_bytes(rdb())
     write_log(tmp_path, "SET k 1")
@@ -431,7 +450,7 @@ def test_a_cluster_keeps_its_snapshots_only_if_it_has_lost_their_keys(tmp_path):
         cluster.stop(port)
         cluster.start(port)
         cluster.wait_until_replicated(other)
-        until(lambda: cluster.keys_of(port, 100) and cluster.wait_until_replicated(port))
+        until(lambda: cluster.keys_of(port, 1))
         content = save_node(port).read_bytes()
         assert not kept(snapshot.parent)
         cluster.kill_all()

@@ -8,6 +8,11 @@ use ringlane_base::Database;
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, table};
 use ringlane_store::{Classes, DATABASES_MAX};
 
+/// One evicted key is remembered for every so many bytes of `maxmemory`, so that the hashes take about half of it at most.
+const LIMIT_BYTES_PER_KEY: u64 = 32;
+/// A smaller `maxmemory` counts as this one.
+const LIMIT_BYTES_MIN: u64 = 32 << 20;
+
 /// The commands whose result does not depend on what their keys held. SET has options that do.
 const REPLACING: [&str; 6] = ["del", "unlink", "mset", "setex", "psetex", "restore"];
 const EXPIRY_OPTIONS: [&str; 4] = ["ex", "px", "exat", "pxat"];
@@ -46,6 +51,17 @@ impl Evicted {
 
     pub fn insert(&mut self, database: Database, key: &[u8]) {
         self.hashes.entry(database).or_default().insert(self.hasher.hash_one(key));
+    }
+
+    /// Fails if there are too many keys to remember under this `maxmemory`.
+    pub fn check_size(&self, limit_bytes: u64) -> Result<(), String> {
+        let keys_max = limit_bytes.max(LIMIT_BYTES_MIN) / LIMIT_BYTES_PER_KEY;
+        if self.count() as u64 > keys_max {
+            return Err(format!(
+                "more than {keys_max} of its keys do not fit into memory, so maxmemory has to be raised"
+            ));
+        }
+        Ok(())
     }
 
     /// The database of the next command.
@@ -90,7 +106,9 @@ impl Evicted {
         if changed.iter().any(|(_, key)| self.classes.find(key).is_some_and(|it| it.1.is_kept)) {
             return Verdict::NeedsAllKeys;
         }
-        changed.iter().for_each(|(database, key)| self.insert(*database, key));
+        for (database, key) in &changed {
+            self.insert(*database, key);
+        }
         Verdict::Skip(changed)
     }
 
@@ -179,6 +197,16 @@ mod tests {
         ] {
             assert_eq!(verdict(false, commands), expected, "{commands}");
         }
+    }
+
+    #[test]
+    fn the_number_of_keys_is_limited() {
+        let mut evicted = Evicted::new(false, Classes::default());
+        evicted.hashes.insert(Database(0), (0..1 << 20).collect());
+        assert_eq!(evicted.check_size(1), Ok(()));
+        evicted.insert(Database(1), b"key");
+        assert!(evicted.check_size(1).unwrap_err().contains("maxmemory"));
+        assert_eq!(evicted.check_size(2 * LIMIT_BYTES_MIN), Ok(()));
     }
 
     #[test]

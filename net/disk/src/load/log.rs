@@ -12,11 +12,6 @@ use super::lanes::{Lanes, UNITS_A_CALL};
 use super::{LoadError, Loaded};
 use crate::Host;
 
-/// One evicted key is remembered for every so many bytes of `maxmemory`, so that the hashes take about half of it at most.
-const LIMIT_BYTES_PER_EVICTED_KEY: u64 = 32;
-/// A smaller limit counts as this one.
-const LIMIT_BYTES_MIN: u64 = 32 << 20;
-
 /// Replays a log as a client of the server, and returns the flavour of its RDB file if it has one.
 pub type LogReplay<'a> = &'a dyn Fn(&LogLoad<'_>) -> Result<Option<Flavour>, String>;
 
@@ -75,14 +70,10 @@ impl<'a> LogLoad<'a> {
         let Some(limit) = self.options.maxmemory.filter(|_| self.may_evict) else { return Ok(()) };
         let keys = self.evict().map_err(|_| "the server is stopping")?;
         let mut evicted = self.evicted.borrow_mut();
-        keys.iter().for_each(|(database, key)| evicted.insert(*database, key));
-        let keys_max = limit.max(LIMIT_BYTES_MIN) / LIMIT_BYTES_PER_EVICTED_KEY;
-        if evicted.count() as u64 > keys_max {
-            return Err(format!(
-                "more than {keys_max} of its keys do not fit into memory, so maxmemory has to be raised"
-            ));
+        for (database, key) in &keys {
+            evicted.insert(*database, key);
         }
-        Ok(())
+        evicted.check_size(limit)
     }
 
     /// Takes each command of the log, and passes `send` the commands that have to run for it.

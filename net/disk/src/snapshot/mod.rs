@@ -20,7 +20,7 @@ mod tests;
 
 pub use files::{nameless_file, replace_file};
 pub use output::Options;
-pub(crate) use output::{LINEAGE_FIELD, SHARDS_FIELD};
+pub(crate) use output::{CAPACITY_FIELD, LINEAGE_FIELD, SHARDS_FIELD};
 pub use shards::{format_shards, parse_shards};
 pub use spool::{Control, Spool};
 pub use stores::{stalled_error, write_stores};

@@ -11,8 +11,10 @@ use ringlane_store::Classes;
 
 use super::shards::format_shards;
 
-/// The names of the AUX fields with `Options::lineage`, and with the shards of which the file has all keys.
+/// The names of the AUX fields with `Options::lineage`, `Options::capacity_bytes`, and the shards of which the file has
+/// all keys.
 pub const LINEAGE_FIELD: &[u8] = b"ringlane-lineage";
+pub const CAPACITY_FIELD: &[u8] = b"ringlane-capacity";
 pub const SHARDS_FIELD: &[u8] = b"ringlane-shards";
 
 /// The kernel is told to start writing after every so many bytes, so that the final sync has little left to do.
@@ -30,6 +32,8 @@ pub struct Options {
     pub now: Now,
     /// Names the history of the data. A snapshot supersedes an earlier one with the same lineage.
     pub lineage: String,
+    /// The room that the server has for keys. One with less must not take the keys that it leaves out for evicted.
+    pub capacity_bytes: u64,
 }
 
 impl Options {
@@ -48,6 +52,7 @@ impl Options {
         let preface = Preface { flavour: *flavour, created: now.wall, classes, libraries };
         let mut writer = Writer::begin(output, &preface)?;
         writer.add_aux(LINEAGE_FIELD, self.lineage.as_bytes())?;
+        writer.add_aux(CAPACITY_FIELD, self.capacity_bytes.to_string().as_bytes())?;
         writer.add_aux(SHARDS_FIELD, format_shards(shards).as_bytes())?;
         Ok(writer)
     }

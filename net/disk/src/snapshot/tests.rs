@@ -81,6 +81,7 @@ fn options() -> Options {
         classes: Classes::default(),
         now: NOW,
         lineage: String::new(),
+        capacity_bytes: 0,
     }
 }
 

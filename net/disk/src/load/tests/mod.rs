@@ -143,6 +143,7 @@ fn save_host(host: &Threads, path: &Path) -> u64 {
         classes: classes(),
         now: WRITTEN,
         lineage: "sample".to_owned(),
+        capacity_bytes: 0,
     };
     snapshot::write_stores(host, &File::create(path).unwrap(), &options).unwrap()
 }

@@ -49,14 +49,6 @@ impl Paths {
         Self { directory, rdb, journal, redis_log }
     }
 
-    pub fn redis_log_marker(&self) -> PathBuf {
-        self.journal.join("replaces-redis-log")
-    }
-
-    pub fn redis_log(&self) -> Option<&std::path::Path> {
-        self.redis_log.unloaded(&self.journal)
-    }
-
     /// Whether there is a snapshot or a journal.
     pub fn has_files(&self) -> bool {
         self.journal.exists() || may_be_file(&self.rdb)
@@ -75,6 +67,7 @@ pub struct Server {
     loaded_classes: Mutex<Classes>,
     /// The lineage of a standalone server's data.
     lineage: OnceLock<String>,
+    cold_bytes: u64,
 }
 
 impl Server {
@@ -89,6 +82,7 @@ impl Server {
             configured_classes: settings.live().classes.clone(),
             loaded_classes: Mutex::default(),
             lineage: OnceLock::new(),
+            cold_bytes: settings.start().cold.map_or(0, |it| it.bytes),
             shared,
             settings,
             paths,
@@ -111,6 +105,11 @@ impl Server {
         let born = table.table.rows().map(|(_, row)| row.born.0).max().unwrap_or(0);
         let id: Vec<_> = table.cluster_id.iter().map(|byte| format!("{byte:02x}")).collect();
         format!("{}-{born}", id.concat())
+    }
+
+    /// The bytes that the settings allow for keys, in memory and in the cold files.
+    pub fn capacity_bytes(&self) -> u64 {
+        self.settings.live().maxmemory.map_or(u64::MAX, |it| it.saturating_add(self.cold_bytes))
     }
 
     pub fn continue_lineage(&self, lineage: String) {

@@ -19,7 +19,7 @@ use tracing::info;
 
 use super::encoding::{owners_of, record_of};
 use super::host::Server;
-use super::start::lineage;
+use super::start::journal_note::JournalNote;
 use crate::message::disk::{Problem, Snapshot};
 use crate::message::inbox::Message;
 use crate::message::returns::{Finished, Written};
@@ -43,8 +43,8 @@ enum Pass {
 pub struct Saving {
     current: Option<(Snapshot, Pass)>,
     loaded_flavour: Flavour,
-    /// The flavour that is recorded beside the journal.
-    recorded_flavour: Option<Flavour>,
+    /// The flavour and the capacity in the journal's note.
+    noted: Option<(Flavour, u64)>,
     /// The copy of the last successful save, and when that save or else the loading ended.
     saved: (u64, Millis),
     retry_at: Millis,
@@ -70,7 +70,7 @@ impl Saving {
             lacks_disk: error.is_some(),
             current: None,
             loaded_flavour,
-            recorded_flavour: None,
+            noted: None,
             saved: (0, now),
             retry_at: now,
         }
@@ -113,7 +113,7 @@ impl Saving {
 
     /// Ends the second pass if it has finished and, with `may_begin`, begins the next snapshot.
     pub fn tend(&mut self, may_begin: bool, server: &Server) {
-        self.record_lineage(server);
+        self.update_journal_note(server);
         if let Some((_, Pass::Second { output, .. })) = &self.current
             && let Ok(output) = output.try_recv()
         {
@@ -234,13 +234,15 @@ impl Saving {
     }
 
     /// Lets a server that starts from the journal continue the snapshots of this one.
-    fn record_lineage(&mut self, server: &Server) {
+    fn update_journal_note(&mut self, server: &Server) {
         let has_journal = server.shared.disk.status().has_journal;
-        let flavour = has_journal.then(|| self.flavour(&server.settings.live()));
-        if std::mem::replace(&mut self.recorded_flavour, flavour) != flavour
-            && let Some(flavour) = flavour
+        let current =
+            has_journal.then(|| (self.flavour(&server.settings.live()), server.capacity_bytes()));
+        if std::mem::replace(&mut self.noted, current) != current
+            && let Some((flavour, capacity_bytes)) = current
         {
-            lineage::write(&server.paths.journal, &server.lineage(), flavour);
+            JournalNote { lineage: server.lineage(), flavour, capacity_bytes }
+                .write(&server.paths.journal);
         }
     }
 
@@ -260,6 +262,7 @@ impl Saving {
             classes: live.classes.clone(),
             now: server.now(),
             lineage: server.lineage(),
+            capacity_bytes: server.capacity_bytes(),
         }
     }
 

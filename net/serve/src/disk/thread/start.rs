@@ -5,10 +5,10 @@
 //! | `journal_place` | which journal is this server's |
 //! | `redis_log` | Redis's append-only files, and whether a journal has replaced them |
 //! | `old_snapshot` | keeping a snapshot that was not loaded |
-//! | `lineage` | what a journal records for later snapshots |
+//! | `journal_note` | the lineage, flavour and capacity of the journal's server |
 
+pub mod journal_note;
 pub mod journal_place;
-pub mod lineage;
 pub mod old_snapshot;
 pub mod redis_log;
 
@@ -29,14 +29,12 @@ use tracing::{info, warn};
 use super::host::{Paths, Server};
 use crate::message::disk::Problem;
 use crate::message::shared::Running;
+use journal_note::JournalNote;
 use journal_place::may_be_file;
 use old_snapshot::unused_name;
 
 /// How long a start waits for the previous process to release the journal.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// A full cache loses a few keys at each restart. Up to this fraction, that counts as eviction, and its file is not kept.
-const EVICTED_PART: u64 = 8;
 
 const START_WITHOUT: &str = "Start without its keys with `damaged-files set-aside`";
 
@@ -58,7 +56,7 @@ pub enum Source {
 
 /// The first of the journal, Redis's log and the RDB file that applies. It changes no file.
 pub fn source(server: &Server) -> Option<Source> {
-    if server.settings.live().append_only && journal::exists(&server.paths.journal) {
+    if server.settings.live().append_only && has_loadable_files(&server.paths.journal) {
         Some(Source::Journal)
     } else if let Some(log) = unloaded_log(server) {
         Some(Source::RedisLog(log.into()))
@@ -94,7 +92,7 @@ pub fn load(server: &Server, replay: LogReplay<'_>) -> Result<Start, String> {
         Ok(Some((chain, loaded))) => continue_journal(server, &mut start, chain, &loaded, replay)?,
         Err(error) => give_up_journal(server, &mut start, error)?,
     }
-    paths.redis_log.note_start_ended();
+    paths.redis_log.note_not_loaded();
     Ok(start)
 }
 
@@ -134,6 +132,14 @@ pub fn log_ignored(server: &Server) {
             names.join(", ")
         );
     }
+}
+
+/// Whether a journal has more than a first file that was never completed.
+fn has_loadable_files(directory: &Path) -> bool {
+    let mut paths = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    journal::exists(directory)
+        && (paths.any(|path| path.extension().is_some_and(|it| it == "journal"))
+            || !matches!(Chain::scan(directory), Ok(None)))
 }
 
 fn is_locked(opened: &io::Result<Journal>) -> bool {
@@ -206,9 +212,10 @@ fn continue_journal(
     replay: LogReplay<'_>,
 ) -> Result<(), String> {
     let directory = &server.paths.journal;
-    let (lineage, flavour) = lineage::read(directory).unzip();
-    (start.chain, start.flavour) = (Some((chain, loaded.skipped_keys == 0)), flavour);
-    if lacks_many_keys(loaded) {
+    let note = JournalNote::read(directory);
+    start.chain = Some((chain, loaded.skipped_keys == 0));
+    start.flavour = note.as_ref().map(|it| it.flavour);
+    if is_too_large(server, loaded, note.as_ref().map(|it| it.capacity_bytes)) {
         let place = journal::keep_copy(directory, "unloaded").map_err(|error| {
             format!(
                 "the journal in {} does not fit into maxmemory, and cannot be kept under another name: {error}. Raise \
@@ -220,8 +227,8 @@ fn continue_journal(
             "The whole journal is kept in {}. Delete it once you no longer need it.",
             place.display()
         );
-    } else if let Some(lineage) = lineage {
-        server.continue_lineage(lineage);
+    } else if let Some(note) = note {
+        server.continue_lineage(note.lineage);
     }
     let Some(log) = unloaded_log(server).filter(|_| !server.paths.redis_log.is_empty()) else {
         return Ok(());
@@ -244,8 +251,10 @@ fn continue_journal(
     Ok(())
 }
 
-fn lacks_many_keys(loaded: &Loaded) -> bool {
-    loaded.skipped_keys > (loaded.keys + loaded.skipped_keys) / EVICTED_PART
+/// Whether keys were left out of a file whose writer may have had more room. A full cache loses a few keys at each restart
+/// even with the same capacity, which is ordinary eviction.
+fn is_too_large(server: &Server, loaded: &Loaded, writer_capacity_bytes: Option<u64>) -> bool {
+    loaded.skipped_keys > 0 && writer_capacity_bytes.is_none_or(|it| it > server.capacity_bytes())
 }
 
 fn options(server: &Server) -> Options {
@@ -308,10 +317,10 @@ fn load_rdb(server: &Server) -> Result<Loaded, LoadError> {
             loaded.module_values
         );
     }
-    let is_foreign = || !load::head(path).is_ok_and(|it| it.is_from_ringlane);
     if loaded.module_values > 0 || loaded.has_module_data {
         server.old_snapshot.keep_as(Some("modules"));
-    } else if !(lacks_many_keys(&loaded) || (loaded.skipped_keys > 0 && is_foreign())) {
+    } else if !is_too_large(server, &loaded, load::head(path).ok().and_then(|it| it.capacity_bytes))
+    {
         server.old_snapshot.keep_as(None);
     }
     Ok(loaded)

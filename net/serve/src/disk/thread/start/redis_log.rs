@@ -119,8 +119,8 @@ impl RedisLog {
         self.replaced.get_or_init(|| Some(listing.map(|it| it.text).unwrap_or_default()));
     }
 
-    /// Notes that no journal of this process replaces the log, unless `note_loaded` has been called.
-    pub fn note_start_ended(&self) {
+    /// Notes that the start has not loaded the log. It has no effect after `note_loaded`.
+    pub fn note_not_loaded(&self) {
         self.replaced.get_or_init(|| None);
     }
 
