@@ -15,15 +15,18 @@
 //! | `leading.rs` | Raft leadership: elections, confirmations and proposals |
 //! | `members.rs` | Raft voters and learners |
 //! | `joining.rs` | finding or bootstrapping a cluster, and finding its Raft leader |
+//! | `adoption.rs` | bootstrapping a cluster with the keys of a standalone server |
 //! | `guests.rs` | which peers are accepted |
 //! | `answers.rs` | the requests of `ringlane cluster` |
 //! | `takeover.rs` | whether this node may take over the cluster |
 //! | `layout.rs` | requests to change the layout |
 //! | `recovery.rs` | the nodes that a recovery from journals waits for |
+//! | `journals.rs` | the nodes that cannot write their journals |
 //! | `scaling.rs` | reports of the load, and the number of nodes that it needs |
 //! | `status.rs`, `zones.rs` | the cluster's status, and whether it would survive the loss of a zone |
 
 mod access;
+mod adoption;
 mod answers;
 mod configuration;
 mod dialer;
@@ -31,6 +34,7 @@ mod events;
 mod generation;
 mod guests;
 mod joining;
+mod journals;
 mod lanes;
 mod layout;
 mod leading;
@@ -65,6 +69,7 @@ use crate::disk::{Directory, Mark, Marks, NodeRecord};
 use crate::event::Event;
 use crate::transport::{self, Answer, Caller, Links, Now, Request, Shared, StartFacts};
 use crate::{Options, Order, StartError, clock};
+use adoption::Adoption;
 use answers::Watcher;
 use configuration::Compared;
 use dialer::Dialer;
@@ -72,6 +77,7 @@ use events::EventLog;
 use generation::Generation;
 use joining::Joining;
 pub use joining::names as names_of_join;
+use journals::Journals;
 use layout::LayoutRequest;
 use leading::StepDown;
 use scaling::Scaling;
@@ -99,6 +105,7 @@ pub struct Node {
     control: Control,
     election: Election,
     joining: Joining,
+    adoption: Option<Adoption>,
     /// Set once the node is in a cluster.
     generation: Option<Generation>,
     /// The offset between Raft log indexes and the versions of the shard table that the lanes see.
@@ -113,6 +120,7 @@ pub struct Node {
     settings: SettingsSync,
     reported_at: Millis,
     scaling: Scaling,
+    journals: Journals,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -135,7 +143,8 @@ impl Node {
         let directory = Arc::new(Directory::of_node(&options.dir, &options.address)?);
         let mut marks = Marks::read(directory.path());
         marks.set(&directory, Mark::TlsOnly, options.address.port == 0)?;
-        let record = count_start(&directory)?;
+        let adoption = Adoption::at_start(options.standalone_keys.take(), &marks);
+        let record = count_start(&directory, adoption.as_ref().is_some_and(Adoption::is_waiting))?;
         let identity = record.identity;
         options.weight = record.weight.unwrap_or(options.weight);
         let (events, taken) = mpsc::channel(EVENTS_MAX);
@@ -171,6 +180,7 @@ impl Node {
             ),
             election: Election::new(clock::now()),
             joining: Joining::new(names, identity.node),
+            adoption,
             generation: None,
             version_base: 1,
             version: 0,
@@ -182,6 +192,7 @@ impl Node {
             settings: SettingsSync::new(options.live.shared_settings()),
             reported_at: Millis(0),
             scaling: Scaling::default(),
+            journals: Journals::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -290,10 +301,12 @@ impl Node {
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
         self.control.bootstrap_as(self.options.layout.unwrap_or_default());
+        self.advance_adoption();
         self.offer_configuration();
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.report_load();
+        self.report_journal();
         self.look_at_lease();
         self.event_log.look_as_leader(&self.control);
         self.change_members();
@@ -370,12 +383,15 @@ impl Node {
 }
 
 /// Gives this start its identity, and saves that before any other node can learn it.
-fn count_start(directory: &Directory) -> Result<NodeRecord, StartError> {
-    let found = directory.node()?;
+fn count_start(directory: &Directory, is_supplier: bool) -> Result<NodeRecord, StartError> {
+    // A node without a cluster has cast no vote, so it can take another id.
+    let fits =
+        |it: &NodeRecord| it.cluster.is_some() || it.identity.node.is_supplier() == is_supplier;
+    let found = directory.node()?.filter(fits);
     let mut drawn = [0; 8];
     transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
-    let identity =
-        Identity::at_start(found.map(|record| record.identity), u64::from_le_bytes(drawn));
+    let drawn = NodeId::new(u64::from_le_bytes(drawn), is_supplier);
+    let identity = Identity::at_start(found.map(|record| record.identity), drawn.0);
     let nothing =
         NodeRecord { identity, cluster: None, is_founder: false, weight: None, hash_seed: None };
     let record = NodeRecord { identity, ..found.unwrap_or(nothing) };

@@ -80,6 +80,8 @@ fn options() -> Options {
         libraries: Vec::new(),
         classes: Classes::default(),
         now: NOW,
+        lineage: String::new(),
+        capacity_bytes: 0,
     }
 }
 

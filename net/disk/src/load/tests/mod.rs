@@ -142,6 +142,8 @@ fn save_host(host: &Threads, path: &Path) -> u64 {
         libraries,
         classes: classes(),
         now: WRITTEN,
+        lineage: "sample".to_owned(),
+        capacity_bytes: 0,
     };
     snapshot::write_stores(host, &File::create(path).unwrap(), &options).unwrap()
 }
