@@ -8,6 +8,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use ringlane_settings::{Group, INCLUDE, Kind, ROWS, Row, nearest, row_named};
 
+use crate::backup::{Backup, arguments as backup};
 use crate::check::Check;
 use crate::cluster::arguments as cluster;
 use crate::cluster::command::Asking;
@@ -26,6 +27,7 @@ const REFERENCE: &str = "print-settings-reference";
 const CONFIG: &str = "config";
 const FILE: &str = "file";
 const IMPORT: &str = "import";
+const BACKUP: &str = "backup";
 const CLUSTER: &str = "cluster";
 const REGION: &str = "region";
 const PING: &str = "ping";
@@ -36,7 +38,7 @@ const CHECK: &str = "check";
 const MANUAL: &str = "manual";
 const DIRECTORY: &str = "directory";
 /// Subcommands that take no settings.
-const COMMANDS: [&str; 8] = [IMPORT, CLUSTER, REGION, TOP, WARM, CHECK, PLAN, MANUAL];
+const COMMANDS: [&str; 9] = [IMPORT, BACKUP, CLUSTER, REGION, TOP, WARM, CHECK, PLAN, MANUAL];
 
 const AFTER_HELP: &str = "\
 Every option is also an environment variable (RINGLANE_MAXMEMORY_POLICY for --maxmemory-policy) and \
@@ -58,6 +60,8 @@ Examples:
   ringlane region status                          show the links to other regions
   ringlane ping --ready                           check that the server is ready for clients
   ringlane check dump.rdb                         verify a snapshot and show what it holds
+  ringlane backup --to backups/monday             back up this server or its whole cluster
+  ringlane import --from backups/monday           restore that backup
   ringlane plan --data 200gb --value-size 1kb --requests 500k   estimate the nodes that a workload needs
   ringlane warm keys.txt                          load the listed keys from their origins
   ringlane import --from redis://old-host:6379    copy the keys of a running Redis or Valkey to this server";
@@ -68,6 +72,8 @@ pub enum Request {
     Print(String),
     /// Copy another server's keys.
     Import(Box<Import>),
+    /// Back up a server or a cluster.
+    Backup(Box<Backup>),
     /// Ask a node about its cluster.
     Ask(Asking),
     /// Show what a server is doing.
@@ -261,6 +267,7 @@ fn with_clap(words: Vec<OsString>) -> Result<Request, String> {
             Err(error) => return Err(one_line(&first, &error)),
         };
     Ok(match matches.subcommand() {
+        Some((BACKUP, matches)) => Request::Backup(Box::new(backup::read(matches)?)),
         Some((CLUSTER, matches)) => Request::Ask(cluster::read(matches)?),
         Some((REGION, matches)) => Request::Region(region::read(matches)?),
         Some((TOP, matches)) => Request::Top(top::read(matches)?),
@@ -303,6 +310,7 @@ fn command() -> Command {
         );
     command = command
         .subcommand(import::command(IMPORT))
+        .subcommand(backup::command(BACKUP))
         .subcommand(cluster::command(CLUSTER))
         .subcommand(region::command(REGION))
         .subcommand(top::command(TOP))
@@ -414,6 +422,7 @@ mod tests {
             }
             Ok(Request::Write(manual)) => manual.directory.display().to_string(),
             Ok(Request::Import(import)) => import.from,
+            Ok(Request::Backup(it)) => format!("{} {}", it.source.endpoint, it.directory.display()),
             Ok(Request::Ask(asking)) => format!("{asking:?}"),
             Ok(Request::Region(region)) => format!("{:?}", region.action),
             Ok(Request::Top(top)) => format!("{top:?}"),
@@ -488,6 +497,12 @@ mod tests {
                 "! unexpected argument 'b.toml': only one settings file can be given",
             ),
             ("warm -h cache2 -p 1 -", "cache2:1 None"),
+            ("backup --to monday", "127.0.0.1:6379 monday"),
+            ("backup", "! --to <DIR> is required; see `ringlane backup --help`"),
+            (
+                "backup --to redis://:secret@host",
+                "! --to is the directory for the backup; give the server with --from",
+            ),
             ("import", "! --from <URL> is required; see `ringlane import --help`"),
             (
                 "import redis://old-host",

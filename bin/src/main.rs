@@ -8,6 +8,7 @@ mod address;
 mod allocator;
 mod arguments;
 mod background;
+mod backup;
 mod boot;
 mod check;
 mod cluster;
@@ -21,6 +22,7 @@ mod manual;
 mod mapped;
 mod ping;
 mod plan;
+mod progress;
 mod region;
 mod reload;
 mod remote;
@@ -57,6 +59,10 @@ fn run() -> Result<(), String> {
         }
         Request::Import(import) => {
             print!("{}", import.run()?);
+            return Ok(());
+        }
+        Request::Backup(backup) => {
+            print!("{}", backup.run()?);
             return Ok(());
         }
         Request::Ask(asking) => {

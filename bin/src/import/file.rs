@@ -1,20 +1,25 @@
-//! This module implements `ringlane import --from FILE`, for an RDB file or an append-only log.
+//! This module implements `ringlane import --from PATH`, for an RDB file, a backup or an append-only log. A backup is
+//! verified before the target changes, and with `--flush` so is every other file.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 use std::time::Instant;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use ringlane_base::ShardSet;
+use ringlane_client::Connection;
 use ringlane_command::dump::file::{Item, Reader};
 
-use super::log::{Log, OnRead, Watched, has_signature, is_manifest, unreadable};
+use super::log::{Log, Watched, has_signature, is_manifest, unreadable};
 use super::metadata::Support;
 use super::mode::ImportMode;
 use super::scan::Tally;
 use super::snapshot::{Selection, Snapshot};
 use super::target::Target;
 use super::{Import, describe, info_number};
+use crate::address::without_password;
+use crate::backup::stored::{Stored, is_backup};
+use crate::progress::Progress;
 use crate::signals::Signals;
 
 /// The AUX fields at the start of an RDB file fit into this many bytes.
@@ -28,20 +33,31 @@ pub fn run(import: &Import) -> Result<String, String> {
     }
     import.check_target_database(&import.databases)?;
     let path = Path::new(&import.from);
-    let copy = if is_log(path)? { replay_log } else { copy_snapshot };
-    let style = ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}, {eta} left");
-    let bar = ProgressBar::new(0).with_style(style.expect("the template is well-formed"));
-    let signals = Signals::block();
-    let result = copy(import, path, &bar, &|bytes| {
-        bar.inc(bytes);
-        signals.wait(Some(Instant::now())).map_or(Ok(()), |_| Err(io::Error::other("interrupted")))
-    });
-    bar.finish_and_clear();
-    result
+    if is_backup(path) {
+        let (files, transfer) = (Stored::open_backup(path)?, Transfer::start(import)?);
+        let keys = transfer.verify(&files)?;
+        transfer.progress.note(&format!("verified the backup, which has {keys} keys"));
+        transfer.copy(&files)
+    } else if is_log(path)? {
+        Transfer::start(import)?.replay_log(path)
+    } else {
+        let (files, transfer) = ([Stored::open(path)?], Transfer::start(import)?);
+        if import.flush {
+            transfer.verify(&files)?;
+        }
+        transfer.copy(&files)
+    }
 }
 
 /// Tells a log from an RDB file. The preamble of a log says in an AUX field that it is one.
 fn is_log(path: &Path) -> Result<bool, String> {
+    if fs::read_dir(path).is_ok_and(|all| !all.flatten().any(|it| is_manifest(&it.path()))) {
+        return Err(format!(
+            "{} has no manifest, so it is neither a complete backup nor an append-only log; \
+             to import a single file, give its path",
+            path.display()
+        ));
+    }
     if path.is_dir() || is_manifest(path) {
         return Ok(true);
     }
@@ -74,80 +90,150 @@ fn is_selective(import: &Import) -> bool {
     import.pattern.is_some() || !import.databases.is_empty() || import.keep_existing
 }
 
-fn copy_snapshot(
-    import: &Import,
-    path: &Path,
-    bar: &ProgressBar,
-    on_read: OnRead<'_>,
-) -> Result<String, String> {
-    let in_file = |failure| format!("{}: {failure}", path.display());
-    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-    bar.set_length(file.metadata().map_or(0, |it| it.len()));
-    let snapshot = Snapshot::open(Watched::buffered(&file, on_read)).map_err(in_file)?;
-    let mut connection = import.connect_target()?;
-    // This reports a missing password as such, and not as a refused key.
-    if let Err(error) = connection.select(0)
-        && error.code() != Some("ERR")
-    {
-        return Err(describe(&import.to, &error));
-    }
-    let support = Support::of(&mut connection).map_err(|error| describe(&import.to, &error))?;
-    // The user may lack the right to run INFO.
-    let cold_bytes =
-        connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
-    let mut target = Target::new(connection);
-    let skips = import.skips_unsupported;
-    target.skip_unsupported(move || skips);
-    flush_if_asked(import, &mut target)?;
-    if import.keep_existing {
-        target.keep_existing();
-    }
-    let selection = Selection {
-        pattern: import.pattern.as_deref(),
-        databases: &import.databases,
-        shards: None,
-        keeps_existing: import.keep_existing,
-        only_keys: is_selective(import),
-        has_cold_file: cold_bytes.is_some_and(|bytes| bytes > 0),
-        strips_metadata: support != Support::Yes,
-    };
-    let copied = snapshot.copy(&mut target, &selection).map_err(in_file)?;
-    target.settle().map_err(in_file)?;
-    let (kept, stripped) = (target.kept(), copied.stripped);
-    let summary = Tally::new(copied.keys.saturating_sub(kept), kept, stripped).counts();
-    copied.check_complete().map_err(|omission| format!("{summary}; {omission}"))?;
-    let skipped = target.skipped().summary().map(|it| format!("; {it}")).unwrap_or_default();
-    Ok(format!("{summary}{skipped}\n"))
+/// An import that shows its progress and can be interrupted.
+struct Transfer<'a> {
+    import: &'a Import,
+    progress: Progress,
+    signals: Signals,
 }
 
-fn replay_log(
-    import: &Import,
-    path: &Path,
-    bar: &ProgressBar,
-    on_read: OnRead<'_>,
-) -> Result<String, String> {
-    if is_selective(import) {
-        return Err("an append-only log is replayed as a whole; remove --match, --database and --keep-existing".to_owned());
+impl<'a> Transfer<'a> {
+    fn start(import: &'a Import) -> Result<Self, String> {
+        let signals = Signals::block();
+        Ok(Self { import, progress: Progress::start()?, signals })
     }
-    let log = Log::open(path)?;
-    bar.set_length(log.bytes());
-    import.check_empty(&mut import.connect_target()?)?;
-    let _mode = ImportMode::begin(import.target()?)?;
-    let mut target = Target::importing(import.connect_target()?)?;
-    let skips = import.skips_unsupported;
-    target.skip_unsupported(move || skips);
-    flush_if_asked(import, &mut target)?;
-    let replayed = log.replay(&mut target, on_read)?;
-    let mut summary =
-        format!("{} keys copied and {} commands replayed", replayed.keys, replayed.commands);
-    let skipped = target.skipped().summary();
-    for problem in replayed.truncation.iter().chain(&replayed.omission).chain(&skipped) {
-        summary = format!("{summary}; {problem}");
+
+    fn on_read(&self, bytes: u64) -> io::Result<()> {
+        self.progress.advance(bytes);
+        let signal = self.signals.wait(Some(Instant::now()));
+        signal.map_or(Ok(()), |_| Err(io::Error::other("interrupted")))
     }
-    if replayed.omission.is_some() { Err(summary) } else { Ok(summary + "\n") }
+
+    fn wait_for_target(&self) {
+        let target = without_password(&self.import.to);
+        self.progress.set_stall_cause(format!("waiting for a reply from {target}"));
+    }
+
+    /// Runs a check that reads this many bytes and does not change the target.
+    fn verifying<T>(
+        &self,
+        bytes: u64,
+        check: impl FnOnce() -> Result<T, String>,
+    ) -> Result<T, String> {
+        self.progress.begin("verifying", bytes);
+        self.progress.set_stall_cause(format!("waiting for the disk of {}", self.import.from));
+        check().map_err(|reason| format!("{reason}; the target is unchanged"))
+    }
+
+    fn connect(&self) -> Result<Connection, String> {
+        self.wait_for_target();
+        let mut connection = self.import.connect_target()?;
+        // This reports a missing password as such, and not as a refused key.
+        match connection.select(0) {
+            Err(error) if error.code() != Some("ERR") => Err(describe(&self.import.to, &error)),
+            Ok(()) | Err(_) => Ok(connection),
+        }
+    }
+
+    /// Checks that the files are sound and that the target has their databases. Returns the number of their keys.
+    fn verify(&self, files: &[Stored]) -> Result<u64, String> {
+        // A wrong address shows at once, and not after the files have been read.
+        self.connect()?;
+        let (mut keys, mut database_max) = (0, 0);
+        self.verifying(files.iter().map(|it| it.bytes).sum(), || {
+            for stored in files {
+                let verified = stored.verify(&|bytes| self.on_read(bytes))?;
+                let shards = stored.shards().unwrap_or(ShardSet::ALL);
+                keys += shards.iter().map(|it| verified.keys_by_shard[it.index()]).sum::<u64>();
+                database_max = database_max.max(verified.database_max.into());
+            }
+            Ok(())
+        })?;
+        let Import { pattern, databases, to, .. } = self.import;
+        if database_max > 0
+            && pattern.is_none()
+            && (databases.is_empty() || databases.contains(&database_max))
+            && let Err(error) = self.connect()?.select(database_max)
+        {
+            return Err(format!(
+                "there are keys in database {database_max}, which the target does not accept ({}); \
+                 choose databases with --database; the target is unchanged",
+                describe(to, &error)
+            ));
+        }
+        Ok(keys)
+    }
+
+    fn copy(&self, files: &[Stored]) -> Result<String, String> {
+        let (import, on_read) = (self.import, |bytes| self.on_read(bytes));
+        self.progress.begin("importing", files.iter().map(|it| it.bytes).sum());
+        let mut connection = self.connect()?;
+        let support = Support::of(&mut connection).map_err(|error| describe(&import.to, &error))?;
+        // The user may lack the right to run INFO.
+        let cold_bytes =
+            connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
+        let mut target = Target::new(connection);
+        prepare(import, &mut target)?;
+        if import.keep_existing {
+            target.keep_existing();
+        }
+        let (mut keys, mut stripped, mut complete) = (0, 0, Ok(()));
+        for (index, stored) in files.iter().enumerate() {
+            let selection = Selection {
+                pattern: import.pattern.as_deref(),
+                databases: &import.databases,
+                shards: stored.shards(),
+                keeps_existing: import.keep_existing,
+                // Each file has the functions and classes, and classes must follow all keys.
+                only_keys: is_selective(import) || index + 1 < files.len(),
+                has_cold_file: cold_bytes.is_some_and(|bytes| bytes > 0),
+                strips_metadata: support != Support::Yes,
+            };
+            let in_file = |failure| format!("{}: {failure}", stored.path.display());
+            let snapshot = Snapshot::open(Watched::buffered(&stored.file, &on_read));
+            let copied =
+                snapshot.and_then(|it| it.copy(&mut target, &selection)).map_err(in_file)?;
+            target.settle().map_err(in_file)?;
+            (keys, stripped) = (keys + copied.keys, stripped + copied.stripped);
+            complete = complete.and(copied.check_complete());
+        }
+        let kept = target.kept();
+        let summary = Tally::new(keys.saturating_sub(kept), kept, stripped).counts();
+        complete.map_err(|omission| format!("{summary}; {omission}"))?;
+        let skipped = target.skipped().summary().map(|it| format!("; {it}")).unwrap_or_default();
+        Ok(format!("{summary}{skipped}\n"))
+    }
+
+    fn replay_log(&self, path: &Path) -> Result<String, String> {
+        let (import, on_read) = (self.import, |bytes| self.on_read(bytes));
+        if is_selective(import) {
+            return Err("an append-only log is replayed as a whole; remove --match, --database and --keep-existing".to_owned());
+        }
+        let log = Log::open(path)?;
+        import.check_empty(&mut self.connect()?)?;
+        if import.flush {
+            self.verifying(log.bytes(), || log.verify(&on_read))?;
+        }
+        self.progress.begin("importing", log.bytes());
+        self.wait_for_target();
+        let _mode = ImportMode::begin(import.target()?)?;
+        let mut target = Target::importing(import.connect_target()?)?;
+        prepare(import, &mut target)?;
+        let replayed = log.replay(&mut target, &on_read)?;
+        let mut summary =
+            format!("{} keys copied and {} commands replayed", replayed.keys, replayed.commands);
+        let skipped = target.skipped().summary();
+        for problem in replayed.truncation.iter().chain(&replayed.omission).chain(&skipped) {
+            summary = format!("{summary}; {problem}");
+        }
+        if replayed.omission.is_some() { Err(summary) } else { Ok(summary + "\n") }
+    }
 }
 
-fn flush_if_asked(import: &Import, target: &mut Target) -> Result<(), String> {
+/// Applies `--skip-unsupported` and `--flush`.
+fn prepare(import: &Import, target: &mut Target) -> Result<(), String> {
+    let skips = import.skips_unsupported;
+    target.skip_unsupported(move || skips);
     if import.flush {
         target.remove_all()?;
         target.remove_functions()?;
