@@ -14,7 +14,7 @@ use super::failure::Failure;
 use super::follower::{Follower, Progress, Scope, wait_to_retry};
 use super::link::check_source;
 use super::mode::{ImportMode, RENEW_INTERVAL};
-use super::stall::OnStall;
+use super::stall::{OnStall, STALL_AFTER};
 use super::target::Target;
 use super::topology::Partition;
 use super::unsupported::Skipped;
@@ -209,9 +209,10 @@ fn flavour(all: &[Running]) -> Option<Flavour> {
     all.iter().find_map(|it| lock(&it.status).flavour)
 }
 
-/// Prints a line whenever the target comes into step, until a signal arrives or a follower ends.
+/// Prints a line whenever the target comes into step, and its lag before that, until a signal arrives or a follower ends.
 fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Option<&Login>) {
     let (mut renewed_at, mut is_in_step) = (Instant::now(), false);
+    let mut lag_shown_at = Instant::now();
     // The offsets that the sources had at a recent moment.
     let mut goals: Option<(Vec<Option<i64>>, Instant)> = None;
     while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none()
@@ -225,7 +226,7 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
             renewed_at = Instant::now();
         }
         let Some(applied) = applied else {
-            (goals, is_in_step) = (None, false);
+            (goals, is_in_step, lag_shown_at) = (None, false, Instant::now());
             continue;
         };
         if is_in_step {
@@ -235,10 +236,21 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
         let (offsets, _) = goals.get_or_insert_with(|| {
             (applied.iter().map(|(node, _)| goal(node, login)).collect(), Instant::now())
         });
-        is_in_step = applied
+        let lag_bytes: Option<i64> = applied
             .iter()
             .zip(offsets)
-            .all(|((_, offset), goal)| goal.is_some_and(|goal| *offset >= goal));
+            .map(|((_, offset), goal)| goal.map(|goal| goal.saturating_sub(*offset).max(0)))
+            .try_fold(0, |sum: i64, lag| Some(sum.saturating_add(lag?)));
+        is_in_step = lag_bytes == Some(0);
+        if let Some(bytes @ 1..) = lag_bytes
+            && lag_shown_at.elapsed() >= STALL_AFTER
+        {
+            eprintln!(
+                "ringlane: the target is {bytes} bytes behind the source; if that grows, the source takes writes \
+                 faster than the target applies them"
+            );
+            lag_shown_at = Instant::now();
+        }
         if is_in_step {
             // The import continues even if nobody reads its output.
             let _ = writeln!(

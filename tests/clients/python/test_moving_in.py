@@ -1,6 +1,7 @@
 """Tests moving in from a real Redis or Valkey: from its files, with `ringlane import --follow`, and with REPLICAOF."""
 
 import contextlib
+import os
 import random
 import shutil
 import signal
@@ -14,6 +15,7 @@ import redis
 
 from cluster import free_port, until
 from nodes import PASSWORD, Cluster, connect
+from peers import DEBIAN_CONFIGURATION, DEBIAN_REDIS, running_peer
 from samples import content, fill
 from server import BINARY, PATIENCE_SECONDS, Server
 from test_import import NO_VALKEY, port_of, source
@@ -21,7 +23,11 @@ from test_import import NO_VALKEY, port_of, source
 pytestmark = pytest.mark.skipif(not shutil.which("redis-server"), reason="redis-server is not installed")
 
 LIBRARY = "#!lua name=moved\nredis.register_function('answer', function() return 42 end)"
+# A source with default settings waits five seconds before a copy. Whatever is tested with this is also tested without.
 AT_ONCE = ("--repl-diskless-sync-delay", "0", "--hz", "100")
+TUNED_AND_DEFAULT = pytest.mark.parametrize(
+    "tuning", [pytest.param(AT_ONCE, id="tuned"), pytest.param((), id="default", marks=pytest.mark.long)]
+)
 FAR = 4_000_000_000_000
 
 
@@ -39,36 +45,52 @@ def encoded(*commands):
     return b"".join(part for command in commands for part in pack(*command.split()))
 
 
+class Import(subprocess.Popen):
+    """A running `ringlane import --follow`. Leaving the `with` kills it."""
+
+    def __init__(self, origin, target, *arguments):
+        self.log = tempfile.TemporaryFile("a+")
+        command = [BINARY, "import", "--follow", "--from", origin, "--to", target, *arguments]
+        super().__init__(command, stdout=self.log, stderr=self.log)
+
+    def __exit__(self, *_):
+        self.kill()
+        self.wait()
+        print(self.printed())
+        self.log.close()
+
+    def printed(self):
+        return os.pread(self.log.fileno(), 1 << 20, 0).decode()
+
+    def wait_for(self, words, times=1):
+        until(lambda: self.poll() is not None or self.printed().count(words) >= times)
+        assert self.printed().count(words) >= times
+
+    def finish(self, failure=None):
+        """Expects the import to end with this failure, or else with success after SIGINT."""
+        if not failure:
+            self.send_signal(signal.SIGINT)
+        assert self.wait(PATIENCE_SECONDS) == (1 if failure else 0)
+        assert (failure or "stopped following") in self.printed()
+
+
 @contextlib.contextmanager
 def following(origin, target, *arguments, failure=None):
-    """Runs an import that is in step. It must end with this failure, or else with success after SIGINT."""
-    command = [BINARY, "import", "--follow", "--from", origin, "--to", target, *arguments]
-    with tempfile.NamedTemporaryFile("a") as log, open(log.name) as output:
-        process = subprocess.Popen(command, stdout=log, stderr=log)
-
-        def printed():
-            output.seek(0)
-            return output.read()
-
-        try:
-            until(lambda: "in step" in printed() or process.poll() is not None)
-            assert process.poll() is None, printed()
-            yield process
-            if not failure:
-                process.send_signal(signal.SIGINT)
-            assert process.wait(PATIENCE_SECONDS) == (1 if failure else 0), printed()
-            assert (failure or "stopped following") in printed()
-        finally:
-            process.kill()
-            process.wait()
-            print(printed())
+    """Runs an import that is in step, and finishes it."""
+    with Import(origin, target, *arguments) as process:
+        process.wait_for("in step")
+        yield process
+        process.finish(failure)
 
 
-def catch_up(client):
-    """Waits until the target has applied every write so far."""
-    assert (
-        client.pipeline(transaction=False).incr("{b}mark").wait(1, PATIENCE_SECONDS * 1000).execute()[1] == 1
-    )
+def catch_up(client, replicas=1):
+    """Waits until the targets have applied every write so far."""
+    pipe = client.pipeline(transaction=False).incr("{b}mark").wait(replicas, PATIENCE_SECONDS * 1000)
+    assert pipe.execute()[1] == replicas
+
+
+def is_linked(client):
+    return client.info("replication")["master_link_status"] == "up"
 
 
 def write_some(client, rng):
@@ -130,7 +152,7 @@ def target(server):
 )
 def test_files_are_imported(tmp_path, server, target, program, preamble):
     options = ("--appendonly", "yes", "--aof-use-rdb-preamble", preamble, "--aof-timestamp-enabled", "yes")
-    with source(tmp_path, *options, *AT_ONCE, program=program) as client:
+    with source(tmp_path, *options, program=program) as client:
         fill(client)
         client.function_load(LIBRARY)
         with writing(client):
@@ -213,16 +235,50 @@ def test_due_keys_survive_transactions_and_long_commands_in_import_mode(server, 
     until(lambda: target.dbsize() == 2)
 
 
+@NO_VALKEY
+@pytest.mark.skipif(not shutil.which(DEBIAN_REDIS), reason="Debian's Redis is not installed")
+def test_sources_with_default_settings_are_followed_in_both_ways(tmp_path_factory):
+    """All sources run at once, so that their delays overlap."""
+    with contextlib.ExitStack() as stack:
+        moves = []
+        for program in (DEBIAN_REDIS, "redis-server", "valkey-server"):
+            for configuration in (None, DEBIAN_CONFIGURATION):
+                directory = tmp_path_factory.mktemp("source")
+                port = stack.enter_context(running_peer(program, directory, configuration=configuration))
+                ports = [port, *(stack.enter_context(Server(lanes=1)).port for _ in range(2))]
+                client, replica, target = (stack.enter_context(redis.Redis(port=it)) for it in ports)
+                assert list(client.config_get("repl-diskless-sync-delay").values()) == ["5"]
+                fill(client, sizes=(3, 200))
+                replica.replicaof("127.0.0.1", port)
+                process = stack.enter_context(Import(url(port), url(ports[2])))
+                moves.append((client, replica, target, process))
+        for client, replica, target, process in moves:
+            process.wait_for("in step")
+            until(lambda replica=replica: is_linked(replica))
+            client.pipeline().incr("integer").pexpireat("text", FAR).rename("list:3", "renamed").execute()
+            client.function_load(LIBRARY)
+            catch_up(client, replicas=2)
+            replica.replicaof("NO", "ONE")
+            process.finish()
+            for copy in (replica, target):
+                assert_same(copy, client)
+                assert copy.fcall("answer", 0) == 42
+
+
+@TUNED_AND_DEFAULT
 @pytest.mark.parametrize(
     ("program", "diskless"), [("redis-server", "no"), pytest.param("valkey-server", "yes", marks=NO_VALKEY)]
 )
-def test_follow_resumes_after_a_broken_link(tmp_path, server, target, program, diskless):
-    options = ("--repl-diskless-sync", diskless, "--enable-debug-command", "yes", *AT_ONCE)
+def test_follow_resumes_after_a_broken_link(tmp_path, server, target, program, diskless, tuning):
+    options = ("--repl-diskless-sync", diskless, "--enable-debug-command", "yes", *tuning)
     with source(tmp_path, *options, program=program) as client, contextlib.ExitStack() as stack:
         fill(client)
         with writing(client):
-            stack.enter_context(following(url(port_of(client)), url(server.port)))
+            # On a slow machine, the target may not come into step until the writes stop.
+            process = stack.enter_context(Import(url(port_of(client)), url(server.port)))
+            process.wait_for("receiving a full copy")
             catch_up(client)
+        process.wait_for("in step")
         pipe = client.pipeline().client_kill_filter(_type="replica").delete("text").move("integer", 3)
         if diskless == "yes":
             pipe.execute_command("DEBUG", "CHANGE-REPL-ID")
@@ -230,7 +286,7 @@ def test_follow_resumes_after_a_broken_link(tmp_path, server, target, program, d
         with writing(client):
             client.function_load(LIBRARY)
         catch_up(client)
-        stack.close()
+        process.finish()
         assert client.info("stats")["sync_full"] == (2 if diskless == "yes" else 1)
         assert_same(target, client)
         assert (target.fcall("answer", 0), import_mode(target)) == (42, "no")
@@ -240,7 +296,7 @@ def test_follow_resumes_after_a_broken_link(tmp_path, server, target, program, d
 @pytest.mark.long
 @pytest.mark.parametrize("layout", ["spread", "single"])
 def test_follow_fills_a_cluster(tmp_path, layout):
-    with source(tmp_path, *AT_ONCE) as client, Cluster(tmp_path, layout=layout) as cluster:
+    with source(tmp_path) as client, Cluster(tmp_path, layout=layout) as cluster:
         cluster.start_all()
         addresses = url(port_of(client)), url(cluster.ports[1], PASSWORD)
         nodes = [connect(port) for port in cluster.ports]
@@ -260,7 +316,8 @@ def test_follow_fills_a_cluster(tmp_path, layout):
             assert [import_mode(node) for node in nodes] == ["no"] * 3
 
 
-def test_follow_reads_each_primary_of_a_redis_cluster(tmp_path, server, target):
+@TUNED_AND_DEFAULT
+def test_follow_reads_each_primary_of_a_redis_cluster(tmp_path, server, target, tuning):
     with contextlib.ExitStack() as stack:
         nodes = []
         for first in (0, 8192):
@@ -273,7 +330,7 @@ def test_follow_reads_each_primary_of_a_redis_cluster(tmp_path, server, target):
                 "--cluster-config-file",
                 f"{first}.conf",
             )
-            nodes.append(stack.enter_context(source(tmp_path, *options, *AT_ONCE)))
+            nodes.append(stack.enter_context(source(tmp_path, *options, *tuning)))
             nodes[-1].execute_command("CLUSTER", "ADDSLOTSRANGE", first, first + 8191)
         low, high = nodes
         low.execute_command("CLUSTER", "MEET", "127.0.0.1", port_of(high), bus)
@@ -299,10 +356,11 @@ def import_error(client):
     return str(client.info("all").get("import_error"))
 
 
-def test_replicaof_replaces_the_keys_only_after_a_login(tmp_path):
+@TUNED_AND_DEFAULT
+def test_replicaof_replaces_the_keys_only_after_a_login(tmp_path, tuning):
     renames = ("--rename-command", "FLUSHALL", "", "--rename-command", "RESTORE", "secret")
     with (
-        source(tmp_path, *AT_ONCE) as client,
+        source(tmp_path, *tuning) as client,
         Server(*renames, dir=tmp_path, masteruser="mover", masterauth="wrong") as server,
         redis.Redis(port=server.port) as target,
     ):
@@ -315,7 +373,7 @@ def test_replicaof_replaces_the_keys_only_after_a_login(tmp_path):
             target.set("own", 2)
         with writing(client):
             target.config_set("masterauth", "right")
-            until(lambda: target.info("replication")["master_link_status"] == "up")
+            until(lambda: is_linked(target))
         catch_up(client)
         target.replicaof("NO", "ONE")
         assert_same(target, client)
