@@ -5,7 +5,7 @@ use ringlane_store::{Annotations, Expiry};
 
 use crate::caching::arguments::take_tags;
 use crate::parse::{self, is};
-use crate::{Args, CommandError};
+use crate::{Args, CommandError, Rules};
 
 /// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl<'a> SetOptions<'a> {
 
     /// Reads the options of SET. Each may be repeated if it does not
     /// contradict another; the last one counts.
-    pub fn parse(words: &'a [&'a [u8]]) -> Result<Self, CommandError> {
+    pub fn parse(words: &'a [&'a [u8]], rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self::NONE;
         let mut rest = words.iter();
         while let Some(option) = rest.next() {
@@ -129,6 +129,10 @@ impl<'a> SetOptions<'a> {
                 rest.clone().next().and_then(|value| Condition::of_value(option, value))
             {
                 rest.next();
+                // Redis lets a comparison be repeated, and Valkey does not.
+                if rules == Rules::Importer && options.condition.compares() {
+                    options.condition = Condition::Always;
+                }
                 options.restrict(condition)?;
             } else if is(option, "get") {
                 options.get = true;

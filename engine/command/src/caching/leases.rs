@@ -137,7 +137,7 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `LEASE.SET key token value [options]`
 pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, token) = (context.new_key(1)?, stamp("token", &context.args[2])?);
-    let options = SetOptions::parse(context.args.from(4))?;
+    let options = SetOptions::parse(context.args.from(4), context.rules())?;
     if options.get || !matches!(options.condition, Condition::Always | Condition::Version(_)) {
         return Err(CommandError::Fixed(
             "ERR syntax error: LEASE.SET takes no GET, and no condition but IFVERSION",

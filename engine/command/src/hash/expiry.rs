@@ -72,7 +72,7 @@ fn field_count(text: &[u8]) -> Option<usize> {
     count.and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0)
 }
 
-/// When fields are due by this argument: not negative, and for a client not later than `EXPIRY_MS_MAX`. `name` is
+/// When fields are due by this argument: for a client not negative, and not later than `EXPIRY_MS_MAX`. `name` is
 /// the command's, for the error.
 fn field_expiry(
     unit: TimeUnit,
@@ -82,7 +82,7 @@ fn field_expiry(
     name: &'static str,
 ) -> Result<Due, CommandError> {
     let amount = parse::integer(text)?;
-    if amount < 0 {
+    if amount < 0 && rules == Rules::Client {
         return Err(CommandError::Fixed("ERR invalid expire time, must be >= 0"));
     }
     let at = due(unit, amount, now)

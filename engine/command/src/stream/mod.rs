@@ -16,7 +16,7 @@ use ringlane_store::types::{Stream, StreamEntry, StreamId, StreamView};
 use crate::list::write_item;
 use crate::parse::{self, is};
 use crate::stream::trim::Options;
-use crate::{CommandError, Context, HandlerLimits, Reply};
+use crate::{CommandError, Context, HandlerLimits, Reply, Rules};
 
 pub(crate) const BAD_ID: CommandError =
     CommandError::Fixed("ERR Invalid stream ID specified as stream command argument");
@@ -172,7 +172,9 @@ pub fn xadd(context: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::Fixed(text));
     }
     let key = context.new_key(1)?;
-    if options.no_stream && context.store.peek(&key).is_none() {
+    // A source replaces `*` with the entry's id, unless it has dropped the entry as a duplicate.
+    let is_duplicate = options.is_idempotent && wanted == NewId::Next;
+    if is_duplicate || (options.no_stream && context.store.peek(&key).is_none()) {
         context.reply.null();
         return Ok(());
     }
@@ -313,6 +315,8 @@ pub fn xdel(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id]`
 pub fn xsetid(context: &mut Context<'_>) -> Result<(), CommandError> {
     let last = id(&context.args[2])?;
+    // Redis 7.0 lets the last id fall below a deleted one.
+    let is_strict = context.rules() == Rules::Client;
     let (mut added, mut deleted) = (None, None);
     let mut rest = context.args.from(3).iter();
     while let Some(option) = rest.next() {
@@ -323,7 +327,7 @@ pub fn xsetid(context: &mut Context<'_>) -> Result<(), CommandError> {
             added = Some(count.map_err(|_| negative)?);
         } else if is(option, "maxdeletedid") {
             let id = id(value)?;
-            if last < id {
+            if is_strict && last < id {
                 return Err(CommandError::Fixed(
                     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
                 ));
@@ -335,7 +339,7 @@ pub fn xsetid(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let key = context.key(1);
     let stream = context.store.view_to_change::<Stream>(&key)?.ok_or(CommandError::NoSuchKey)?;
-    if last < stream.max_deleted_id() {
+    if is_strict && last < stream.max_deleted_id() {
         return Err(CommandError::Fixed(
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
         ));

@@ -37,6 +37,8 @@ impl References {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub no_stream: bool,
+    /// An importer's XADD has IDMP or IDMPAUTO. Its source has already looked for a duplicate.
+    pub is_idempotent: bool,
     pub references: References,
     to: Option<TrimTo>,
     about: bool,
@@ -49,6 +51,7 @@ impl Options {
     pub fn parse(args: Args<'_>, adds: bool, rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self {
             no_stream: false,
+            is_idempotent: false,
             references: References::Keep,
             to: None,
             about: false,
@@ -73,11 +76,10 @@ impl Options {
                 options.end += 1;
             } else if adds && is(word, "nomkstream") {
                 options.no_stream = true;
-            } else if adds && rules == Rules::Importer && is(word, "idmpauto") {
-                // The source has already found that the entry is no duplicate.
-                options.end += 1;
-            } else if adds && rules == Rules::Importer && is(word, "idmp") {
-                options.end += 2;
+            } else if adds && rules == Rules::Importer && (is(word, "idmp") || is(word, "idmpauto"))
+            {
+                options.is_idempotent = true;
+                options.end += if is(word, "idmp") { 2 } else { 1 };
             } else if adds {
                 break;
             } else {
@@ -192,7 +194,8 @@ enum Outcome {
 
 fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -> Outcome {
     let view = stream.view();
-    if view.get(id).is_none() {
+    // The references to an entry may outlive it.
+    if view.get(id).is_none() && references != References::Delete {
         return Outcome::Missing;
     }
     let holders: Vec<Box<[u8]>> = view
@@ -213,8 +216,7 @@ fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -
             }
         }
     }
-    stream.delete(id);
-    Outcome::Deleted
+    if stream.delete(id) { Outcome::Deleted } else { Outcome::Missing }
 }
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT n] [KEEPREF | DELREF | ACKED]`

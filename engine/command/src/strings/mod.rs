@@ -18,7 +18,7 @@ use crate::keys::delete;
 use crate::options::{self, Condition, ExpiryOption, SetOptions, TimeUnit};
 use crate::parse;
 use crate::strings::conditional::allows;
-use crate::{Args, CommandError, Context, Reply};
+use crate::{Args, CommandError, Context, Reply, Rules};
 
 /// Writes a stored string, or null for none.
 #[inline]
@@ -267,7 +267,8 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// What SET does to its key with these arguments.
 pub fn set_key_flags(args: Args<'_>) -> &'static str {
-    match SetOptions::parse(args.from(3)) {
+    // The wider rules cover every call that can succeed.
+    match SetOptions::parse(args.from(3), Rules::Importer) {
         Ok(SetOptions { get: true, .. }) => "RW access update",
         Ok(SetOptions { condition, .. }) if condition.compares() => "RW update",
         Ok(_) | Err(_) => "OW update",
@@ -279,7 +280,7 @@ fn set_with_options(
     key: &Key<'_>,
     value: NewValue<'_>,
 ) -> Result<(), CommandError> {
-    let options = SetOptions::parse(context.args.from(3))?;
+    let options = SetOptions::parse(context.args.from(3), context.rules())?;
     let expiry = options::store_expiry(options.expiry, context.store.now(), "set")?;
     let annotations = options.annotations()?;
     if let Some(annotations) = annotations {
