@@ -5,6 +5,7 @@ import redis
 from server import PATIENCE_SECONDS
 
 DATABASES = (0, 1, 15)
+CONSUMER = "a consumer"
 READS = {
     b"string": ["GET"],
     b"list": ["LRANGE", 0, -1],
@@ -90,7 +91,8 @@ def stream_parts(stream):
         name = group[b"name"]
         found[name, "position"] = group[b"last-delivered-id"], group[b"entries-read"]
         # In Ringlane, the entries that XNACK has released belong to a consumer with an empty name.
-        found[name, "consumers"] = [it[b"name"] for it in map(pairs, group[b"consumers"]) if it[b"name"]]
+        consumers = [it[b"name"] for it in map(pairs, group[b"consumers"]) if it[b"name"]]
+        found |= {(name, "consumer", consumer): CONSUMER for consumer in consumers}
         found |= {(name, entry): delivery for entry, *delivery in group[b"pending"]}
     return found
 

@@ -14,8 +14,8 @@ import pytest
 import redis
 
 from cluster import free_port, until
-from contents import Link, contents, differences
-from peers import PEERS, peer_parameter, running_peer
+from contents import CONSUMER, Link, contents, differences
+from peers import DEBIAN_REDIS, PEERS, peer_parameter, running_peer
 from random_writes import Writer, uncovered
 from server import BINARY, PATIENCE_SECONDS, Server
 
@@ -126,6 +126,12 @@ class Move:
 
     def compare(self, name, link, expected):
         found = contents(link)
+        if self.program == DEBIAN_REDIS:
+            # Unlike later versions, Redis 7.0 creates no consumer for an XCLAIM that claims nothing.
+            for key in found.keys() & expected.keys():
+                if key[0] != "library":
+                    parts = found[key].items()
+                    found[key] = {name: it for name, it in parts if it != CONSUMER or name in expected[key]}
         for (database, key), how in differences(found, expected).items():
             # Redis sometimes replays its own commands wrongly, such as HPERSIST for a field that is due by then.
             if found.get((database, key)) == contents(self.primary).get((database, key)):
@@ -204,8 +210,13 @@ def test_a_duplicate_that_the_source_has_dropped_is_not_added():
 
 
 @pytest.mark.parametrize("program", REDIS)
-def test_delref_removes_the_references_to_an_entry_that_is_already_deleted(tmp_path, program):
-    lines = [*STREAM, "XDEL s 1-1", "XDELEX s DELREF IDS 2 1-1 2-1", "XPENDING s g"]
+@pytest.mark.parametrize(
+    "writes",
+    [["XDEL s 1-1", "XDELEX s DELREF IDS 2 1-1 2-1"], ["XACK s g 2-1", "XTRIM s MAXLEN 1 ACKED"]],
+    ids=["DELREF of a deleted entry", "ACKED behind a pending entry"],
+)
+def test_the_references_of_groups_count_as_in_redis(tmp_path, program, writes):
+    lines = [*STREAM, *writes, "XPENDING s g", "XRANGE s - +"]
     with Server() as server, running_peer(program, tmp_path) as port:
         ours, theirs = (Link(it).run([line.split() for line in lines]) for it in (server.port, port))
         assert ours == theirs

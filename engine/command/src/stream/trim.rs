@@ -163,7 +163,13 @@ pub(crate) fn claim(
         Ok(bound @ 1..) => doomed.min(bound),
         Ok(0) | Err(_) => doomed,
     };
-    limits.claim(doomed / entries_a_visit)
+    // A trim may have to pass over every pending entry.
+    let passed = if references == References::Acknowledged {
+        stream.groups().map(|(_, group)| group.pending_len()).sum()
+    } else {
+        0
+    };
+    limits.claim(doomed / entries_a_visit + passed / ENTRIES_A_VISIT)
 }
 
 /// Trims; how many entries went.
@@ -173,8 +179,17 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     }
     let Some(before) = stream.view().trim_end(trim) else { return 0 };
     let Some(last) = before.previous() else { return 0 };
-    let due: Vec<StreamId> =
-        stream.view().range(StreamId::MIN, last).map(|entry| entry.id).collect();
+    let view = stream.view();
+    let up_to = |last| view.range(StreamId::MIN, last).map(|entry| entry.id);
+    let due: Vec<StreamId> = match trim.to {
+        // Later entries go in place of those that have to stay.
+        TrimTo::Length(length) if references == References::Acknowledged && !trim.whole_blocks => {
+            let read = view.groups().map(|(_, group)| group.last).min().unwrap_or(StreamId::MAX);
+            let surplus = view.len() - length as usize;
+            up_to(read).filter(|id| !is_referenced(view, *id)).take(surplus).collect()
+        }
+        TrimTo::Length(_) | TrimTo::Id(_) => up_to(last).collect(),
+    };
     let known = stream.view().max_deleted_id();
     let gone = due.into_iter().filter(|id| delete(stream, *id, references) == Outcome::Deleted);
     let gone = gone.count() as u64;
@@ -192,26 +207,31 @@ enum Outcome {
     Referenced = 2,
 }
 
+/// Whether a group has yet to read or to acknowledge the entry.
+fn is_referenced(stream: StreamView<'_>, id: StreamId) -> bool {
+    stream.groups().any(|(_, group)| group.last < id || group.pending_of(id).is_some())
+}
+
 fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -> Outcome {
     let view = stream.view();
     // The references to an entry may outlive it.
     if view.get(id).is_none() && references != References::Delete {
         return Outcome::Missing;
     }
-    let holders: Vec<Box<[u8]>> = view
-        .groups()
-        .filter(|(_, group)| group.pending_of(id).is_some())
-        .map(|(name, _)| name.into())
-        .collect();
     match references {
         References::Keep => {}
         References::Delete => {
+            let holders: Vec<Box<[u8]>> = view
+                .groups()
+                .filter(|(_, group)| group.pending_of(id).is_some())
+                .map(|(name, _)| name.into())
+                .collect();
             for group in holders {
                 stream.settle(&group, id);
             }
         }
         References::Acknowledged => {
-            if !holders.is_empty() || view.groups().any(|(_, group)| group.last < id) {
+            if is_referenced(view, id) {
                 return Outcome::Referenced;
             }
         }
