@@ -37,6 +37,8 @@ impl References {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     pub no_stream: bool,
+    /// An importer's XADD has IDMP or IDMPAUTO. Its source has already looked for a duplicate.
+    pub is_idempotent: bool,
     pub references: References,
     to: Option<TrimTo>,
     about: bool,
@@ -49,6 +51,7 @@ impl Options {
     pub fn parse(args: Args<'_>, adds: bool, rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self {
             no_stream: false,
+            is_idempotent: false,
             references: References::Keep,
             to: None,
             about: false,
@@ -73,11 +76,10 @@ impl Options {
                 options.end += 1;
             } else if adds && is(word, "nomkstream") {
                 options.no_stream = true;
-            } else if adds && rules == Rules::Importer && is(word, "idmpauto") {
-                // The source has already found that the entry is no duplicate.
-                options.end += 1;
-            } else if adds && rules == Rules::Importer && is(word, "idmp") {
-                options.end += 2;
+            } else if adds && rules == Rules::Importer && (is(word, "idmp") || is(word, "idmpauto"))
+            {
+                options.is_idempotent = true;
+                options.end += if is(word, "idmp") { 2 } else { 1 };
             } else if adds {
                 break;
             } else {
@@ -161,7 +163,13 @@ pub(crate) fn claim(
         Ok(bound @ 1..) => doomed.min(bound),
         Ok(0) | Err(_) => doomed,
     };
-    limits.claim(doomed / entries_a_visit)
+    // A trim may have to pass over every pending entry.
+    let passed = if references == References::Acknowledged {
+        stream.groups().map(|(_, group)| group.pending_len()).sum()
+    } else {
+        0
+    };
+    limits.claim(doomed / entries_a_visit + passed / ENTRIES_A_VISIT)
 }
 
 /// Trims; how many entries went.
@@ -171,8 +179,17 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     }
     let Some(before) = stream.view().trim_end(trim) else { return 0 };
     let Some(last) = before.previous() else { return 0 };
-    let due: Vec<StreamId> =
-        stream.view().range(StreamId::MIN, last).map(|entry| entry.id).collect();
+    let view = stream.view();
+    let up_to = |last| view.range(StreamId::MIN, last).map(|entry| entry.id);
+    let due: Vec<StreamId> = match trim.to {
+        // Later entries go in place of those that have to stay.
+        TrimTo::Length(length) if references == References::Acknowledged && !trim.whole_blocks => {
+            let read = view.groups().map(|(_, group)| group.last).min().unwrap_or(StreamId::MAX);
+            let surplus = view.len() - length as usize;
+            up_to(read).filter(|id| !is_referenced(view, *id)).take(surplus).collect()
+        }
+        TrimTo::Length(_) | TrimTo::Id(_) => up_to(last).collect(),
+    };
     let known = stream.view().max_deleted_id();
     let gone = due.into_iter().filter(|id| delete(stream, *id, references) == Outcome::Deleted);
     let gone = gone.count() as u64;
@@ -190,31 +207,36 @@ enum Outcome {
     Referenced = 2,
 }
 
+/// Whether a group has yet to read or to acknowledge the entry.
+fn is_referenced(stream: StreamView<'_>, id: StreamId) -> bool {
+    stream.groups().any(|(_, group)| group.last < id || group.pending_of(id).is_some())
+}
+
 fn delete(stream: &mut Edit<'_, Stream>, id: StreamId, references: References) -> Outcome {
     let view = stream.view();
-    if view.get(id).is_none() {
+    // The references to an entry may outlive it.
+    if view.get(id).is_none() && references != References::Delete {
         return Outcome::Missing;
     }
-    let holders: Vec<Box<[u8]>> = view
-        .groups()
-        .filter(|(_, group)| group.pending_of(id).is_some())
-        .map(|(name, _)| name.into())
-        .collect();
     match references {
         References::Keep => {}
         References::Delete => {
+            let holders: Vec<Box<[u8]>> = view
+                .groups()
+                .filter(|(_, group)| group.pending_of(id).is_some())
+                .map(|(name, _)| name.into())
+                .collect();
             for group in holders {
                 stream.settle(&group, id);
             }
         }
         References::Acknowledged => {
-            if !holders.is_empty() || view.groups().any(|(_, group)| group.last < id) {
+            if is_referenced(view, id) {
                 return Outcome::Referenced;
             }
         }
     }
-    stream.delete(id);
-    Outcome::Deleted
+    if stream.delete(id) { Outcome::Deleted } else { Outcome::Missing }
 }
 
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT n] [KEEPREF | DELREF | ACKED]`
