@@ -12,19 +12,22 @@ use crate::remote::{TLS_HEADING, TlsArguments, tls_options, user_option};
 pub fn command(name: &'static str) -> Command {
     let number = |name, value, text| Arg::new(name).long(name).value_name(value).help(text);
     Command::new(name)
-        .about("Copy every key of a running Redis, Valkey or Ringlane, or of a file, into a server")
+        .about("Copy every key of a running Redis, Valkey or Ringlane, or of a file or a backup, into a server")
         .after_help(
             "Keys keep their expiry. Between Ringlane servers they also keep their tags and sliding expiry, and \
              versioned keys get a new version. Writes to the source during the import may be missed. To avoid \
              that, use --follow, or point the application at the new server first, and import with --keep-existing so \
-             that its new writes are kept.\n\nFunctions are copied only with --follow or from a file. Otherwise, use \
+             that its new writes are kept.\n\nWith --follow, a Redis or Valkey source needs a Ringlane target. A Ringlane \
+             server or cluster can be followed by Redis, Valkey, a Redis Cluster or Ringlane: each key is copied again \
+             when it changes. Wait for `in step with the source`, stop the writes, and press Ctrl-C. The exit status is \
+             0 once it is safe to switch.\n\nFunctions are copied only with --follow or from a file or a backup. Otherwise, use \
              FUNCTION DUMP on the source and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
              an interrupted import. Without it, the import starts over.\n\nAn address that begins with rediss:// uses \
              TLS, and --tls turns it on for both servers. The other TLS options apply to each server that uses TLS.",
         )
         .arg(
             number("from", "URL", "The source server, as redis://[user:password@]host:port[/database]; ?db=N also selects the database. \
-                It may also be the path of an RDB file, an append-only file or an appendonlydir")
+                It may also be the directory of a backup, or the path of an RDB file, an append-only file or an appendonlydir")
                 .required(true),
         )
         .arg(
@@ -37,20 +40,20 @@ pub fn command(name: &'static str) -> Command {
                 .long("follow")
                 .action(ArgAction::SetTrue)
                 .conflicts_with_all(["match", "database", "keep-existing", "state"])
-                .help("Replicate from a Redis or Valkey server or cluster until interrupted"),
+                .help("Keep the target in step with a Redis, Valkey or Ringlane server or cluster until interrupted"),
         )
         .arg(
             Arg::new("flush")
                 .long("flush")
                 .action(ArgAction::SetTrue)
                 .conflicts_with("keep-existing")
-                .help("Remove the target's keys and functions first; only with --follow or a file"),
+                .help("Remove the target's keys and functions first; only with --follow, a file or a backup"),
         )
         .arg(
             Arg::new("skip-unsupported")
                 .long("skip-unsupported")
                 .action(ArgAction::SetTrue)
-                .help("Skip and count the keys of types that Ringlane lacks, such as those of modules"),
+                .help("Skip and count the keys of types that the target lacks: the values of modules, arrays, and at Redis 7.0 hashes with expiring fields"),
         )
         .arg(number("match", "PATTERN", "Copy only the keys that match this glob pattern"))
         .arg(

@@ -54,6 +54,32 @@ pub fn restore_options(meta: Value, expires: bool) -> Result<Vec<Vec<u8>>, Error
     Ok(options(if expires { sliding_ms } else { 0 }, is_versioned, tags))
 }
 
+/// A sliding expiry.
+pub struct Sliding {
+    pub span_ms: i64,
+    pub left_ms: i64,
+}
+
+/// Finds the sliding expiry in a reply of META, which is null for a key that is missing.
+pub fn sliding(meta: Value) -> Result<Option<Sliding>, Error> {
+    let Value::Array(fields) = meta else { return Ok(None) };
+    let (mut span_ms, mut left_ms) = (None, None);
+    let mut fields = fields.into_iter();
+    while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
+        match (&bytes(name)?[..], value) {
+            (b"sliding", Value::Integer(ms)) => span_ms = Some(ms),
+            (b"ttl", Value::Integer(ms)) => left_ms = Some(ms),
+            _ => {}
+        }
+    }
+    Ok(span_ms.zip(left_ms).map(|(span_ms, left_ms)| Sliding { span_ms, left_ms }))
+}
+
+/// Whether these options of RESTORE make an expiry slide.
+pub fn slides(options: &[Vec<u8>]) -> bool {
+    options.first().is_some_and(|option| option == b"SLIDING")
+}
+
 /// Converts the metadata that an RDB file holds to options of RESTORE.
 pub fn options_of(metadata: &Metadata, expires: bool) -> Vec<Vec<u8>> {
     let sliding_ms = metadata.attributes.sliding_ms.filter(|_| expires).unwrap_or(0);

@@ -1,20 +1,23 @@
-//! This module brings in the keys of another server. It is an ordinary client of the target, even if the target is this
-//! process.
+//! This module copies keys into a server. It is an ordinary client of the target, even if the target is this process.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `arguments` | the command line |
-//! | `scan`, `file`, `follow` | the three forms of `ringlane import` |
+//! | `scan`, `file`, `follow` | the forms of `ringlane import`: a single copy, a file, and following Redis or Valkey |
+//! | `mirror` | following Ringlane |
+//! | `dump`, `restore`, `payload` | copying keys between running servers |
 //! | `replica` | the thread behind REPLICAOF |
 //! | `follower` | applying a full copy and a replication stream |
 //! | `link`, `spool` | receiving them |
 //! | `snapshot`, `log`, `commands` | reading RDB files, append-only logs and the commands in them |
 //! | `target`, `metadata`, `mode` | writing to the target, the options of RESTORE, and `import-mode` |
-//! | `topology` | the nodes of a cluster |
+//! | `topology` | the kind of a server, and the nodes of a cluster |
+//! | `silence` | reporting a server that does not respond |
 //! | `failure` | the kinds of failure |
 
 pub mod arguments;
 mod commands;
+mod dump;
 mod failure;
 mod file;
 mod follow;
@@ -22,9 +25,13 @@ mod follower;
 mod link;
 mod log;
 mod metadata;
+mod mirror;
 mod mode;
+mod payload;
 pub mod replica;
+mod restore;
 mod scan;
+mod silence;
 mod snapshot;
 mod spool;
 mod target;
@@ -37,9 +44,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ringlane_client::{Connection, Error, number};
+use ringlane_client::{Connection, Error, bytes, number};
 
 pub use self::log::load_log;
+use self::topology::Kind;
 use crate::address::{Address, without_password};
 use crate::remote::{TlsArguments, tls_hint};
 
@@ -74,7 +82,7 @@ pub struct Import {
     pub follow: bool,
     /// The keys and functions of the target are removed first.
     pub flush: bool,
-    /// Keys of types that Ringlane lacks are counted instead of stopping the import.
+    /// Keys of types that the target lacks are counted instead of stopping the import.
     pub skips_unsupported: bool,
 }
 
@@ -83,6 +91,8 @@ impl Import {
     pub fn run(&self) -> Result<String, String> {
         if self.is_from_file() {
             file::run(self)
+        } else if self.follow && self.is_from_ringlane()? {
+            mirror::run(self)
         } else if self.follow {
             follow::run(self)
         } else if self.flush {
@@ -95,6 +105,11 @@ impl Import {
     fn is_from_file(&self) -> bool {
         // A mistyped address must not be shown as a missing file, because it may hold a password.
         !self.from.contains([':', '@']) || Path::new(&self.from).exists()
+    }
+
+    fn is_from_ringlane(&self) -> Result<bool, String> {
+        let kind = Kind::of(&mut connect(&self.from, &self.source()?)?);
+        Ok(kind.map_err(|error| describe(&self.from, &error))?.is_ringlane)
     }
 
     fn source(&self) -> Result<Address, String> {
@@ -127,7 +142,7 @@ impl Import {
         let mut target = self.connect_target()?;
         if is_same(&mut source, &mut target) {
             return Err(format!(
-                "--from {} and --to {} are the same server: there is nothing to copy",
+                "--from {} and --to {} are the same server or cluster: there is nothing to copy",
                 without_password(&self.from),
                 without_password(&self.to)
             ));
@@ -137,12 +152,8 @@ impl Import {
 
     /// Refuses a target that has keys, unless they may be removed. Replayed commands could change or delete them.
     fn check_empty(&self, target: &mut Connection) -> Result<(), String> {
-        // DBSIZE covers all nodes of a cluster, and INFO all databases.
-        let mut has_keys = || {
-            Ok(number::<u64>(target.call(&[b"DBSIZE"])?)? > 0
-                || sizes(target)?.values().any(|keys| *keys > 0))
-        };
-        if !self.flush && has_keys().map_err(|error| describe(&self.to, &error))? {
+        if !self.flush && !sizes(target, 0).map_err(|error| describe(&self.to, &error))?.is_empty()
+        {
             return Err(format!(
                 "{} already has keys, and this import needs an empty target; add --flush to remove them",
                 without_password(&self.to)
@@ -180,18 +191,26 @@ impl Import {
 }
 
 fn connect(url: &str, address: &Address) -> Result<Connection, String> {
-    Connection::open(&address.endpoint, address.login.as_ref(), SILENCE_MAX)
-        .map_err(|error| describe(url, &error))
+    silence::open(&address.endpoint, address.login.as_ref()).map_err(|error| describe(url, &error))
 }
 
-/// Whether both connections lead to the same server process, judging by its `run_id`.
+/// Whether both connections lead to the same server process, judging by its `run_id`, or to one Ringlane cluster.
 fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
     let run_id = |server: &mut Connection| -> Option<String> {
         // If the user may not run INFO, a later step reports that where it matters.
         let info = server.info("server").ok()?;
         info.lines().find_map(|line| Some(line.trim().strip_prefix("run_id:")?.to_owned()))
     };
+    // All nodes of a cluster name the same lane as the primary of slot 0.
+    let cluster_id = |server: &mut Connection| -> Option<String> {
+        info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
+        let lanes = bytes(server.call(&[b"CLUSTER", b"NODES"]).ok()?).ok()?;
+        let lanes = String::from_utf8(lanes).ok()?;
+        let first = lanes.lines().find(|lane| lane.contains(" connected 0-"))?;
+        first.split(' ').next().map(str::to_owned)
+    };
     run_id(source).is_some_and(|id| run_id(target) == Some(id))
+        || cluster_id(source).is_some_and(|id| cluster_id(target) == Some(id))
 }
 
 /// Formats an error with the address of its server and a hint.
@@ -218,15 +237,24 @@ fn describe(url: &str, error: &Error) -> String {
     format!("{}: {error}{hint}", without_password(url))
 }
 
-/// How many keys each database has that has any.
-fn sizes(source: &mut Connection) -> Result<BTreeMap<i64, u64>, Error> {
-    let info = source.info("keyspace")?;
+/// How many keys each database has that has any. `selected` is the connection's database.
+fn sizes(server: &mut Connection, selected: i64) -> Result<BTreeMap<i64, u64>, Error> {
+    // INFO covers all databases, but only one node. DBSIZE covers all nodes in the layout `spread`, and moves the
+    // connection to the primary in `single`.
+    let size_of_selected = match server.call(&[b"DBSIZE"]) {
+        Err(error) if matches!(error.code(), Some("ERR" | "NOPERM")) => None,
+        reply => Some((selected, number(reply?)?)),
+    };
+    let info = server.info("keyspace")?;
     let size = |line: &str| {
         let (database, fields) = line.trim().strip_prefix("db")?.split_once(':')?;
         let keys = fields.split(',').find_map(|field| field.strip_prefix("keys="))?;
         Some((database.parse().ok()?, keys.parse().ok()?))
     };
-    Ok(info.lines().filter_map(size).collect())
+    let mut sizes: BTreeMap<i64, u64> = info.lines().filter_map(size).collect();
+    sizes.extend(size_of_selected);
+    sizes.retain(|_, keys| *keys > 0);
+    Ok(sizes)
 }
 
 fn info_number(info: &str, name: &str) -> Option<i64> {

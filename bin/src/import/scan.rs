@@ -8,15 +8,17 @@ use std::fs;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
-use ringlane_client::{Connection, Error, Pipeline, accepted, bytes, elements, number};
-use ringlane_resp::Value;
+use ringlane_client::Error;
 
-use super::metadata::{Support, restore_options};
-use super::{Import, describe, sizes};
+use super::dump::{Clock, Dumper, Item, Page};
+use super::metadata::Support;
+use super::restore::{Outcome, Restorer};
+use super::target::shown;
+use super::{Import, describe};
 use crate::address::without_password;
 use crate::signals::Signals;
 
-/// Batches that have been read and not yet written.
+/// Chunks that have been read and not yet written.
 const BATCHES_AHEAD: usize = 4;
 /// The number of refused keys that are reported by name. Further ones are only counted.
 const REFUSALS_REPORTED_MAX: usize = 10;
@@ -27,22 +29,11 @@ const INTERRUPTED: i32 = 130;
 const FUNCTIONS_NOTE: &str = "; functions are not copied: \
      use FUNCTION DUMP on the source and FUNCTION RESTORE on the target";
 
-/// A key that has been read and not yet written.
-struct Item {
-    key: Vec<u8>,
-    /// The remaining TTL in milliseconds, or 0 if the key does not expire.
-    ttl_ms: i64,
-    payload: Vec<u8>,
-    /// The options of RESTORE that only Ringlane has.
-    metadata: Vec<Vec<u8>>,
-}
-
-/// Keys of one database, and the SCAN cursor that follows them.
+/// A chunk of keys of one database.
 struct Batch {
     database: i64,
-    cursor: u64,
-    /// The number of keys that SCAN returned, including those that disappeared before they could be read.
-    seen: u64,
+    /// The SCAN cursor that follows the keys, if they are the last of their page.
+    cursor: Option<u64>,
     items: Vec<Item>,
 }
 
@@ -54,6 +45,7 @@ pub struct Tally {
     stripped: u64,
     kept: u64,
     gone: u64,
+    skipped: u64,
     refused: u64,
     refusals: Vec<String>,
 }
@@ -73,7 +65,15 @@ impl Import {
     pub(super) fn copy_by_scan(&self) -> Result<String, String> {
         let bar = ProgressBar::new(0).with_style(style());
         self.exit_on_signal(&bar)?;
-        let (mut source, mut target) = self.connect_both()?;
+        let (source, target) = self.connect_both()?;
+        let mut source =
+            Dumper::new(source, Clock::Relative).map_err(|error| describe(&self.from, &error))?;
+        let address = self.target()?;
+        let mut target = Restorer::new(target, &address.endpoint, address.login.as_ref())
+            .map_err(|error| describe(&self.to, &error))?;
+        if self.keep_existing {
+            target.keep_existing();
+        }
         let mut progress = self.load()?;
         let chosen = self.chosen_databases()?;
         for database in &chosen {
@@ -81,7 +81,7 @@ impl Import {
                 format!("database {database} of {}", describe(&self.from, &error))
             })?;
         }
-        let sizes = sizes(&mut source).map_err(|error| describe(&self.from, &error))?;
+        let sizes = source.sizes().map_err(|error| describe(&self.from, &error))?;
         let wanted = |database: &i64| {
             (chosen.is_empty() || chosen.contains(database)) && !progress.done.contains(database)
         };
@@ -142,14 +142,13 @@ impl Import {
     /// Reads batches until every database has been scanned.
     fn read(
         &self,
-        source: &mut Connection,
+        source: &mut Dumper,
         databases: &[i64],
         cursors: &BTreeMap<i64, u64>,
         batches: &SyncSender<Batch>,
     ) -> Result<(), String> {
-        let describe = |error| describe(&self.from, &error);
-        let support = Support::of(source).map_err(describe)?;
-        if let Support::NotYet(reason) = &support {
+        let describe = |error: Error| describe(&self.from, &error);
+        if let Support::NotYet(reason) = source.support() {
             eprintln!(
                 "ringlane: tags, sliding expiry and versions are not copied, because the source refuses META: {reason}"
             );
@@ -158,12 +157,18 @@ impl Import {
             source.select(database).map_err(describe)?;
             let mut cursor = cursors.get(&database).copied().unwrap_or(0);
             loop {
-                let (next, keys) = self.scan(source, cursor).map_err(describe)?;
-                let items = dump(source, &keys, support == Support::Yes).map_err(describe)?;
-                let batch = Batch { database, cursor: next, seen: keys.len() as u64, items };
-                // The writer has failed, and reports the error.
-                if batches.send(batch).is_err() {
-                    return Ok(());
+                let page = Page { cursor, count: self.batch, pattern: self.pattern.as_deref() };
+                let (next, keys) = source.scan(page).map_err(describe)?;
+                let mut left = keys.len();
+                // A page without keys still advances the cursor.
+                for items in source.read(&keys).chain(keys.is_empty().then(|| Ok(Vec::new()))) {
+                    let items = items.map_err(describe)?;
+                    left -= items.len();
+                    let batch = Batch { database, cursor: (left == 0).then_some(next), items };
+                    // The writer has failed, and reports the error.
+                    if batches.send(batch).is_err() {
+                        return Ok(());
+                    }
                 }
                 cursor = next;
                 if cursor == 0 {
@@ -174,52 +179,28 @@ impl Import {
         Ok(())
     }
 
-    /// Returns the next cursor and the keys of one SCAN call.
-    fn scan(&self, source: &mut Connection, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Error> {
-        let (cursor, count) = (cursor.to_string(), self.batch.to_string());
-        let mut words = vec![b"SCAN", cursor.as_bytes(), b"COUNT", count.as_bytes()];
-        if let Some(pattern) = &self.pattern {
-            words.extend([b"MATCH", pattern.as_bytes()]);
-        }
-        let Ok([next, keys]) = <[Value; 2]>::try_from(elements(source.call(&words)?)?) else {
-            return Err(Error::Unexpected);
-        };
-        Ok((number(next)?, elements(keys)?.into_iter().map(bytes).collect::<Result<_, _>>()?))
-    }
-
     /// Writes the batches and records progress.
     fn write(
         &self,
-        target: &mut Connection,
+        target: &mut Restorer,
         batches: &Receiver<Batch>,
         progress: &mut Progress,
         bar: &ProgressBar,
     ) -> Result<Tally, String> {
         let describe = |error| describe(&self.to, &error);
         let mut tally = Tally::default();
-        let mut selected = None;
-        let mut support = None;
-        for batch in batches {
-            if selected != Some(batch.database) {
-                target.select(batch.database).map_err(describe)?;
-                selected = Some(batch.database);
+        for Batch { database, cursor, mut items } in batches {
+            target.select(database).map_err(describe)?;
+            let seen = items.len();
+            items.retain(|item| item.content.is_some());
+            tally.gone += (seen - items.len()) as u64;
+            for (item, outcome) in items.iter().zip(target.write(&items).map_err(describe)?) {
+                tally.count(&item.key, outcome, self.skips_unsupported);
             }
-            tally.gone += batch.seen - batch.items.len() as u64;
-            if matches!(support, None | Some(Support::NotYet(_)))
-                && batch.items.iter().any(|item| !item.metadata.is_empty())
-            {
-                support = Some(Support::of(target).map_err(describe)?);
-            }
-            let with_metadata = support == Some(Support::Yes);
-            let answers = restore(target, &batch.items, self.keep_existing, with_metadata)
-                .map_err(describe)?;
-            for (item, answer) in batch.items.iter().zip(answers) {
-                tally.count(&item.key, answer, !with_metadata && !item.metadata.is_empty());
-            }
-            bar.inc(batch.seen);
+            bar.inc(seen as u64);
             // What was refused is tried again after an interruption.
-            if tally.refused == 0 {
-                progress.passed(batch.database, batch.cursor);
+            if let Some(cursor) = cursor.filter(|_| tally.refused == 0) {
+                progress.passed(database, cursor);
                 self.keep(progress)?;
             }
         }
@@ -263,19 +244,24 @@ impl Tally {
         Self { copied, stripped, kept, ..Self::default() }
     }
 
-    fn count(&mut self, key: &[u8], answer: Value, is_stripped: bool) {
-        let Err(error) = accepted(answer) else {
-            self.copied += 1;
-            self.stripped += u64::from(is_stripped);
-            return;
-        };
-        if error.code() == Some("BUSYKEY") {
-            self.kept += 1;
-            return;
+    fn count(&mut self, key: &[u8], outcome: Outcome, skips_unsupported: bool) {
+        match outcome {
+            Outcome::Copied { is_stripped } => {
+                self.copied += 1;
+                self.stripped += u64::from(is_stripped);
+            }
+            Outcome::Removed { .. } => self.gone += 1,
+            Outcome::Kept => self.kept += 1,
+            Outcome::Unsupported(_) if skips_unsupported => self.skipped += 1,
+            Outcome::Unsupported(reason) => self.refuse(key, &reason),
+            Outcome::Refused(error) => self.refuse(key, &error.to_string()),
         }
+    }
+
+    fn refuse(&mut self, key: &[u8], reason: &str) {
         self.refused += 1;
         if self.refusals.len() < REFUSALS_REPORTED_MAX {
-            self.refusals.push(format!("{}: {error}", key.escape_ascii()));
+            self.refusals.push(format!("{}: {reason}", shown(key)));
         }
     }
 
@@ -288,6 +274,7 @@ impl Tally {
             ),
             (self.kept, "already existed and were kept"),
             (self.gone, "disappeared before they could be read"),
+            (self.skipped, "were skipped because the target lacks their type"),
         ] {
             if count > 0 {
                 write!(text, ", {count} {what}").expect("a string takes it");
@@ -348,69 +335,6 @@ impl Progress {
     }
 }
 
-/// Reads the value, TTL and metadata of each key, leaving out keys that no longer exist.
-fn dump(
-    source: &mut Connection,
-    keys: &[Vec<u8>],
-    with_metadata: bool,
-) -> Result<Vec<Item>, Error> {
-    let mut pipeline = Pipeline::default();
-    for key in keys {
-        pipeline.push(&[b"PTTL", key]);
-        pipeline.push(&[b"DUMP", key]);
-        if with_metadata {
-            pipeline.push(&[b"META", key]);
-        }
-    }
-    let mut answers = source.call_all(&pipeline)?.into_iter();
-    let mut next = || answers.next().ok_or(Error::Unexpected).and_then(accepted);
-    let mut items = Vec::with_capacity(keys.len());
-    for key in keys {
-        let (ttl_ms, payload) = (restored_ttl(number(next()?)?), next()?);
-        let meta = if with_metadata { next()? } else { Value::Array(Vec::new()) };
-        if let Some(ttl_ms) = ttl_ms
-            && payload != Value::Null
-            && !matches!(meta, Value::Null | Value::NullArray)
-        {
-            let metadata = restore_options(meta, ttl_ms > 0)?;
-            items.push(Item { key: key.clone(), ttl_ms, payload: bytes(payload)?, metadata });
-        }
-    }
-    Ok(items)
-}
-
-/// Converts a PTTL reply to the TTL argument of RESTORE. Returns None if the key is missing or in its last millisecond.
-fn restored_ttl(pttl: i64) -> Option<i64> {
-    const FOR_EVER: i64 = 0;
-    match pttl {
-        -1 => Some(FOR_EVER),
-        1.. => Some(pttl),
-        _ => None,
-    }
-}
-
-/// Writes the keys; the answer to each.
-fn restore(
-    target: &mut Connection,
-    items: &[Item],
-    keep_existing: bool,
-    with_metadata: bool,
-) -> Result<Vec<Value>, Error> {
-    let mut pipeline = Pipeline::default();
-    for item in items {
-        let ttl_ms = item.ttl_ms.to_string();
-        let mut words = vec![&b"RESTORE"[..], &item.key, ttl_ms.as_bytes(), &item.payload];
-        if !keep_existing {
-            words.push(b"REPLACE");
-        }
-        if with_metadata {
-            words.extend(item.metadata.iter().map(Vec::as_slice));
-        }
-        pipeline.push(&words);
-    }
-    target.call_all(&pipeline)
-}
-
 fn style() -> ProgressStyle {
     ProgressStyle::with_template("{bar:40} {pos} of {len} keys, {rate}, {eta} left")
         .expect("the template is well-formed")
@@ -440,13 +364,6 @@ mod tests {
         let earlier =
             Progress::parse(&format!("from {socket}\n0 done\n"), socket).expect("it opens");
         assert_eq!(earlier.to_text(socket), "from unix:///r.sock\n0 done\n");
-    }
-
-    #[test]
-    fn a_key_in_its_last_millisecond_does_not_stay_for_ever() {
-        for (pttl, expected) in [(-1, Some(0)), (5, Some(5)), (1, Some(1)), (0, None), (-2, None)] {
-            assert_eq!(restored_ttl(pttl), expected, "{pttl}");
-        }
     }
 
     #[test]

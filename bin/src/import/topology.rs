@@ -1,8 +1,35 @@
-//! This module finds the nodes of a cluster with CLUSTER SLOTS.
+//! This module finds out what kind of server a connection leads to, and the nodes of its cluster.
 
 use ringlane_base::{SLOT_COUNT, Slot};
 use ringlane_client::{Connection, Endpoint, Error, bytes, elements, number};
 use ringlane_resp::Value;
+
+/// What INFO says about a server. One that refuses INFO is taken for a standalone Redis.
+#[derive(Clone, Copy, Default)]
+pub struct Kind {
+    pub is_ringlane: bool,
+    pub is_valkey: bool,
+    /// Each node accepts only its own keys. This never holds for Ringlane, whose main port accepts all.
+    pub is_redis_cluster: bool,
+}
+
+impl Kind {
+    pub fn of(server: &mut Connection) -> Result<Self, Error> {
+        let info = match server.info("server") {
+            Ok(info) => info,
+            Err(Error::Refused(_) | Error::Unexpected) => return Ok(Self::default()),
+            Err(error) => return Err(error),
+        };
+        let has = |start: &str| info.lines().any(|line| line.starts_with(start));
+        let is_ringlane = has("ringlane_version:");
+        let is_cluster = has("redis_mode:cluster") || has("server_mode:cluster");
+        Ok(Self {
+            is_ringlane,
+            is_valkey: has("valkey_version:"),
+            is_redis_cluster: is_cluster && !is_ringlane,
+        })
+    }
+}
 
 /// A primary with its slots.
 #[derive(Clone)]
@@ -39,6 +66,11 @@ impl Partition {
 
     pub fn has_key(&self, key: &[u8]) -> bool {
         self.slots[Slot::of(key).index()]
+    }
+
+    /// Whether both give the same slots to the same primary.
+    pub fn has_same_primary(&self, other: &Self) -> bool {
+        self.primary == other.primary && self.slots == other.slots
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Endpoint> {

@@ -49,6 +49,8 @@ pub struct Queue {
     /// The BCAST clients, by prefix.
     by_prefix: IndexMap<Bytes, IndexSet<ConnectionId>>,
     entries: Backlog<Entry>,
+    /// The last sweep that has been queued.
+    swept: Option<Sweep>,
 }
 
 impl Queue {
@@ -106,10 +108,18 @@ impl Queue {
         }
     }
 
-    /// Queues a flush for all clients, which replaces all waiting invalidations.
+    /// Queues a flush for all clients. It replaces all waiting invalidations, unless another lane has reported the same
+    /// sweep: clients skip that, and would never learn of the changes since.
     pub fn push_all(&mut self, sweep: Option<Sweep>) {
-        let to = self.clients.iter().copied().collect();
-        for before in self.entries.replace_all(Entry::Invalidate(to, Invalidation::All(sweep))) {
+        let sweep = sweep.filter(|_| self.entries.len() < INVALIDATIONS_MAX);
+        let flush =
+            Entry::Invalidate(self.clients.iter().copied().collect(), Invalidation::All(sweep));
+        if sweep.is_some() && sweep <= self.swept {
+            self.entries.push(flush);
+            return;
+        }
+        self.swept = self.swept.max(sweep);
+        for before in self.entries.replace_all(flush) {
             match before {
                 Entry::Invalidate(..) => {}
                 Entry::Written(..) | Entry::Relayed(_) => self.entries.push(before),
@@ -206,6 +216,17 @@ mod tests {
         queue.push(Invalid::Changed(vec![changed("a1"), changed("b1")]));
         let expected = Invalidation::Prefixed(Rc::new([changed("a1")]));
         assert_eq!(drain(&mut queue, 9), [Output::Invalidate(id(1), expected)]);
+    }
+
+    #[test]
+    fn a_sweep_that_clients_skip_does_not_replace_a_later_change() {
+        let mut queue = Queue::default();
+        queue.add_client(id(1), &[]);
+        queue.push_all(Some(Sweep(1)));
+        assert_eq!(drain(&mut queue, 9).len(), 1);
+        queue.push(read(&[1]));
+        queue.push_all(Some(Sweep(1)));
+        assert!(matches!(drain(&mut queue, 9)[0], Output::Invalidate(_, Invalidation::Read(_))));
     }
 
     #[test]

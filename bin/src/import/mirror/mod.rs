@@ -1,0 +1,194 @@
+//! This module implements `ringlane import --follow` for a Ringlane source. The source names the keys that change, as it
+//! does for client-side caching, and each of them is copied again. Whenever changes may have been missed, all keys
+//! are compared.
+//!
+//! ```text
+//! source ─▶ listener ─▶ changes ─▶ copier ─▶ target
+//!              └─────▶ status ◀──────┘
+//! ```
+//!
+//! | file | contents |
+//! |---|---|
+//! | `listener` | the thread that learns which keys have changed, and up to when that is known |
+//! | `changes` | the keys that wait to be copied |
+//! | `copier` | the thread that decides what to copy next, and when the target is in step |
+//! | `link` | copying and removing keys and functions over one pair of connections |
+//! | `nodes` | connecting to any node of a cluster |
+//! | `status` | the lag and the progress, and the lines that report them |
+
+mod changes;
+mod copier;
+mod link;
+mod listener;
+mod nodes;
+mod status;
+
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use ringlane_client::{Connection, Error, bytes, elements};
+
+use self::changes::Changes;
+use self::copier::Copier;
+use self::link::{Link, has_functions};
+use self::listener::Listener;
+use self::nodes::Nodes;
+use self::status::{Reporter, Status};
+use super::topology::Kind;
+use super::{Import, POLL_INTERVAL, describe, lock, spawn};
+use crate::address::without_password;
+use crate::signals::Signals;
+
+/// How long the import waits after a signal while it makes no progress.
+const STALL_MAX: Duration = Duration::from_secs(10);
+/// How many full comparisons may begin after a signal. More are needed only if the writes have not stopped.
+const LAST_COMPARISONS_MAX: u64 = 3;
+/// A lane port owns the slots of so many keys only if there is no other lane.
+const PROBE_KEYS: usize = 64;
+
+/// What the threads share.
+#[derive(Default)]
+struct Shared {
+    changes: Mutex<Changes>,
+    status: Mutex<Status>,
+}
+
+pub fn run(import: &Import) -> Result<String, String> {
+    check_servers(import)?;
+    let source = Nodes::new(import.source()?);
+    let name = source.current().to_string();
+    let mut link = Link::open(source.clone(), Nodes::new(import.target()?))?;
+    if !import.flush {
+        link.target_nodes().iter_mut().try_for_each(|node| check_unused(import, node))?;
+    }
+    let signals = Signals::block();
+    let shared = Arc::new(Shared::default());
+    let listener = Listener::open(source, Arc::clone(&shared))?;
+    spawn("import-listener", move || listener.run())?;
+    let copier = Copier::new(import, Arc::clone(&shared));
+    let copier = spawn("import", move || copier.run(link))?;
+    let mut reporter = Reporter::new();
+    while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none() && !copier.is_finished() {
+        reporter.report(&shared);
+    }
+    if !copier.is_finished() && lock(&shared.status).synced_at.is_none() {
+        return Err(format!("interrupted before the copy from {name} was complete"));
+    }
+    // The threads end with the process, so one that waits for a server does not delay that.
+    if let Err(reason) = catch_up(&shared, &copier, &signals, &mut reporter) {
+        let status = lock(&shared.status);
+        return Err(format!("stopped following {name}, but {}: {reason}", status.missing()));
+    }
+    let copied = copier.join().expect("the copier does not panic");
+    copied.map_err(|reason| format!("the import from {name} failed: {reason}"))?;
+    let status = lock(&shared.status);
+    match status.evictions() {
+        Some(evictions) => Err(format!("stopped following {name}, but {evictions}")),
+        None => Ok(format!(
+            "stopped following {name}; the target has every write from before the signal, so it is safe to \
+             switch if the writes had stopped ({})\n",
+            status.counts
+        )),
+    }
+}
+
+/// Waits until the copier has ended, which it does once the target has the writes that the source has accepted so far.
+/// The error is the reason for giving up.
+fn catch_up<T>(
+    shared: &Shared,
+    copier: &JoinHandle<T>,
+    signals: &Signals,
+    reporter: &mut Reporter,
+) -> Result<(), String> {
+    let signalled_at = Instant::now();
+    let comparisons = {
+        let mut status = lock(&shared.status);
+        status.goal = Some(signalled_at);
+        status.comparisons
+    };
+    while !copier.is_finished() {
+        if signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_some() {
+            return Err("a second signal has arrived".to_owned());
+        }
+        reporter.report(shared);
+        let status = lock(&shared.status);
+        if status.progressed_at.map_or(signalled_at, |at| at.max(signalled_at)).elapsed()
+            > STALL_MAX
+        {
+            return Err(status.failure().unwrap_or("a server does not respond").to_owned());
+        }
+        if status.comparisons - comparisons > LAST_COMPARISONS_MAX {
+            return Err(status.failure().unwrap_or(status.comparison_reason).to_owned());
+        }
+    }
+    Ok(())
+}
+
+/// Refuses addresses with which the target could not become equal to the source.
+fn check_servers(import: &Import) -> Result<(), String> {
+    if !import.chosen_databases()?.is_empty() {
+        return Err(
+            "--follow copies all databases; remove the database from the address".to_owned()
+        );
+    }
+    let (mut source, mut target) = import.connect_both()?;
+    for (url, server) in [(&import.from, &mut source), (&import.to, &mut target)] {
+        if is_lane_port(server).map_err(|error| describe(url, &error))? {
+            return Err(format!(
+                "{} is a lane port, which has only some of the keys; name the main port of a node",
+                without_password(url)
+            ));
+        }
+    }
+    if is_importing(&mut source).map_err(|error| describe(&import.from, &error))? {
+        // If it follows the target, older values would come back and replace newer ones.
+        return Err(format!(
+            "{} is still following another server; end that first, with REPLICAOF NO ONE or by stopping its \
+             import, or send CONFIG SET import-mode no if none is running",
+            without_password(&import.from)
+        ));
+    }
+    Ok(())
+}
+
+fn is_lane_port(server: &mut Connection) -> Result<bool, Error> {
+    if !Kind::of(server)?.is_ringlane {
+        return Ok(false);
+    }
+    let keys: Vec<String> = (0..PROBE_KEYS).map(|it| format!("ringlane:import:{it}")).collect();
+    let words: Vec<&[u8]> = std::iter::once("EXISTS")
+        .chain(keys.iter().map(String::as_str))
+        .map(str::as_bytes)
+        .collect();
+    match server.call(&words) {
+        Ok(_) => Ok(false),
+        Err(error @ Error::Refused(_)) => Ok(matches!(error.code(), Some("MOVED" | "CROSSSLOT"))),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_importing(server: &mut Connection) -> Result<bool, Error> {
+    if server.info("replication")?.contains("master_link_status:") {
+        return Ok(true);
+    }
+    match server.call(&[b"CONFIG", b"GET", b"import-mode"]) {
+        Ok(reply) => {
+            Ok(elements(reply)?.pop().map(bytes).transpose()?.is_some_and(|it| it == b"yes"))
+        }
+        Err(Error::Refused(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Refuses a target that has keys or functions, because the import would remove them.
+fn check_unused(import: &Import, target: &mut Connection) -> Result<(), String> {
+    import.check_empty(target)?;
+    if has_functions(target).map_err(|error| describe(&import.to, &error))? {
+        return Err(format!(
+            "{} already has functions, and this import needs an empty target; add --flush to remove them",
+            without_password(&import.to)
+        ));
+    }
+    Ok(())
+}
