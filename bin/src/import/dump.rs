@@ -63,7 +63,7 @@ impl Dumper {
         let support = Support::of(&mut connection)?;
         if support == Support::Yes {
             // With `default-reads`, a replica could answer with an older value.
-            match connection.call(&[b"READWRITE"]) {
+            match connection.call(&[b"CLIENT", b"READS", b"primary"]) {
                 Ok(_) | Err(Error::Refused(_)) => {}
                 Err(error) => return Err(error),
             }

@@ -44,10 +44,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ringlane_client::{Connection, Error, bytes, number};
+use ringlane_client::{Connection, Error, number};
 
 pub use self::log::load_log;
-use self::topology::Kind;
+use self::topology::{Kind, first_primary_id};
 use crate::address::{Address, without_password};
 use crate::remote::{TlsArguments, tls_hint};
 
@@ -201,16 +201,8 @@ fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
         let info = server.info("server").ok()?;
         info.lines().find_map(|line| Some(line.trim().strip_prefix("run_id:")?.to_owned()))
     };
-    // All nodes of a cluster name the same lane as the primary of slot 0.
-    let cluster_id = |server: &mut Connection| -> Option<String> {
-        info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
-        let lanes = bytes(server.call(&[b"CLUSTER", b"NODES"]).ok()?).ok()?;
-        let lanes = String::from_utf8(lanes).ok()?;
-        let first = lanes.lines().find(|lane| lane.contains(" connected 0-"))?;
-        first.split(' ').next().map(str::to_owned)
-    };
     run_id(source).is_some_and(|id| run_id(target) == Some(id))
-        || cluster_id(source).is_some_and(|id| cluster_id(target) == Some(id))
+        || first_primary_id(source).is_some_and(|id| first_primary_id(target) == Some(id))
 }
 
 /// Formats an error with the address of its server and a hint.

@@ -4,6 +4,8 @@ use ringlane_base::{SLOT_COUNT, Slot};
 use ringlane_client::{Connection, Endpoint, Error, bytes, elements, number};
 use ringlane_resp::Value;
 
+use super::info_number;
+
 /// What INFO says about a server. One that refuses INFO is taken for a standalone Redis.
 #[derive(Clone, Copy, Default)]
 pub struct Kind {
@@ -76,6 +78,14 @@ impl Partition {
     pub fn nodes(&self) -> impl Iterator<Item = &Endpoint> {
         std::iter::once(&self.primary).chain(&self.replicas)
     }
+}
+
+/// The id of the lane that has the first slots of a Ringlane cluster. All its nodes name the same.
+pub fn first_primary_id(server: &mut Connection) -> Option<Vec<u8>> {
+    info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
+    let element = |array: Value, index: usize| elements(array).ok()?.into_iter().nth(index);
+    let range = element(server.call(&[b"CLUSTER", b"SLOTS"]).ok()?, 0)?;
+    bytes(element(element(range, 2)?, 2)?).ok()
 }
 
 fn endpoint(node: Value, asked: &Endpoint) -> Result<Endpoint, Error> {

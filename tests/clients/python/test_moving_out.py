@@ -373,6 +373,7 @@ def test_broken_links_and_a_restart_of_the_source_are_repaired(tmp_path, instanc
         assert state_of(target, (0, 1)) == state_of(source, (0, 1))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("program", [DEBIAN])
 def test_too_many_waiting_keys_become_a_full_comparison(tmp_path, program):
     with (
@@ -393,6 +394,7 @@ def test_too_many_waiting_keys_become_a_full_comparison(tmp_path, program):
             for number in range(40):
                 name = b"%d" % number + bytes(1 << 20)
                 client.pipeline(transaction=False).set(name, 1).delete(name).execute()
+            following.expect("too many changed keys wait, so all keys will be compared")
         following.expect("comparing all keys, because too many changed keys were waiting")
         following.finish()
         assert state_of(target) == state_of(source.port)

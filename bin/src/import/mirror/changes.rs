@@ -7,6 +7,7 @@ use std::time::Instant;
 const NAMES_BYTES_MAX: usize = 32 << 20;
 /// What a name takes besides its bytes.
 const NAME_OVERHEAD_BYTES: usize = 64;
+const OVERFLOW: &str = "too many changed keys were waiting for the target";
 
 #[derive(Default)]
 pub struct Changes {
@@ -35,7 +36,7 @@ impl Changes {
         }
         if self.bytes > NAMES_BYTES_MAX {
             (self.keys, self.bytes) = (HashSet::new(), 0);
-            self.gap = Some("too many changed keys were waiting for the target");
+            self.gap = Some(OVERFLOW);
         }
     }
 
@@ -44,13 +45,34 @@ impl Changes {
         (self.complete_at, self.gap) = (Some(time), self.gap.or(gap));
     }
 
-    pub fn waiting(&self) -> usize {
-        self.keys.len()
+    /// How many keys wait, or None if there were too many to keep their names.
+    pub fn waiting(&self) -> Option<usize> {
+        (self.gap != Some(OVERFLOW)).then_some(self.keys.len())
     }
 
     pub fn take(&mut self) -> Batch {
         let emptied = Self { complete_at: self.complete_at, ..Self::default() };
         let Self { keys, gap, complete_at, .. } = std::mem::replace(self, emptied);
         Batch { keys: keys.into_iter().collect(), gap, complete_at }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_beyond_the_limit_become_a_gap_and_a_repeated_name_counts_once() {
+        let name = |number: u8| vec![number; NAMES_BYTES_MAX / 4 - NAME_OVERHEAD_BYTES];
+        let mut changes = Changes::default();
+        for number in [0, 1, 2, 3, 0] {
+            changes.add(name(number));
+        }
+        assert_eq!(changes.waiting(), Some(4));
+        changes.add(name(4));
+        changes.complete(Instant::now(), None);
+        let batch = changes.take();
+        assert_eq!((batch.keys.len(), batch.gap), (0, Some(OVERFLOW)));
+        assert_eq!(changes.take().gap, None);
     }
 }

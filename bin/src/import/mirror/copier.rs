@@ -227,20 +227,18 @@ impl Copier {
             Purpose::Prune(node) => {
                 return self.with_copying(|copying| link.prune(database, (node, page), copying));
             }
-            Purpose::Copy => {
-                let (next, keys) = link.scan_source(database, page)?;
-                if let Some(comparison) = &mut lock(&self.shared.status).comparison {
-                    comparison.seen += keys.len() as u64;
-                }
-                (next, keys)
-            }
+            Purpose::Copy => link.scan_source(database, page)?,
             Purpose::Renew => {
                 let (next, keys) = link.scan_source(database, page)?;
                 (next, link.renewed(keys, self.renewals.complete_at)?)
             }
         };
         self.with_copying(|copying| link.copy(database, &keys, copying))?;
-        lock(&self.shared.status).progressed_at = Some(Instant::now());
+        let mut status = lock(&self.shared.status);
+        status.progressed_at = Some(Instant::now());
+        if let (Purpose::Copy, Some(comparison)) = (purpose, &mut status.comparison) {
+            comparison.seen += keys.len() as u64;
+        }
         Ok(next)
     }
 

@@ -73,6 +73,7 @@ impl Status {
         self.counts.removed += removed;
         self.counts.skipped += skipped;
         self.progressed_at = Some(Instant::now());
+        self.copier_failure.take_if(|_| copied > 0);
     }
 
     pub fn failure(&self) -> Option<&str> {
@@ -106,14 +107,17 @@ impl Status {
             && self.evicted == 0
     }
 
-    fn line(&self, waiting: usize) -> String {
+    fn line(&self, waiting: Option<usize>) -> String {
         let mut line = self.synced_at.map_or("the first copy is incomplete".to_owned(), |at| {
             format!("the lag is {:.1} seconds", at.elapsed().as_secs_f64())
         });
         let comparison = self.comparison.as_ref();
         let parts = [
             comparison.map(|it| format!("{} of {} keys compared", it.seen.min(it.total), it.total)),
-            Some(format!("{} changed keys wait", waiting + self.taken)),
+            Some(waiting.map_or(
+                "too many changed keys wait, so all keys will be compared".to_owned(),
+                |count| format!("{} changed keys wait", count + self.taken),
+            )),
             Some(self.counts.to_string()),
             self.failure().map(str::to_owned),
             self.evictions(),
