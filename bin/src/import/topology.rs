@@ -1,8 +1,37 @@
-//! This module finds the nodes of a cluster with CLUSTER SLOTS.
+//! This module finds out what kind of server a connection leads to, and the nodes of its cluster.
 
 use ringlane_base::{SLOT_COUNT, Slot};
 use ringlane_client::{Connection, Endpoint, Error, bytes, elements, number};
 use ringlane_resp::Value;
+
+use super::info_number;
+
+/// What INFO says about a server. One that refuses INFO is taken for a standalone Redis.
+#[derive(Clone, Copy, Default)]
+pub struct Kind {
+    pub is_ringlane: bool,
+    pub is_valkey: bool,
+    /// Each node accepts only its own keys. This never holds for Ringlane, whose main port accepts all.
+    pub is_redis_cluster: bool,
+}
+
+impl Kind {
+    pub fn of(server: &mut Connection) -> Result<Self, Error> {
+        let info = match server.info("server") {
+            Ok(info) => info,
+            Err(Error::Refused(_) | Error::Unexpected) => return Ok(Self::default()),
+            Err(error) => return Err(error),
+        };
+        let has = |start: &str| info.lines().any(|line| line.starts_with(start));
+        let is_ringlane = has("ringlane_version:");
+        let is_cluster = has("redis_mode:cluster") || has("server_mode:cluster");
+        Ok(Self {
+            is_ringlane,
+            is_valkey: has("valkey_version:"),
+            is_redis_cluster: is_cluster && !is_ringlane,
+        })
+    }
+}
 
 /// A primary with its slots.
 #[derive(Clone)]
@@ -41,9 +70,22 @@ impl Partition {
         self.slots[Slot::of(key).index()]
     }
 
+    /// Whether both give the same slots to the same primary.
+    pub fn has_same_primary(&self, other: &Self) -> bool {
+        self.primary == other.primary && self.slots == other.slots
+    }
+
     pub fn nodes(&self) -> impl Iterator<Item = &Endpoint> {
         std::iter::once(&self.primary).chain(&self.replicas)
     }
+}
+
+/// The id of the lane that has the first slots of a Ringlane cluster. All its nodes name the same.
+pub fn first_primary_id(server: &mut Connection) -> Option<Vec<u8>> {
+    info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
+    let element = |array: Value, index: usize| elements(array).ok()?.into_iter().nth(index);
+    let range = element(server.call(&[b"CLUSTER", b"SLOTS"]).ok()?, 0)?;
+    bytes(element(element(range, 2)?, 2)?).ok()
 }
 
 fn endpoint(node: Value, asked: &Endpoint) -> Result<Endpoint, Error> {
