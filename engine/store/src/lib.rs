@@ -62,6 +62,7 @@ pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event, WritePolicy};
 pub use caching::tags::Usage;
+pub use caching::url_path::UrlPath;
 pub use cold::fetches::{FetchFor, FetchTicket, TicketId};
 pub use cold::in_flight::COLD_JOBS_MAX;
 pub use cold::job::{ColdIo, ColdJob};

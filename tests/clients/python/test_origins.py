@@ -282,11 +282,11 @@ def test_a_busy_origin_gets_only_its_connections_and_delays_no_other(origin, tmp
 
 def test_any_key_stays_one_segment_of_the_path(origin, start):
     _, client = start()
-    for key in [b"../up", b"a b?c=d#e", b"%2F", b"{key}", b"a\r\nHeader: b", bytes(range(256))]:
+    for key in [b"a/b", b"a b?c=d#e", b"%2F", b"{key}", b"a\r\nHeader: b", bytes(range(256))]:
         origin.values[key.decode("latin-1")] = key
         assert client.get(b"api:" + key) == key
         assert re.fullmatch(r"/items/[\w.~%-]+", origin.calls.pop().path)
-    for key in ["", ".", "..", "k" * 8000]:
+    for key in ["", ".", "..", "../up", "k" * 8000]:
         with fails("URL"):
             client.get(f"api:{key}")
     assert not origin.calls

@@ -5,6 +5,7 @@ use ringlane_store::{
     ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store, WriteMode,
 };
 
+use super::leases::origin_error;
 use super::regions::{check_regions, restricts_writes};
 use crate::{Access, Args, CommandError, CommandSpec, Flags, Keys};
 
@@ -13,7 +14,7 @@ const OF_OUTBOX: CommandError =
 
 /// # Errors
 /// The command would change a value without its origin, outside its home region, or to something other than a counter
-/// in a class of counters, or its class has no memory left.
+/// in a class of counters. Or its key has no URL at the origin, or its class has no memory left.
 #[inline(always)]
 pub fn check_write(
     store: &Store,
@@ -89,8 +90,11 @@ fn check_key(
             spec.name.to_ascii_uppercase().replace('|', " ")
         )));
     }
-    let needs_memory = spec.flags.contains(Flags::DENYOOM)
-        || (has_outbox && spec.flags.contains(Flags::REACHES_ORIGIN));
+    let reaches_origin = has_outbox && spec.flags.contains(Flags::REACHES_ORIGIN);
+    if reaches_origin {
+        store.write_policy().check_url(class, key).map_err(|reason| origin_error(&reason))?;
+    }
+    let needs_memory = spec.flags.contains(Flags::DENYOOM) || reaches_origin;
     if needs_memory
         && !spec.flags.contains(Flags::UNCLASSED)
         && store.write_policy().full_classes.has(index)

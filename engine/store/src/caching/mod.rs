@@ -7,6 +7,7 @@
 //! | `tags.rs` | the records of tags |
 //! | `leases.rs` | the table of leases |
 //! | `outbox.rs` | the format of writes that wait for an origin |
+//! | `url_path.rs` | the URL of a key at an HTTP origin |
 //! | `copies.rs` | the copies of hot keys that other lanes hold |
 //! | `walk.rs` | the progress of a background walk |
 //! | `state.rs` | all of these as one part of the store |
@@ -28,4 +29,5 @@ pub mod rule;
 mod simulation;
 pub mod state;
 pub mod tags;
+pub mod url_path;
 pub mod walk;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use ringlane_base::{Millis, Shard, Slot};
 
+use super::class::Class;
 use super::classes::{ClassIndex, ClassSet, ClassUses, Classes};
 use super::copies::Lent;
 use super::leases::Leases;
 use super::rule::{Rule, holds};
 use super::tags::Tags;
+use super::url_path::UrlPath;
 use super::walk::Walk;
 use crate::metadata::Stamp;
 use crate::table::entry::Entry;
@@ -36,6 +38,28 @@ pub struct WritePolicy {
     pub(super) keeps_updated: bool,
     /// Some replicas may know no metadata but the time of the last write.
     pub(super) is_legacy: bool,
+    /// The names and paths of the HTTP origins.
+    pub(super) url_paths: Option<Arc<[(String, UrlPath)]>>,
+}
+
+impl WritePolicy {
+    /// Returns the same policy for a node with these HTTP origins.
+    #[must_use]
+    pub fn with_url_paths(&self, paths: Vec<(String, UrlPath)>) -> Self {
+        Self { url_paths: (!paths.is_empty()).then(|| paths.into()), ..self.clone() }
+    }
+
+    /// Checks that a write of a key of this class could be sent to the class's origin.
+    ///
+    /// # Errors
+    /// Says why the key has no URL there.
+    pub fn check_url(&self, class: &Class, key: &[u8]) -> Result<(), String> {
+        let paths = self.url_paths.as_deref().unwrap_or_default();
+        match paths.iter().find(|(name, _)| class.origin.as_deref() == Some(name)) {
+            Some((_, path)) => path.for_key(&key[class.prefix().len()..]).map(drop),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The numbers of one class on one lane.

@@ -11,8 +11,8 @@ use ringlane_cluster_copies::stream::Stream;
 use ringlane_command::{CommandError, HandlerLimits};
 use ringlane_resp::{BLOB_BYTES_MIN, Limits};
 use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
-use ringlane_settings::{LiveSettings, Settings};
-use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store};
+use ringlane_settings::{LiveSettings, OriginKind, OriginSettings, Settings};
+use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store, UrlPath};
 
 use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
@@ -241,6 +241,13 @@ fn store_of(shared: &Shared, databases: u8, slots: Range<u16>, now: Now) -> Stor
     store
 }
 
+fn url_path_of(origin: &OriginSettings) -> Option<(String, UrlPath)> {
+    match &origin.kind {
+        OriginKind::Http { url, .. } => Some((origin.name.clone(), UrlPath::of(url))),
+        OriginKind::Postgres { .. } => None,
+    }
+}
+
 impl LaneState {
     #[allow(clippy::too_many_lines, reason = "it has one line for each field")]
     pub fn new(lane: LaneId, shared: Arc<Shared>, settings: Arc<Settings>, now: Now) -> Self {
@@ -249,6 +256,8 @@ impl LaneState {
         let nodes = shared.cluster_state.is_some().then(|| Box::new(Nodes::new(lane, lanes)));
         let (owners, slots) = owners_of(&shared, lane);
         let mut store = store_of(&shared, live.databases, slots, now);
+        let url_paths = settings.start().origins.iter().filter_map(url_path_of).collect();
+        store.set_write_policy(store.write_policy().with_url_paths(url_paths));
         if settings.start().test_values.compressed {
             store.compress_everything();
         }

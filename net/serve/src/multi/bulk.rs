@@ -7,8 +7,9 @@
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
+use ringlane_command::caching::origin_error;
 use ringlane_command::slow::FIRST_ARGS;
-use ringlane_command::{Access, Args, CommandError, CommandSpec, Merge, RoutedKey};
+use ringlane_command::{Access, Args, CommandError, CommandSpec, Flags, Merge, RoutedKey};
 use ringlane_store::{KEY_BYTES_MAX, WriteMode};
 
 use crate::access::check;
@@ -163,7 +164,7 @@ impl LaneState {
         }
     }
 
-    /// Finds the slots of some keys, and refuses keys that the port or the store would not accept.
+    /// Finds the slots of some keys, and refuses keys that the port, the store or an origin would not accept.
     fn survey(&mut self, index: u32, mut bulk: Box<BulkCommand>, mut set: Box<SlotSet>) {
         let end = (bulk.next + SURVEY_KEYS.get()).min(bulk.keys());
         let mut bytes = 0;
@@ -173,20 +174,25 @@ impl LaneState {
             let slot = Slot::of(key);
             bytes += key.len();
             set.add(slot);
+            let classes = self.store.classes();
+            let mode = classes.write_mode(bulk.options.database, key);
             let error = if bulk.port_kind == PortKind::Lane && slot != first {
                 self.stats.cross_slots += 1;
                 Some(CommandError::Fixed(CROSS_SLOT))
             } else if key.len() > KEY_BYTES_MAX {
                 Some(CommandError::KeyTooLong)
+            } else if mode != WriteMode::No
+                && bulk.spec.flags.contains(Flags::REACHES_ORIGIN)
+                && let Some((_, class)) = classes.find(key)
+            {
+                self.store.write_policy().check_url(class, key).err().map(|it| origin_error(&it))
             } else {
                 None
             };
             if let Some(error) = error {
                 return self.refuse_bulk(index, bulk, &error);
             }
-            bulk.writes_through |=
-                self.store.classes().write_mode(bulk.options.database, bulk.key(bulk.next))
-                    == WriteMode::Through;
+            bulk.writes_through |= mode == WriteMode::Through;
             bulk.next += 1;
         }
         if bulk.next == bulk.keys()
