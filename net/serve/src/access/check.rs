@@ -1,13 +1,13 @@
 //! This module checks a command against the user of its connection, on that connection's lane. `dispatch` calls
 //! `command` for everything that the fast path has not found to be permitted.
 
-use ringlane_access::{Denial, LogContext};
+use ringlane_access::{Denial, LogContext, User};
 use ringlane_base::Database;
 use ringlane_command::{CommandError, CommandSpec, Flags};
 use ringlane_store::Classes;
 
 use crate::access::credentials::LoginError;
-use crate::access::login;
+use crate::access::{login, waiting};
 use crate::io::address::SpeaksFor;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{Claim, Session};
@@ -86,8 +86,10 @@ pub fn queued(
 pub fn held(state: &mut LaneState, parcel: &mut Parcel) -> Result<(), CommandError> {
     for position in 0..parcel.requests.len() {
         let request = parcel.requests[position];
-        // Other parts of the same command may have run, so a part is not checked again.
-        let ReturnTo::Place { connection: id, .. } = request.return_to else { continue };
+        let ReturnTo::Place { connection: id, .. } = request.return_to else {
+            waiting::check(state, state.lane, parcel, &request)?;
+            continue;
+        };
         login::refresh(state, id);
         let Some(connection) = state.connections.get(id) else { continue };
         let session = &connection.session;
@@ -95,7 +97,7 @@ pub fn held(state: &mut LaneState, parcel: &mut Parcel) -> Result<(), CommandErr
             return Err(not_logged_in(session));
         }
         let Some(user) = session.restricted_user() else { continue };
-        parcel.requests[position].user = user_for(request.spec, user.id());
+        parcel.requests[position].set_user(user_for(request.spec, user.id()));
         let mut words = Slices::new();
         parcel.slices(&request, &mut words);
         by_rules(session, (request.spec, &words), request.database, state.store.classes())
@@ -140,9 +142,22 @@ pub(super) fn by_rules(
     classes: &Classes,
 ) -> Result<(), Denial> {
     let Some(user) = session.restricted_user() else { return Ok(()) };
+    by_user(user, (spec, words), database, classes, || {
+        session.speaks_for.as_ref().and_then(SpeaksFor::sender).is_some_and(|it| it.is_composed)
+    })
+}
+
+/// Applies the rules of a user. `is_composed` says whether a proxy has made up the command.
+#[inline]
+pub(super) fn by_user(
+    user: &User,
+    (spec, words): (&CommandSpec, &[&[u8]]),
+    database: Database,
+    classes: &Classes,
+    is_composed: impl FnOnce() -> bool,
+) -> Result<(), Denial> {
     user.check_with_classes(spec, words, database, classes).or_else(|denial| {
-        let sender = session.speaks_for.as_ref().and_then(SpeaksFor::sender);
-        let is_auxiliary = sender.is_some_and(|it| it.is_composed)
+        let is_auxiliary = is_composed()
             && AUXILIARY.contains(&spec.name)
             && spec
                 .key_positions(words.len(), |at| words[at])

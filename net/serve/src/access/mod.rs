@@ -11,3 +11,4 @@ pub mod logins;
 pub mod misspelt;
 pub mod relay;
 pub mod review;
+pub mod waiting;

@@ -1,5 +1,5 @@
 //! After the users have changed, a lane reviews its connections in slices. It closes those of deleted users, and
-//! subscribers and monitors that have lost their right. It ends blocked commands that are no longer permitted.
+//! subscribers, monitors and regions that have lost their right. It ends blocked commands that are no longer permitted.
 
 use ringlane_access::{LogContext, User};
 use ringlane_command::table;
@@ -56,6 +56,13 @@ fn step(state: &mut LaneState, id: ConnectionId) -> bool {
     let Some(user) = session.restricted_user().filter(|_| session.is_logged_in()) else {
         return true;
     };
+    let may_pull = || {
+        user.reads_all_keys() && table::find(b"region|pull").is_some_and(|spec| user.may_run(spec))
+    };
+    if session.has_pulled && connection.replies.places_waiting() > 0 && !may_pull() {
+        state.close(id);
+        return true;
+    }
     let may_monitor = || {
         table::find(b"monitor")
             .is_some_and(|spec| user.check(spec, &[b"monitor"], session.database).is_ok())

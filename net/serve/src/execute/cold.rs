@@ -158,7 +158,7 @@ fn run(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
     if parcel.requests[0].at_replica.is_some() && state.store.has_lost_shards() {
         return state.turn_away(from, Work::Request(parcel));
     }
-    parcel.is_fetched = true;
+    (parcel.is_fetched, parcel.has_waited) = (true, true);
     state.run_requests(from, parcel, 0);
 }
 

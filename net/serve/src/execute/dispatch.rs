@@ -12,7 +12,7 @@ use ringlane_resp::ProtocolError;
 use ringlane_store::{Asked, ClassUses, KEY_BYTES_MAX};
 use smallvec::SmallVec;
 
-use crate::access::{check, login};
+use crate::access::{check, login, waiting};
 use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
@@ -329,6 +329,9 @@ impl LaneState {
         if may_wait {
             self.expect_to_wait(id, if let Target::Lane(lane) = target { lane } else { self.lane });
             session(self, id).blocked_command.get_or_insert_default().begin(spec, args.from(0));
+        }
+        if spec.flags.contains(Flags::LONG_POLL) {
+            session(self, id).has_pulled = true;
         }
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
@@ -651,6 +654,15 @@ impl LaneState {
     /// Runs the requests of a parcel from `next` on. If another lane's parcel exceeds the time budget of a batch, the
     /// rest is kept until the next turn, and further messages from that lane wait for it.
     pub(super) fn run_requests(&mut self, from: LaneId, mut parcel: Box<Parcel>, next: usize) {
+        if std::mem::take(&mut parcel.has_waited)
+            && let Some(&request) = parcel.requests.first()
+            && let Err(error) = waiting::check(self, from, &parcel, &request)
+        {
+            self.stats.rejected(request.spec.id);
+            self.stats.note_error(&error.text());
+            parcel.refuse(request.return_to, request.version, &error);
+            return self.return_answers(from, parcel);
+        }
         let requests = std::mem::take(&mut parcel.requests);
         let mut replies = std::mem::take(&mut parcel.replies);
         let mut answers = std::mem::take(&mut parcel.answers);
@@ -927,6 +939,7 @@ pub(super) fn options_of(
         at_replica,
         mark,
         user: None,
+        sender: session.user.as_ref().map(|user| user.id()),
         limits,
         waiting: Waiting::Later,
     }

@@ -8,9 +8,9 @@ use ringlane_command::CommandError;
 use ringlane_script::Rights;
 
 use crate::access::{log, login};
-use crate::execute::run::USER_GONE;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
+use crate::message::exec_options::USER_GONE;
 use crate::message::notes::Note;
 use crate::message::parcel::Request;
 
@@ -33,7 +33,7 @@ pub fn user_of_job(
     from: LaneId,
     request: &Request,
 ) -> Result<Option<Arc<User>>, CommandError> {
-    request.user.map(|id| find_user(state, from, id).map_err(CommandError::Fixed)).transpose()
+    request.user().map(|id| find_user(state, from, id).map_err(CommandError::Fixed)).transpose()
 }
 
 #[inline(never)]

@@ -16,9 +16,7 @@ use ringlane_store::Store;
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{Mark, ReplyBuffer};
-use crate::message::exec_options::{ExecOptions, Outcome};
-
-pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
+use crate::message::exec_options::{ExecOptions, Outcome, USER_GONE};
 
 /// What a lane lends to a command besides a store.
 pub struct Host<'a> {

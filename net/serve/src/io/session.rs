@@ -104,6 +104,8 @@ pub struct Session {
     /// The version of the users at that time.
     pub users_version: u64,
     pub blocked_command: Option<Box<BlockedCommand>>,
+    /// The client has sent `REGION PULL`, which waits for changes of any key.
+    pub has_pulled: bool,
     /// The client is this server's own import, which may write while others may not.
     pub is_own_import: bool,
     /// Another node relays the client to this one. `relayed_session` lists the fields that came with it.
@@ -170,6 +172,7 @@ impl Session {
             login_epoch: 0,
             users_version: 0,
             blocked_command: None,
+            has_pulled: false,
             is_own_import: false,
             is_relayed: false,
             uses_primary: false,

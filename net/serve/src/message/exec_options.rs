@@ -12,6 +12,8 @@ use smallvec::SmallVec;
 
 use crate::io::ring::ConnectionId;
 
+pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
+
 /// Arguments of one command; more than these go to the heap.
 pub type Slices<'a> = SmallVec<[&'a [u8]; 8]>;
 
@@ -40,6 +42,8 @@ pub struct ExecOptions {
     pub mark: Option<Mark>,
     /// The client's user, if it is restricted and its rights matter while the command runs (`user_for`).
     pub user: Option<UserId>,
+    /// The client's user in any case, for a command that waits and is checked again (`access::waiting`).
+    pub sender: Option<UserId>,
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.
     pub waiting: Waiting,
@@ -56,6 +60,7 @@ impl Default for ExecOptions {
             at_replica: None,
             mark: None,
             user: None,
+            sender: None,
             limits,
             waiting: Waiting::Never,
         }

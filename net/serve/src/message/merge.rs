@@ -31,7 +31,7 @@ impl Merged {
         let head = head_of(replies, part);
         // Clients would take an error among the elements of an MGET for a value.
         let fails_all = matches!(head, Some((Head::Error, _)))
-            && [&b"-ORIGIN "[..], b"-OOM "]
+            && [&b"-ORIGIN "[..], b"-OOM ", b"-NOPERM "]
                 .iter()
                 .any(|code| replies.plain(part).starts_with(code));
         match if fails_all {

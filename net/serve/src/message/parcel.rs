@@ -71,8 +71,9 @@ pub struct Request {
     pub at_replica: Option<FloorAge>,
     /// Set for commands of a client that uses client-side caching (`CLIENT TRACKING`).
     pub mark: Option<Mark>,
-    /// See `ExecOptions::user`.
-    pub user: Option<UserId>,
+    /// See `ExecOptions::sender`. Another node is told it only if it is also the request's `user`.
+    pub sender: Option<UserId>,
+    carries_user: bool,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
     /// The `client_tag` of its connection. It is not sent to other nodes.
@@ -104,10 +105,21 @@ impl Request {
             level,
             at_replica,
             mark,
-            user,
+            sender: user.or(options.sender),
+            carries_user: user.is_some(),
             epoch: Epoch(0),
             client: return_to.connection().map_or(0, client_tag),
         }
+    }
+
+    /// See `ExecOptions::user`.
+    #[inline]
+    pub fn user(&self) -> Option<UserId> {
+        self.sender.filter(|_| self.carries_user)
+    }
+
+    pub fn set_user(&mut self, user: Option<UserId>) {
+        (self.sender, self.carries_user) = (user.or(self.sender), user.is_some());
     }
 
     /// The same request as a part of this connection's command.
@@ -132,7 +144,7 @@ impl Request {
     /// How the request's handler is to run, within the limits of this lane or thread.
     #[inline]
     pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
-        let Self { database, version, traces, level, at_replica, mark, user, .. } = *self;
+        let Self { database, version, traces, level, at_replica, mark, sender, .. } = *self;
         ExecOptions {
             database,
             version,
@@ -140,7 +152,8 @@ impl Request {
             level,
             at_replica,
             mark,
-            user,
+            user: self.user(),
+            sender,
             limits,
             waiting: Waiting::Never,
         }
@@ -216,6 +229,8 @@ pub struct Parcel {
     pub left_ms: Option<u64>,
     /// Its one request has waited for its cold values, and they are readable.
     pub is_fetched: bool,
+    /// Its one request has waited, and is checked again before it runs.
+    pub has_waited: bool,
     /// The length of the cold values that the writes of its transaction have read.
     pub cold_bytes: usize,
     /// For a share of a transaction, this lane's part of the replies to the earlier shares.
@@ -362,7 +377,7 @@ impl Parcel {
     /// Empties the parcel for the next batch.
     pub fn clear(&mut self) {
         (self.held_since, self.left_ms, self.required_acks) = (None, None, None);
-        (self.cold_bytes, self.earlier_reply_bytes) = (0, 0);
+        (self.cold_bytes, self.earlier_reply_bytes, self.has_waited) = (0, 0, false);
         self.clear_requests();
         self.replies.clear();
         self.answers.clear();

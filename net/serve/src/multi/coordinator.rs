@@ -20,12 +20,14 @@ use ringlane_command::{Args, Merge};
 use ringlane_store::Effects;
 
 use self::scratch::Segment;
+use crate::access::waiting;
 use crate::clients::waits::WaitsFor;
 use crate::cold::loans::Loan;
 use crate::execute::call::Call;
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::io::clock;
+use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::lane::state::LaneState;
 use crate::message::exec_options::{ExecOptions, Slices};
@@ -50,6 +52,7 @@ impl LaneState {
         let request = Request::new(return_to, call.spec, None, options);
         let commands = Parcel::of_one(request, call.args);
         let mut coordinator = Coordinator::new(id, sequence, commands);
+        coordinator.checked_in = Some(self.logins.epoch());
         if self.allows_undeclared_keys(call.spec, call.args) {
             coordinator.allow_undeclared_keys();
         }
@@ -172,7 +175,7 @@ impl LaneState {
 
     /// Runs the next commands, whose slots are locked.
     fn step(&mut self, index: u32, coordinator: &mut Coordinator) -> Progress {
-        if coordinator.touched {
+        if coordinator.touched || refuse_if_forbidden(self, coordinator) {
             self.give_up(coordinator);
             return Progress::Ended;
         }
@@ -232,7 +235,7 @@ impl LaneState {
         Progress::On
     }
 
-    /// Gives up because a watched key was touched: locked slots become free, unchanged, and lanes
+    /// Gives up because a watched key was touched or a right was lost: locked slots become free, unchanged, and lanes
     /// that were not asked yet forget their marks.
     fn give_up(&mut self, coordinator: &mut Coordinator) {
         let rest = coordinator.groups.split_off(coordinator.slot_acquire.taken().end);
@@ -431,4 +434,18 @@ enum Progress {
     /// The command found nothing to take. Whatever it has changed all the same, such as a new
     /// consumer of a group, goes back with its slots.
     Blocked,
+}
+
+/// Writes the error of a single command whose user has lost the right to it while it waited for its slots.
+fn refuse_if_forbidden(state: &mut LaneState, coordinator: &mut Coordinator) -> bool {
+    let is_outdated = coordinator.checked_in.take().is_some_and(|it| it != state.logins.epoch());
+    if is_outdated
+        && let [request] = &coordinator.commands.requests[..]
+        && let Err(error) = waiting::check(state, state.lane, &coordinator.commands, request)
+    {
+        state.stats.note_error(&error.text());
+        RespReply::new(&mut coordinator.replies, request.version).error_line(&error);
+        return true;
+    }
+    false
 }

@@ -39,7 +39,8 @@ pub fn recheck(
     let (user, exec) = (user.id(), table::find(b"exec").expect("it is running"));
     let (queued, mut checked, mut denials, mut has_keys) = (&mut transaction.commands, 0, 0, false);
     for position in 0..queued.requests.len() {
-        queued.requests[position].user = user_for(queued.requests[position].spec, user);
+        let carried = user_for(queued.requests[position].spec, user);
+        queued.requests[position].set_user(carried);
         let (request, mut words) = (queued.requests[position], Slices::new());
         queued.slices(&request, &mut words);
         checked += words.len();

@@ -73,6 +73,15 @@ impl InFlight {
             && self.waits.is_empty()
     }
 
+    pub fn requests(&self) -> &Sent {
+        &self.requests
+    }
+
+    /// Takes back a request whose reply is no longer wanted.
+    pub fn withdraw(&mut self, id: RequestId) -> Option<Box<Parcel>> {
+        self.requests.take_back(id)
+    }
+
     pub fn set_users_version(&mut self, version: u64) {
         self.users_version = version;
     }

@@ -39,9 +39,10 @@
 //! | `replica_waits.rs` | WAIT |
 //! | `scripts.rs` | keeps scripts and functions the same on all nodes |
 //! | `users.rs` | holds requests until this node's users are as new as their sender's |
+//! | `revoked.rs` | the review of unanswered requests when the users change |
 //! | `usage.rs` | reports key counts and unreachable nodes to the control plane |
 
-mod adapter;
+pub mod adapter;
 mod blocking;
 mod compression;
 mod demand;
@@ -59,6 +60,7 @@ pub mod reads;
 mod replica_waits;
 pub mod replication;
 pub mod required_acks;
+mod revoked;
 pub mod role;
 mod routing;
 mod scripts;

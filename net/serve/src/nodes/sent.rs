@@ -8,7 +8,7 @@ use ringlane_command::Flags;
 
 use crate::io::ring::ConnectionId;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
-use crate::message::parcel::{Parcel, ReturnTo};
+use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::nodes::work::copy_alone;
 
 /// A request by the number of its parcel and its position there.
@@ -65,10 +65,15 @@ impl Sent {
 
     /// Returns where the reply to a request goes, or None if no reply is owed.
     pub fn return_to(&self, id: RequestId) -> Option<ReturnTo> {
+        self.get(id).map(|(_, request)| request.return_to)
+    }
+
+    /// Returns a request with its parcel, or None if no reply is owed.
+    pub fn get(&self, id: RequestId) -> Option<(&Parcel, &Request)> {
         let Waiting { parcel, owed, .. } = self.parcels.get(&id.parcel)?;
         let is_owed = owed.checked_shr(u32::from(id.position)).is_some_and(|bits| bits & 1 == 1);
         let request = parcel.requests.get(usize::from(id.position));
-        request.filter(|_| is_owed).map(|request| request.return_to)
+        request.filter(|_| is_owed).map(|request| (&**parcel, request))
     }
 
     /// Marks a request as answered. Returns its parcel if all requests in it are answered.

@@ -19,6 +19,7 @@ use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::replica_waits::{ReplicaWaits, WaitDeadlines};
 use crate::nodes::replication::{Parts, Replication};
 use crate::nodes::required_acks::PendingReplies;
+use crate::nodes::revoked::SentReview;
 use crate::nodes::role::Role;
 use crate::nodes::scripts::ScriptSync;
 use crate::nodes::table::Table;
@@ -42,6 +43,7 @@ pub struct Nodes {
     pub(super) wait_deadlines: WaitDeadlines,
     pub(super) script_sync: ScriptSync,
     pub(super) newer_users: NewerUsers,
+    pub(super) sent_review: SentReview,
     pub(super) usage: UsageReporter,
     /// Counts the work that failed with `Failure::Unknown`.
     pub(super) unknown: u64,
@@ -76,6 +78,7 @@ impl Nodes {
             wait_deadlines: WaitDeadlines::default(),
             script_sync: ScriptSync::default(),
             newer_users: NewerUsers::default(),
+            sent_review: SentReview::default(),
             usage: UsageReporter::default(),
             unknown: 0,
         }
@@ -94,6 +97,11 @@ impl Nodes {
     #[inline]
     pub fn is_upgraded(&self) -> bool {
         self.table.is_upgraded()
+    }
+
+    /// Whether no peer still owes a request that the users of this `Logins::epoch` forbid.
+    pub fn has_ended_forbidden(&self, epoch: u64) -> bool {
+        self.sent_review.is_complete(epoch, self.transport.peers())
     }
 
     pub fn newer_users(&self) -> &NewerUsers {

@@ -74,7 +74,7 @@ impl NewerUsers {
 
 #[inline]
 pub fn carries_user(commands: &Parcel) -> bool {
-    commands.requests.iter().any(|request| request.user.is_some())
+    commands.requests.iter().any(|request| request.user().is_some())
 }
 
 /// Takes the work that carries a user out of the messages for a peer, and fails it. The peer would run it with rules
@@ -83,9 +83,9 @@ pub fn withhold(peer: LaneId, outbox: &mut Outbox) -> Vec<Output> {
     let mut withheld = Vec::new();
     for mut message in outbox.take_messages(peer) {
         if let LaneMessage::Requests(parcel) = &mut message {
-            let restricted = parcel.requests.iter().filter(|it| it.user.is_some());
+            let restricted = parcel.requests.iter().filter(|it| it.user().is_some());
             withheld.extend(restricted.map(|it| Work::Request(work::copy_alone(parcel, *it))));
-            parcel.requests.retain(|it| it.user.is_none());
+            parcel.requests.retain(|it| it.user().is_none());
         }
         match message {
             LaneMessage::Requests(parcel) if parcel.requests.is_empty() => outbox.recycle(parcel),
@@ -134,7 +134,7 @@ mod tests {
     fn only_requests_with_a_user_are_withheld() {
         let mut outbox = Outbox::new(LaneId(0), 2);
         let mut requests = parcel(&[(1, "SCAN 0"), (2, "GET key")]);
-        requests.requests[0].user = Some(UserId::of(b"app"));
+        requests.requests[0].set_user(Some(UserId::of(b"app")));
         outbox.post(PEER, LaneMessage::Requests(requests));
         let failed = withhold(PEER, &mut outbox);
         assert!(

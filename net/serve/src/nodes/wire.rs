@@ -327,10 +327,10 @@ fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: 
     }
     request.epoch.write(out);
     let imports = if request.traces.imports { IMPORTS } else { 0 };
-    let has_user = if request.user.is_some() { HAS_USER } else { 0 };
+    let has_user = if request.user().is_some() { HAS_USER } else { 0 };
     let at_replica = if request.at_replica.is_some() { AT_REPLICA } else { 0 };
     ((request.arguments() as u32 + 1) | imports | has_user | at_replica).write(out);
-    if let Some(user) = request.user {
+    if let Some(user) = request.user() {
         user.get().write(out);
     }
     if let Some(FloorAge(age)) = request.at_replica {
@@ -658,18 +658,18 @@ mod tests {
         for bits in 0..24u8 {
             let mut sent = parcel(&[&[b"SORT", b"key"]]);
             let request = &mut sent.requests[0];
-            request.user = UserId::new(u64::from(bits % 5));
+            request.set_user(UserId::new(u64::from(bits % 5)));
             request.traces =
                 Traces { used: bits & 1 == 0, updated: bits & 2 != 0, imports: bits % 3 == 0 };
             request.version = if bits & 4 == 0 { Version::Resp2 } else { Version::Resp3 };
             request.level = Level::ALL[usize::from(bits / 8)];
-            let expected = (request.traces, request.version, request.level, request.user);
+            let expected = (request.traces, request.version, request.level, request.user());
             let mut frame = Vec::new();
             write_requests(1, &sent, None, &mut frame);
             let Ok(Frame::Requests(received)) = read(&frame, SEED) else { panic!("requests") };
             let received = received.requests[0];
             assert_eq!(
-                (received.traces, received.version, received.level, received.user),
+                (received.traces, received.version, received.level, received.user()),
                 expected
             );
         }

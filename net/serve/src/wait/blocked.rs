@@ -4,9 +4,10 @@
 //! about the elements that they take.
 
 use ringlane_base::{Database, LaneId, Millis, Slot};
-use ringlane_command::{Args, Flags, HandlerLimits, Wait};
+use ringlane_command::{Args, CommandError, Flags, HandlerLimits, Wait};
 use ringlane_store::{OwnedKey, Store};
 
+use crate::access::waiting;
 use crate::clients::connection::Phase;
 use crate::clients::waits::WaitsFor;
 use crate::cold::fetches::Fetches;
@@ -111,6 +112,12 @@ impl LaneState {
     /// Runs a command that stands alone in its parcel, and sends its answer unless it has to wait.
     fn attempt(&mut self, from: LaneId, mut parcel: Box<Parcel>, attempt: Attempt) -> Tried {
         let request = parcel.requests[0];
+        if attempt != Attempt::First
+            && let Err(error) = waiting::check(self, from, &parcel, &request)
+        {
+            self.answer_error(from, parcel, &error);
+            return Tried::Ended;
+        }
         let mut replies = std::mem::take(&mut parcel.replies);
         let start = replies.mark();
         let mut slices = Slices::new();
@@ -343,8 +350,7 @@ impl LaneState {
         // The command is running. It sees the change, since it holds the slots before it looks.
         let Some(commands) = command.commands.take() else { return };
         let needs_keys = command.needs_keys;
-        let mut coordinator = Coordinator::new(connection, sequence, commands);
-        coordinator.number = Some(number);
+        let mut coordinator = Coordinator::of_blocked(number, connection, sequence, commands);
         coordinator.needs_keys = needs_keys;
         self.lock_and_run(coordinator, &[], false);
     }
@@ -443,7 +449,7 @@ impl LaneState {
             Unblock::Timeout => {
                 self.attempt(from, parcel, Attempt::Last);
             }
-            Unblock::Error => self.answer_unblocked(from, parcel),
+            Unblock::Error => self.answer_error(from, parcel, &UNBLOCKED),
             Unblock::Gone => self.outbox.recycle(parcel),
         }
     }
@@ -457,8 +463,8 @@ impl LaneState {
         match (how, command.commands.take()) {
             (Unblock::Timeout | Unblock::Error, None) => command.expired = true,
             (Unblock::Timeout, Some(commands)) => {
-                let mut coordinator = Coordinator::new(connection, sequence, commands);
-                coordinator.number = Some(number);
+                let mut coordinator =
+                    Coordinator::of_blocked(number, connection, sequence, commands);
                 coordinator.expired = true;
                 self.lock_and_run(coordinator, &[], false);
             }
@@ -466,16 +472,22 @@ impl LaneState {
                 self.finish_coordinated(number);
                 let mut parcel = commands;
                 parcel.requests[0].return_to = ReturnTo::Place { connection, sequence };
-                self.answer_unblocked(self.lane, parcel);
+                self.answer_error(self.lane, parcel, &UNBLOCKED);
             }
             (Unblock::Gone, _) => self.finish_coordinated(number),
         }
     }
 
-    fn answer_unblocked(&mut self, from: LaneId, mut parcel: Box<Parcel>) {
+    /// Answers a command that has left the queues.
+    pub(super) fn answer_error(
+        &mut self,
+        from: LaneId,
+        mut parcel: Box<Parcel>,
+        error: &CommandError,
+    ) {
         let request = parcel.requests[0];
         let start = parcel.replies.mark();
-        RespReply::new(&mut parcel.replies, request.version).error_line(&UNBLOCKED);
+        RespReply::new(&mut parcel.replies, request.version).error_line(error);
         self.stats.failed(request.spec.id, &parcel.replies.bytes[start.bytes_before()..]);
         let to = parcel.replies.mark();
         parcel.answers.push((request.return_to, Stretch { from: start, to }));

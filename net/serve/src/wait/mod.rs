@@ -8,5 +8,6 @@ pub mod key_changes;
 pub mod key_watchers;
 pub mod marks;
 pub mod queues;
+pub mod revoked;
 pub mod wake_order;
 pub mod watch;

@@ -114,6 +114,9 @@ pub struct Blocked {
     pub(super) clients: HashMap<u64, ConnectionId>,
     /// Keys whose wake order stands still at a command of this lane because its slots are held.
     pub(super) deferred: Vec<OwnedKey>,
+    /// The commands that `revoked` has still to check, and the `Logins::epoch` in which it began with them.
+    unreviewed: Vec<Number>,
+    reviewed_epoch: u64,
     last: Number,
 }
 
@@ -137,6 +140,15 @@ impl Blocked {
         [Departed::Connection(connection), Departed::Request(id_of(return_to))]
             .into_iter()
             .any(|it| self.departed.contains(&(from, it)))
+    }
+
+    /// The next command that has not been checked against the users of this `Logins::epoch`.
+    pub(super) fn next_to_review(&mut self, epoch: u64) -> Option<Number> {
+        if self.unreviewed.is_empty() && std::mem::replace(&mut self.reviewed_epoch, epoch) != epoch
+        {
+            self.unreviewed = self.waiters.keys().copied().collect();
+        }
+        self.unreviewed.pop()
     }
 
     /// How many keys blocked commands wait for.

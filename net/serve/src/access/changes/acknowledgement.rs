@@ -66,7 +66,10 @@ pub fn tick(state: &mut LaneState) -> bool {
     if is_new && review::slice(state) {
         return true;
     }
-    if is_new && let Some(cluster_state) = &state.shared.cluster_state {
+    if is_new
+        && state.nodes.as_ref().is_none_or(|nodes| nodes.has_ended_forbidden(state.logins.epoch()))
+        && let Some(cluster_state) = &state.shared.cluster_state
+    {
         cluster_state.users().note_enforced(state.lane, version);
         if cluster_state.users().enforced_by_all() == version {
             state.shared.ring_doorbells();

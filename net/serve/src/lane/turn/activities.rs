@@ -31,6 +31,7 @@ use crate::message::outbox::MAILBOX_MESSAGES_MAX;
 use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
+use crate::nodes::adapter::revoked::review_sent;
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::deliver::DELIVERIES_A_SLICE;
@@ -40,6 +41,7 @@ use crate::regions::slice::STEP_US;
 use crate::tracking::queue::INVALIDATIONS_A_SLICE;
 use crate::tracking::table::KEYS_A_SLICE;
 use crate::wait::blocked::ENDED_A_SLICE;
+use crate::wait::revoked;
 
 /// An activity of the section `each tick`.
 pub(super) struct Ticked {
@@ -171,9 +173,12 @@ activities! {
         // The first, since a doorbell calls it by itself: `READ_INBOX`.
         "inbox" within MESSAGES_A_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
-        "user_changes" within CONNECTIONS_A_SLICE "connections", slice |lane| acknowledgement::tick(&mut lane.state);
-        "refused_waits" within 1 "message per refused command",
-            slice |lane| { review::repeat_unblocking(&mut lane.state); false };
+        "user_changes" within CONNECTIONS_A_SLICE "connections",
+            slice |lane| review_sent(&mut lane.state) || acknowledgement::tick(&mut lane.state);
+        "refused_waits" within SLICE_US "microseconds", slice |lane| {
+            review::repeat_unblocking(&mut lane.state);
+            revoked::end_reads(&mut lane.state)
+        };
         "timeouts" within ENDED_A_SLICE "commands", slice |lane| lane.state.expire_blocked();
         "caching" within CACHING_SLICE_US "microseconds", slice |lane| {
             caching::tick(&mut lane.state);

@@ -46,6 +46,8 @@ pub struct Coordinator {
     pub watch: Option<WatchId>,
     /// A key that the client watches was touched: nothing runs.
     pub touched: bool,
+    /// For a single command that has not begun, the `Logins::epoch` in which it was checked, or 0 if that is unknown.
+    pub(super) checked_in: Option<u64>,
     /// Commands on whole databases concern this lane only.
     pub(super) lane_alone: bool,
     /// Set if the slots of keys that patterns form have been found, or if all slots are locked for
@@ -112,6 +114,7 @@ impl Coordinator {
             serves: false,
             watch: None,
             touched: false,
+            checked_in: None,
             lane_alone: false,
             widened: None,
             groups: Vec::new(),
@@ -137,6 +140,20 @@ impl Coordinator {
             wait: None,
             heavy: None,
             undeclared_keys: None,
+        }
+    }
+
+    /// Another attempt of the blocked command with this number.
+    pub fn of_blocked(
+        number: Number,
+        connection: ConnectionId,
+        sequence: u32,
+        commands: Box<Parcel>,
+    ) -> Self {
+        Self {
+            number: Some(number),
+            checked_in: Some(0),
+            ..Self::new(connection, sequence, commands)
         }
     }
 

@@ -188,7 +188,7 @@ impl LaneState {
         let from = coordinator.replies.mark();
         let may_wait = coordinator.may_wait();
         let client_lane = coordinator.client_lane(self.lane);
-        let user = carried_user(self, client_lane, request.user);
+        let user = carried_user(self, client_lane, request.user());
         let mut host = Host { scripts: &mut self.scripts, user };
         let (store, out) = (&mut scratch.store, &mut coordinator.replies);
         store.set_traces(options.traces);

@@ -237,8 +237,11 @@ impl LaneState {
     }
 
     /// Runs a request, or queues it if one of its slots is closed. `ticket` is set if it has waited.
-    pub fn park_or_run(&mut self, waiter: Waiter, ticket: Option<Ticket>) {
+    pub fn park_or_run(&mut self, mut waiter: Waiter, ticket: Option<Ticket>) {
         if let Some(slot) = self.closed_slot_of(&waiter) {
+            if let Waiter::Request(_, parcel) = &mut waiter {
+                parcel.has_waited = true;
+            }
             return self.locks.park(slot, waiter, ticket);
         }
         match waiter {

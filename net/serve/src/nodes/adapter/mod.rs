@@ -6,9 +6,11 @@
 //! | `routing.rs` | a new table; work that is sent, held or returned |
 //! | `peers.rs` | messages to and from peers; links that open, close or fail |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
+//! | `revoked.rs` | new users, who may forbid requests that have been sent |
 
 mod peers;
 mod replication;
+pub mod revoked;
 mod routing;
 
 use ringlane_base::LaneId;
@@ -33,7 +35,8 @@ impl LaneState {
 
     fn apply_output(&mut self, output: Output) {
         match output {
-            Output::RunRequest { from, parcel } => {
+            Output::RunRequest { from, mut parcel } => {
+                parcel.has_waited = true;
                 if from == self.lane {
                     self.note_blocked_at(parcel.requests[0].return_to, from);
                 }

@@ -440,7 +440,7 @@ fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), Comma
             let words: Vec<&[u8]> = spread.args.iter().map(Vec::as_slice).collect();
             let mut parcel = Parcel::of_one(request, Args::new(&words, &[]));
             check::held(state, &mut parcel)?;
-            spread.options.user = parcel.requests[0].user;
+            spread.options.user = parcel.requests[0].user();
             Ok(())
         }
         None => Ok(()),

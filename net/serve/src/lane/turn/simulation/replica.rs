@@ -58,6 +58,7 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
             level,
             at_replica: None,
             user: None,
+            sender: None,
             mark,
             limits,
         };

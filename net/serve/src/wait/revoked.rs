@@ -1,0 +1,30 @@
+//! After the users have changed, this module ends the reads that wait here for a lease or an origin and are no longer
+//! permitted. `access::review` does that for blocking commands, at the lanes of their connections.
+
+use ringlane_command::Flags;
+
+use crate::access::waiting;
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::wait::queues::Runner;
+
+/// Reviews waiting reads for the time of one slice. Returns true if some are left.
+pub fn end_reads(state: &mut LaneState) -> bool {
+    let begun = clock::ticks();
+    while let Some(number) = state.blocked.next_to_review(state.logins.epoch()) {
+        if let Some(Runner::Here(from, parcel)) =
+            state.blocked.waiters.get(&number).map(|waiter| &waiter.runner)
+            && let (from, request) = (*from, parcel.requests[0])
+            && request.spec.flags.contains(Flags::AWAITS_FILL)
+            && let Some(forbidden) = waiting::judge(state, from, parcel, &request)
+            && let Some(Runner::Here(_, parcel)) = state.dequeue(number).map(|waiter| waiter.runner)
+        {
+            let error = waiting::report(state, from, &request, forbidden);
+            state.answer_error(from, parcel, &error);
+        }
+        if clock::ticks().wrapping_sub(begun) > state.slice_ticks() {
+            return true;
+        }
+    }
+    false
+}
