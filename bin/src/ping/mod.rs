@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringlane_client::{Connection, Endpoint, Error, Login, bytes};
 use ringlane_serve::metrics::readiness;
 use ringlane_settings::{BindAddress, Secret, Settings, StartSettings};
-use ringlane_tls::{IdentityFiles, TlsOptions, Trust, rustls};
+use ringlane_tls::{IdentityFiles, TLS_REQUIRED, TlsOptions, Trust, rustls};
 
 use crate::address::Address;
 use crate::remote::{self, TlsArguments};
@@ -185,6 +185,10 @@ fn info(
 fn judge(endpoint: &Endpoint, outcome: Result<String, Error>) -> Result<Answer, String> {
     match outcome {
         Ok(info) => Ok(Answer::Info(info)),
+        // This does not come from the lanes, so it says nothing about their health.
+        Err(Error::Refused(reply)) if reply == TLS_REQUIRED => {
+            Err(format!("{endpoint} requires TLS; connect with rediss:// or --tls"))
+        }
         Err(Error::Refused(reply)) => Ok(Answer::Refusal(reply)),
         Err(error) if matches!(error.tls_cause(), Some(rustls::Error::AlertReceived(_))) => {
             Ok(Answer::Refusal(error.to_string()))

@@ -4,9 +4,9 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::fs::{File, Permissions};
+use std::fs::{File, Metadata, Permissions};
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use crate::settings::Values;
@@ -108,7 +108,7 @@ pub(crate) fn rewrite(
             conf::rewritten(&name, &text, values, part, machine).map_err(|error| failed(&error))?
         }
     };
-    write_in_place(path, &written, Visibility::Unchanged).map_err(|error| failed(&error))
+    write_in_place(path, &written).map_err(|error| failed(&error))
 }
 
 /// The text without its byte-order mark, and in UTF-8 if the mark says that it is UTF-16. Other bytes
@@ -177,32 +177,26 @@ fn format_of_line(line: &[u8]) -> Option<Format> {
     }
 }
 
-/// Who may read a file after it has been replaced.
-#[derive(Clone, Copy)]
-pub(crate) enum Visibility {
-    Unchanged,
-    Private,
-}
-
 const PRIVATE_MODE: u32 = 0o600;
 
-/// A reader finds the old file or the new one, never half of either, also after a crash.
-pub(crate) fn write_in_place(
-    path: &Path,
-    text: &[u8],
-    visibility: Visibility,
-) -> std::io::Result<()> {
+/// A reader finds the old file or the new one, never half of either, also after a crash. The file keeps its mode,
+/// and a new one is private.
+pub(crate) fn write_in_place(path: &Path, text: &[u8]) -> std::io::Result<()> {
     // Through a link to the file that it names: mounted settings are often links.
     let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let mut beside = target.clone().into_os_string();
     beside.push(format!(".{}.new", std::process::id()));
-    let permissions = match (visibility, std::fs::metadata(&target)) {
-        (Visibility::Unchanged, Ok(metadata)) => metadata.permissions(),
-        (Visibility::Unchanged | Visibility::Private, _) => Permissions::from_mode(PRIVATE_MODE),
-    };
+    let old = std::fs::metadata(&target).ok();
+    let permissions =
+        old.as_ref().map_or(Permissions::from_mode(PRIVATE_MODE), Metadata::permissions);
     // The text may hold passwords, so the file is private from its creation.
     let mut file =
         File::options().write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(&beside)?;
+    if let Some(old) = old {
+        // The mode was meant for these. Only root may give a file away, and others only to a group of their own.
+        let _ = fchown(&file, Some(old.uid()), Some(old.gid()))
+            .or_else(|_| fchown(&file, None, Some(old.gid())));
+    }
     let written = file
         .set_permissions(permissions)
         .and_then(|()| file.write_all(text))

@@ -136,14 +136,19 @@ pub(crate) struct Loaded {
 impl Loaded {
     fn read(options: &TlsOptions) -> Result<Self, LoadError> {
         let algorithms = Algorithms::of(options)?;
-        let server = read_identity("tls", &options.cert_file, &options.key_file)?
+        let mut server = read_identity("tls", &options.cert_file, &options.key_file)?
             .ok_or_else(|| LoadError::new("TLS needs tls-cert-file and tls-key-file"))?;
-        let client =
+        let mut client =
             read_identity("tls-client", &options.client_cert_file, &options.client_key_file)?;
         let mut paths = vec![options.ca_cert_file.as_path(), &options.ca_cert_dir];
         paths.retain(|path| is_set(path));
         let authorities =
             if paths.is_empty() { None } else { Some(Arc::new(Authorities::read(&paths)?)) };
+        if let Some(authorities) = &authorities {
+            for identity in client.iter_mut().chain([&mut server]) {
+                authorities.complete_chain(&mut identity.certified);
+            }
+        }
         let client_check: Arc<dyn ClientCertVerifier> = match (options.auth_clients, &authorities) {
             (AuthClients::No, _) => Arc::new(NoClientAuth),
             (AuthClients::Yes, Some(trusted)) => Arc::new(ClientCheck::new(trusted, true)),

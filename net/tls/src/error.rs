@@ -1,12 +1,24 @@
 //! This module words the failures of loading files and of connections.
 
 use std::fmt;
+use std::sync::Arc;
 
-use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
+use rustls::pki_types::alg_id;
+use rustls::{
+    AlertDescription, CertificateError, Error, InvalidMessage, OtherError, PeerIncompatible,
+    PeerMisbehaved,
+};
+use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::oid::db::rfc5912::{
+    ECDSA_WITH_SHA_512, ID_EC_PUBLIC_KEY, ID_RSASSA_PSS, SHA_1_WITH_RSA_ENCRYPTION,
+};
+use x509_cert::der::{Decode, SliceReader};
 
 /// The end of a sentence about a certificate.
 pub const VERSION_1: &str = "is an X.509 version 1 certificate, which is not supported; issue it again with an \
     extension such as subjectAltName";
+
+const SUPPORTED_KEYS: &str = "use ECDSA with P-256 or P-384, Ed25519, or plain RSA";
 
 /// One line that names a file or setting and says why it cannot be used. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +38,27 @@ impl fmt::Display for LoadError {
 
 impl std::error::Error for LoadError {}
 
+/// Why one of our own checks has refused a certificate, as the end of a sentence about it.
+#[derive(Debug)]
+struct Refusal(String);
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+/// Returns an error for which `explain` ends its sentence about the certificate with this text.
+pub fn refusal(text: String) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(Refusal(text))))
+}
+
+pub fn unsupported_key(algorithm: &[u8]) -> CertificateError {
+    refusal(format!("has {}, which is not supported; {SUPPORTED_KEYS}", key_name(algorithm)))
+}
+
 /// Says in one line why a handshake or connection failed. The text calls the peer "it".
 pub fn explain(error: &Error) -> String {
     let text = match error {
@@ -33,7 +66,8 @@ pub fn explain(error: &Error) -> String {
             &format!("its certificate {}", certificate_fault(error))
         }
         Error::NoCertificatesPresented => {
-            "it presented no certificate, and one is required (tls-auth-clients)"
+            "it presented no certificate, and one is required (tls-auth-clients); if it has one, its key may be of an \
+             unsupported type, such as Ed448 or RSA-PSS"
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => "it does not speak TLS",
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
@@ -63,6 +97,9 @@ pub fn explain(error: &Error) -> String {
         Error::PeerIncompatible(PeerIncompatible::NoCipherSuitesInCommon) => {
             "it supports none of our cipher suites"
         }
+        Error::PeerMisbehaved(PeerMisbehaved::ServerNameMustContainOneHostName) => {
+            "the server name that it sent (SNI) is not a host name; configure it with a name without a port, or with none"
+        }
         other => &other.to_string(),
     };
     text.replace(char::is_control, " ")
@@ -86,15 +123,66 @@ fn certificate_fault(error: &CertificateError) -> String {
         CertificateError::ApplicationVerificationFailure => {
             "differs from the one in the certificate file"
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id, ..
+        } => &format!(
+            "or a CA in its chain is signed with {}",
+            signature_fault(signature_algorithm_id)
+        ),
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id,
+            ..
+        } => &format!(
+            "comes from a CA with {}, which is not supported; {SUPPORTED_KEYS}",
+            key_name(public_key_algorithm_id)
+        ),
+        CertificateError::Other(other) if other.0.is::<Refusal>() => &other.0.to_string(),
         // rustls does not export the type of these errors.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
             "UnsupportedCertVersion" => VERSION_1,
             "CaUsedAsEndEntity" => {
-                "is a CA certificate, which is accepted only if it is itself in the CA file"
+                "is a CA certificate (CA:TRUE), which is accepted only if it is itself in the CA file; issue it again \
+                 with basicConstraints=CA:FALSE"
             }
             cause => return format!("is invalid: {cause}"),
         },
         other => &format!("is invalid: {other}"),
     };
     text.to_owned()
+}
+
+/// Names an unsupported signature algorithm, and says what to use instead.
+fn signature_fault(algorithm: &[u8]) -> String {
+    let (name, remedy) = match identifier(algorithm) {
+        Some(ECDSA_WITH_SHA_512) => (
+            "ECDSA and SHA-512".to_owned(),
+            "sign it with SHA-256 or SHA-384 and a P-256 or P-384 key, not P-521",
+        ),
+        Some(ID_RSASSA_PSS) => (
+            "RSA-PSS and a salt whose length differs from that of the hash, or with other unusual parameters".to_owned(),
+            "sign it with `-sigopt rsa_pss_saltlen:digest`",
+        ),
+        Some(SHA_1_WITH_RSA_ENCRYPTION) => ("RSA and SHA-1".to_owned(), "sign it with SHA-256"),
+        other => (name_of(other), "sign it with SHA-256 or SHA-384 and an ECDSA or RSA key"),
+    };
+    format!("{name}, which is not supported; {remedy}")
+}
+
+fn key_name(algorithm: &[u8]) -> String {
+    match identifier(algorithm) {
+        _ if *alg_id::ECDSA_P521 == *algorithm => "a P-521 key".to_owned(),
+        _ if *alg_id::ED448 == *algorithm => "an Ed448 key".to_owned(),
+        Some(ID_EC_PUBLIC_KEY) => "a key on an uncommon or unnamed curve".to_owned(),
+        Some(ID_RSASSA_PSS) => "an RSA-PSS key".to_owned(),
+        other => format!("a key for {}", name_of(other)),
+    }
+}
+
+/// Returns the identifier with which an algorithm's description begins.
+fn identifier(algorithm: &[u8]) -> Option<ObjectIdentifier> {
+    ObjectIdentifier::decode(&mut SliceReader::new(algorithm).ok()?).ok()
+}
+
+fn name_of(identifier: Option<ObjectIdentifier>) -> String {
+    identifier.map_or_else(|| "an unknown algorithm".to_owned(), |it| format!("the algorithm {it}"))
 }

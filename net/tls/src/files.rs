@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime, alg_id};
 use rustls::sign::{CertifiedKey, SigningKey};
 
+use crate::ec_key::with_public_part;
 use crate::error::VERSION_1;
+use crate::trust::Entry;
 use crate::x509::Fields;
 use crate::{LoadError, provider};
 
@@ -54,12 +56,14 @@ impl Identity {
         if fields[0].is_version_1() {
             return Err(cert.fault(VERSION_1));
         }
-        let certified = CertifiedKey::new(chain, key.private_key()?);
+        let mismatch = || {
+            let which = if fields.len() > 1 { "first certificate" } else { "certificate" };
+            key.fault(format!("does not match the {which} in {}", cert_path.display()))
+        };
+        let certified =
+            CertifiedKey::new(chain, key.private_key(&fields[0])?.ok_or_else(mismatch)?);
         certified.keys_match().map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                let which = if fields.len() > 1 { "first certificate" } else { "certificate" };
-                key.fault(format!("does not match the {which} in {}", cert_path.display()))
-            }
+            rustls::Error::InconsistentKeys(_) => mismatch(),
             error => cert.fault(format!("is not supported: {error}")),
         })?;
         // A chain may end with an expired cross-signature, which clients ignore.
@@ -82,10 +86,15 @@ impl<'a> PemFile<'a> {
 
     /// Returns at least one certificate.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, LoadError> {
+        Ok(self.entries()?.into_iter().map(|entry| entry.certificate).collect())
+    }
+
+    /// Returns at least one certificate, with its trust settings.
+    pub fn entries(&self) -> Result<Vec<Entry>, LoadError> {
         let text = self.read()?;
         match CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>() {
             Ok(all) if all.is_empty() => Err(self.absent(&text, "x509")),
-            Ok(all) => Ok(all),
+            Ok(all) => Ok(all.into_iter().map(Entry::of).collect()),
             Err(_) => Err(self.fault(MALFORMED)),
         }
     }
@@ -102,7 +111,8 @@ impl<'a> PemFile<'a> {
         ))
     }
 
-    fn private_key(&self) -> Result<Arc<dyn SigningKey>, LoadError> {
+    /// Returns None for a key that only the certificate could complete, and that belongs to another one.
+    fn private_key(&self, certificate: &Fields) -> Result<Option<Arc<dyn SigningKey>>, LoadError> {
         let text = self.read()?;
         if contains(&text, b"BEGIN ENCRYPTED PRIVATE KEY") || contains(&text, b"4,ENCRYPTED") {
             return Err(self.fault(
@@ -113,7 +123,15 @@ impl<'a> PemFile<'a> {
             pem::Error::NoItemsFound => self.absent(&text, "pkey"),
             _ => self.fault(MALFORMED),
         })?;
-        provider().key_provider.load_private_key(key).map_err(|_| {
+        let load = |key| provider().key_provider.load_private_key(key).ok();
+        if let Some(key) = load(key.clone_key()) {
+            return Ok(Some(key));
+        }
+        let algorithm = certificate.key_algorithm();
+        let is_supported =
+            [alg_id::ECDSA_P256, alg_id::ECDSA_P384].iter().any(|it| **it == algorithm[..]);
+        let whole = with_public_part(&key, certificate.public_key()).filter(|_| is_supported);
+        whole.map(load).ok_or_else(|| {
             self.fault("is not supported; use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits")
         })
     }
@@ -142,12 +160,21 @@ impl<'a> PemFile<'a> {
     }
 
     /// Returns the lines without indentation, carriage returns and byte-order marks. Concatenated files may have
-    /// such a mark on any line.
+    /// such a mark on any line. OpenSSL's other labels of a certificate are replaced by the usual one.
     fn read(&self) -> Result<Vec<u8>, LoadError> {
         let bytes = read_bounded(self.path).map_err(|error| self.unreadable(error))?;
         let lines = bytes.split(|byte| *byte == b'\n');
-        let lines =
-            lines.map(|line| line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii());
+        let lines = lines.map(|line| {
+            match line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii() {
+                b"-----BEGIN TRUSTED CERTIFICATE-----" | b"-----BEGIN X509 CERTIFICATE-----" => {
+                    &b"-----BEGIN CERTIFICATE-----"[..]
+                }
+                b"-----END TRUSTED CERTIFICATE-----" | b"-----END X509 CERTIFICATE-----" => {
+                    b"-----END CERTIFICATE-----"
+                }
+                line => line,
+            }
+        });
         Ok(lines.collect::<Vec<_>>().join(&b'\n'))
     }
 }

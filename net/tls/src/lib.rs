@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `options`, `provider` | the settings, and the versions and algorithms that they select |
 //! | `files`, `x509` | reading PEM files, and the fields of a certificate |
+//! | `ec_key`, `trust` | keys without their public part, and OpenSSL's trust settings |
 //! | `authorities`, `verify` | the trusted CAs, and the checks of a peer's certificate |
 //! | `certificates`, `tickets` | the server's configuration and its reloads, and session tickets |
 //! | `handshakes` | the threads that accept connections at TLS ports |
@@ -15,6 +16,7 @@
 mod authorities;
 mod certificates;
 mod cipher;
+mod ec_key;
 mod error;
 mod files;
 mod handshakes;
@@ -26,6 +28,7 @@ mod provider;
 #[cfg(test)]
 mod tests;
 mod tickets;
+mod trust;
 mod verify;
 mod x509;
 
@@ -34,7 +37,8 @@ pub use cipher::{Cipher, Peer};
 pub use error::{LoadError, explain};
 pub use files::IdentityFiles;
 pub use handshakes::{
-    Accepted, HANDSHAKES_MAX, HandshakeCounts, Handshakes, Listening, TlsStream, is_client_hello,
+    Accepted, HANDSHAKES_MAX, HandshakeCounts, Handshakes, Listening, TLS_REQUIRED, TlsStream,
+    is_client_hello,
 };
 pub use log::log_tls_at_plain_port;
 pub use options::{AuthClients, TlsOptions, UserField};

@@ -116,8 +116,13 @@ impl Eq for Connector {}
 fn configure(
     algorithms: &Algorithms,
     check: ServerCheck,
-    identity: Option<Arc<CertifiedKey>>,
+    mut identity: Option<Arc<CertifiedKey>>,
 ) -> ClientConfig {
+    if let ServerCheck::Named { authorities, .. } | ServerCheck::AnyName(authorities) = &check
+        && let Some(identity) = &mut identity
+    {
+        authorities.complete_chain(identity);
+    }
     let builder =
         ClientConfig::builder_with_provider(Arc::new(with_p384(algorithms.provider.clone())))
             .with_protocol_versions(&algorithms.versions)

@@ -13,11 +13,17 @@ use rustls::{
 };
 
 use crate::authorities::Authorities;
+use crate::error::unsupported_key;
 use crate::provider::{provider, signature_algorithms};
+use crate::trust::Role;
 use crate::x509::Fields;
 
 /// The limit on the names of CAs that a client is sent to help it choose a certificate. Above it, none are sent.
 const HINT_BYTES_MAX: usize = 8 << 10;
+
+/// The schemes of P-521, Ed448 and RSA-PSS keys, which ring lacks. A client that is not offered its key's scheme
+/// presents no certificate, and the cause of its failure would stay unknown.
+const REFUSED_SCHEMES: [u16; 5] = [0x0603, 0x0808, 0x0809, 0x080a, 0x080b];
 
 /// Checks a client's certificate.
 #[derive(Debug)]
@@ -31,7 +37,7 @@ pub struct ClientCheck {
 impl ClientCheck {
     pub fn new(authorities: &Arc<Authorities>, is_mandatory: bool) -> Self {
         let builder = WebPkiClientVerifier::builder_with_provider(
-            Arc::clone(authorities.roots()),
+            Arc::clone(authorities.trusted_for(Role::Client).roots()),
             provider(),
         );
         Self { authorities: Arc::clone(authorities), chains: builder.build().ok(), is_mandatory }
@@ -59,7 +65,10 @@ impl ClientCertVerifier for ClientCheck {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.authorities.lists(leaf, now)? {
+        check_key_algorithm(leaf)?;
+        let trusted = self.authorities.trusted_for(Role::Client);
+        trusted.check_not_rejected(leaf, intermediates)?;
+        if trusted.lists(leaf, now)? {
             return Ok(ClientCertVerified::assertion());
         }
         self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(
@@ -88,7 +97,11 @@ impl ClientCertVerifier for ClientCheck {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        signature_algorithms().supported_schemes()
+        let mut schemes = signature_algorithms().supported_schemes();
+        if self.is_mandatory {
+            schemes.extend(REFUSED_SCHEMES.map(SignatureScheme::from));
+        }
+        schemes
     }
 }
 
@@ -118,9 +131,10 @@ impl ServerCertVerifier for ServerCheck {
             Self::Named { authorities, alias } => {
                 verify_chain(authorities, leaf, intermediates, now)?;
                 // rustls does not apply name constraints to the common name, so there must be none.
-                let is_listed = |it: &CertificateDer<'_>| authorities.lists(it, now) == Ok(true);
+                let trusted = authorities.trusted_for(Role::Server);
+                let is_listed = |it: &CertificateDer<'_>| trusted.lists(it, now) == Ok(true);
                 let allows_common_name = is_listed(leaf)
-                    || (authorities.are_private_and_unconstrained()
+                    || (trusted.are_private_and_unconstrained()
                         && intermediates.iter().all(is_listed));
                 let verify = |name: &ServerName<'_>| verify_name(leaf, name, allows_common_name);
                 if alias.as_ref().is_none_or(|alias| verify(alias).is_err()) {
@@ -159,19 +173,28 @@ impl ServerCertVerifier for ServerCheck {
     }
 }
 
+/// Names an unsupported key, which rustls would report only as a wrong signature.
+fn check_key_algorithm(leaf: &CertificateDer<'_>) -> Result<(), CertificateError> {
+    let Ok(algorithm) = Fields::parse(leaf).map(|it| it.key_algorithm()) else { return Ok(()) };
+    let mut supported = signature_algorithms().all.iter().map(|it| it.public_key_alg_id());
+    if supported.any(|it| *it == algorithm[..]) { Ok(()) } else { Err(unsupported_key(&algorithm)) }
+}
+
 fn verify_chain(
     authorities: &Authorities,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), Error> {
-    if authorities.lists(leaf, now)? {
+    let trusted = authorities.trusted_for(Role::Server);
+    trusted.check_not_rejected(leaf, intermediates)?;
+    if trusted.lists(leaf, now)? {
         return Ok(());
     }
     let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, signature_algorithms().all);
     verify_server_cert_signed_by_trust_anchor(
         &leaf,
-        authorities.roots(),
+        trusted.roots(),
         intermediates,
         now,
         algorithms,

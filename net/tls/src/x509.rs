@@ -4,19 +4,34 @@ use std::time::SystemTime;
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use x509_cert::Version;
+use x509_cert::certificate::{CertificateInner, Profile, TbsCertificateInner};
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::der::{Decode, Encode, Tag, Tagged};
+use x509_cert::der::{self, Decode, Encode, Tag, Tagged};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName};
-use x509_cert::{Certificate, TbsCertificate, Version};
+use x509_cert::ext::pkix::{
+    AuthorityKeyIdentifier, BasicConstraints, KeyUsage, SubjectAltName, SubjectKeyIdentifier,
+};
+use x509_cert::serial_number::SerialNumber;
 
 use crate::UserField;
 
-pub struct Fields(TbsCertificate);
+/// RFC 5280 allows serial numbers of 20 bytes, but CAs issue longer ones, and both OpenSSL and rustls accept them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct AnySerialNumber;
+
+impl Profile for AnySerialNumber {
+    fn check_serial_number(_: &SerialNumber<Self>) -> der::Result<()> {
+        Ok(())
+    }
+}
+
+pub struct Fields(TbsCertificateInner<AnySerialNumber>);
 
 impl Fields {
     pub fn parse(der: &[u8]) -> Result<Self, CertificateError> {
-        let certificate = Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
+        let certificate =
+            CertificateInner::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
         Ok(Self(certificate.tbs_certificate))
     }
 
@@ -56,6 +71,24 @@ impl Fields {
             }
             Err(_) => false,
         }
+    }
+
+    /// Whether the other certificate names this one as its issuer.
+    pub fn has_issued(&self, other: &Self) -> bool {
+        let own = self.0.get::<SubjectKeyIdentifier>().ok().flatten().map(|(_, it)| it.0);
+        let named = other.0.get::<AuthorityKeyIdentifier>().ok().flatten();
+        let named = named.and_then(|(_, it)| it.key_identifier);
+        self.0.subject == other.0.issuer && own.zip(named).is_none_or(|(own, named)| own == named)
+    }
+
+    /// The algorithm of the public key, in the form of rustls's `AlgorithmIdentifier`.
+    pub fn key_algorithm(&self) -> Vec<u8> {
+        let algorithm = &self.0.subject_public_key_info.algorithm;
+        [algorithm.oid.to_der(), algorithm.parameters.to_der()]
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 
     pub fn public_key(&self) -> &[u8] {

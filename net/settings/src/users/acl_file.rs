@@ -7,7 +7,7 @@ use std::path::Path;
 use ringlane_access::{Declarations, FILE_BYTES_MAX, UserId};
 
 use super::pubsub_default;
-use crate::file::{Visibility, decoded, write_in_place};
+use crate::file::{decoded, write_in_place};
 use crate::settings::{Settings, Values};
 use crate::table::Id;
 
@@ -22,7 +22,7 @@ impl Settings {
         read(&values)
     }
 
-    /// `ACL SAVE`: replaces the file atomically with one that only its owner can read.
+    /// `ACL SAVE`: replaces the file atomically.
     pub fn write_acl_file(&self) -> Result<(), String> {
         let values = self.values().clone();
         let (path, table) = (values.path(Id::Aclfile).ok_or(NO_FILE)?, &values.users);
@@ -30,7 +30,7 @@ impl Settings {
         let has_default = !values.is_in_cluster() || table.shares_default || table.declares_default;
         let users = table.current.iter().filter(|user| has_default || user.id() != UserId::DEFAULT);
         let text: Vec<u8> = users.flat_map(|user| user.line().into_iter().chain([b'\n'])).collect();
-        write_in_place(&path, &text, Visibility::Private).map_err(|error| {
+        write_in_place(&path, &text).map_err(|error| {
             format!("There was an error trying to save the ACLs to '{}': {error}", path.display())
         })
     }

@@ -19,7 +19,8 @@ use crate::{Certificates, Service, explain};
 /// The first byte of a handshake record.
 const HANDSHAKE_RECORD: u8 = 22;
 
-const RESP_REFUSAL: &[u8] = b"-ERR this port requires TLS; connect with rediss:// or --tls\r\n";
+/// The error reply to a RESP client that connects without TLS.
+pub const TLS_REQUIRED: &str = "ERR this port requires TLS; connect with rediss:// or --tls";
 const HTTP_REFUSAL: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
     This port requires TLS. Connect with https://.\n";
@@ -183,10 +184,10 @@ impl<'a> Exchange<'a> {
         loop {
             self.receive(|socket| acceptor.read_tls(socket)).await?;
             if self.first_byte != Some(HANDSHAKE_RECORD) {
-                self.unsent.extend_from_slice(match service {
-                    Service::Resp => RESP_REFUSAL,
-                    Service::Http => HTTP_REFUSAL,
-                });
+                self.unsent = match service {
+                    Service::Resp => format!("-{TLS_REQUIRED}\r\n").into_bytes(),
+                    Service::Http => HTTP_REFUSAL.to_vec(),
+                };
                 return Err(Failure::Plain);
             }
             if let Some(hello) = acceptor.accept().map_err(|error| self.alert(error))? {

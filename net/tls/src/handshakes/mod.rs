@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use self::admission::{Admission, Permit};
-pub use self::exchange::{Accepted, TlsStream, is_client_hello};
+pub use self::exchange::{Accepted, TLS_REQUIRED, TlsStream, is_client_hello};
 use self::exchange::{Exchange, Failure};
 use crate::log::LimitedLog;
 use crate::{Certificates, Service};

@@ -90,8 +90,7 @@ fn a_directory_adds_its_valid_cas() {
     let options = TlsOptions { ca_cert_dir: directory.clone(), ..options(&ca) };
     fs::create_dir(&directory).unwrap();
     assert_refused(&options, &directory, "has no files");
-    for (name, path) in
-        [("1234abcd.0", &second.own.cert), ("old", &old.own.cert), ("key", &ca.own.key)]
+    for (name, path) in [("second", &second.own.cert), ("old", &old.own.cert), ("key", &ca.own.key)]
     {
         std::os::unix::fs::symlink(path, directory.join(name)).unwrap();
     }
