@@ -44,11 +44,12 @@ class Growing(Cluster):
 
     @contextlib.contextmanager
     def standalone(self, port=None, **settings):
-        """Yields a client of a standalone server in a node's directory, and stops the server with SIGTERM."""
+        """Yields a client of a standalone server in a node's directory, which ends once its files are written."""
         with Instance(self.directory(port or self.first)) as instance:
             instance.arguments = self.arguments
             yield instance.start(**settings)
-            instance.stop()
+            if "save" in settings:
+                instance.client.save()
 
     def refusal(self, **settings):
         """Returns the log of a start of the first node that must fail and change no file."""
