@@ -16,9 +16,8 @@ use crate::journal::{Chain, Damage, Frame};
 
 pub fn load(chain: &Chain, lanes: &Lanes<'_>) -> Result<Loaded, LoadError> {
     let host = lanes.host();
-    let (writers, layouts) = Default::default();
-    let mut loader =
-        Loader { host, sorter: Sorter::new(lanes), writers, layouts, loaded: Loaded::default() };
+    let (writers, layouts, emptied, loaded) = Default::default();
+    let mut loader = Loader { host, sorter: Sorter::new(lanes), writers, layouts, emptied, loaded };
     let mut progress = Progress::begin(host, chain.bytes());
     for frame in chain.frames(host.now()) {
         let frame = frame?;
@@ -30,6 +29,7 @@ pub fn load(chain: &Chain, lanes: &Lanes<'_>) -> Result<Loaded, LoadError> {
         }
         progress.note(frame.bytes_read);
     }
+    loader.empty_shards()?;
     loader.sorter.drain()?;
     progress.end();
     Ok(loader.loaded)
@@ -73,6 +73,9 @@ struct Loader<'l> {
     writers: Writers,
     /// The layout of each row's last `Record::Replica`.
     layouts: BTreeMap<Shard, u64>,
+    /// The shards of the `Record::Empty` that have not been applied. They go to the lanes together, because a node records
+    /// one for each shard that it gains or loses, and each task waits for a turn of its lane.
+    emptied: Option<(ShardSet, Place)>,
     loaded: Loaded,
 }
 
@@ -89,6 +92,9 @@ impl Loader<'_> {
             shards,
             ahead_ms: frame.ahead_ms.saturating_add(ahead_ms),
         };
+        if self.depends_on_emptied(record) {
+            self.empty_shards()?;
+        }
         match *record {
             Record::Owners { lanes } => self.writers = Writers::decode(lanes).map_err(invalid)?,
             Record::Changes { lane, ahead_ms, effects } => {
@@ -103,7 +109,9 @@ impl Loader<'_> {
                 self.sorter.push(effects, &source(shards, 0))?;
             }
             Record::Empty { shard } => {
-                self.sorter.empty(&source(shard.map_or(ShardSet::ALL, only), 0))?;
+                let (shards, _) =
+                    self.emptied.get_or_insert_with(|| (ShardSet::default(), place.clone()));
+                shards.extend(shard.map_or(ShardSet::ALL, only).iter());
             }
             Record::Library { news } => {
                 self.host.load_library_news(news).map_err(|it| place.library_error(&it))?;
@@ -130,6 +138,20 @@ impl Loader<'_> {
             Record::Slice { .. } | Record::Cluster { .. } => {}
         }
         Ok(())
+    }
+
+    fn depends_on_emptied(&self, record: &Record<'_>) -> bool {
+        let Some((shards, _)) = &self.emptied else { return false };
+        if let Record::Group { shard, .. } = record {
+            shards.has(*shard)
+        } else {
+            matches!(record, Record::Changes { .. } | Record::Slice { .. })
+        }
+    }
+
+    fn empty_shards(&mut self) -> Result<(), LoadError> {
+        let Some((shards, place)) = self.emptied.take() else { return Ok(()) };
+        self.sorter.empty(&Source { place: &place, shards, ahead_ms: 0 })
     }
 }
 

@@ -1,6 +1,7 @@
 //! These tests load journals and RDB files into real stores, and check them.
 
 mod cold;
+mod emptied;
 mod host;
 mod memory;
 mod writer;
