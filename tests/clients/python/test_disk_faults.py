@@ -350,7 +350,7 @@ def test_clients_are_told_to_wait_while_the_server_loads(instance, disk, kind):
     instance.stop()
     port = free_port()
     probe = [BINARY, "ping", "--ready", "-p", str(port), "-a", PASSWORD]
-    with disk.stalled("read") as wait_for_hit:
+    with disk.stalled("read", f".{kind}") as wait_for_hit:
         instance.launch(port=port)
         wait_for_hit()
         until(lambda: is_listening(port))
@@ -370,7 +370,7 @@ def test_clients_are_told_to_wait_while_the_server_loads(instance, disk, kind):
 def test_a_shutdown_while_loading_keeps_the_data(instance, disk, kind):
     instance.start(**FORMATS[kind]).mset(dict.fromkeys(KEYS, 1))
     instance.stop()
-    with disk.stalled("read") as wait_for_hit:
+    with disk.stalled("read", f".{kind}") as wait_for_hit:
         instance.launch()
         wait_for_hit()
         instance.server.process.terminate()

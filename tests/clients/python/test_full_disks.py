@@ -13,7 +13,7 @@ import redis
 from cluster import free_port, until
 from deployment import KEYS, LAYOUTS, Caller
 from faulty_disk import journal_files
-from nodes import Cluster, connect, is_listening
+from nodes import Cluster, cluster_command, connect, is_listening
 from origins import attempt
 from persistence import Instance, check_file, refused, rewrite, wait_until_idle
 from test_cluster_recovery import DurableCluster
@@ -183,7 +183,9 @@ def test_a_directory_that_cannot_be_synced_holds_a_journal(faulty, disk):
         assert faulty.restart().get("k") == b"1"
         assert faulty.info("persistence_problems") == 0
         with Cluster(disk.data, count=1, appendonly="yes", environment=disk.environment) as cluster:
-            assert cluster.start_all()["nodes-without-journal"] == []
+            cluster.start(port := cluster.ports[0])
+            assert cluster_command(port, "found").returncode == 0
+            assert cluster.wait_until_replicated(port)["nodes-without-journal"] == []
 
 
 def test_a_missing_directory_is_created_for_the_journal(faulty, disk):

@@ -289,7 +289,10 @@ impl Journaling {
     }
 
     fn note_outage(&mut self, error: &io::Error, server: &Server) {
-        let (now, cause) = (server.now().steady, error.to_string());
+        let (now, mut cause) = (server.now().steady, error.to_string());
+        if error.kind() == ErrorKind::WouldBlock {
+            cause.push_str(", and only BGREWRITEAOF takes it over once that process has ended");
+        }
         if let Some(outage) = &mut self.outage {
             outage.cause = cause;
         } else {
