@@ -35,6 +35,8 @@ struct Status {
     /// The server that it is connected to and the offset that it has applied, while it has a link and a copy.
     applied: Option<(Endpoint, i64)>,
     flavour: Option<Flavour>,
+    /// A link has ended since the main thread last looked, which may have been before a whole new copy.
+    has_broken: bool,
 }
 
 struct Running {
@@ -162,6 +164,7 @@ fn follow(
                 }
             });
         lock(status).applied = None;
+        lock(status).has_broken = true;
         unconfirmed_copies +=
             u32::from(is_copying && matches!(result, Err(Failure::Unconfirmed(_))));
         let reason = match result {
@@ -218,14 +221,16 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
     while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none()
         && !all.iter().any(|it| it.thread.is_finished())
     {
-        let applied = all.iter().map(Running::applied).collect::<Option<Vec<_>>>();
         if mode.set_flavour(flavour(all)) || renewed_at.elapsed() >= RENEW_INTERVAL {
             if let Err(error) = mode.renew() {
                 eprintln!("ringlane: {error}");
             }
             renewed_at = Instant::now();
         }
-        let Some(applied) = applied else {
+        let applied = all.iter().map(Running::applied).collect::<Option<Vec<_>>>();
+        let broken =
+            all.iter().filter(|it| std::mem::take(&mut lock(&it.status).has_broken)).count();
+        let Some(applied) = applied.filter(|_| broken == 0) else {
             (goals, is_in_step, lag_shown_at) = (None, false, Instant::now());
             continue;
         };

@@ -85,7 +85,7 @@ impl Follower {
         self.position.as_ref().map(|position| position.offset)
     }
 
-    /// Whether the import has failed only because keys of unsupported types could not be skipped.
+    /// Whether the import has failed because keys of unsupported types could not be skipped.
     pub fn needs_skipping(&mut self) -> bool {
         self.target.unsupported().has_refused()
     }

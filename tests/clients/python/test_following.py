@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from cluster import until
-from nodes import PASSWORD, Cluster
+from nodes import PASSWORD, Cluster, connect
 from peers import PEERS
 from samples import content
 from server import PATIENCE_SECONDS, Server
@@ -331,7 +331,7 @@ def test_follow_outlasts_a_node_of_the_target(tmp_path):
             cluster.kill(cluster.ports[2])
             process.wait_for("in step with the source", times=2)
             count()
-        with redis.Redis(port=cluster.ports[0], password=PASSWORD) as target:
+        with connect(cluster.ports[0]) as target:
             assert_same(target, client)
 
 
@@ -372,10 +372,21 @@ def test_import_mode_is_not_saved_and_a_file_that_has_it_gets_a_warning(tmp_path
 @pytest.mark.long
 def test_the_log_says_that_a_killed_import_has_left_import_mode_on(tmp_path):
     warning = "import-mode is still on"
-    with source(tmp_path) as client, Server() as followed, Cluster(tmp_path) as cluster:
-        cluster.start_all()
-        with following(url(port_of(client)), url(followed.port)):
-            with Import(url(port_of(client)), url(cluster.ports[0], PASSWORD)) as killed:
-                killed.wait_for("in step")
-            until(lambda: all(warning in node.logged() for node in cluster.servers.values()))
-            assert warning not in followed.logged()
+    with (
+        source(tmp_path) as client,
+        Server() as followed,
+        Server() as abandoned,
+        following(url(port_of(client)), url(followed.port)),
+    ):
+        with Import(url(port_of(client)), url(abandoned.port)) as killed:
+            killed.wait_for("in step")
+        until(lambda: warning in abandoned.logged())
+        assert warning not in followed.logged()
+
+
+@pytest.mark.long
+def test_a_cluster_node_warns_of_import_mode_too(tmp_path):
+    with Cluster(tmp_path, import_mode="yes") as cluster:
+        for port in cluster.ports:
+            cluster.start(port)
+        assert cluster.logs().count("import-mode is on in this server's configuration") == 3

@@ -308,8 +308,7 @@ def test_follow_fills_a_cluster(tmp_path, layout):
             process.send_signal(signal.SIGCONT)
             catch_up(client)
         assert [import_mode(node) for node in nodes] == ["no"] * 3
-        with redis.Redis(port=cluster.ports[0], password=PASSWORD) as target:
-            assert_same(target, client)
+        assert_same(nodes[0], client)
         if layout == "spread":
             with following(*addresses, "--flush", failure="refused `RENAME a`: CROSSSLOT"):
                 client.rename("a", "b")
