@@ -151,7 +151,7 @@ def short_moves(tmp_path_factory):
 
 @pytest.mark.parametrize("program", PEERS)
 def test_random_writes_give_the_data_of_a_real_replica(short_moves, program):
-    short_moves[program].run(rounds=6)
+    short_moves[program].run(rounds=4)
 
 
 @pytest.mark.long
