@@ -132,11 +132,10 @@ impl Restorer {
     fn encode(&self, Item { key, content }: &Item, out: &mut Vec<u8>) {
         let Some(Content { expiry_ms, clock, payload, metadata }) = content else {
             // In a class that writes to an origin, UNLINK would also delete the value there.
-            return if self.has_metadata() {
-                write_command(out, &[b"INVALIDATE", b"KEYS", key]);
-            } else {
-                write_command(out, &[b"UNLINK", key]);
-            };
+            let command: &[&[u8]] =
+                if self.has_metadata() { &[b"INVALIDATE", b"KEYS"] } else { &[b"UNLINK"] };
+            write_command(out, &[command, &[key]].concat());
+            return;
         };
         let rewritten = self.kind.is_valkey.then(|| for_valkey(payload)).flatten();
         let expiry_ms = expiry_ms.to_string();

@@ -80,8 +80,8 @@ pub fn run(import: &Import) -> Result<String, String> {
         let status = lock(&shared.status);
         return Err(format!("stopped following {name}, but {}: {reason}", status.missing()));
     }
-    let copied = copier.join().expect("the copier does not panic");
-    copied.map_err(|reason| format!("the import from {name} failed: {reason}"))?;
+    let result = copier.join().expect("the copier does not panic");
+    result.map_err(|reason| format!("the import from {name} failed: {reason}"))?;
     let status = lock(&shared.status);
     match status.evictions() {
         Some(evictions) => Err(format!("stopped following {name}, but {evictions}")),
