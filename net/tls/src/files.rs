@@ -163,7 +163,8 @@ impl<'a> PemFile<'a> {
     /// such a mark on any line. OpenSSL's other labels of a certificate are replaced by the usual one.
     fn read(&self) -> Result<Vec<u8>, LoadError> {
         let bytes = read_bounded(self.path).map_err(|error| self.unreadable(error))?;
-        let lines = bytes.split(|byte| *byte == b'\n');
+        let lines =
+            bytes.split(|byte| matches!(byte, b'\n' | b'\r')).filter(|line| !line.is_empty());
         let lines = lines.map(|line| {
             match line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii() {
                 b"-----BEGIN TRUSTED CERTIFICATE-----" | b"-----BEGIN X509 CERTIFICATE-----" => {

@@ -170,6 +170,8 @@ def test_trusted_certificates_keep_their_trust_settings(files):
         files.bundle(f"of-{name}", f"of-{name}", name)
         files.openssl(f"x509 -in {name}.crt -trustout {options} -out trusted-{name}.crt")
     files.bundle("all", *(f"trusted-{name}" for name in settings))
+    bundle = files.directory / "all.crt"
+    bundle.write_bytes(b"\xef\xbb\xbf" + bundle.read_bytes().replace(b"\n", b"\r"))
     files.openssl("x509 -in server.crt -trustout -addtrust serverAuth -out server.crt")
     with Server(tls=files.identity("server", "all")) as server:
         assert [name for name in settings if files.is_served(server, f"of-{name}")] == ["plain", "clients"]
