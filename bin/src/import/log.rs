@@ -77,7 +77,8 @@ impl Log {
         for (index, (path, file)) in self.0.iter().enumerate() {
             let (mut input, failed) =
                 (Watched::buffered(file, on_read), |it| unreadable(path, &it));
-            let seek = |offset| (&mut &*file).seek(SeekFrom::Start(offset)).map_err(failed);
+            let mut cursor = file;
+            let mut seek = |offset| cursor.seek(SeekFrom::Start(offset)).map_err(failed);
             if has_signature(input.fill_buf().map_err(failed)?) {
                 let bytes_read = seek(load::verify_preamble(path, &mut input)?)?;
                 input = Watched::buffered(file, on_read);

@@ -246,7 +246,7 @@ pub fn start_unloaded(
         shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
         host::Paths::of_node(directory, &start)
     } else {
-        host::Paths::of_standalone(settings)
+        host::Paths::of_standalone(&start)
     };
     let shared = Arc::new(shared);
     if let Some(files) = cold_files {

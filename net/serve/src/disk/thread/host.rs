@@ -36,11 +36,9 @@ impl Paths {
         Self::new(JournalPlace::of_node(&directory), directory, start)
     }
 
-    /// The paths that a standalone server with these settings has. It changes no file.
-    pub fn of_standalone(settings: &Settings) -> Self {
-        let start = settings.start();
-        let journal = JournalPlace::of_standalone(&start, settings.live().append_only);
-        Self::new(journal, start.directory.clone(), &start)
+    /// The paths that a standalone server with these settings has.
+    pub fn of_standalone(start: &StartSettings) -> Self {
+        Self::new(JournalPlace::of_standalone(start), start.directory.clone(), start)
     }
 
     fn new(journal: JournalPlace, directory: PathBuf, start: &StartSettings) -> Self {
@@ -49,9 +47,9 @@ impl Paths {
         Self { directory, rdb, journal, redis_log }
     }
 
-    /// Whether there is a snapshot or a journal.
+    /// Whether there may be a snapshot or a journal. It reads no file, because clients cannot be told to wait yet.
     pub fn has_files(&self) -> bool {
-        self.journal.exists() || may_be_file(&self.rdb)
+        self.journal.may_exist() || may_be_file(&self.rdb)
     }
 }
 
@@ -72,6 +70,7 @@ pub struct Server {
 
 impl Server {
     pub fn new(shared: Arc<Shared>, settings: Arc<Settings>, paths: Paths) -> Self {
+        paths.journal.choose(settings.live().append_only);
         let owners = match shared.cluster_state {
             Some(_) => Arc::new(Owners::in_runs(shared.lanes() as u16)),
             None => Arc::clone(&shared.owners),
@@ -92,7 +91,7 @@ impl Server {
 
     /// Shows a cluster node as the standalone server that has its settings, so that it can load that server's files.
     pub fn as_standalone(shared: Arc<Shared>, settings: Arc<Settings>) -> Self {
-        let paths = Paths::of_standalone(&settings);
+        let paths = Paths::of_standalone(&settings.start());
         Self { is_cluster: false, ..Self::new(shared, settings, paths) }
     }
 

@@ -116,9 +116,9 @@ pub fn load_unchanged(server: &Server) -> Result<(), String> {
     }
 }
 
-/// Logs the files of a standalone server that a cluster node finds in `dir`.
+/// Logs the files of a standalone server that a cluster node finds in `dir`. It takes `Server::as_standalone`.
 pub fn log_ignored(server: &Server) {
-    let paths = Paths::of_standalone(&server.settings);
+    let paths = &server.paths;
     let files = [
         Some(&*paths.journal).filter(|it| journal::exists(it)),
         paths.redis_log.path(),

@@ -22,6 +22,7 @@ pub struct JournalPlace {
     common: PathBuf,
     /// The content of this server's `OWNER_FILE`. A cluster node has none, because it shares no directory.
     owner: Option<String>,
+    has_default_names: bool,
     own: PathBuf,
     /// It is set once the server uses `own`.
     displaced: OnceLock<()>,
@@ -30,31 +31,41 @@ pub struct JournalPlace {
 impl JournalPlace {
     pub fn of_node(directory: &Path) -> Self {
         let common = directory.join("journal");
-        Self { own: common.clone(), common, owner: None, displaced: OnceLock::new() }
+        let (own, displaced) = (common.clone(), OnceLock::new());
+        Self { common, owner: None, has_default_names: true, own, displaced }
     }
 
-    /// Changes no file.
-    pub fn of_standalone(start: &StartSettings, is_append_only: bool) -> Self {
+    /// Reads no file, so `choose` has to follow.
+    pub fn of_standalone(start: &StartSettings) -> Self {
         let names = [&start.append_directory_name, &start.append_file_name, &start.rdb_file_name]
             .map(String::as_str);
         let [directory, log, snapshot] = names.map(|it| it.as_bytes().escape_ascii());
-        let place = Self {
+        Self {
+            has_default_names: names == DEFAULT_NAMES,
             owner: Some(format!(
                 "version 1\nappenddirname {directory}\nappendfilename {log}\ndbfilename {snapshot}\n"
             )),
             own: start.directory.join(format!("journal+{}", names.join("+"))),
             ..Self::of_node(&start.directory)
-        };
-        let is_taken = match place.is_foreign() {
+        }
+    }
+
+    /// Whether there is a directory that may be this server's.
+    pub fn may_exist(&self) -> bool {
+        self.common.exists() || self.own.exists()
+    }
+
+    /// Finds out which directory is this server's. It changes no file.
+    pub fn choose(&self, is_append_only: bool) {
+        let is_taken = match self.is_foreign() {
             Ok(Some(is_foreign)) => is_foreign,
             // Earlier releases recorded no owner. This server would not load such a journal, but set it aside.
-            Ok(None) => !is_append_only && names != DEFAULT_NAMES && journal::exists(&place),
+            Ok(None) => !is_append_only && !self.has_default_names && journal::exists(self),
             Err(_) => false,
         };
-        if is_taken || place.own.is_dir() {
-            place.displaced.get_or_init(|| ());
+        if is_taken || (self.owner.is_some() && self.own.is_dir()) {
+            self.displaced.get_or_init(|| ());
         }
-        place
     }
 
     /// Locks the journal, and makes this server its owner. See `Journal::open`.

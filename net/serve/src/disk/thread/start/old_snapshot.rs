@@ -75,10 +75,10 @@ impl OldSnapshot {
 
 /// A name such as `dump.rdb.unloaded-TIME` that no file has.
 pub fn unused_name(path: &Path, label: &str) -> PathBuf {
-    let names = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()..u64::MAX).map(|time| {
+    let mut names = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()..u64::MAX).map(|time| {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".{label}-{time}"));
         PathBuf::from(name)
     });
-    names.into_iter().find(|name| name.symlink_metadata().is_err()).unwrap_or_default()
+    names.find(|name| name.symlink_metadata().is_err()).unwrap_or_default()
 }
