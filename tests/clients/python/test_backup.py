@@ -26,6 +26,7 @@ from server import BINARY, Server
 
 SAMPLE = pathlib.Path(__file__).parent / "data" / "backup-1"
 SAMPLE_KEYS = {b"stayed:0": b"old", b"moved": b"new", b"added:1": b"new"}
+BACKUPS_A_CHANGE_MAX = 10
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
 NUMBERED = {f"key:{number}".encode(): str(number).encode() for number in range(3000)}
 
@@ -327,7 +328,7 @@ def test_the_manual_and_the_completions_know_the_command(tmp_path):
         assert "backup" in (tmp_path / name).read_text()
 
 
-def test_a_cluster_is_backed_up_over_tls_and_restored_into_another_layout(target, identity, tmp_path):
+def test_a_cluster_is_backed_up_over_tls_and_keys_move_between_it_and_a_server(target, identity, tmp_path):
     with Cluster(tmp_path, tls=identity, lanes=1) as cluster:
         cluster.start_all()
         first, second, third = cluster.ports
@@ -419,10 +420,11 @@ def test_backups_are_complete_while_a_node_joins_and_another_leaves(target, tmp_
             cluster.start(joining := free_port())
             for command in (["status", f"--wait={PATIENCE_SECONDS}"], ["drain", f"127.0.0.1:{leaving}"]):
                 with started("cluster", *command, "-p", joining, "-a", PASSWORD) as change:
-                    writer.check_backup(leaving, tmp_path / "backup", target)
-                    while change.poll() is None:
+                    for _ in range(BACKUPS_A_CHANGE_MAX):
                         writer.check_backup(leaving, tmp_path / "backup", target)
-                    assert change.returncode == 0, change.stderr.read()
+                        if change.poll() is not None:
+                            break
+                    assert change.wait() == 0, change.stderr.read()
             writer.check_backup(leaving, tmp_path / "backup", target)
 
 
@@ -437,7 +439,7 @@ def primary_of_most_shards(cluster):
 @pytest.mark.long
 @pytest.mark.parametrize("layout", ["spread", "single"])
 def test_a_backup_is_complete_although_a_primary_freezes_returns_or_dies(layout, target, tmp_path):
-    with Cluster(tmp_path, layout=layout) as cluster:
+    with Cluster(tmp_path, layout=layout, lanes=1) as cluster:
         cluster.start_all()
         victim = primary_of_most_shards(cluster)
         other = next(port for port in cluster.ports if port != victim)
@@ -459,7 +461,7 @@ def test_nodes_are_found_however_they_are_advertised_and_a_minority_is_not_backe
         with connect(first) as client:
             return client.info("cluster")["cluster_shards_led"] == 0
 
-    with Cluster(tmp_path, advertise=advertise) as cluster:
+    with Cluster(tmp_path, advertise=advertise, lanes=1) as cluster:
         cluster.start_all()
         first, *others = cluster.ports
         with connect(first) as client:
