@@ -10,7 +10,7 @@ use crate::parse::{self, is};
 use crate::stream::release;
 
 /// What an importer does for a command of its source.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Step<'a> {
     Send(Cow<'a, [&'a [u8]]>),
     /// The command changes nothing that Ringlane keeps.
@@ -19,7 +19,7 @@ pub enum Step<'a> {
     RemoveSlots(Slots),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Slots(Vec<RangeInclusive<i64>>);
 
 impl Slots {
@@ -67,15 +67,17 @@ mod tests {
     #[test]
     fn commands_about_slots_are_translated() {
         for (line, expected) in [
-            ("TRIMSLOTS RANGES 2 0 5 9 9", Some(Step::RemoveSlots(Slots(vec![0..=5, 9..=9])))),
-            ("cluster flushslot 7 ASYNC", Some(Step::RemoveSlots(Slots(vec![7..=7])))),
-            ("CLUSTER SYNCSLOTS FINISH", Some(Step::Skip)),
-            ("TRIMSLOTS RANGES 1 0", None),
-            ("CLUSTER FLUSHSLOT x", None),
+            ("TRIMSLOTS RANGES 2 0 5 9 9", "RemoveSlots(Slots([0..=5, 9..=9]))"),
+            ("cluster flushslot 7 ASYNC", "RemoveSlots(Slots([7..=7]))"),
+            ("CLUSTER SYNCSLOTS FINISH", "Skip"),
+            ("TRIMSLOTS RANGES 1 0", "unchanged"),
+            ("CLUSTER FLUSHSLOT x", "unchanged"),
         ] {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            let expected = expected.unwrap_or(Step::Send(words.as_slice().into()));
-            assert_eq!(translate(&words), expected, "{line}");
+            let step = translate(&words);
+            let is_unchanged = matches!(&step, Step::Send(sent) if sent[..] == words[..]);
+            let shown = if is_unchanged { "unchanged".to_owned() } else { format!("{step:?}") };
+            assert_eq!(shown, expected, "{line}");
         }
     }
 }
