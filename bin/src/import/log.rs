@@ -163,7 +163,7 @@ impl Replayed {
         let mut input = Watched::buffered(file, &on_read);
         self.add_preamble(&mut input, target)?;
         is_in_preamble.set(false);
-        load.admit(&[b"SELECT", b"0"], &mut |words| Ok(target.replay(words)?))?;
+        load.admit(&[b"SELECT", b"0"], |words| Ok(target.replay(words)?))?;
         let end = read_groups(&mut input, |group| {
             if has_read.take() {
                 target.settle()?;

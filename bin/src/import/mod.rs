@@ -63,6 +63,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What to copy, from where to where.
 #[derive(Clone, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are the flags of the command line")]
 pub struct Import {
     /// `redis://[user:password@]host:port[/database]`, or the path of a file.
     pub from: String,

@@ -97,7 +97,7 @@ impl Replica {
                     is_copying = true;
                     info!("receiving a full copy from {source}, which replaces all keys");
                     shown.update(|it| {
-                        (it.link, it.offset, it.error) = (ImportLink::Syncing, 0, None)
+                        (it.link, it.offset, it.error) = (ImportLink::Syncing, 0, None);
                     });
                 }
                 Progress::Copied(flavour) => self
@@ -150,13 +150,7 @@ impl Replica {
             }
         }
         shown.end();
-        if is_copying {
-            warn!("stopped following {source} before its copy was complete");
-        } else if let Some(summary) = skipped.summary() {
-            warn!("stopped following {source}; {summary}");
-        } else {
-            info!("stopped following {source}");
-        }
+        log_end(&source, is_copying, skipped);
     }
 
     fn attempt(
@@ -236,5 +230,15 @@ impl Shown {
                 }
             });
         })
+    }
+}
+
+fn log_end(source: &str, is_copying: bool, skipped: Skipped) {
+    if is_copying {
+        warn!("stopped following {source} before its copy was complete");
+    } else if let Some(summary) = skipped.summary() {
+        warn!("stopped following {source}; {summary}");
+    } else {
+        info!("stopped following {source}");
     }
 }

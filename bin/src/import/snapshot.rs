@@ -87,7 +87,7 @@ impl<R: BufRead> Snapshot<R> {
                     copied.stream_database =
                         String::from_utf8_lossy(value).parse().unwrap_or(0).max(0);
                 }
-                Item::Module { name, database, key: Some(key) }
+                Item::Unsupported { name, database, key: Some(key) }
                     if selection.has_database(database) && selection.has_key(key) =>
                 {
                     let unsupported = target.unsupported();
@@ -103,7 +103,7 @@ impl<R: BufRead> Snapshot<R> {
                 | Item::Clock(_)
                 | Item::Regions(_)
                 | Item::Aux { .. }
-                | Item::Module { .. } => {}
+                | Item::Unsupported { .. } => {}
             }
         }
         // The classes come last, because they would change the expiries of keys that are written under them.

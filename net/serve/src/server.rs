@@ -242,12 +242,7 @@ pub fn start_unloaded(
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
-    let paths = if start.cluster.is_some() {
-        shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
-        host::Paths::of_node(directory, &start)
-    } else {
-        host::Paths::of_standalone(&start)
-    };
+    let paths = choose_paths(&start, directory, &mut shared);
     let shared = Arc::new(shared);
     if let Some(files) = cold_files {
         start_cold_threads(files, &shared).map_err(StartError::Thread)?;
@@ -310,6 +305,15 @@ pub fn start_unloaded(
         paths,
         disk_thread: None,
     })
+}
+
+/// Returns the paths of the server's files. Those of a cluster node are in `directory`, which `CONFIG GET dir` then shows.
+fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) -> host::Paths {
+    if start.cluster.is_none() {
+        return host::Paths::of_standalone(start);
+    }
+    shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
+    host::Paths::of_node(directory, start)
 }
 
 /// Applies the memory limit, and passes later changes of the settings on to all threads.

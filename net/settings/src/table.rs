@@ -527,7 +527,7 @@ settings! {
     Appenddirname "appenddirname" Persistence Start Text, Fixed("appendonlydir"),
         "Names the directory in `dir` that holds the append-only files of Redis 7 or later, or of Valkey. It is loaded like `appendfilename`";
     DamagedFiles "damaged-files" Persistence Start Choice(|| vec!["auto", "set-aside", "stop"]), Fixed(AUTO),
-        "Selects what happens at startup if a file is damaged or too new. With `set-aside` the server renames it, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise";
+        "Selects what happens at startup if a file is damaged, unreadable or too new. With `set-aside` the server keeps the file, raises an alert and starts empty. With `stop` it refuses to start. `auto` means `stop` for the journal of a standalone server, and `set-aside` otherwise";
 
     Replicaof "replicaof" Migration Start Kind::Primary, Fixed(""),
         "Makes a standalone server a read-only replica of the Redis or Valkey at this host and port, which replaces all its keys. The command REPLICAOF changes it while the server runs. It cannot be combined with `join`";
@@ -536,7 +536,7 @@ settings! {
     Primaryauth "primaryauth" Migration Live Text, Fixed(""),
         "Sets the password with which `replicaof` authenticates";
     SkipUnsupported "skip-unsupported" Migration Live Flag, Fixed("no"),
-        "Makes `replicaof` skip and count the keys of types that Ringlane lacks, such as those of modules, instead of stopping";
+        "Makes `replicaof`, and the loading of Redis's append-only log, skip and count the keys of types that Ringlane lacks, such as those of modules, instead of stopping";
     AdoptKeys "adopt-keys" Migration Start Flag, Fixed("no"),
         "Makes a node that bootstraps a new cluster keep the keys of the snapshot or journal that it wrote as a standalone server. Set it on one node only";
     ImportMode "import-mode" Migration Live Flag, Fixed("no"),

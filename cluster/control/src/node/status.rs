@@ -76,9 +76,7 @@ impl Node {
         let replicas =
             |node| census.nodes.get(&node).map_or(0, |it: &Holdings| it.replicas + it.takes);
         let capacity = usages.and_then(|usages| usages.capacity(total, replicas));
-        let mut warnings = self.shared.warnings.recent();
-        warnings.extend(self.adoption_progress());
-        warnings.extend(super::recovery::waits(&self.control).into_values());
+        let mut warnings = self.own_warnings();
         warnings.extend(obstacles.broken_links.iter().map(|link| broken_link(*link, table)));
         let full = obstacles.replicas_max.iter().filter(|(node, most)| {
             whole < total && (is_full(**node) || replicas(**node) >= **most)
@@ -115,6 +113,14 @@ impl Node {
         self.describe_journals(&mut status);
         status.health = Some(status.judge());
         status
+    }
+
+    /// The warnings that this node has logged lately, and those about an adoption or a recovery.
+    fn own_warnings(&self) -> Vec<String> {
+        let mut warnings = self.shared.warnings.recent();
+        warnings.extend(self.adoption_progress());
+        warnings.extend(super::recovery::waits(&self.control).into_values());
+        warnings
     }
 
     fn is_settled(&self, old_nodes: &[String]) -> bool {

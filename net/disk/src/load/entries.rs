@@ -119,8 +119,8 @@ impl Loader<'_> {
                     drop(self.lanes.ask(move |store| store.raise_clock(stamp))?);
                 }
                 Some(Item::Regions(effects)) => self.push_regions(effects, offset)?,
-                Some(Item::Module { key: Some(_), .. }) => loaded.module_values += 1,
-                Some(Item::Module { key: None, .. }) => loaded.has_module_data = true,
+                Some(Item::Unsupported { key: Some(_), .. }) => loaded.module_values += 1,
+                Some(Item::Unsupported { key: None, .. }) => loaded.has_module_data = true,
                 Some(Item::Aux { .. }) => {}
             }
         }

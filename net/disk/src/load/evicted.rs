@@ -40,8 +40,8 @@ pub struct Evicted {
 
 impl Evicted {
     pub fn new(is_volatile: bool, classes: Classes) -> Self {
-        let (hasher, hashes) = Default::default();
-        Self { is_volatile, classes, hasher, hashes, selected: Database(0) }
+        let (hasher, selected) = (RandomState::new(), Database(0));
+        Self { is_volatile, classes, hasher, hashes: BTreeMap::new(), selected }
     }
 
     /// The number of keys that the log has at this point, and the stores lack.

@@ -28,7 +28,7 @@ pub fn head(path: &Path) -> Result<Head, LoadError> {
             }
             Item::Aux { .. } | Item::Clock(_) => {}
             Item::Library(_) | Item::Classes(_) => head.has_data = true,
-            Item::Entry(_) | Item::Regions(_) | Item::Module { .. } => {
+            Item::Entry(_) | Item::Regions(_) | Item::Unsupported { .. } => {
                 head.has_data = true;
                 break;
             }

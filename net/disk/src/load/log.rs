@@ -80,7 +80,7 @@ impl<'a> LogLoad<'a> {
     pub fn admit(
         &self,
         words: &[&[u8]],
-        send: &mut dyn FnMut(&[&[u8]]) -> Result<(), String>,
+        mut send: impl FnMut(&[&[u8]]) -> Result<(), String>,
     ) -> Result<(), String> {
         let mut evicted = self.evicted.borrow_mut();
         match evicted.judge(words) {

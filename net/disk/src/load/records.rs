@@ -16,8 +16,8 @@ use crate::journal::{Chain, Damage, Frame};
 
 pub fn load(chain: &Chain, lanes: &Lanes<'_>) -> Result<Loaded, LoadError> {
     let host = lanes.host();
-    let (writers, layouts, emptied, loaded) = Default::default();
-    let mut loader = Loader { host, sorter: Sorter::new(lanes), writers, layouts, emptied, loaded };
+    let ((writers, layouts, emptied), sorter) = (Default::default(), Sorter::new(lanes));
+    let mut loader = Loader { host, sorter, writers, layouts, emptied, loaded: Loaded::default() };
     let mut progress = Progress::begin(host, chain.bytes());
     for frame in chain.frames(host.now()) {
         let frame = frame?;

@@ -101,7 +101,7 @@ fn load(source: impl Read) -> (Store, Options) {
             Item::Classes(classes) => store.set_classes(&classes),
             Item::Clock(stamp) => store.raise_clock(stamp),
             Item::Regions(effects) => store.replay_encoded(effects, 0).unwrap(),
-            Item::Aux { .. } | Item::Module { .. } => {}
+            Item::Aux { .. } | Item::Unsupported { .. } => {}
         }
     }
     assert!(!store.has_unread_effects(Listener::Replicas) && !store.has_events());

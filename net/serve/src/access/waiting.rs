@@ -34,6 +34,17 @@ pub fn check(
     Err(report(state, from, request, forbidden))
 }
 
+/// Checks the only request of a parcel. Returns true if the parcel now holds its refusal instead.
+#[inline(never)]
+pub fn refuse(state: &mut LaneState, from: LaneId, parcel: &mut Parcel) -> bool {
+    let Some(&request) = parcel.requests.first() else { return false };
+    let Err(error) = check(state, from, parcel, &request) else { return false };
+    state.stats.rejected(request.spec.id);
+    state.stats.note_error(&error.text());
+    parcel.refuse(request.return_to, request.version, &error);
+    true
+}
+
 /// Returns why the newest users forbid a request from the lane `from`, if they do.
 pub fn judge(
     state: &LaneState,

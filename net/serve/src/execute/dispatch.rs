@@ -654,21 +654,14 @@ impl LaneState {
     /// Runs the requests of a parcel from `next` on. If another lane's parcel exceeds the time budget of a batch, the
     /// rest is kept until the next turn, and further messages from that lane wait for it.
     pub(super) fn run_requests(&mut self, from: LaneId, mut parcel: Box<Parcel>, next: usize) {
-        if std::mem::take(&mut parcel.has_waited)
-            && let Some(&request) = parcel.requests.first()
-            && let Err(error) = waiting::check(self, from, &parcel, &request)
-        {
-            self.stats.rejected(request.spec.id);
-            self.stats.note_error(&error.text());
-            parcel.refuse(request.return_to, request.version, &error);
+        if std::mem::take(&mut parcel.has_waited) && waiting::refuse(self, from, &mut parcel) {
             return self.return_answers(from, parcel);
         }
         let requests = std::mem::take(&mut parcel.requests);
         let mut replies = std::mem::take(&mut parcel.replies);
         let mut answers = std::mem::take(&mut parcel.answers);
-        let mut ticks = clock::ticks();
-        let begun = ticks;
-        let mut left = None;
+        let begun = clock::ticks();
+        let (mut ticks, mut left) = (begun, None);
         let may_fetch = self.store.encodes_values() && !std::mem::take(&mut parcel.is_fetched);
         for (position, request) in requests.iter().enumerate().skip(next) {
             if position > next && from != self.lane && ticks.wrapping_sub(begun) > self.batch_ticks
@@ -724,9 +717,7 @@ impl LaneState {
             }
             answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         }
-        parcel.requests = requests;
-        parcel.replies = replies;
-        parcel.answers = answers;
+        (parcel.requests, parcel.replies, parcel.answers) = (requests, replies, answers);
         if let Some(next) = left {
             self.stats.parcels_cut += 1;
             self.cut_parcels.push((from, parcel, next));

@@ -34,7 +34,7 @@ pub enum Item<'a> {
     },
     /// Data of a type that Ringlane lacks has been skipped: that of a module, or an array. It was the value of this
     /// key, if there is one. Otherwise it was a module's own state, and no key is missing.
-    Module {
+    Unsupported {
         name: String,
         database: u32,
         key: Option<&'a [u8]>,
@@ -49,7 +49,7 @@ enum Located {
     Clock(Stamp),
     Regions,
     Aux,
-    Module { name: String, has_key: bool },
+    Unsupported { name: String, has_key: bool },
     End,
 }
 
@@ -163,9 +163,11 @@ impl<R: Read> Reader<R> {
             Located::Clock(stamp) => Item::Clock(stamp),
             Located::Regions => Item::Regions(&self.value),
             Located::Aux => Item::Aux { name: &self.name, value: &self.value },
-            Located::Module { name, has_key } => {
-                Item::Module { name, database: self.database, key: has_key.then_some(&self.name) }
-            }
+            Located::Unsupported { name, has_key } => Item::Unsupported {
+                name,
+                database: self.database,
+                key: has_key.then_some(&self.name),
+            },
             Located::End => return Ok(None),
         }))
     }
@@ -228,7 +230,10 @@ impl<R: Read> Reader<R> {
             }
             opcode::KEY_META_OR_SLOT_IMPORT => {
                 window.each(|window| window.skip(4).and_then(|()| skip::module_fields(window)))?;
-                return Ok(Some(Located::Module { name: "key metadata".into(), has_key: false }));
+                return Ok(Some(Located::Unsupported {
+                    name: "key metadata".into(),
+                    has_key: false,
+                }));
             }
             opcode::FUNCTION => {
                 read_string(window, &mut self.value)?;
@@ -243,14 +248,14 @@ impl<R: Read> Reader<R> {
                 }
                 let name = module_name(window.length()?);
                 skip::module_fields(window)?;
-                return Ok(Some(Located::Module { name, has_key }));
+                return Ok(Some(Located::Unsupported { name, has_key }));
             }
             rdb_type::ARRAY if self.version != VERSION_VALKEY => {
                 read_string(window, &mut self.name)?;
                 self.pending = Pending::default();
                 skip::array(window)?;
                 let name = rdb_type::unsupported_name(code);
-                return Ok(Some(Located::Module { name, has_key: true }));
+                return Ok(Some(Located::Unsupported { name, has_key: true }));
             }
             opcode::END => {
                 if self.version >= VERSION_WITH_CHECKSUM {

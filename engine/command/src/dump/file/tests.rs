@@ -30,7 +30,7 @@ fn items(source: impl Read) -> Result<Vec<String>, ReadError> {
                 format!("{} {key} {expiry:?} {:?}", entry.database, entry.eviction_bits)
             }
             Item::Library(source) => String::from_utf8_lossy(source).into(),
-            Item::Module { name, key, .. } => {
+            Item::Unsupported { name, key, .. } => {
                 format!("{name} {:?}", key.map(String::from_utf8_lossy))
             }
             Item::Classes(_) | Item::Clock(_) | Item::Regions(_) | Item::Aux { .. } => continue,

@@ -123,7 +123,7 @@ impl Simulation {
         let end = self.journal.end_rewrite();
         match end {
             RewriteEnd::Completed => {
-                (self.unwritten, self.has_survived) = (Some(Vec::new()), [false; 2])
+                (self.unwritten, self.has_survived) = (Some(Vec::new()), [false; 2]);
             }
             RewriteEnd::Abandoned => self.has_survived[0] = self.unwritten.is_some(),
             RewriteEnd::Uncertain => self.give_up(),

@@ -100,10 +100,10 @@ fn read(path: &Path, reader: &mut Reader<impl Read>, now: Now) -> Result<Content
             }
             Some(Item::Library(_)) => contents.libraries += 1,
             Some(Item::Classes(classes)) => contents.classes = classes,
-            Some(Item::Module { name, key: Some(_), .. }) => contents.modules.add(&name),
+            Some(Item::Unsupported { name, key: Some(_), .. }) => contents.modules.add(&name),
             Some(Item::Aux { name, value }) => contents.add_field(name, value),
             Some(Item::Regions(effects)) => contents.region_bytes += effects.len(),
-            Some(Item::Clock(_) | Item::Module { key: None, .. }) => {}
+            Some(Item::Clock(_) | Item::Unsupported { key: None, .. }) => {}
         }
     }
 }
