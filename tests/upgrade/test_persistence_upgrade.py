@@ -25,10 +25,12 @@ def persistent(released):
 @pytest.mark.parametrize("form", FORMATS)
 def test_the_files_of_a_server_are_loaded_and_continued(persistent, tmp_path, form, lanes, names):
     with Instance(tmp_path / "data") as instance:
-        fill(instance.start(binary=persistent, **FORMATS[form], **names))
+        instance.binary = persistent
+        fill(instance.start(**FORMATS[form], **names))
         stored = content(instance.client)
         instance.stop()
-        assert content(instance.start(binary=BINARY, lanes=lanes)) == stored
+        instance.binary = BINARY
+        assert content(instance.start(lanes=lanes)) == stored
         instance.client.set("later", "write")
         instance.stop()
         assert content(instance.start()) == stored | {b"later": b"write"}
@@ -52,11 +54,13 @@ def test_the_journals_of_a_stopped_cluster_are_loaded(persistent, tmp_path, layo
 def test_a_saved_acl_file_is_read(persistent, tmp_path):
     (aclfile := tmp_path / "users.acl").write_text(f"user default on >{PASSWORD} ~* &* +@all\n")
     with Instance(tmp_path / "data") as instance:
-        instance.start(binary=persistent, aclfile=aclfile)
+        instance.binary = persistent
+        instance.start(aclfile=aclfile)
         instance.call("ACL SETUSER app on >word ~app:* %R~shared:* &news +@read (~log:* +append)")
         instance.call("ACL SAVE")
         users = instance.call("ACL LIST")
-        instance.restart(binary=BINARY)
+        instance.binary = BINARY
+        instance.restart()
         assert instance.call("ACL LIST") == users
 
 
