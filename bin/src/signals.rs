@@ -56,6 +56,18 @@ impl Signals {
         }
     }
 
+    /// Waits for a signal that ends a command of the command line, and returns false if the deadline passes first. SIGHUP
+    /// is one unless the command runs under `nohup`.
+    pub fn wait_for_end(&self, deadline: Option<Instant>) -> bool {
+        loop {
+            match self.wait(deadline) {
+                // A blocked signal arrives even if it is ignored.
+                Some(Signal::Reopen) if is_ignored(libc::SIGHUP) => {}
+                signal => return signal.is_some(),
+            }
+        }
+    }
+
     /// The signal's number, or -1.
     fn wait_once(&self, longest: Duration) -> libc::c_int {
         let timeout = libc::timespec {
@@ -64,6 +76,15 @@ impl Signals {
         };
         // SAFETY: the set was initialised by `block`; no information about the signal is asked for.
         unsafe { libc::sigtimedwait(&raw const self.0, std::ptr::null_mut(), &raw const timeout) }
+    }
+}
+
+fn is_ignored(signal: libc::c_int) -> bool {
+    // SAFETY: all zeroes are a valid `sigaction`, and without a new action the call only fills in the current one.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal, std::ptr::null(), &raw mut action);
+        action.sa_sigaction == libc::SIG_IGN
     }
 }
 

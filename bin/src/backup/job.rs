@@ -7,7 +7,7 @@ use std::time::Instant;
 use ringlane_client::{Endpoint, Login};
 
 use crate::progress::Progress;
-use crate::signals::{Signal, Signals};
+use crate::signals::Signals;
 
 pub struct Job {
     pub login: Option<Login>,
@@ -54,8 +54,7 @@ impl Job {
 
     /// Fails once the backup has been aborted or interrupted.
     pub fn check(&self) -> Result<(), String> {
-        // SIGHUP is ignored, because a blocked signal arrives even under nohup.
-        if self.signals.wait(Some(Instant::now())) == Some(Signal::Stop) {
+        if self.signals.wait_for_end(Some(Instant::now())) {
             self.abort("the backup was interrupted".to_owned());
         }
         self.end.get().cloned().map_or(Ok(()), Err)

@@ -10,6 +10,7 @@ use ringlane_disk::load::Verified;
 
 use super::manifest::{self, Manifest, Part};
 use super::verify::verify;
+use crate::import::unreadable;
 
 /// An RDB file, on its own or in a backup.
 pub struct Stored {
@@ -89,8 +90,4 @@ fn open_regular(path: &Path) -> Result<File, String> {
         return Err(format!("{} is not a regular file", path.display()));
     }
     File::open(path).map_err(|error| unreadable(path, &error))
-}
-
-fn unreadable(path: &Path, error: &io::Error) -> String {
-    format!("cannot read {}: {error}", path.display())
 }

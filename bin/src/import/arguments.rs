@@ -19,8 +19,8 @@ pub fn command(name: &'static str) -> Command {
              that, use --follow, or point the application at the new server first, and import with --keep-existing so \
              that its new writes are kept.\n\nWith --follow, a Redis or Valkey source needs a Ringlane target. A Ringlane \
              server or cluster can be followed by Redis, Valkey, a Redis Cluster or Ringlane: each key is copied again \
-             when it changes. Wait for `in step with the source`, stop the writes, and press Ctrl-C. The exit status is \
-             0 once it is safe to switch.\n\nFunctions are copied only with --follow or from a file or a backup. Otherwise, use \
+             when it changes. Wait for `in step with the source`, stop the writes, and press Ctrl-C. The command then says \
+             whether it is safe to switch.\n\nFunctions are copied only with --follow or from a file or a backup. Otherwise, use \
              FUNCTION DUMP on the source and FUNCTION RESTORE on the target.\n\nWith --state, running the same command again resumes \
              an interrupted import. Without it, the import starts over.\n\nAn address that begins with rediss:// uses \
              TLS, and --tls turns it on for both servers. The other TLS options apply to each server that uses TLS.",

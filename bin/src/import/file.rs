@@ -9,6 +9,7 @@ use std::time::Instant;
 use ringlane_base::ShardSet;
 use ringlane_client::Connection;
 use ringlane_command::dump::file::{Item, Reader};
+use ringlane_store::COLD_VALUE_BYTES_MIN;
 
 use super::log::{Log, Watched, has_signature, is_manifest, unreadable};
 use super::metadata::Support;
@@ -35,6 +36,7 @@ pub fn run(import: &Import) -> Result<String, String> {
     let path = Path::new(&import.from);
     if is_backup(path) {
         let (files, transfer) = (Stored::open_backup(path)?, Transfer::start(import)?);
+        transfer.check_classes()?;
         let keys = transfer.verify(&files)?;
         transfer.progress.note(&format!("verified the backup, which has {keys} keys"));
         transfer.copy(&files)
@@ -105,8 +107,10 @@ impl<'a> Transfer<'a> {
 
     fn on_read(&self, bytes: u64) -> io::Result<()> {
         self.progress.advance(bytes);
-        let signal = self.signals.wait(Some(Instant::now()));
-        signal.map_or(Ok(()), |_| Err(io::Error::other("interrupted")))
+        if self.signals.wait_for_end(Some(Instant::now())) {
+            return Err(io::Error::other("interrupted"));
+        }
+        Ok(())
     }
 
     fn wait_for_target(&self) {
@@ -132,6 +136,18 @@ impl<'a> Transfer<'a> {
         match connection.select(0) {
             Err(error) if error.code() != Some("ERR") => Err(describe(&self.import.to, &error)),
             Ok(()) | Err(_) => Ok(connection),
+        }
+    }
+
+    /// Refuses to restore a whole backup into a target that would refuse some of its keys halfway.
+    fn check_classes(&self) -> Result<(), String> {
+        match Target::new(self.connect()?).writing_class()? {
+            Some(name) if self.import.pattern.is_none() => Err(format!(
+                "the target's class {name} writes to an origin, so its keys cannot be restored; remove it with \
+                 CLASS DEL once its writes are delivered, and the backup will bring its own classes; \
+                 the target is unchanged"
+            )),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -173,6 +189,11 @@ impl<'a> Transfer<'a> {
         let cold_bytes =
             connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
         let mut target = Target::new(connection);
+        // SET would overwrite the value at an origin, and it evicts keys instead of waiting for a cold file that lags.
+        let restored_bytes_min = match target.writing_class()? {
+            Some(_) => Some(0),
+            None => cold_bytes.is_some_and(|bytes| bytes > 0).then_some(COLD_VALUE_BYTES_MIN),
+        };
         prepare(import, &mut target)?;
         if import.keep_existing {
             target.keep_existing();
@@ -186,7 +207,7 @@ impl<'a> Transfer<'a> {
                 keeps_existing: import.keep_existing,
                 // Each file has the functions and classes, and classes must follow all keys.
                 only_keys: is_selective(import) || index + 1 < files.len(),
-                has_cold_file: cold_bytes.is_some_and(|bytes| bytes > 0),
+                restored_bytes_min,
                 strips_metadata: support != Support::Yes,
             };
             let in_file = |failure| format!("{}: {failure}", stored.path.display());

@@ -29,6 +29,10 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// The import fails when this many copies in a row have ended with `Failure::Unconfirmed`.
 const UNCONFIRMED_COPIES_MAX: u32 = 5;
 
+const COMPLETE: &str = "the target has every write from before the signal, so it is safe to switch if the writes had stopped\n";
+const UNCONFIRMED: &str = "the target may lack the last writes, because it has not reached the source's offset, or the \
+    source has not answered INFO with one\n";
+
 /// What a follower tells the main thread.
 #[derive(Default)]
 struct Status {
@@ -52,11 +56,6 @@ impl Running {
 }
 
 pub fn run(import: &Import) -> Result<String, String> {
-    if !import.chosen_databases()?.is_empty() {
-        return Err(
-            "--follow copies all databases; remove the database from the address".to_owned()
-        );
-    }
     let source = import.source()?;
     let (mut from, mut to) = import.connect_both()?;
     let partitions = partitions(&mut from, &source, &import.from)?;
@@ -81,10 +80,10 @@ pub fn run(import: &Import) -> Result<String, String> {
         all.push(Running { status, thread });
         Ok::<(), String>(())
     });
-    if started.is_ok() {
+    let is_complete = started.is_ok() && {
         watch(&all, &signals, &mut mode, source.login.as_ref());
-        catch_up(&all, source.login.as_ref());
-    }
+        catch_up(&all, source.login.as_ref())
+    };
     mode.set_flavour(flavour(&all));
     // The follower that ended first has the cause of a failure.
     all.sort_by_cached_key(|running| !running.thread.is_finished());
@@ -92,7 +91,8 @@ pub fn run(import: &Import) -> Result<String, String> {
     let results: Vec<_> =
         all.into_iter().map(|it| it.thread.join().expect("a follower does not panic")).collect();
     started?;
-    results.into_iter().collect()
+    let summary: String = results.into_iter().collect::<Result<_, _>>()?;
+    Ok(summary + if is_complete { COMPLETE } else { UNCONFIRMED })
 }
 
 /// Returns the primaries of a cluster, or a single None for a standalone server.
@@ -218,7 +218,7 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
     let mut lag_shown_at = Instant::now();
     // The offsets that the sources had at a recent moment.
     let mut goals: Option<(Vec<Option<i64>>, Instant)> = None;
-    while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none()
+    while !signals.wait_for_end(Some(Instant::now() + POLL_INTERVAL))
         && !all.iter().any(|it| it.thread.is_finished())
     {
         if mode.set_flavour(flavour(all)) || renewed_at.elapsed() >= RENEW_INTERVAL {
@@ -266,24 +266,32 @@ fn watch(all: &[Running], signals: &Signals, mode: &mut ImportMode, login: Optio
     }
 }
 
-/// Waits until the target has the writes that the sources have accepted so far.
-fn catch_up(all: &[Running], login: Option<&Login>) {
+/// Waits until the target has the writes that the sources have accepted so far. Returns whether that is certain.
+fn catch_up(all: &[Running], login: Option<&Login>) -> bool {
     let deadline = Instant::now() + CATCH_UP_MAX;
     let may_wait = || Instant::now() < deadline && !all.iter().any(|it| it.thread.is_finished());
-    for running in all.iter().take_while(|_| may_wait()) {
-        let Some((node, _)) = running.applied() else { continue };
-        let Some(goal) = goal(&node, login) else { continue };
-        while may_wait() && running.applied().is_some_and(|(_, offset)| offset < goal) {
+    let reaches_source = |running: &&Running| {
+        let goal = running.applied().and_then(|(node, _)| source_offset(&node, login).ok());
+        let is_behind = || Some(running.applied()?.1 < goal?);
+        while may_wait() && is_behind() == Some(true) {
             std::thread::sleep(POLL_INTERVAL);
         }
+        is_behind() == Some(false)
+    };
+    all.iter().take_while(|_| may_wait()).filter(reaches_source).count() == all.len()
+}
+
+/// The offset at which the target is in step, or None if the source does not reply. If it does not tell its offset, any
+/// will do.
+fn goal(node: &Endpoint, login: Option<&Login>) -> Option<i64> {
+    match source_offset(node, login) {
+        Ok(offset) => Some(offset),
+        Err(Error::Refused(_) | Error::Unexpected) => Some(0),
+        Err(Error::Io(_) | Error::Malformed) => None,
     }
 }
 
-/// The offset that a source has now, or None if it does not reply. If it refuses to tell, any offset will do.
-fn goal(node: &Endpoint, login: Option<&Login>) -> Option<i64> {
-    match Connection::open(node, login, QUESTION_MAX).and_then(|mut it| it.info("replication")) {
-        Ok(info) => info_number(&info, "master_repl_offset").or(Some(0)),
-        Err(Error::Refused(_)) => Some(0),
-        Err(Error::Io(_) | Error::Malformed | Error::Unexpected) => None,
-    }
+fn source_offset(node: &Endpoint, login: Option<&Login>) -> Result<i64, Error> {
+    let info = Connection::open(node, login, QUESTION_MAX)?.info("replication")?;
+    info_number(&info, "master_repl_offset").ok_or(Error::Unexpected)
 }

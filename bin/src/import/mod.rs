@@ -49,7 +49,7 @@ use std::time::Duration;
 
 use ringlane_client::{Connection, Error, number};
 
-pub use self::log::load_log;
+pub use self::log::{load_log, unreadable};
 use self::topology::{Kind, first_primary_id};
 use crate::address::{Address, without_password};
 use crate::remote::{TlsArguments, tls_hint};
@@ -95,6 +95,8 @@ impl Import {
     pub fn run(&self) -> Result<String, String> {
         if self.is_from_file() {
             file::run(self)
+        } else if self.follow && !self.chosen_databases()?.is_empty() {
+            Err("--follow copies all databases; remove the database from the address".to_owned())
         } else if self.follow && self.is_from_ringlane()? {
             mirror::run(self)
         } else if self.follow {
@@ -198,7 +200,7 @@ fn connect(url: &str, address: &Address) -> Result<Connection, String> {
     silence::open(&address.endpoint, address.login.as_ref()).map_err(|error| describe(url, &error))
 }
 
-/// Whether both connections lead to the same server process, judging by its `run_id`, or to one Ringlane cluster.
+/// Whether both connections lead to the same server process, judging by its `run_id`, or to one cluster.
 fn is_same(source: &mut Connection, target: &mut Connection) -> bool {
     let run_id = |server: &mut Connection| -> Option<String> {
         // If the user may not run INFO, a later step reports that where it matters.

@@ -126,7 +126,7 @@ impl Import {
              --state FILE to make the import resumable"
         };
         let end = move || {
-            if signals.wait(None).is_some() {
+            if signals.wait_for_end(None) {
                 bar.finish_and_clear();
                 eprintln!("ringlane: {message}");
                 std::process::exit(INTERRUPTED);

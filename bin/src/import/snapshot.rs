@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use ringlane_base::{Shard, ShardSet, Slot, glob};
 use ringlane_command::dump::file::{Cause, Entry, Flavour, Item, ReadError, Reader};
-use ringlane_store::{COLD_VALUE_BYTES_MIN, Classes};
+use ringlane_store::Classes;
 
 use super::failure::Failure;
 use super::metadata::options_of;
@@ -21,8 +21,8 @@ pub struct Selection<'a> {
     pub keeps_existing: bool,
     /// Functions and classes are left out.
     pub only_keys: bool,
-    /// The target spills values to disk.
-    pub has_cold_file: bool,
+    /// Strings of at least this length go by RESTORE, although SET costs both sides much less.
+    pub restored_bytes_min: Option<usize>,
     /// The target has no tags, sliding expiry, versions or classes.
     pub strips_metadata: bool,
 }
@@ -140,11 +140,10 @@ fn write(
     target.select(entry.database.into())?;
     let expiry = entry.expiry.map(|at| at.0.to_string());
     let metadata = entry.decode_metadata().filter(|_| !selection.strips_metadata);
-    // SET costs both sides much less than RESTORE, but it evicts keys instead of waiting for a cold file that lags.
     if metadata.is_none()
         && !selection.keeps_existing
         && let Some(text) = entry.text(buffer)
-        && (!selection.has_cold_file || text.len() < COLD_VALUE_BYTES_MIN)
+        && selection.restored_bytes_min.is_none_or(|bytes| text.len() < bytes)
     {
         return match expiry {
             Some(at) => target.send(&[b"SET", entry.key, text, b"PXAT", at.as_bytes()]),

@@ -261,8 +261,20 @@ impl Target {
         }
     }
 
+    /// The name of a class of the target that writes to an origin, where SET and UNLINK would change the origin too.
+    pub fn writing_class(&mut self) -> Result<Option<String>, Failure> {
+        let classes = self.try_call(&[b"CLASS", b"LIST"])?.ok().and_then(|it| elements(it).ok());
+        Ok(classes.into_iter().flatten().find_map(|class| {
+            let words: Vec<Vec<u8>> = elements(class).ok()?.into_iter().flat_map(bytes).collect();
+            let field = |name: &[u8]| Some(&words.chunks_exact(2).find(|it| it[0] == name)?[1]);
+            field(b"write").and(field(b"name")).map(|name| shown(name))
+        }))
+    }
+
     /// Removes the chosen keys from the selected database.
     pub fn remove(&mut self, is_chosen: &dyn Fn(&[u8]) -> bool) -> Result<(), Failure> {
+        let command: &[&[u8]] =
+            if self.writing_class()?.is_some() { &[b"INVALIDATE", b"KEYS"] } else { &[b"UNLINK"] };
         let mut cursor = b"0".to_vec();
         loop {
             let reply =
@@ -272,7 +284,7 @@ impl Target {
             for key in elements(keys).map_err(broken)? {
                 let key = bytes(key).map_err(broken)?;
                 if is_chosen(&key) {
-                    self.send(&[b"UNLINK", &key])?;
+                    self.send(&[command, &[&key]].concat())?;
                 }
             }
             cursor = bytes(next).map_err(broken)?;

@@ -80,9 +80,11 @@ impl Partition {
     }
 }
 
-/// The id of the lane that has the first slots of a Ringlane cluster. All its nodes name the same.
+/// The id of the node or lane that has the first slots of a cluster. All its nodes name the same.
 pub fn first_primary_id(server: &mut Connection) -> Option<Vec<u8>> {
-    info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
+    if !Kind::of(server).ok()?.is_redis_cluster {
+        info_number(&server.info("cluster").ok()?, "cluster_nodes").filter(|count| *count > 1)?;
+    }
     let element = |array: Value, index: usize| elements(array).ok()?.into_iter().nth(index);
     let range = element(server.call(&[b"CLUSTER", b"SLOTS"]).ok()?, 0)?;
     bytes(element(element(range, 2)?, 2)?).ok()

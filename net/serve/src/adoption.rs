@@ -12,12 +12,13 @@ use ringlane_cluster_copies::disk::Found;
 use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::interface::StandaloneKeys;
 use ringlane_disk::Host;
-use ringlane_disk::journal::{self, Journal};
+use ringlane_disk::journal;
 use ringlane_settings::Catalog;
 use ringlane_store::Classes;
 use tracing::info;
 
 use crate::disk::thread::host;
+use crate::disk::thread::start::old_snapshot::unused_name;
 use crate::disk::thread::start::{self, Source};
 use crate::server::Server;
 
@@ -124,8 +125,9 @@ impl Adoption {
         if !journal::exists(directory) {
             return Ok(None);
         }
-        let _lock = Journal::open(directory)?;
-        journal::set_aside(directory, REASON).map(Some)
+        let _lock = directory.open()?;
+        // Opening it may have shown that the journal is another server's.
+        journal::exists(directory).then(|| journal::set_aside(directory, REASON)).transpose()
     }
 
     fn set_rdb_aside(&self) -> io::Result<Option<PathBuf>> {
@@ -133,12 +135,7 @@ impl Adoption {
         if !paths.rdb.is_file() {
             return Ok(None);
         }
-        let mut places = (self.standalone.now().wall.seconds()..u64::MAX).map(|time| {
-            let mut place = paths.rdb.clone();
-            place.as_mut_os_string().push(format!(".{REASON}-{time}"));
-            place
-        });
-        let place = places.find(|it| !it.exists()).unwrap_or_default();
+        let place = unused_name(&paths.rdb, REASON);
         fs::rename(&paths.rdb, &place)?;
         // Some file systems cannot sync a directory.
         let _ = File::open(&paths.directory).and_then(|it| it.sync_all());

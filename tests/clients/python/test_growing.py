@@ -14,6 +14,7 @@ from origins import HttpOrigin, as_dict, attempt, write_settings
 from persistence import FORMATS, PEERS, Instance, corrupt, peer
 from samples import content, fill
 from server import Server
+from test_loading import encoded
 
 LIBRARY = (
     "#!lua name=old\nredis.register_function('read', function(keys) return redis.call('GET', keys[1]) end)"
@@ -301,3 +302,11 @@ def test_a_full_cache_is_adopted_as_far_as_it_fits(tmp_path, layout, kind):
         with connect(cluster.ports[1]) as client:
             assert count / 4 < client.dbsize() < count
             assert client.set("new", "value")
+
+
+def test_a_log_of_redis_that_the_journal_lacks_is_a_refusal(tmp_path):
+    with Growing(tmp_path, appendonly="yes", **ADOPTS) as cluster:
+        with cluster.standalone(appendonly="yes") as client:
+            client.set("key", "old")
+        (cluster.directory(cluster.first) / "appendonly.aof").write_bytes(encoded("SET key new"))
+        assert "Start this server once without --join" in cluster.refusal()

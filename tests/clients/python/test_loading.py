@@ -14,7 +14,7 @@ import pytest
 from cluster import until
 from nodes import Cluster, connect
 from peers import PEERS
-from persistence import Instance, check_file, peer, refused, wait_until_idle
+from persistence import Instance, check_file, corrupt, peer, refused, wait_until_idle
 from server import BINARY, ROOT, Server
 from test_cold import peak_bytes
 
@@ -473,3 +473,41 @@ def test_the_directory_that_a_node_shows_does_not_enter_its_configuration(tmp_pa
             client.config_set("dir", shown)
         client.config_rewrite()
     assert f"dir {tmp_path}" in file.read_text().replace('"', "").splitlines()
+
+
+def test_a_truncated_journal_does_not_supersede_the_snapshot(instance):
+    client = instance.start(appendonly="yes", save="3600 1")
+    client.set("early", "the damage is here")
+    client.set("late", "value")
+    instance.stop()
+    snapshot = instance.rdb.read_bytes()
+    corrupt(max((instance.directory / "journal").glob("*.journal")), b"the damage is here")
+    assert check_file("--truncate", instance.directory / "journal").returncode == 0
+    assert instance.start().dbsize() == 0
+    instance.stop()
+    assert [it.read_bytes() for it in kept(instance.directory)] == [snapshot]
+
+
+def test_another_dbfilename_does_not_load_the_log_again(instance):
+    write_log(instance.directory, "SET deleted 1")
+    assert instance.start(appendonly="yes").delete("deleted") == 1
+    assert instance.restart(dbfilename="other.rdb").dbsize() == 0
+
+
+def test_a_journal_without_an_owner_is_not_claimed_once_it_is_outdated(instance):
+    instance.start(appendonly="yes").set("deleted", 1)
+    instance.stop()
+    (instance.directory / "journal/owner").unlink()
+    instance.start(appendonly="no", dbfilename="own.rdb").set("later", 1)
+    until(lambda: list(instance.directory.glob("journal+*")))
+    assert instance.restart(appendonly="yes").dbsize() == 0
+
+
+def test_a_journal_that_was_locked_stays_after_its_server_has_ended(instance):
+    instance.start(appendonly="yes").set("first", 1)
+    with Instance(instance.directory) as second:
+        second.start(appendonly="yes")
+        instance.stop()
+        second.client.set("second", 1)
+        second.stop()
+    assert instance.start().keys() == [b"first"]

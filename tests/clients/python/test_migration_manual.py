@@ -63,10 +63,10 @@ class Hosts(contextlib.ExitStack):
         return process
 
 
-def finish(process, text):
+def finish(process):
     process.send_signal(signal.SIGINT)
     assert process.wait(PATIENCE_SECONDS) == 0
-    assert text in process.printed()
+    assert "safe to switch" in process.printed()
 
 
 @pytest.mark.parametrize(("program", "configuration"), SOURCES)
@@ -81,7 +81,7 @@ def test_the_keys_move_in_and_back_and_then_to_three_nodes(tmp_path, program, co
         standalone = hosts.start("cache1", serve, "ready port")
         following = hosts.start("cache1", follow, "in step with the source")
         old.rpush("list:3", "during the move in")
-        finish(following, "stopped following")
+        finish(following)
         with connect(hosts.ports["cache1"]) as new:
             assert content(new) == content(old)
 
@@ -89,7 +89,7 @@ def test_the_keys_move_in_and_back_and_then_to_three_nodes(tmp_path, program, co
             [follow] = steps_of("Back to")
             following = hosts.start("cache1", follow, "in step with the source")
             new.rpush("list:3", "during the move back")
-            finish(following, "safe to switch")
+            finish(following)
             assert content(old) == content(new)
 
         join, stop, adopt, wait = steps_of("From one node")

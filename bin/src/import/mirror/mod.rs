@@ -69,7 +69,7 @@ pub fn run(import: &Import) -> Result<String, String> {
     let copier = Copier::new(import, Arc::clone(&shared));
     let copier = spawn("import", move || copier.run(link))?;
     let mut reporter = Reporter::new();
-    while signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_none() && !copier.is_finished() {
+    while !signals.wait_for_end(Some(Instant::now() + POLL_INTERVAL)) && !copier.is_finished() {
         reporter.report(&shared);
     }
     if !copier.is_finished() && lock(&shared.status).synced_at.is_none() {
@@ -108,7 +108,7 @@ fn catch_up<T>(
         status.comparisons
     };
     while !copier.is_finished() {
-        if signals.wait(Some(Instant::now() + POLL_INTERVAL)).is_some() {
+        if signals.wait_for_end(Some(Instant::now() + POLL_INTERVAL)) {
             return Err("a second signal has arrived".to_owned());
         }
         reporter.report(shared);
@@ -127,11 +127,6 @@ fn catch_up<T>(
 
 /// Refuses addresses with which the target could not become equal to the source.
 fn check_servers(import: &Import) -> Result<(), String> {
-    if !import.chosen_databases()?.is_empty() {
-        return Err(
-            "--follow copies all databases; remove the database from the address".to_owned()
-        );
-    }
     let (mut source, mut target) = import.connect_both()?;
     for (url, server) in [(&import.from, &mut source), (&import.to, &mut target)] {
         if is_lane_port(server).map_err(|error| describe(url, &error))? {

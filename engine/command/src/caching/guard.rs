@@ -90,6 +90,12 @@ fn check_key(
             spec.name.to_ascii_uppercase().replace('|', " ")
         )));
     }
+    if has_outbox && store.serves_importer() {
+        return Err(CommandError::Text(format!(
+            "ERR the class {} writes to an origin, so an import cannot change its keys",
+            class.name()
+        )));
+    }
     let reaches_origin = has_outbox && spec.flags.contains(Flags::REACHES_ORIGIN);
     if reaches_origin {
         store.write_policy().check_url(class, key).map_err(|reason| origin_error(&reason))?;

@@ -24,3 +24,6 @@ pub use directory::exists;
 pub use disk::lacks_space;
 pub use repair::{keep_copy, set_aside, truncate};
 pub use writer::{Journal, RewriteEnd, Target};
+
+/// The file beside those of the journal that names its lineage, among other things.
+pub const PROPERTIES_FILE: &str = "properties";

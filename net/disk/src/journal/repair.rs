@@ -7,10 +7,10 @@ use std::time::UNIX_EPOCH;
 
 use ringlane_journal::{Fault, FileReader, FrameHeader};
 
-use super::Damage;
 use super::chain::{is_named_complete, open};
 use super::directory::{Directory, Kind, Name};
 use super::disk::{Disk, Lock, RealDisk, create_directory, lacks_space, parent};
+use super::{Damage, PROPERTIES_FILE};
 
 /// How many names are tried for the directory to which a journal is moved.
 pub(super) const PLACES_MAX: u64 = 100;
@@ -75,8 +75,14 @@ fn link_files(directory: &Directory, place: &Path) -> io::Result<()> {
 ///
 /// It refuses a journal that is in use, is unreadable or needs a newer release, and one of which nothing would be left.
 pub fn truncate(damage: &Damage) -> io::Result<u64> {
-    let _lock = Lock::take(parent(&damage.path))?;
-    truncate_in(&Directory::real(parent(&damage.path)), damage)
+    let directory = parent(&damage.path);
+    let _lock = Lock::take(directory)?;
+    // What is left no longer supersedes the snapshots of its lineage, so a save must keep them.
+    match fs::remove_file(directory.join(PROPERTIES_FILE)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        Ok(()) | Err(_) => RealDisk.sync_directory(directory)?,
+    }
+    truncate_in(&Directory::real(directory), damage)
 }
 
 pub(super) fn truncate_in(directory: &Directory, damage: &Damage) -> io::Result<u64> {

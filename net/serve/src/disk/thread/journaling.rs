@@ -60,10 +60,11 @@ pub struct Journaling {
 impl Journaling {
     /// Continues the files that were loaded. With them comes whether the stores have all of their keys.
     pub fn new(journal: Option<Journal>, chain: Option<(Chain, bool)>, server: &Server) -> Self {
+        let place = &server.paths.journal;
         let mut this = Self {
             is_cluster: server.is_cluster(),
             is_binding: chain.is_some(),
-            is_stale: chain.is_none() && journal::exists(&server.paths.journal),
+            is_stale: chain.is_none() && (journal::exists(place) || place.avoids_unowned()),
             ..Self::default()
         };
         if server.settings.live().append_only
@@ -84,13 +85,13 @@ impl Journaling {
         let lacks_keys = chain.as_ref().is_some_and(|it| !it.1);
         let chain = chain.map(|it| Rc::new(it.0));
         let writer = self.open(journal, chain.clone(), server)?;
-        writer.append(&[], None, Position::default(), server);
+        writer.append(&[], None, server);
         if let Some(chain) =
             chain.filter(|_| lacks_keys && (writer.counts() || writer.is_stalled()))
         {
             let mut write = |bytes| {
                 let piece = Piece::Records { bytes, stream: Number::default() };
-                writer.append(&[piece], None, Position::default(), server);
+                writer.append(&[piece], None, server);
             };
             if left_out::remove(&chain, server, &mut write).is_none() {
                 writer.give_up_current();
@@ -176,7 +177,13 @@ impl Journaling {
         server: &Server,
     ) {
         if let Some(writer) = &mut self.writer {
-            writer.append(pieces, copy, position, server);
+            writer.append(pieces, copy, server);
+            // While a start would load older files, a write that only the rewrite has is not safe.
+            if writer.counts()
+                || (!self.is_binding && !writer.is_stalled() && writer.is_rewriting())
+            {
+                writer.note_written(position, server);
+            }
         }
     }
 
@@ -280,6 +287,7 @@ impl Journaling {
         status.rewrites.end(false, now);
         self.retry_at = if error.kind() == ErrorKind::WouldBlock {
             // That process may have keys that this one lacks, so only BGREWRITEAOF takes its place.
+            self.is_stale &= self.is_cluster;
             Millis(u64::MAX)
         } else {
             let factor = 1 << (status.rewrites.consecutive_failures - 1).min(u32::BITS.into());

@@ -54,11 +54,16 @@ pub enum Source {
     Rdb,
 }
 
-/// The first of the journal, Redis's log and the RDB file that applies. It changes no file.
+/// The first of the journal, Redis's log and the RDB file that applies. A log with changes that the journal lacks comes
+/// first. It changes no file.
 pub fn source(server: &Server) -> Option<Source> {
-    if server.settings.live().append_only && has_loadable_files(&server.paths.journal) {
+    let log = unloaded_log(server);
+    if server.settings.live().append_only
+        && has_loadable_files(&server.paths.journal)
+        && (log.is_none() || server.paths.redis_log.is_empty())
+    {
         Some(Source::Journal)
-    } else if let Some(log) = unloaded_log(server) {
+    } else if let Some(log) = log {
         Some(Source::RedisLog(log.into()))
     } else {
         may_be_file(&server.paths.rdb).then_some(Source::Rdb)

@@ -155,14 +155,8 @@ impl Writer {
         }
     }
 
-    /// Writes these pieces, which end at this position, as one frame. Only the rewrite gets the slices of this copy.
-    pub fn append(
-        &mut self,
-        pieces: &[Piece],
-        copy: Option<u64>,
-        position: Position,
-        server: &Server,
-    ) {
+    /// Writes these pieces as one frame. Only the rewrite gets the slices of this copy.
+    pub fn append(&mut self, pieces: &[Piece], copy: Option<u64>, server: &Server) {
         if let Some(unwritten) = &mut self.current {
             unwritten.push(pieces, None, server);
         }
@@ -175,12 +169,15 @@ impl Writer {
         if self.stall.is_none_or(|it| server.now().steady >= it.retry_at) {
             self.flush(server);
         }
-        if self.stall.is_none() && (self.current.is_some() || self.is_rewriting()) {
-            self.written = position;
-            server.shared.disk.written.raise(position);
-        } else if self.current.as_ref().is_some_and(|it| it.bytes().len() > STALLED_BYTES_MAX) {
+        if self.current.as_ref().is_some_and(|it| it.bytes().len() > STALLED_BYTES_MAX) {
             self.give_up_current();
         }
+    }
+
+    /// Releases the replies that wait for the feed to be written up to this position.
+    pub fn note_written(&mut self, position: Position, server: &Server) {
+        self.written = position;
+        server.shared.disk.written.raise(position);
     }
 
     fn flush(&mut self, server: &Server) {

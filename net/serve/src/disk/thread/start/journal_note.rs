@@ -3,10 +3,9 @@
 use std::fs;
 
 use ringlane_command::dump::file::Flavour;
+use ringlane_disk::journal::PROPERTIES_FILE;
 
 use super::journal_place::JournalPlace;
-
-const NOTE_FILE: &str = "properties";
 
 /// `snapshot::Options` describes the fields.
 pub struct JournalNote {
@@ -17,7 +16,7 @@ pub struct JournalNote {
 
 impl JournalNote {
     pub fn read(journal: &JournalPlace) -> Option<Self> {
-        let text = fs::read_to_string(journal.join(NOTE_FILE)).ok()?;
+        let text = fs::read_to_string(journal.join(PROPERTIES_FILE)).ok()?;
         let lines = text.strip_prefix("version 1\n")?.lines();
         let field = |name| lines.clone().find_map(|it| it.strip_prefix(name)?.strip_prefix(' '));
         Some(Self {
@@ -35,6 +34,6 @@ impl JournalNote {
         };
         let text =
             format!("version 1\nlineage {lineage}\nflavour {flavour}\ncapacity {capacity_bytes}\n");
-        journal.write_note(NOTE_FILE, &text);
+        journal.write_note(PROPERTIES_FILE, &text);
     }
 }

@@ -83,9 +83,27 @@ impl JournalPlace {
     /// Records this server as the owner unless there is one. The journal must be locked.
     pub fn claim(&self) {
         let (Some(owner), Ok(None)) = (&self.owner, self.is_foreign()) else { return };
-        if let Err(error) = self.create(OWNER_FILE, owner).and_then(|file| file.sync_data()) {
+        if let Err(error) = self.create(OWNER_FILE, owner) {
             warn!("The owner of the journal in {} cannot be recorded: {error}.", self.display());
         }
+    }
+
+    /// Whether this server stays away from a journal that may have been its own under an earlier release. Its first write
+    /// outdates that journal, and must be followed by `open`, so that no later start claims it.
+    pub fn avoids_unowned(&self) -> bool {
+        self.displaced.get().is_some()
+            && !self.own.exists()
+            && !self.common.join(OWNER_FILE).exists()
+    }
+
+    /// The directories whose journals may have replaced this server's Redis log: its own, and the common one if its owner
+    /// has the same log.
+    pub fn successors_of_log(&self) -> impl Iterator<Item = &Path> {
+        let log_names = |owner: &str| owner.lines().take(3).collect::<Vec<_>>().join("\n");
+        let shares_log = self.displaced.get().is_some()
+            && fs::read_to_string(self.common.join(OWNER_FILE))
+                .is_ok_and(|it| Some(log_names(&it)) == self.owner.as_deref().map(log_names));
+        std::iter::once(&**self).chain(shares_log.then_some(&*self.common))
     }
 
     /// Warns if this server is about to begin a journal beside that of another, which may be itself under earlier names.
@@ -95,14 +113,14 @@ impl JournalPlace {
             let (common, own) = (self.common.display(), self.own.display());
             warn!(
                 "The journal in {common} is not loaded, because it belongs to a server with another appenddirname, \
-                 appendfilename or dbfilename. This server uses {own}. If you have only changed these settings, \
-                 stop the server and remove {own} and {common}/{OWNER_FILE}."
+                 appendfilename or dbfilename. This server uses {own}. If {common}/{OWNER_FILE} has the names that this \
+                 server had before, stop the server and remove that file and {own}."
             );
         }
     }
 
-    /// Writes a small file beside those of the journal, unless it has this text already. It is not synced, and a crash or a
-    /// full disk can leave it empty.
+    /// Writes a small file beside those of the journal, unless it has this text already. A crash or a full disk can leave
+    /// it empty.
     pub fn write_note(&self, name: &str, text: &str) {
         if fs::read(self.join(name)).is_ok_and(|it| it == text.as_bytes()) {
             return;
@@ -112,11 +130,11 @@ impl JournalPlace {
         }
     }
 
-    fn create(&self, name: &str, text: &str) -> io::Result<File> {
+    fn create(&self, name: &str, text: &str) -> io::Result<()> {
         let mut options = File::options();
         let mut file =
             options.write(true).create(true).truncate(true).mode(0o600).open(self.join(name))?;
-        file.write_all(text.as_bytes()).map(|()| file)
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_data())
     }
 
     /// Whether the directory belongs to another server. None if it has no owner.
@@ -143,7 +161,7 @@ pub fn may_be_file(path: &Path) -> bool {
     path.metadata().map_or_else(|error| !is_missing(&error), |it| it.is_file())
 }
 
-fn is_missing(error: &io::Error) -> bool {
+pub fn is_missing(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidFilename

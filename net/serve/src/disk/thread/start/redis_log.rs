@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use ringlane_settings::StartSettings;
 use tracing::warn;
 
-use super::journal_place::{JournalPlace, may_be_file};
+use super::journal_place::{JournalPlace, is_missing, may_be_file};
 
 /// This file of the journal lists the files of the log that it has replaced. They are outdated even if the journal is gone.
 /// If it is empty, as earlier releases wrote it, it stands for any log that is older than itself.
@@ -56,17 +56,20 @@ impl RedisLog {
     }
 
     /// The same, unless the journal has replaced the log as it is now.
-    pub fn unloaded(&self, journal: &Path) -> Option<&Path> {
-        let (path, marker) = (self.path()?, journal.join(MARKER_FILE));
-        let is_replaced = match (fs::read(&marker), self.list()) {
-            (Err(_), _) => false,
+    pub fn unloaded(&self, journal: &JournalPlace) -> Option<&Path> {
+        let mut markers = journal.successors_of_log().map(|it| it.join(MARKER_FILE));
+        self.path().filter(|_| !markers.any(|marker| self.is_replaced(&marker)))
+    }
+
+    fn is_replaced(&self, marker: &Path) -> bool {
+        match (fs::read(marker), self.list()) {
+            (Err(error), _) => !is_missing(&error),
             (Ok(_), Err(_)) => true,
             (Ok(text), Ok(listing)) if text.is_empty() => {
                 listing.modified <= marker.metadata().and_then(|it| it.modified()).ok()
             }
             (Ok(text), Ok(listing)) => text == listing.text.as_bytes(),
-        };
-        (!is_replaced).then_some(path)
+        }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,0 +1,85 @@
+"""Tests that an import changes nothing but its target, and does not claim more than it knows."""
+
+import os
+import signal
+import subprocess
+
+import pytest
+import redis
+
+from cluster import free_port, until
+from peers import running_peer
+from server import BINARY, Server
+from test_backup import fail, succeed
+from test_import import NO_VALKEY
+from test_loading import encoded, rdb
+from test_moving_in import AT_ONCE, Import, url
+
+
+@pytest.fixture
+def writing(tmp_path):
+    """A server whose class writes behind to an origin that is down, so that every write stays in an outbox."""
+    configuration = tmp_path / "ringlane.toml"
+    configuration.write_text(
+        f'[origin.api]\nurl = "http://127.0.0.1:{free_port()}/{{key}}"\n'
+        '[class.user]\nprefix = "user:"\norigin = "api"\nwrite = "behind"\n'
+    )
+    with Server(configuration) as server, redis.Redis(port=server.port) as client:
+        yield url(server.port), client
+
+
+@pytest.mark.parametrize(
+    ("name", "content"), [("dump.rdb", rdb(b"\x00\x06user:1\x03old")), ("log.aof", encoded("SET user:1 old"))]
+)
+def test_an_imported_key_does_not_reach_an_origin(tmp_path, writing, name, content):
+    target, client = writing
+    (tmp_path / name).write_bytes(content)
+    fail("writes to an origin", "import", "--from", tmp_path / name, "--to", target)
+    assert client.keys("ringlane:outbox:*") == []
+
+
+def test_a_backup_is_refused_before_it_empties_a_target_that_writes_to_an_origin(tmp_path, writing):
+    target, client = writing
+    client.set("user:1", "Ada")
+    keys = set(client.keys())
+    succeed("backup", "--from", target, "--to", tmp_path / "backup")
+    fail("CLASS DEL", "import", "--flush", "--from", tmp_path / "backup", "--to", target)
+    assert set(client.keys()) == keys
+
+
+@NO_VALKEY
+def test_following_is_not_called_safe_while_the_source_is_silent(tmp_path):
+    with (
+        running_peer("valkey-server", tmp_path, *AT_ONCE) as port,
+        redis.Redis(port=port) as source,
+        Server() as target,
+        Import(url(port), url(target.port)) as process,
+    ):
+        process.wait_for("in step")
+        os.kill(source.info("server")["process_id"], signal.SIGSTOP)
+        process.finish()
+        assert "may lack the last writes" in process.printed() and "safe to switch" not in process.printed()
+
+
+def test_a_hangup_does_not_end_an_import_under_nohup():
+    with Server() as source, Server() as target:
+        command = [
+            "nohup",
+            BINARY,
+            "import",
+            "--follow",
+            "--from",
+            url(source.port),
+            "--to",
+            url(target.port),
+        ]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                assert "in step" in process.stdout.readline()
+                process.send_signal(signal.SIGHUP)
+                # An import that is ending may still copy one write, but not a series of them.
+                for key in range(20):
+                    redis.Redis(port=source.port).set(key, 1)
+                    until(lambda key=key: redis.Redis(port=target.port).exists(key))
+            finally:
+                process.kill()
