@@ -55,6 +55,9 @@ pub fn command(name: &'static str) -> Command {
 pub fn read(matches: &ArgMatches) -> Result<Backup, String> {
     let text = |name| matches.get_one::<String>(name).map(String::as_str);
     let mut source = Address::read(text("from").expect("it has a default"))?;
+    if source.database.is_some() {
+        return Err("a backup has all databases; remove the database from the address".to_owned());
+    }
     source.complete_login(text("user"), &password(matches));
     let tls = TlsArguments::read(matches);
     if source.is_tls || tls.is_given() {

@@ -36,7 +36,7 @@ pub fn run(import: &Import) -> Result<String, String> {
     let path = Path::new(&import.from);
     if is_backup(path) {
         let (files, transfer) = (Stored::open_backup(path)?, Transfer::start(import)?);
-        transfer.check_classes()?;
+        transfer.check_backup_target()?;
         let keys = transfer.verify(&files)?;
         transfer.progress.note(&format!("verified the backup, which has {keys} keys"));
         transfer.copy(&files)
@@ -139,9 +139,15 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Refuses to restore a whole backup into a target that would refuse some of its keys halfway.
-    fn check_classes(&self) -> Result<(), String> {
-        match Target::new(self.connect()?).writing_class()? {
+    /// Refuses to restore a backup into a target that would refuse some of its keys halfway.
+    fn check_backup_target(&self) -> Result<(), String> {
+        let mut connection = self.connect()?;
+        if connection.info("server").is_ok_and(|it| !it.contains("ringlane_version:")) {
+            return Err("a backup can be restored only into Ringlane; restore it there, and copy the keys on with \
+                `ringlane import`; the target is unchanged"
+                .to_owned());
+        }
+        match Target::new(connection).writing_class()? {
             Some(name) if self.import.pattern.is_none() => Err(format!(
                 "the target's class {name} writes to an origin, so its keys cannot be restored; remove it with \
                  CLASS DEL once its writes are delivered, and the backup will bring its own classes; \
@@ -188,6 +194,7 @@ impl<'a> Transfer<'a> {
         // The user may lack the right to run INFO.
         let cold_bytes =
             connection.info("cold").ok().and_then(|it| info_number(&it, "cold_file_bytes"));
+        let evicted_before = evicted_keys(&mut connection);
         let mut target = Target::new(connection);
         // SET would overwrite the value at an origin, and it evicts keys instead of waiting for a cold file that lags.
         let restored_bytes_min = match target.writing_class()? {
@@ -217,6 +224,11 @@ impl<'a> Transfer<'a> {
             target.settle().map_err(in_file)?;
             (keys, stripped) = (keys + copied.keys, stripped + copied.stripped);
             complete = complete.and(copied.check_complete());
+        }
+        if self.connect().is_ok_and(|mut it| evicted_keys(&mut it) > evicted_before) {
+            self.progress.note(
+                "the target has evicted keys meanwhile, so it may lack some of these; raise its maxmemory to keep all",
+            );
         }
         let kept = target.kept();
         let summary = Tally::new(keys.saturating_sub(kept), kept, stripped).counts();
@@ -249,6 +261,11 @@ impl<'a> Transfer<'a> {
         }
         if replayed.omission.is_some() { Err(summary) } else { Ok(summary + "\n") }
     }
+}
+
+/// The count of the node, or None if the user may not run INFO.
+fn evicted_keys(target: &mut Connection) -> Option<i64> {
+    info_number(&target.info("stats").ok()?, "evicted_keys")
 }
 
 /// Applies `--skip-unsupported` and `--flush`.

@@ -30,8 +30,8 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 const UNCONFIRMED_COPIES_MAX: u32 = 5;
 
 const COMPLETE: &str = "the target has every write from before the signal, so it is safe to switch if the writes had stopped\n";
-const UNCONFIRMED: &str = "the target may lack the last writes, because it has not reached the source's offset, or the \
-    source has not answered INFO with one\n";
+const UNCONFIRMED: &str = "the target may lack the last writes, because it is behind, the source has not answered INFO, \
+    or the source has lost its own primary; to be sure, run the import again with --flush\n";
 
 /// What a follower tells the main thread.
 #[derive(Default)]
@@ -271,27 +271,27 @@ fn catch_up(all: &[Running], login: Option<&Login>) -> bool {
     let deadline = Instant::now() + CATCH_UP_MAX;
     let may_wait = || Instant::now() < deadline && !all.iter().any(|it| it.thread.is_finished());
     let reaches_source = |running: &&Running| {
-        let goal = running.applied().and_then(|(node, _)| source_offset(&node, login).ok());
+        let info = running.applied().and_then(|(node, _)| replication_info(&node, login).ok());
+        let goal = info.as_ref().and_then(|it| info_number(it, "master_repl_offset"));
         let is_behind = || Some(running.applied()?.1 < goal?);
         while may_wait() && is_behind() == Some(true) {
             std::thread::sleep(POLL_INTERVAL);
         }
-        is_behind() == Some(false)
+        // A source that is a replica may itself lack writes.
+        is_behind() == Some(false) && info.is_some_and(|it| !it.contains("master_link_status:down"))
     };
     all.iter().take_while(|_| may_wait()).filter(reaches_source).count() == all.len()
 }
 
-/// The offset at which the target is in step, or None if the source does not reply. If it does not tell its offset, any
-/// will do.
+/// The offset that a source has now, or None if it does not reply. If it refuses to tell, any offset will do.
 fn goal(node: &Endpoint, login: Option<&Login>) -> Option<i64> {
-    match source_offset(node, login) {
-        Ok(offset) => Some(offset),
-        Err(Error::Refused(_) | Error::Unexpected) => Some(0),
-        Err(Error::Io(_) | Error::Malformed) => None,
+    match replication_info(node, login) {
+        Ok(info) => info_number(&info, "master_repl_offset").or(Some(0)),
+        Err(Error::Refused(_)) => Some(0),
+        Err(Error::Io(_) | Error::Malformed | Error::Unexpected) => None,
     }
 }
 
-fn source_offset(node: &Endpoint, login: Option<&Login>) -> Result<i64, Error> {
-    let info = Connection::open(node, login, QUESTION_MAX)?.info("replication")?;
-    info_number(&info, "master_repl_offset").ok_or(Error::Unexpected)
+fn replication_info(node: &Endpoint, login: Option<&Login>) -> Result<String, Error> {
+    Connection::open(node, login, QUESTION_MAX)?.info("replication")
 }

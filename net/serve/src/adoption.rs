@@ -77,6 +77,13 @@ impl Adoption {
             None => return Ok(()),
             Some(Source::Journal) => &server.paths.journal,
             Some(Source::Rdb) => &server.paths.rdb,
+            Some(Source::UnusedJournal) => {
+                return Err(format!(
+                    "adopt-keys would ignore the journal in {}, which may have the newest keys. Add `--appendonly yes` \
+                     on all nodes, or move the journal away",
+                    server.paths.journal.display()
+                ));
+            }
             Some(Source::RedisLog(path)) => {
                 return Err(format!(
                     "adopt-keys cannot load Redis's append-only log {}. Start this server once without --join, so \

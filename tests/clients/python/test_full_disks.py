@@ -283,3 +283,16 @@ def test_under_always_a_node_without_its_journal_acknowledges_no_write(disk, lay
         cluster.power_cycle()
         cluster.check_update()
         assert not list(disk.data.glob("*/*outdated*"))
+
+
+def test_a_forwarded_write_is_not_acknowledged_after_a_replicated_one_has_broken_the_journal(disk):
+    with DurableCluster(disk, "spread") as cluster:
+        cluster.start_all()
+        failing, other, _ = cluster.ports
+        [forwarded], [replicated] = (cluster.keys_of(port, 1) for port in (failing, other))
+        with Caller(other) as call:
+            with disk.failing("write", errno.ENOSPC, f"cluster-{failing}/journal/"):
+                assert call("SET", replicated, "new") == "OK"
+                wait_for_nodes_without_journal(cluster, failing)
+                call.send(f"SET {forwarded.decode()} new")
+                assert attempt(lambda: call.connection.can_read(0.5) and call.read()) != "OK"

@@ -237,6 +237,7 @@ def test_two_suppliers_bootstrap_no_cluster_and_a_node_that_joins_brings_no_keys
             assert client.keys() == [str(first).encode()]
 
         # It loses its directory, and loads its files because no other node answers at first.
+        [lost] = [it["node"] for it in cluster.status()["nodes"] if it["address"].endswith(f":{second}")]
         cluster.kill_all()
         cluster.forget(second)
         cluster.start(second, **ADOPTS)
@@ -244,18 +245,12 @@ def test_two_suppliers_bootstrap_no_cluster_and_a_node_that_joins_brings_no_keys
         for port in (first, third):
             cluster.start(port, **ADOPTS)
         cluster.wait_for_log(second, "ignores")
-        until(lambda: cluster_command(first, "remove", lost_node(cluster, second)).returncode == 0)
+        until(lambda: cluster_command(first, "remove", lost).returncode == 0)
         cluster.wait_until_replicated(first)
         with connect(second) as client:
             assert (client.keys(), client.function_list()) == ([], [])
             assert client.execute_command("CLASS", "LIST") == []
         assert cluster.files(second) == files
-
-
-def lost_node(cluster, port):
-    """The id that the node at this port had before it lost its directory, once the status knows it."""
-    nodes = [it for it in cluster.status()["nodes"] if it["lives"] is False and str(port) in it["address"]]
-    return nodes[0]["node"] if nodes else "unknown"
 
 
 @pytest.mark.long
@@ -310,3 +305,10 @@ def test_a_log_of_redis_that_the_journal_lacks_is_a_refusal(tmp_path):
             client.set("key", "old")
         (cluster.directory(cluster.first) / "appendonly.aof").write_bytes(encoded("SET key new"))
         assert "Start this server once without --join" in cluster.refusal()
+
+
+def test_a_journal_that_would_be_ignored_is_a_refusal(tmp_path):
+    with Growing(tmp_path, **ADOPTS) as cluster:
+        with cluster.standalone(appendonly="yes") as client:
+            client.set("key", "value")
+        assert "Add `--appendonly yes`" in cluster.refusal()

@@ -10,9 +10,9 @@ import redis
 from cluster import free_port, until
 from peers import running_peer
 from server import BINARY, Server
-from test_backup import fail, succeed
+from test_backup import SAMPLE, fail, run, succeed
 from test_import import NO_VALKEY
-from test_loading import encoded, rdb
+from test_loading import encoded, fill, rdb
 from test_moving_in import AT_ONCE, Import, url
 
 
@@ -26,6 +26,8 @@ def writing(tmp_path):
     )
     with Server(configuration) as server, redis.Redis(port=server.port) as client:
         yield url(server.port), client
+        # A shutdown would wait for the origin.
+        client.flushall()
 
 
 @pytest.mark.parametrize(
@@ -83,3 +85,41 @@ def test_a_hangup_does_not_end_an_import_under_nohup():
                     until(lambda key=key: redis.Redis(port=target.port).exists(key))
             finally:
                 process.kill()
+
+
+@NO_VALKEY
+def test_a_replica_that_has_lost_its_primary_is_not_called_safe(tmp_path_factory):
+    with (
+        running_peer("valkey-server", tmp_path_factory.mktemp("source"), *AT_ONCE) as port,
+        redis.Redis(port=port) as source,
+        Server() as target,
+        Import(url(port), url(target.port)) as process,
+    ):
+        process.wait_for("in step")
+        source.replicaof("127.0.0.1", free_port())
+        process.finish()
+        assert "may lack the last writes" in process.printed()
+
+
+def test_following_ringlane_ends_when_that_begins_to_follow():
+    with Server() as source, Server() as target, Import(url(source.port), url(target.port)) as process:
+        process.wait_for("in step")
+        redis.Redis(port=source.port).config_set("import-mode", "yes")
+        process.finish("has begun to follow")
+
+
+@NO_VALKEY
+def test_a_backup_does_not_empty_a_server_that_cannot_take_it(tmp_path):
+    with running_peer("valkey-server", tmp_path) as port, redis.Redis(port=port) as client:
+        client.set("k", 1)
+        fail("only into Ringlane", "import", "--flush", "--from", SAMPLE, "--to", url(port))
+        assert client.keys() == [b"k"]
+
+
+def test_a_restore_warns_if_the_target_evicts(tmp_path):
+    with Server() as source, Server(maxmemory="16mb") as target, redis.Redis(port=source.port) as client:
+        fill(client)
+        fail("has all databases", "backup", "--from", f"{url(source.port)}/3", "--to", tmp_path / "backup")
+        succeed("backup", "--from", url(source.port), "--to", tmp_path / "backup")
+        done = run("import", "--from", tmp_path / "backup", "--to", url(target.port))
+        assert done.returncode == 0 and "has evicted keys" in done.stderr

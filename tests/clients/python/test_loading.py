@@ -511,3 +511,16 @@ def test_a_journal_that_was_locked_stays_after_its_server_has_ended(instance):
         second.client.set("second", 1)
         second.stop()
     assert instance.start().keys() == [b"first"]
+
+
+def test_a_snapshot_that_appears_while_the_server_runs_is_kept(instance):
+    client = instance.start(save="3600 1")
+    client.set("k", "backed up")
+    client.save()
+    backup = instance.rdb.read_bytes()
+    client.delete("k")
+    client.save()
+    assert kept(instance.directory) == []
+    instance.rdb.write_bytes(backup)
+    instance.stop()
+    assert [it.read_bytes() for it in kept(instance.directory)] == [backup]

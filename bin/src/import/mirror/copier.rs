@@ -249,6 +249,7 @@ impl Copier {
         if self.databases.is_empty() {
             return Ok(false);
         }
+        link.check_source()?;
         let sizes = link.source_sizes()?;
         let new = sizes.keys().filter(|database| self.databases.insert(**database));
         self.comparison.extend(walks(Purpose::Copy, new));

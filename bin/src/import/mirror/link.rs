@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use ringlane_client::{Connection, Endpoint, Error, bytes};
 
+use super::is_importing;
 use super::nodes::{Nodes, partitions};
 use super::status::Counts;
 use crate::import::dump::{Clock, Dumper, Item, Page, is_internal, scan};
@@ -159,6 +160,14 @@ impl Link {
             }
         }
         self.functions = Some(payload);
+        Ok(())
+    }
+
+    /// Fails for good if the source has begun to follow a server. If that is the target, the two would undo writes.
+    pub fn check_source(&mut self) -> Result<(), Failure> {
+        if is_importing(self.source.connection()).map_err(|error| self.ends.at_source(&error))? {
+            return Err(Failure::Permanent("the source has begun to follow a server".to_owned()));
+        }
         Ok(())
     }
 

@@ -50,6 +50,8 @@ pub struct Start {
 /// What a standalone server loads.
 pub enum Source {
     Journal,
+    /// There is a journal, but `appendonly` is off.
+    UnusedJournal,
     RedisLog(PathBuf),
     Rdb,
 }
@@ -58,11 +60,11 @@ pub enum Source {
 /// first. It changes no file.
 pub fn source(server: &Server) -> Option<Source> {
     let log = unloaded_log(server);
-    if server.settings.live().append_only
-        && has_loadable_files(&server.paths.journal)
+    if has_loadable_files(&server.paths.journal)
         && (log.is_none() || server.paths.redis_log.is_empty())
     {
-        Some(Source::Journal)
+        let is_used = server.settings.live().append_only;
+        Some(if is_used { Source::Journal } else { Source::UnusedJournal })
     } else if let Some(log) = log {
         Some(Source::RedisLog(log.into()))
     } else {
@@ -132,8 +134,9 @@ pub fn log_ignored(server: &Server) {
     let names: Vec<_> = files.iter().flatten().map(|it| it.display().to_string()).collect();
     if !names.is_empty() {
         warn!(
-            "This node ignores the files of a standalone server: {}. Only a node that bootstraps a new cluster with \
-             `adopt-keys yes` keeps their keys.",
+            "This node ignores the files of a standalone server: {}. Their keys are loaded only once, by a node that \
+             bootstraps a new cluster with `adopt-keys yes`. To bootstrap again, stop all nodes and delete their \
+             directories cluster-PORT, which deletes the cluster's keys.",
             names.join(", ")
         );
     }

@@ -25,7 +25,7 @@ impl LaneState {
     pub fn flush_to_peers(&mut self) {
         self.tell_scripts();
         let Some(nodes) = &mut self.nodes else { return };
-        nodes.transport.set_holds_replies(self.disk.holds_replies());
+        nodes.transport.set_holds_replies(self.disk.holds_replies() || self.disk.is_broken());
         let numbers = nodes.transport.peers().numbers();
         let waiting: SmallVec<[LaneId; 16]> =
             numbers.filter(|it| self.outbox.has_messages(*it)).collect();
