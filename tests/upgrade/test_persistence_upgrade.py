@@ -75,6 +75,7 @@ def test_linked_regions_are_upgraded_one_at_a_time(persistent, tmp_path):
             regions.pass_markers(region.name)
             region.nodes.stop(region.port)
             region.start(binary=BINARY)
-            regions.pass_markers(region.name)
+            # A standalone server without a settings file forgets its links.
+            regions.link()
             until(lambda count=str(upgraded + 1): all(it("GET sum:visits") == count for it in regions))
         assert [region("MGET copy:us copy:eu") for region in regions] == [["before"] * 2] * 2

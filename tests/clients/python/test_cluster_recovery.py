@@ -243,3 +243,14 @@ def test_a_power_loss_after_a_change_of_layout_loses_nothing(cluster):
     cluster.power_cycle()
     assert cluster.status()["layout"] == layout
     cluster.check_update()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", ["spread"], indirect=True)
+def test_journals_that_do_not_fit_into_a_lowered_limit_are_kept(cluster):
+    cluster.write(f"SET @ {'v' * 100_000}", [f"large:{number}" for number in range(400)])
+    cluster.power_cycle(maxmemory="255mb")
+    assert not list(cluster.disk.data.glob("*/journal.unloaded-*"))
+    cluster.power_cycle(maxmemory="64mb")
+    for port in cluster.ports:
+        assert list(cluster.directory(port).glob("journal.unloaded-*/*.journal"))

@@ -36,7 +36,8 @@ use old_snapshot::unused_name;
 /// How long a start waits for the previous process to release the journal.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
-const START_WITHOUT: &str = "Start without its keys with `damaged-files set-aside`";
+const START_WITHOUT: &str =
+    "Remove the cause, or start without its keys with `damaged-files set-aside`";
 
 /// What loading leaves for the disk thread.
 #[derive(Default)]
@@ -223,7 +224,10 @@ fn continue_journal(
     let note = JournalNote::read(directory);
     start.chain = Some((chain, loaded.skipped_keys == 0));
     start.flavour = note.as_ref().map(|it| it.flavour);
-    if is_too_large(server, loaded, note.as_ref().map(|it| it.capacity_bytes)) {
+    let writer_capacity_bytes = note.as_ref().map(|it| it.capacity_bytes);
+    if is_too_large(server, loaded, writer_capacity_bytes)
+        || (writer_capacity_bytes > Some(server.capacity_bytes()) && may_evict_after_load(server))
+    {
         let place = journal::keep_copy(directory, "unloaded").map_err(|error| {
             format!(
                 "the journal in {} does not fit into maxmemory, and cannot be kept under another name: {error}. Raise \
@@ -232,7 +236,7 @@ fn continue_journal(
             )
         })?;
         warn!(
-            "The whole journal is kept in {}. Delete it once you no longer need it.",
+            "Not all keys may fit into maxmemory, so the whole journal is kept in {}. Delete it once you no longer need it.",
             place.display()
         );
     } else if let Some(note) = note {
@@ -263,6 +267,20 @@ fn continue_journal(
 /// even with the same capacity, which is ordinary eviction.
 fn is_too_large(server: &Server, loaded: &Loaded, writer_capacity_bytes: Option<u64>) -> bool {
     loaded.skipped_keys > 0 && writer_capacity_bytes.is_none_or(|it| it > server.capacity_bytes())
+}
+
+/// Whether this is a cluster node whose keys may not fit. It loads all of them, and evicts only once it serves. Half of
+/// the limit counts, because the process needs memory of its own.
+fn may_evict_after_load(server: &Server) -> bool {
+    let Some(maxmemory) = server.settings.live().maxmemory.filter(|_| server.is_cluster()) else {
+        return false;
+    };
+    let (sender, sizes) = flume::bounded(server.lanes().into());
+    // It fails only if the server stops.
+    let _ = server.on_each_lane(move |_, store| {
+        let _ = sender.send(store.memory().total() as u64);
+    });
+    sizes.try_iter().sum::<u64>() > maxmemory / 2
 }
 
 fn options(server: &Server) -> Options {
