@@ -74,6 +74,8 @@ stage_epoll() {
         --ignore=test_{cluster_recovery,disk_faults,journal,secured_clients,snapshots,warm_starts}.py \
         --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' --ignore-glob='test_acl*' \
         --ignore=test_{cluster_script,copies,link_compression,plan,scaling,zones,zone_reads}.py --ignore-glob='test_regions_*' \
+        --ignore=test_{backup,following,full_disks,growing,import_safety,loading,migration_manual,moving_out,replay}.py \
+        --ignore=test_{origin_paths,tls_certificates}.py \
         --ignore=test_{cold,cold_cluster,cold_faults,cold_persistence,compression}.py \
         -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
