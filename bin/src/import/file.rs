@@ -17,8 +17,8 @@ use super::mode::ImportMode;
 use super::scan::Tally;
 use super::snapshot::{Selection, Snapshot};
 use super::target::Target;
-use super::{Import, describe, info_number};
-use crate::address::without_password;
+use super::{Import, SILENCE_MAX, describe, info_number};
+use crate::address::{Address, without_password};
 use crate::backup::stored::{Stored, is_backup};
 use crate::progress::Progress;
 use crate::signals::Signals;
@@ -131,7 +131,10 @@ impl<'a> Transfer<'a> {
 
     fn connect(&self) -> Result<Connection, String> {
         self.wait_for_target();
-        let mut connection = self.import.connect_target()?;
+        // Unlike `Import::connect_target`, this leaves it to the progress display to report a stall.
+        let Address { endpoint, login, .. } = self.import.target()?;
+        let mut connection = Connection::open(&endpoint, login.as_ref(), SILENCE_MAX)
+            .map_err(|error| describe(&self.import.to, &error))?;
         // This reports a missing password as such, and not as a refused key.
         match connection.select(0) {
             Err(error) if error.code() != Some("ERR") => Err(describe(&self.import.to, &error)),
@@ -250,7 +253,7 @@ impl<'a> Transfer<'a> {
         self.progress.begin("importing", log.bytes());
         self.wait_for_target();
         let _mode = ImportMode::begin(import.target()?)?;
-        let mut target = Target::importing(import.connect_target()?)?;
+        let mut target = Target::importing(self.connect()?)?;
         prepare(import, &mut target)?;
         let replayed = log.replay(&mut target, &on_read)?;
         let mut summary =

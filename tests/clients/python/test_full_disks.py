@@ -167,7 +167,8 @@ def test_failed_rewrites_are_repeated_less_and_less_often(faulty, disk):
 
 @pytest.mark.long
 def test_a_journal_that_lacks_more_than_the_writer_keeps_is_rewritten(faulty, disk):
-    client = faulty.start(auto_aof_rewrite_percentage=0)
+    # The value is in memory several times, and must not be evicted.
+    client = faulty.start(auto_aof_rewrite_percentage=0, maxmemory="1gb")
     (file,) = journal_files(disk.data)
     with disk.failing("write", errno.ENOSPC, file.name):
         attempt(faulty.call, "SETRANGE large 0", "v" * (65 * MB))

@@ -287,8 +287,8 @@ def test_an_interruption_loses_no_file_and_the_adoption_can_be_finished(tmp_path
 @pytest.mark.parametrize("kind", FORMATS)
 def test_a_full_cache_is_adopted_as_far_as_it_fits(tmp_path, layout, kind):
     with Growing(tmp_path, layout=layout, maxmemory="64mb", **FORMATS[kind], **ADOPTS) as cluster:
-        with cluster.standalone(maxmemory="96mb", **FORMATS[kind]) as client:
-            for batch in range(120):
+        with cluster.standalone(maxmemory="160mb", **FORMATS[kind]) as client:
+            for batch in range(160):
                 client.mset({f"key:{batch}:{number}": b"v" * 1000 for number in range(1000)})
             count = client.dbsize()
         cluster.grow()
