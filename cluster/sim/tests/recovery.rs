@@ -30,6 +30,11 @@ fn zones_and_copies_change_under_random_faults() {
 }
 
 #[test]
+fn a_former_primary_promises_nothing_for_a_shard_that_has_begun_empty() {
+    run(Scenario::Reconfiguration, 700, None).unwrap();
+}
+
+#[test]
 fn restarts_and_shutdowns_end_as_documented() {
     for scenario in Scenario::SCRIPTED {
         revived_rows(scenario, SCRIPTED_SEEDS);

@@ -56,6 +56,10 @@ impl Promises {
     }
 
     fn note_durable(&mut self, shard: usize, writes: &[Write], until: (Version, u64)) {
+        // A former primary that is cut off may not know yet that the shard has begun empty.
+        if writes.first().is_some_and(|write| write.id < self.first_ids[shard]) {
+            return;
+        }
         let count = writes.partition_point(|write| self.places[write.id as usize] <= until);
         let durable = &mut self.durable[shard];
         durable.extend(writes[..count].iter().skip(durable.len()));
