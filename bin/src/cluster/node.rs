@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringlane_cluster_control::{
-    Address, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options, find_start_facts,
-    has_cluster,
+    Address, FailoverPorts, Handle, Layout, Leadership, NODE_PORT_OFFSET, Observer, Options,
+    find_start_facts, has_cluster,
 };
 use ringlane_http::ClusterStatus;
 use ringlane_serve::{Adoption, Lanes, Server, Stopper};
@@ -54,6 +54,10 @@ pub fn options(
             port: if start.has_plain_ports { start.port } else { 0 },
             node_port: node_port(&start, cluster)?,
             tls_port: start.tls_port.unwrap_or(0),
+            failover_ports: FailoverPorts {
+                role: start.role_port.unwrap_or(0),
+                sentinel: start.sentinel.as_ref().map_or(0, |it| it.port),
+            },
             ..Address::default()
         },
         lanes: start.lanes as u16,

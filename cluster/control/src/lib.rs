@@ -56,7 +56,7 @@ pub use ringlane_cluster_core::Layout;
 pub use ringlane_cluster_core::capacity;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
 pub use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting};
-pub use ringlane_cluster_core::topology::Address;
+pub use ringlane_cluster_core::topology::{Address, FailoverPorts};
 pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
 pub use ringlane_cluster_core::zones::Zone;
 pub use start_facts::{find_start_facts, has_cluster};

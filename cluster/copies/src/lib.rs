@@ -173,7 +173,7 @@ impl Replicas {
         self.lane.step(LaneInput::Table(table), now, &mut self.out);
         self.act(store, now, outputs);
         self.listen(store);
-        if table.is_upgraded() {
+        if table.speaks(3) {
             self.memory.read_rows(&self.lane);
             self.find_primaries();
         }

@@ -1,5 +1,4 @@
-//! Defines where a node is reached. Protocol 2 knows nothing of TLS and zones, so those parts of an address are encoded
-//! separately.
+//! Defines where a node is reached. The parts of an address that protocols 3 and 4 have added are encoded separately.
 
 use ringlane_base::LaneId;
 
@@ -26,6 +25,22 @@ pub struct Address {
     pub node_tls: Option<bool>,
     /// No node has a zone while the cluster speaks protocol 2.
     pub zone: Zone,
+    /// Both are 0 until the cluster speaks protocol 4.
+    pub failover_ports: FailoverPorts,
+}
+
+/// The ports through which clients for one Redis server follow a failover. Each is 0 if it is off, and speaks TLS if
+/// the node has no plain main port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct FailoverPorts {
+    pub role: u16,
+    pub sentinel: u16,
+}
+
+impl FailoverPorts {
+    pub(crate) fn are_set(self) -> bool {
+        self != Self::default()
+    }
 }
 
 /// The part of an address that concerns TLS.
@@ -68,8 +83,14 @@ impl Address {
         }
     }
 
-    /// The address as protocol 2 can express it. The TLS ports stand in if there are no plain ones.
-    pub(crate) fn for_protocol_2(&self) -> Self {
+    /// The address as this protocol can express it. In protocol 2, the TLS ports stand in if there are no plain ones.
+    pub(crate) fn for_protocol(&self, protocol: u16) -> Self {
+        if protocol >= 4 {
+            return self.clone();
+        }
+        if protocol == 3 {
+            return Self { failover_ports: FailoverPorts::default(), ..self.clone() };
+        }
         let (port, lane_port) = self.ports_for(false);
         Self {
             host: self.host.clone(),
@@ -93,9 +114,12 @@ impl Address {
     }
 }
 
-fields! { TlsPart { port, lane_port, node_tls } }
+fields! {
+    TlsPart { port, lane_port, node_tls }
+    FailoverPorts { role, sentinel }
+}
 
-/// This is the encoding of protocol 2, which leaves out the `TlsPart` and the zone.
+/// This is the encoding of protocol 2, which leaves out the `TlsPart`, the zone and the `FailoverPorts`.
 impl Wire<'_> for Address {
     fn write(&self, out: &mut Vec<u8>) {
         write_text(&self.host, out);

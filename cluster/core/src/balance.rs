@@ -177,7 +177,7 @@ impl Planner {
 /// Begins all shards of a new cluster on the node that supplies its keys, each on the lane into which it was loaded. The
 /// lanes keep their keys only under protocol 3.
 pub(crate) fn begin_on_supplier(node: NodeId, table: &Topology) -> Vec<RowChange> {
-    let Some(facts) = table.node(node).filter(|_| table.is_upgraded()) else { return Vec::new() };
+    let Some(facts) = table.node(node).filter(|_| table.speaks(3)) else { return Vec::new() };
     let begin = |(shard, row): (Shard, &Row)| {
         let member = Member { node, start: facts.start, lane: lane_in_runs(shard, facts.lanes) };
         RowChange { shard, version: row.version, step: Step::Begin(member) }
@@ -406,7 +406,7 @@ impl Placing<'_> {
     fn keep_wanted(&self, grants: &Grants) -> Option<Step> {
         let mut wanted = self.wanted.iter().filter_map(|(node, _)| self.assignment_of(*node));
         let leaving = wanted.find(|it| it.leaves && grants.has_lease(it.member.node))?;
-        self.table.is_upgraded().then_some(Step::Stay(leaving.member))
+        self.table.speaks(3).then_some(Step::Stay(leaving.member))
     }
 
     fn member(&self, (node, lane): Place) -> Option<Member> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ringlane_base::Millis;
 
+use crate::address::FailoverPorts;
 use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::classes::ClassesChange;
@@ -59,6 +60,8 @@ pub enum ControlMessage {
     /// `Here`, with the TLS part of the address, from a node without a zone.
     HereWithTls(NodeFacts, TlsPart),
     HereInZone(NodeFacts, TlsPart, Zone),
+    /// `Here` as protocol 4 has it.
+    HereWithPorts(NodeFacts, TlsPart, Zone, FailoverPorts),
 }
 
 #[derive(Clone, Debug)]
@@ -391,12 +394,12 @@ impl Control {
                 !is_repeated
             }
             ControlMessage::SetClasses(change) => {
-                self.table.is_upgraded()
+                self.table.speaks(3)
                     && change.based_on() == self.table.classes().0
                     && self.sent_classes.admits(change.based_on(), CHANGE_AGAIN_MS, now)
             }
             ControlMessage::SetUsers(change) => {
-                self.table.is_upgraded()
+                self.table.speaks(3)
                     && change.based_on() == self.table.users().version()
                     && self.sent_users.admits(change.based_on(), CHANGE_AGAIN_MS, now)
             }
@@ -405,7 +408,8 @@ impl Control {
             | ControlMessage::HereInZone(..)
             | ControlMessage::Set(_)
             | ControlMessage::Usage(_)
-            | ControlMessage::Inventory(..) => self.table.is_upgraded(),
+            | ControlMessage::Inventory(..) => self.table.speaks(3),
+            ControlMessage::HereWithPorts(..) => self.table.speaks(4),
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -446,14 +450,18 @@ impl Control {
                 }
             }
             (ControlMessage::Here(facts), Some(_)) => {
-                out.extend(self.node_entry(from, facts, None).map(ControlOutput::Propose));
+                out.extend(self.node_entry(from, facts, None, None).map(ControlOutput::Propose));
             }
             (ControlMessage::HereWithTls(facts, tls), Some(_)) => {
-                let entry = self.node_entry(from, facts, Some((tls, Zone::default())));
+                let entry = self.node_entry(from, facts, Some((tls, Zone::default())), None);
                 out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::HereInZone(facts, tls, zone), Some(_)) => {
-                let entry = self.node_entry(from, facts, Some((tls, zone)));
+                let entry = self.node_entry(from, facts, Some((tls, zone)), None);
+                out.extend(entry.map(ControlOutput::Propose));
+            }
+            (ControlMessage::HereWithPorts(facts, tls, zone, ports), Some(_)) => {
+                let entry = self.node_entry(from, facts, Some((tls, zone)), Some(ports));
                 out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::Ask(change), Some(leadership)) => leadership.note_request(change),
@@ -496,13 +504,16 @@ impl Control {
         node: NodeId,
         mut facts: NodeFacts,
         rest: Option<(TlsPart, Zone)>,
+        ports: Option<FailoverPorts>,
     ) -> Option<Entry> {
         let known = self.table.node(node);
-        // A restarted node speaks protocol 2 until it has replayed the log, and keeps its TLS ports and zone meanwhile.
+        // A restarted node speaks protocol 2 until it has replayed the log, and keeps the rest of its address meanwhile.
         let rest = rest.or(known.map(|it| (it.address.tls_part(), it.address.zone.clone())));
-        let (tls, zone) = rest.filter(|_| self.table.is_upgraded()).unwrap_or_default();
+        let (tls, zone) = rest.filter(|_| self.table.speaks(3)).unwrap_or_default();
         facts.address.set_tls_part(tls);
         facts.address.zone = zone;
+        let ports = ports.or(known.map(|it| it.address.failover_ports));
+        facts.address.failover_ports = ports.filter(|_| self.table.speaks(4)).unwrap_or_default();
         // A late message must not undo an operator's decision.
         let facts = self.table.with_decisions(node, &facts);
         (known != Some(&facts)).then_some(Entry::Node { node, facts })
@@ -511,9 +522,7 @@ impl Control {
     /// Tells the Raft leader this node's facts until the table has them.
     fn announce(&mut self, now: Millis, out: &mut Vec<ControlOutput>) {
         let mut facts = self.facts.clone();
-        if !self.table.is_upgraded() {
-            facts.address = facts.address.for_protocol_2();
-        }
+        facts.address = facts.address.for_protocol(self.table.protocol());
         let is_repeated = self.announced.as_ref().is_some_and(|(announced, at)| {
             *announced == facts && now >= *at && now.since(*at) < AGAIN_MS
         });
@@ -524,9 +533,12 @@ impl Control {
         }
         self.announced = Some((facts.clone(), now));
         let (tls, zone) = (facts.address.tls_part(), facts.address.zone.clone());
-        let message = if zone.name().is_some() {
+        let ports = facts.address.failover_ports;
+        let message = if self.table.speaks(4) {
+            ControlMessage::HereWithPorts(facts, tls, zone, ports)
+        } else if zone.name().is_some() {
             ControlMessage::HereInZone(facts, tls, zone)
-        } else if self.table.is_upgraded() {
+        } else if self.table.speaks(3) {
             ControlMessage::HereWithTls(facts, tls)
         } else {
             ControlMessage::Here(facts)
@@ -555,7 +567,7 @@ impl Control {
         for (to, answer) in answers {
             if to == self.me {
                 self.lease_holder.granted(answer, length, now);
-            } else if self.table.is_upgraded() {
+            } else if self.table.speaks(3) {
                 out.push(ControlOutput::Send {
                     to,
                     message: ControlMessage::Lease(answer, length),
@@ -612,5 +624,6 @@ choices! {
         10 SetUsers(change)
         11 HereWithTls(facts, tls)
         12 HereInZone(facts, tls, zone)
+        13 HereWithPorts(facts, tls, zone, ports)
     }
 }

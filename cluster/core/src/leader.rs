@@ -192,7 +192,7 @@ impl Leader {
             state.version() == 0 && state.current() != layout && !table.has_begun();
         // The table of an old cluster also looks new while its log is being replayed.
         let is_current = self.inherited.is_some_and(|inherited| read >= inherited);
-        if self.awaits_first_layout && is_current && table.is_upgraded() {
+        if self.awaits_first_layout && is_current && table.speaks(3) {
             self.change_layout(layout, table, now);
         }
     }
@@ -214,7 +214,7 @@ impl Leader {
         now: Millis,
     ) -> Option<Entry> {
         let again_ms = table.failure_timeout().stretch(AGAIN_MS);
-        let is_due = table.is_upgraded()
+        let is_due = table.speaks(3)
             && change.based_on() == table.classes().0
             && self.proposed_classes.admits(change.based_on(), again_ms, now);
         is_due.then_some(Entry::Classes(change))
@@ -228,7 +228,7 @@ impl Leader {
         now: Millis,
     ) -> Option<Entry> {
         let again_ms = table.failure_timeout().stretch(AGAIN_MS);
-        let is_due = table.is_upgraded()
+        let is_due = table.speaks(3)
             && table.users().with(&change).is_ok()
             && self.proposed_users.admits(change.based_on(), again_ms, now);
         is_due.then_some(Entry::Users(change))

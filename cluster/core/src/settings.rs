@@ -6,7 +6,7 @@ use crate::wire::{Malformed, Reader, Wire, choices};
 
 /// The protocol of the first release. Every version speaks it.
 pub const PROTOCOL_OLDEST: u16 = 2;
-pub const PROTOCOL_NEWEST: u16 = 3;
+pub const PROTOCOL_NEWEST: u16 = 4;
 
 /// The default of `forget-after`.
 pub const FORGET_AFTER_SECONDS: u32 = 600;

@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlane_base::Slot;
 
-pub use crate::address::{Address, HOST_BYTES_MAX, TlsPart};
+pub use crate::address::{Address, FailoverPorts, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
 use crate::row::{Refusal, Row, RowContext, Step};
 use crate::rules::{Rule, holds};
-use crate::settings::{Copies, FailureTimeout, Setting, Settings, SettingsChange};
+use crate::settings::{Copies, FailureTimeout, PROTOCOL_OLDEST, Setting, Settings, SettingsChange};
 use crate::users::{ClusterUsers, UsersChange};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list, write_short_length};
 use crate::zones;
@@ -32,6 +32,8 @@ const FORMAT_VERSION_WITH_CLASSES: u8 = 4;
 const FORMAT_VERSION_WITH_ACCESS: u8 = 5;
 /// The format version of entries and tables that hold a zone or the setting `copies`.
 const FORMAT_VERSION_WITH_ZONES: u8 = 6;
+/// The format version of entries and tables that hold anything of protocol 4.
+const FORMAT_VERSION_OF_PROTOCOL_4: u8 = 7;
 
 /// A node's administrative state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,9 +157,16 @@ impl Topology {
         self.settings.as_ref()
     }
 
-    /// Whether every node understands protocol 3. Until then, nodes send only what protocol 2 has.
-    pub fn is_upgraded(&self) -> bool {
-        self.settings.is_some()
+    /// The newest protocol that every node understands. Nodes send and store only what it has.
+    #[inline]
+    pub fn protocol(&self) -> u16 {
+        self.settings().map_or(PROTOCOL_OLDEST, |settings| settings.protocol)
+    }
+
+    /// Whether the cluster has reached this protocol.
+    #[inline]
+    pub fn speaks(&self, protocol: u16) -> bool {
+        self.protocol() >= protocol
     }
 
     /// The version of the cache classes and their encoding. While the log has never held classes, the version is 0 and
@@ -188,7 +197,7 @@ impl Topology {
         let is_due = if self.requires_tls {
             offers.any(|it| it == Some(false))
         } else {
-            self.is_upgraded() && offers.peek().is_some() && offers.all(|it| it == Some(true))
+            self.speaks(3) && offers.peek().is_some() && offers.all(|it| it == Some(true))
         };
         is_due.then_some(!self.requires_tls)
     }
@@ -291,7 +300,7 @@ impl Topology {
     /// Whether a row had in-sync members and all are certainly dead, so that only journals can have its data. Protocol 2
     /// has no such state, because those shards begin empty at once.
     pub fn is_orphaned(&self, row: &Row) -> bool {
-        self.is_upgraded()
+        self.speaks(3)
             && !row.assignments.is_empty()
             && row.in_sync().all(|member| self.is_gone(member))
     }
@@ -364,7 +373,7 @@ impl Topology {
     }
 
     fn apply_classes(&mut self, change: &ClassesChange) -> Result<(), Refusal> {
-        if !self.is_upgraded() {
+        if !self.speaks(3) {
             return Err(Refusal::NotThere);
         }
         if change.based_on() != self.classes().0 {
@@ -375,7 +384,7 @@ impl Topology {
     }
 
     fn apply_users(&mut self, change: &UsersChange) -> Result<(), Refusal> {
-        if !self.is_upgraded() {
+        if !self.speaks(3) {
             return Err(Refusal::NotThere);
         }
         self.users = self.users.with(change)?;
@@ -383,7 +392,7 @@ impl Topology {
     }
 
     fn apply_layout(&mut self, change: LayoutChange) -> Result<(), Refusal> {
-        if !self.is_upgraded() {
+        if !self.speaks(3) {
             return Err(Refusal::NotThere);
         }
         self.layout.apply(change, &mut self.rows, &|member| lanes_of(&self.nodes, member))
@@ -446,8 +455,10 @@ impl Topology {
     fn format_version(&self) -> u8 {
         let has_tls = self.requires_tls || self.nodes.values().any(|it| it.address.has_tls_part());
         let has_zones = self.nodes.values().any(|it| it.address.zone.name().is_some());
-        if !self.is_upgraded() {
+        if !self.speaks(3) {
             FORMAT_VERSION
+        } else if self.speaks(4) {
+            FORMAT_VERSION_OF_PROTOCOL_4
         } else if has_zones || self.given_copies().is_some() {
             FORMAT_VERSION_WITH_ZONES
         } else if has_tls || self.users != ClusterUsers::default() {
@@ -489,6 +500,9 @@ impl Topology {
         if format_version >= FORMAT_VERSION_WITH_ZONES {
             self.given_copies().write(&mut out);
             self.nodes.values().for_each(|facts| facts.address.zone.write(&mut out));
+        }
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
+            self.nodes.values().for_each(|facts| facts.address.failover_ports.write(&mut out));
         }
         out
     }
@@ -532,6 +546,11 @@ impl Topology {
                 facts.address.zone = Wire::read(&mut from)?;
             }
         }
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
+            for (_, facts) in &mut nodes {
+                facts.address.failover_ports = Wire::read(&mut from)?;
+            }
+        }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
@@ -555,7 +574,9 @@ fn lanes_of(nodes: &BTreeMap<NodeId, NodeFacts>, member: Member) -> Option<u16> 
 fn opened(bytes: &[u8]) -> Result<(u8, Reader<'_>), Malformed> {
     let mut from = Reader::new(bytes);
     match u8::read(&mut from)? {
-        format_version @ FORMAT_VERSION..=FORMAT_VERSION_WITH_ZONES => Ok((format_version, from)),
+        format_version @ FORMAT_VERSION..=FORMAT_VERSION_OF_PROTOCOL_4 => {
+            Ok((format_version, from))
+        }
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }
@@ -564,6 +585,9 @@ impl Entry {
     /// The oldest format that can hold this entry.
     fn format_version(&self) -> u8 {
         match self {
+            Self::Node { facts, .. } if facts.address.failover_ports.are_set() => {
+                FORMAT_VERSION_OF_PROTOCOL_4
+            }
             Self::Node { facts, .. } if facts.address.zone.name().is_some() => {
                 FORMAT_VERSION_WITH_ZONES
             }
@@ -590,6 +614,9 @@ impl Entry {
                 }
                 if format_version >= FORMAT_VERSION_WITH_ZONES {
                     facts.address.zone.write(&mut out);
+                }
+                if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
+                    facts.address.failover_ports.write(&mut out);
                 }
             }
             Self::Rows(changes) => {
@@ -630,6 +657,9 @@ impl Entry {
                 }
                 if format_version >= FORMAT_VERSION_WITH_ZONES {
                     facts.address.zone = Wire::read(&mut from)?;
+                }
+                if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
+                    facts.address.failover_ports = Wire::read(&mut from)?;
                 }
                 Self::Node { node, facts }
             }

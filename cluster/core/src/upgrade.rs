@@ -1,5 +1,5 @@
-//! Tracks which protocol the other nodes offer. The Raft leader raises the cluster's protocol once all of them offer
-//! the newest one.
+//! Tracks which protocol the other nodes offer. The Raft leader raises the cluster's protocol to the newest one
+//! that all of them offer.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,6 @@ use ringlane_base::Millis;
 
 use crate::identity::Identity;
 use crate::ids::{NodeId, Start};
-use crate::settings::PROTOCOL_NEWEST;
 use crate::topology::{NODES_MAX, Standing, Topology};
 
 /// For this long, a node that has called and is not in the table yet is expected to join.
@@ -37,18 +36,24 @@ impl Offers {
         }
     }
 
-    /// The nodes that keep the cluster at an older protocol: those of the table that have not offered the newest one
+    /// The nodes that keep the cluster below this protocol: those of the table that have not offered it
     /// since they started, and older ones that are about to join.
-    pub fn old_nodes(&self, table: &Topology, me: NodeId, now: Millis) -> Vec<NodeId> {
+    pub fn old_nodes(
+        &self,
+        protocol: u16,
+        table: &Topology,
+        me: NodeId,
+        now: Millis,
+    ) -> Vec<NodeId> {
         let is_new = |node: NodeId, start: Start| {
             let offer = self.0.get(&node);
-            offer.is_some_and(|offer| offer.start >= start && offer.protocol >= PROTOCOL_NEWEST)
+            offer.is_some_and(|offer| offer.start >= start && offer.protocol >= protocol)
         };
         let members = table.nodes().filter(|(node, facts)| {
             *node != me && facts.standing != Standing::Removed && !is_new(*node, facts.start)
         });
         let joining = self.0.iter().filter(|(node, offer)| {
-            offer.protocol < PROTOCOL_NEWEST
+            offer.protocol < protocol
                 && table.node(**node).is_none()
                 && now.since(offer.at) < JOINING_MS
         });
@@ -62,7 +67,7 @@ mod tests {
     use crate::topology::{Address, Entry, NodeFacts};
 
     #[test]
-    fn a_node_is_old_until_its_present_start_has_offered_the_newest_protocol() {
+    fn a_node_is_old_until_its_present_start_has_offered_the_protocol() {
         let (mut table, mut offers) = (Topology::with_shards(1), Offers::default());
         for (node, standing) in
             [(1, Standing::Serves), (2, Standing::Serves), (3, Standing::Removed)]
@@ -71,7 +76,7 @@ mod tests {
             let facts = NodeFacts { start: Start(2), lanes: 1, weight: 1, standing, address };
             table.apply(&Entry::Node { node: NodeId(node), facts });
         }
-        let old = |offers: &Offers, at| offers.old_nodes(&table, NodeId(1), Millis(at));
+        let old = |offers: &Offers, at| offers.old_nodes(3, &table, NodeId(1), Millis(at));
         let identity = |node, start| Identity { node: NodeId(node), start: Start(start) };
         offers.note(identity(2, 1), 3, Millis(0));
         assert_eq!(old(&offers, 0), [NodeId(2)], "it may have been rolled back since");

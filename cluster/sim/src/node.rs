@@ -293,7 +293,7 @@ impl Node {
         let mut memory = self.memory.take();
         self.with_replicas(now, outputs, |replicas, table, store, outputs| {
             loop {
-                match memory.as_mut().filter(|_| table.is_upgraded()) {
+                match memory.as_mut().filter(|_| table.speaks(3)) {
                     Some(memory) => memory.turn(replicas, store, now, outputs),
                     None => replicas.turn(store, now, outputs),
                 }

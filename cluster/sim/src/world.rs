@@ -297,7 +297,7 @@ impl World {
         let is_silent = self.hold_elections(&hears);
         if let Some(leader) = self.log.leader()
             && self.plan.upgrades
-            && !self.log.table().is_upgraded()
+            && !self.log.table().speaks(3)
         {
             let upgrade = SettingsChange::Upgrade { protocol: PROTOCOL_NEWEST, hash_seed: 0 };
             self.log.propose(leader, Entry::Settings(upgrade));

@@ -97,7 +97,6 @@ inert! {
     "cluster-announce-bus-port" Live Integer { min: 0, max: 65535 }, "0", "Nodes connect to each other at `node-port`";
     "cluster-preferred-endpoint-type" Live Choice(|| vec!["ip", "hostname", "unknown-endpoint"]), "ip", "A cluster node announces `announce-host`, and a standalone server the address that the client connected to";
     "cluster-require-full-coverage" Live Flag, "yes", "A shard without a primary does not stop the other shards from serving";
-    "cluster-allow-reads-when-down" Live Flag, "no", "A node that cannot reach a majority of the Raft voters serves no keys";
     "cluster-allow-pubsubshard-when-down" Live Flag, "yes", "What a node serves while the cluster is down is not configurable";
     "cluster-allow-replica-migration" Live Flag, "yes", "The cluster places replicas automatically";
     "cluster-migration-barrier" Live Integer { min: 0, max: i64::MAX }, "1", "The cluster places replicas automatically";

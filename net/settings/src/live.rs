@@ -123,6 +123,10 @@ pub struct LiveSettings {
     /// At most two. With none, the node port takes `requirepass`.
     pub cluster_passwords: Vec<Secret>,
     pub failure_timeout_ms: u32,
+    /// Whether a node that has lost the majority answers reads from its own replicas.
+    pub allows_reads_when_down: bool,
+    /// Whether a main port in the layout `single` closes a connection instead of answering CLUSTERDOWN.
+    pub closes_when_down: bool,
     /// Whether data for other nodes and regions is compressed.
     pub link_compression: bool,
     /// 0 means never.
@@ -257,6 +261,8 @@ pub struct StartSettings {
     pub databases: u8,
     /// None: the node serves alone.
     pub cluster: Option<ClusterSettings>,
+    /// It speaks TLS unless `has_plain_ports`.
+    pub role_port: Option<u16>,
     pub sentinel: Option<SentinelSettings>,
     /// Where relative paths begin.
     pub directory: PathBuf,
@@ -549,6 +555,8 @@ impl LiveSettings {
                 .map(Secret)
                 .collect(),
             failure_timeout_ms: values.integer(Id::FailureTimeout) as u32,
+            allows_reads_when_down: values.flag(Id::ClusterAllowReadsWhenDown),
+            closes_when_down: values.flag(Id::ClusterCloseWhenDown),
             link_compression: values.flag(Id::LinkCompression),
             forget_after_seconds: values.integer(Id::ForgetAfter) as u32,
             scale_hit_percent: values.integer(Id::ScaleHitRatio) as u8,
@@ -687,6 +695,7 @@ impl StartSettings {
             cold: ColdSettings::of(values),
             test_values: values.test_switch,
             cluster: ClusterSettings::of(values),
+            role_port: Some(values.integer(Id::RolePort) as u16).filter(|port| *port > 0),
             sentinel: SentinelSettings::of(values),
             directory: values.text(Id::Dir).into(),
             logfile: path(Id::Logfile),

@@ -260,6 +260,8 @@ settings! {
         "Lists the nodes of the cluster as host or host:port, with their main ports, separated by commas or spaces. A name may resolve to several nodes. Use the same list on every node. If it is empty, the server runs standalone";
     Layout "layout" Cluster Start Choice(|| vec!["spread", "single"]), Fixed("spread"),
         "Selects the layout of a new cluster. With `spread` every node is the primary of some shards. With `single` one node is the primary of all keys and behaves like a standalone server. A node that joins a cluster adopts its layout, which `ringlane cluster layout` changes";
+    RolePort "role-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
+        "Sets a port that behaves as a Redis primary or replica does, for the layout `single`. A replica answers writes there with READONLY, and the Sentinel port names this port instead of the main port. It speaks TLS if the server has only TLS ports. 0 disables it";
     SentinelPort "sentinel-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets the port at which Sentinel clients can ask for the primary, usually 26379. It needs no password and gives no access to keys. Use the same distance from `port` on every node. 0 disables it";
     SentinelNames "sentinel-names" Cluster Start Words, Fixed("mymaster"),
@@ -278,6 +280,10 @@ settings! {
         "Sets the password of the node port, which other nodes and `ringlane cluster` must give. If it is empty, `requirepass` is used. To rotate it, give two passwords: the node accepts either, and tries them in order when it connects to other nodes";
     FailureTimeout "failure-timeout" Cluster Live Integer { min: 1000, max: 60_000 }, Fixed("2500"),
         "Sets the milliseconds without contact after which a node stops serving and its shards fail over. CONFIG SET at any node changes it for the whole cluster. A value given at startup applies only if the cluster has none yet";
+    ClusterAllowReadsWhenDown "cluster-allow-reads-when-down" Cluster Live Flag, Fixed("no"),
+        "Lets a node that has lost the majority answer `async` reads from its own replicas, and refuse writes at once. Such reads may be stale, even after an invalidation";
+    ClusterCloseWhenDown "cluster-close-when-down" Cluster Live Flag, Fixed("no"),
+        "Makes the main port close a connection instead of answering CLUSTERDOWN in the layout `single`, as `role-port` always does. Programs for one Redis server reconnect after that, but many treat CLUSTERDOWN as fatal";
     LinkCompression "link-compression" Cluster Live Flag, Fixed("no"),
         "Compresses the data that this server replicates to other nodes and regions. It costs CPU time, and is worthwhile where bandwidth is scarce or billed, such as between zones";
     DefaultReads "default-reads" Cluster Live Choice(|| vec!["primary", "replica", "causal"]), Fixed("primary"),

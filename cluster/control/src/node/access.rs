@@ -44,7 +44,7 @@ impl Node {
     /// The addresses of the nodes that do not offer TLS, so that all their links are plain.
     pub fn plain_nodes(&self) -> Vec<String> {
         let (table, plain) = (self.control.table(), self.links.plain());
-        let old = self.old_nodes();
+        let old = self.old_nodes(3);
         let is_plain = |(node, facts): &(NodeId, &NodeFacts)| match facts.address.node_tls {
             _ if table.requires_tls() || facts.standing == Standing::Removed => false,
             Some(offers) => !offers,

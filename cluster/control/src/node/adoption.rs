@@ -180,7 +180,7 @@ impl Node {
 
     /// Lets clients and other nodes in, once a restart would no longer need the standalone server's files.
     fn open_cluster(&mut self) -> Result<(), String> {
-        if !self.old_nodes().is_empty() {
+        if !self.old_nodes(3).is_empty() {
             return Err(AWAITS_UPGRADE.to_owned());
         }
         let are_primaries =

@@ -88,7 +88,7 @@ impl Node {
                 return Ok(());
             }
             // A Raft leader of protocol 2 would not understand the request, so this node refuses it.
-            Question::Layout { layout } if !self.old_nodes().is_empty() => {
+            Question::Layout { layout } if !self.old_nodes(3).is_empty() => {
                 self.change_layout(&layout, answer);
                 return Ok(());
             }

@@ -18,7 +18,7 @@ impl Node {
     /// Offers the configured classes and users to a cluster that has never had any, and announces TLS and the zone.
     /// A cluster with an older node cannot record any of this, and must not wait for it.
     pub fn offer_configuration(&mut self) {
-        let (live, is_wanted) = (&self.options.live, self.old_nodes().is_empty());
+        let (live, is_wanted) = (&self.options.live, self.old_nodes(3).is_empty());
         let classes = self.adopted_classes().or_else(|| live.configured_classes());
         self.control.offer_classes(classes.filter(|_| is_wanted));
         self.control.offer_users(live.configured_users().filter(|_| is_wanted));

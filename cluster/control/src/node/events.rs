@@ -42,7 +42,7 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
             log_lost_shards(changes, table);
             log_revived_shards(changes, table);
         }
-        Entry::Settings(SettingsChange::Upgrade { protocol, .. }) if !table.is_upgraded() => {
+        Entry::Settings(SettingsChange::Upgrade { protocol, .. }) if !table.speaks(*protocol) => {
             tracing::info!("the cluster now uses protocol {protocol}, and refuses older nodes");
         }
         Entry::Settings(SettingsChange::Set(setting)) => {

@@ -15,7 +15,7 @@ impl Node {
     ) -> Result<Verdict, String> {
         if let Some(peer) = &introduction.from {
             self.shared.caller.offers().note(peer.identity, protocol, clock::now());
-            if self.control.table().settings().is_some_and(|it| protocol < it.protocol) {
+            if protocol < self.control.table().protocol() {
                 return Ok(Verdict::Refused(Refusal::OldProtocol));
             }
         }

@@ -29,7 +29,7 @@ impl Node {
             self.version = version;
             self.learn_access();
             let (me, table) = (self.record.identity, self.control.table().clone());
-            let old_nodes = self.old_nodes();
+            let old_nodes = self.old_nodes(3);
             let cluster_id = self.data_generation.as_ref().map(bytes_of).unwrap_or_default();
             self.lanes.publish(Arc::new(Published { version, me, table, old_nodes, cluster_id }));
         }
@@ -74,8 +74,7 @@ impl Node {
         }
     }
 
-    /// Tells the leader how this node is and what an operator has set here. As the leader, raises the cluster's
-    /// protocol once all nodes offer it.
+    /// Tells the leader how this node is and what an operator has set here.
     pub async fn report(&mut self) {
         let now = clock::now();
         if now.since(self.reported_at) < REPORT_MS || !self.control.may_write(now) {
@@ -97,8 +96,17 @@ impl Node {
                 self.step(ControlInput::Lane(ControlMessage::Set(setting))).await;
             }
             self.step(ControlInput::Lane(ControlMessage::Usage(Box::new(usage)))).await;
-        } else if self.control.grants().is_some() && self.old_nodes().is_empty() {
-            let (protocol, hash_seed) = (PROTOCOL_NEWEST, self.options.hash_seed);
+        }
+        self.raise_protocol().await;
+    }
+
+    /// As the Raft leader, raises the cluster's protocol to the newest one that all nodes offer.
+    async fn raise_protocol(&mut self) {
+        let mut newer = self.control.table().protocol() + 1..=PROTOCOL_NEWEST;
+        if self.control.grants().is_some()
+            && let Some(protocol) = newer.rfind(|it| self.old_nodes(*it).is_empty())
+        {
+            let hash_seed = self.options.hash_seed;
             let entry = Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed });
             if let Some(proposal) = self.propose(entry).await {
                 tokio::spawn(proposal.result());
@@ -106,13 +114,13 @@ impl Node {
         }
     }
 
-    /// The nodes that keep the cluster at protocol 2, by their addresses where those are known.
-    pub fn old_nodes(&self) -> Vec<String> {
+    /// The nodes that keep the cluster below this protocol, by their addresses where those are known.
+    pub fn old_nodes(&self, protocol: u16) -> Vec<String> {
         let table = self.control.table();
-        if table.is_upgraded() {
+        if table.speaks(protocol) {
             return Vec::new();
         }
-        let old = self.shared.caller.offers().old_nodes(table, self.me(), clock::now());
+        let old = self.shared.caller.offers().old_nodes(protocol, table, self.me(), clock::now());
         old.into_iter().map(|node| table.node(node).map_or_else(|| name(node), main_port)).collect()
     }
 }

@@ -53,8 +53,9 @@ impl Node {
 
     fn obstacle_to(&self, layout: Layout) -> Option<String> {
         let status = self.status();
-        if !status.old_nodes.is_empty() {
-            let nodes = status.old_nodes.join(", ");
+        let old_nodes = self.old_nodes(3);
+        if !old_nodes.is_empty() {
+            let nodes = old_nodes.join(", ");
             Some(format!("these nodes must first be upgraded or removed: {nodes}"))
         } else if self.control.changes_layout() || self.layout_request.is_some() {
             Some("another change of the layout is in progress".to_owned())

@@ -28,7 +28,7 @@ pub struct Scaling {
 impl Node {
     pub fn report_load(&mut self) {
         let now = clock::now();
-        if now.since(self.scaling.reported_at) < REPORT_MS || !self.control.table().is_upgraded() {
+        if now.since(self.scaling.reported_at) < REPORT_MS || !self.control.table().speaks(3) {
             return;
         }
         self.scaling.reported_at = now;

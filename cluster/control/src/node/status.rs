@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::lease::Grants;
-use ringlane_cluster_core::settings::PROTOCOL_OLDEST;
+use ringlane_cluster_core::settings::PROTOCOL_NEWEST;
 use ringlane_cluster_core::usage::Usages;
 use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology, zones};
 use tokio::sync::oneshot;
@@ -84,8 +84,8 @@ impl Node {
         warnings.extend(full.map(|(node, _)| format!("{} {IS_FULL}", address(*node))));
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
-        let old_nodes = self.old_nodes();
-        warnings.extend(self.startup_warning(&old_nodes).map(str::to_owned));
+        let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
+        warnings.extend(self.startup_warning(&self.old_nodes(3)).map(str::to_owned));
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
@@ -100,7 +100,7 @@ impl Node {
             capacity: capacity
                 .map(|it| CapacityStatus { bytes: it.bytes, limited_by: address(it.limited_by) }),
             broken_links: obstacles.broken_links.iter().map(addresses).collect(),
-            protocol: table.settings().map_or(PROTOCOL_OLDEST, |settings| settings.protocol),
+            protocol: table.protocol(),
             old_nodes,
             layout: self.layout_name(),
             next_layout: table.layout().next().map(|it| it.name().to_owned()),
@@ -124,7 +124,7 @@ impl Node {
     }
 
     fn is_settled(&self, old_nodes: &[String]) -> bool {
-        let is_up_to_date = self.control.table().is_upgraded() && self.has_settled_tls();
+        let is_up_to_date = self.control.table().speaks(PROTOCOL_NEWEST) && self.has_settled_tls();
         self.control.is_settled() && !self.is_founding() && (is_up_to_date || !old_nodes.is_empty())
     }
 
@@ -189,7 +189,7 @@ impl Node {
         for node in others {
             let links = self.links.clone();
             // A node of protocol 2 can only be asked whether it runs.
-            let request = if table.is_upgraded() { Request::Stays } else { Request::HearsLeader };
+            let request = if table.speaks(3) { Request::Stays } else { Request::HearsLeader };
             let start = table.node(node).map(|facts| facts.start);
             answers.spawn(async move {
                 let answer = timeout(ANSWER_MAX, links.ask(node, &request)).await;

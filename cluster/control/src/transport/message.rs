@@ -5,7 +5,7 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::bootstrap::Known;
 use ringlane_cluster_core::capacity::load::LoadReport;
 use ringlane_cluster_core::control::ControlMessage;
-use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, PROTOCOL_OLDEST};
+use ringlane_cluster_core::settings::PROTOCOL_OLDEST;
 use ringlane_cluster_core::topology::HOST_BYTES_MAX;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, fields, write_bytes, write_text};
 use ringlane_cluster_core::{Member, NodeId};
@@ -71,9 +71,7 @@ impl Request {
             | Self::FindLeader
             | Self::Known { .. }
             | Self::Admin(_) => PROTOCOL_OLDEST,
-            Self::StartFacts | Self::Stays | Self::Invite { .. } | Self::Load { .. } => {
-                PROTOCOL_NEWEST
-            }
+            Self::StartFacts | Self::Stays | Self::Invite { .. } | Self::Load { .. } => 3,
         }
     }
 }

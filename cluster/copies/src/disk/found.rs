@@ -76,7 +76,7 @@ impl Found {
     ) -> Replicas {
         let mut found = if self.is_supplied() {
             supplied_by(table.me, &table.table)
-        } else if !self.is_foreign(table) && table.table.is_upgraded() {
+        } else if !self.is_foreign(table) && table.table.speaks(3) {
             found_for(&table.table, &self.states)
         } else {
             Vec::new()

@@ -7,9 +7,9 @@ use ringlane_store::{Effect, Removal};
 use crate::world::{DATABASE, World, shard_of};
 
 /// Three nodes that hold a list under `key`, with the first as the primary.
-fn world(is_upgraded: bool) -> World {
+fn world(speaks_3: bool) -> World {
     let mut world = World::new(3);
-    if is_upgraded {
+    if speaks_3 {
         world.upgrade();
     }
     world.change(shard_of("key"), Step::Begin(world.member(0)));

@@ -103,7 +103,7 @@ pub fn found_for(
         let state = states.get(&(since, shard)).unwrap_or(&inherited).as_ref()?;
         // Only a takeover from an outdated table can leave a replica with a later epoch than its row.
         let counts = state.belongs_to(row) && state.history.last().epoch <= row.epoch;
-        (counts && table.is_upgraded()).then(|| (shard, state.clone()))
+        (counts && table.speaks(3)).then(|| (shard, state.clone()))
     };
     table.rows().filter_map(found).collect()
 }

@@ -67,7 +67,7 @@ impl Recovery {
             !table.is_gone(Member { node: *node, start: known.start, lane: LaneId(0) })
         });
         let members = table.nodes().filter(|(_, facts)| facts.standing != Standing::Removed);
-        for (node, facts) in members.filter(|_| table.is_upgraded()) {
+        for (node, facts) in members.filter(|_| table.speaks(3)) {
             let known = self.nodes.entry(node).or_insert(Known::new(facts.start, self.now_ms));
             known.is_dead = grants.dead_ms(node).is_some();
             if known.is_dead {

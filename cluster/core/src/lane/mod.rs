@@ -391,8 +391,7 @@ impl<P: Payload> Lane<P> {
 
     fn read(&mut self, table: &Topology, now: Millis, out: &mut LaneOutputs<P>) {
         self.silent_ms_max = table.failure_timeout().stretch(SILENT_MS);
-        let upgrades =
-            std::mem::replace(&mut self.may_append, table.is_upgraded()) != self.may_append;
+        let upgrades = std::mem::replace(&mut self.may_append, table.speaks(3)) != self.may_append;
         if upgrades {
             self.pass_durability();
         }

@@ -26,7 +26,7 @@ pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
         state.drain(id);
         return None;
     };
-    if !state.nodes.as_ref().is_some_and(|nodes| nodes.is_upgraded()) {
+    if !state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3)) {
         if needs_no_check(&user) {
             return Some(frame_of(session, None));
         }

@@ -110,7 +110,7 @@ pub fn wait_aof(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         ));
     }
-    if !state.live.append_only || state.nodes.as_ref().is_some_and(|nodes| !nodes.is_upgraded()) {
+    if !state.live.append_only || state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3)) {
         return done(state, id, |reply| {
             reply.array(2);
             reply.integer(0);

@@ -104,7 +104,7 @@ pub fn import_source(state: &mut LaneState, id: ConnectionId, args: Args<'_>) ->
     if is_on && !state.live.import_mode {
         return Err(CommandError::Fixed("ERR Server is not in import mode"));
     }
-    if is_on && state.nodes.as_ref().is_some_and(|nodes| !nodes.is_upgraded()) {
+    if is_on && state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3)) {
         return Err(NOT_UPGRADED);
     }
     session(state, id).traces.imports = is_on;

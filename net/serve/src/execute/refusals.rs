@@ -179,7 +179,7 @@ impl LaneState {
 /// Whether a command could reach a node of protocol 2 that does not know it.
 #[inline]
 pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
-    nodes.is_some_and(|nodes| spec.flags.contains(Flags::NEEDS_UPGRADE) && !nodes.is_upgraded())
+    nodes.is_some_and(|nodes| spec.flags.contains(Flags::NEEDS_UPGRADE) && !nodes.speaks(3))
 }
 
 /// Why a subscribed connection in RESP2, or a monitor, may not run this command; None if it may.

@@ -100,7 +100,7 @@ impl LaneState {
 
     fn shares_memory(&self) -> bool {
         match &self.nodes {
-            Some(nodes) => nodes.is_upgraded(),
+            Some(nodes) => nodes.speaks(3),
             None => self.shared.lanes() > 1 && self.live.maxmemory.is_some(),
         }
     }

@@ -120,7 +120,7 @@ impl Primaries {
             primary.add(shard);
         }
         primaries.all = found.into_values().collect();
-        if unit == Unit::Lane && table.is_upgraded() {
+        if unit == Unit::Lane && table.speaks(3) {
             primaries.replicas = replicas_by_node(table, is_tls);
         }
         primaries

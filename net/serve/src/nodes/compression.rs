@@ -39,7 +39,7 @@ pub struct LinkCompression {
 /// Whether the nodes can read compressed batches, and are not known to share a zone.
 pub fn is_compressed_between(topology: &Topology, nodes: [NodeId; 2]) -> bool {
     let [first, second] = nodes.map(|node| topology.zone_of(node));
-    topology.is_upgraded() && (first.is_none() || first != second)
+    topology.speaks(3) && (first.is_none() || first != second)
 }
 
 impl LinkCompression {

@@ -54,7 +54,7 @@ pub struct Pair {
     pub peer: Member,
     pub shares_shard: bool,
     /// The cluster uses protocol 3.
-    pub is_upgraded: bool,
+    pub speaks_3: bool,
     pub failure_timeout: FailureTimeout,
 }
 
@@ -70,20 +70,20 @@ pub enum Need {
 impl Demand {
     /// Finds the links that are missing, overdue or idle.
     pub fn tick(&mut self, pair: Pair, now: Millis, mut need: impl FnMut(Need)) {
-        let Pair { me, peer, shares_shard, is_upgraded, failure_timeout } = pair;
+        let Pair { me, peer, shares_shard, speaks_3, failure_timeout } = pair;
         // The first lanes of two nodes carry their scripts, and find out whether the nodes can reach each other.
-        let is_permanent = !is_upgraded || (me.lane, peer.lane) == (LaneId(0), LaneId(0));
+        let is_permanent = !speaks_3 || (me.lane, peer.lane) == (LaneId(0), LaneId(0));
         if is_permanent {
             self.want(now);
         }
-        if shares_shard || !is_upgraded {
+        if shares_shard || !speaks_3 {
             self.shared_at = now;
             if me < peer && self.ask(Carries::Shards, now) {
                 need(Need::Connect(Carries::Shards));
             }
         }
         if let Some(since) = self.wanted_since {
-            if (is_upgraded || me < peer) && self.ask(Carries::Requests, now) {
+            if (speaks_3 || me < peer) && self.ask(Carries::Requests, now) {
                 need(Need::Connect(Carries::Requests));
             }
             if !self.is_broken && now.since(since) >= failure_timeout.stretch(OPENING_MS_MAX) {
@@ -167,8 +167,8 @@ impl Demand {
     }
 
     /// Whether messages can be sent to the peer. Under protocol 3 a link opens when it is needed.
-    pub fn is_reachable(&self, is_upgraded: bool) -> bool {
-        self.link(Carries::Requests).is_some() || (is_upgraded && !self.is_broken)
+    pub fn is_reachable(&self, speaks_3: bool) -> bool {
+        self.link(Carries::Requests).is_some() || (speaks_3 && !self.is_broken)
     }
 
     pub fn is_closing(&self) -> bool {
@@ -232,7 +232,7 @@ mod tests {
     fn pair() -> Pair {
         let (me, peer) = (member(0), Member { lane: LaneId(1), ..member(1) });
         let failure_timeout = FailureTimeout::DEFAULT;
-        Pair { me, peer, shares_shard: false, is_upgraded: true, failure_timeout }
+        Pair { me, peer, shares_shard: false, speaks_3: true, failure_timeout }
     }
 
     fn tick(demand: &mut Demand, pair: Pair, now_ms: u64) -> Vec<Need> {
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn both_links_are_opened_unasked_under_protocol_2() {
-        let needs = tick(&mut Demand::default(), Pair { is_upgraded: false, ..pair() }, 0);
+        let needs = tick(&mut Demand::default(), Pair { speaks_3: false, ..pair() }, 0);
         assert_eq!(needs, [Need::Connect(Carries::Shards), Need::Connect(Carries::Requests)]);
     }
 }

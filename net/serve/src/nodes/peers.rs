@@ -132,9 +132,9 @@ impl Peers {
     }
 
     /// Returns the first reachable lane of each other node.
-    pub fn one_lane_each(&self, is_upgraded: bool) -> Vec<LaneId> {
+    pub fn one_lane_each(&self, speaks_3: bool) -> Vec<LaneId> {
         let mut first: BTreeMap<NodeId, (Member, LaneId)> = BTreeMap::new();
-        for (number, peer) in self.iter().filter(|(_, it)| it.demand.is_reachable(is_upgraded)) {
+        for (number, peer) in self.iter().filter(|(_, it)| it.demand.is_reachable(speaks_3)) {
             let of_node = first.entry(peer.member.node).or_insert((peer.member, number));
             *of_node = (*of_node).min((peer.member, number));
         }

@@ -90,7 +90,7 @@ impl ReplicaReads {
         let holder = |shard| {
             let row = table
                 .row_of(shard)
-                .filter(|row| table.is_upgraded() && !row.primary.iter().any(is_here))?;
+                .filter(|row| table.speaks(3) && !row.primary.iter().any(is_here))?;
             let member = row.in_sync().find(is_here)?;
             Some(if table.is_single() {
                 table.layout().lane_of(me, lanes, shard)

@@ -23,11 +23,11 @@ impl ScriptSync {
     pub fn broadcast(
         &mut self,
         changes: &[Bytes],
-        is_upgraded: bool,
+        speaks_3: bool,
         peers: &mut Peers,
         outbox: &mut Outbox,
     ) -> Vec<LaneId> {
-        let lanes = peers.one_lane_each(is_upgraded);
+        let lanes = peers.one_lane_each(speaks_3);
         self.note_sent(&lanes, peers);
         for lane in &lanes {
             for change in changes {

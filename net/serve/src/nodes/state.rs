@@ -95,8 +95,8 @@ impl Nodes {
 
     /// Whether the cluster uses protocol 3.
     #[inline]
-    pub fn is_upgraded(&self) -> bool {
-        self.table.is_upgraded()
+    pub fn speaks(&self, protocol: u16) -> bool {
+        self.table.speaks(protocol)
     }
 
     /// Whether no peer still owes a request that the users of this `Logins::epoch` forbid.
@@ -156,7 +156,7 @@ impl Nodes {
 
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
-        self.transport.peers().one_lane_each(self.is_upgraded())
+        self.transport.peers().one_lane_each(self.speaks(3))
     }
 
     /// Returns what the primaries of this lane's replicas can evict.

@@ -196,7 +196,7 @@ impl Table {
             return member.lane;
         }
         let is_reachable = |number: &LaneId| {
-            peers.get(*number).is_none_or(|peer| peer.demand.is_reachable(self.is_upgraded()))
+            peers.get(*number).is_none_or(|peer| peer.demand.is_reachable(self.speaks(3)))
         };
         peers.number(member).filter(is_reachable).unwrap_or(LaneId::NOBODY)
     }
@@ -222,8 +222,8 @@ impl Table {
 
     /// Whether the cluster uses protocol 3.
     #[inline]
-    pub fn is_upgraded(&self) -> bool {
-        self.topology().is_some_and(Topology::is_upgraded)
+    pub fn speaks(&self, protocol: u16) -> bool {
+        self.topology().is_some_and(|it| it.speaks(protocol))
     }
 
     #[inline]

@@ -78,18 +78,18 @@ impl Transport {
     pub fn flush(
         &mut self,
         to: LaneId,
-        is_upgraded: bool,
+        speaks_3: bool,
         outbox: &mut Outbox,
         now: Millis,
     ) -> Vec<Output> {
         match self.peers.get_mut(to).map(|peer| &mut peer.demand) {
-            Some(demand) if is_upgraded && demand.must_wait() => {
+            Some(demand) if speaks_3 && demand.must_wait() => {
                 demand.defer(outbox.take_messages(to), now);
                 self.open_link(to, now).into_iter().collect()
             }
             Some(demand) if demand.link(Carries::Requests).is_some() => {
                 let mut messages = outbox.take_messages(to);
-                if !is_upgraded {
+                if !speaks_3 {
                     messages.iter_mut().for_each(drop_marks);
                 }
                 self.write(to, messages, outbox, now)
@@ -345,11 +345,11 @@ impl Transport {
         now: Millis,
     ) -> Option<Tick> {
         let (me, mut tick) = (table.me()?, Tick::default());
-        let (is_upgraded, failure_timeout) = (table.is_upgraded(), table.failure_timeout());
+        let (speaks_3, failure_timeout) = (table.speaks(3), table.failure_timeout());
         for (number, peer) in self.peers.iter_mut() {
             let to = peer.member;
             let shares_shard = shares_shard(to);
-            let pair = Pair { me, peer: to, shares_shard, is_upgraded, failure_timeout };
+            let pair = Pair { me, peer: to, shares_shard, speaks_3, failure_timeout };
             peer.demand.tick(pair, now, |need| match need {
                 Need::Connect(carries) => {
                     tick.reports.push(Report::Connect { lane: me.lane, to, carries });

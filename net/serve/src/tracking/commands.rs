@@ -31,7 +31,7 @@ pub fn tracking(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
         return ok(state, id);
     };
     let connection = state.connections.get(id).expect("its command is running");
-    if state.nodes.as_ref().is_some_and(|nodes| !nodes.is_upgraded())
+    if state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3))
         && connection.session.port_kind != PortKind::Lane
     {
         return Err(LANE_PORTS_ONLY);

@@ -31,17 +31,17 @@ impl LaneState {
             numbers.filter(|it| self.outbox.has_messages(*it)).collect();
         for peer in waiting {
             let Some(nodes) = &mut self.nodes else { return };
-            let is_upgraded = nodes.is_upgraded();
+            let speaks_3 = nodes.speaks(3);
             let version = self.live.users.version();
             if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
                 peer.in_flight.set_users_version(version);
             }
             // The users have no version until the Raft log holds them.
-            let has_own_users = !is_upgraded
+            let has_own_users = !speaks_3
                 || (version == 0 && self.live.users.iter().any(|user| !user.is_unrestricted()));
             let withheld =
                 if has_own_users { users::withhold(peer, &mut self.outbox) } else { Vec::new() };
-            let outputs = nodes.transport.flush(peer, is_upgraded, &mut self.outbox, nodes.now);
+            let outputs = nodes.transport.flush(peer, speaks_3, &mut self.outbox, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
     }
@@ -53,8 +53,8 @@ impl LaneState {
         }
         let changes = self.scripts.take_news();
         let Some(nodes) = &mut self.nodes else { return Vec::new() };
-        let (is_upgraded, peers) = (nodes.table.is_upgraded(), nodes.transport.peers_mut());
-        nodes.script_sync.broadcast(&changes, is_upgraded, peers, &mut self.outbox)
+        let (speaks_3, peers) = (nodes.table.speaks(3), nodes.transport.peers_mut());
+        nodes.script_sync.broadcast(&changes, speaks_3, peers, &mut self.outbox)
     }
 
     /// Takes a frame from a peer's request link. The caller handles a returned message as if a lane of this node had

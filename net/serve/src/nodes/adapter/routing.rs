@@ -385,11 +385,8 @@ impl LaneState {
             gathers: self.gathers.numbers_of(|it| work::client_of(it.to) == Some(id)).collect(),
             remote_transaction: self.coordinators.number_of_client(id),
         };
-        let peers = self
-            .nodes
-            .iter()
-            .filter(|it| it.is_upgraded())
-            .flat_map(|it| it.transport.peers().iter());
+        let peers =
+            self.nodes.iter().filter(|it| it.speaks(3)).flat_map(|it| it.transport.peers().iter());
         let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {
@@ -448,7 +445,7 @@ fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), Comma
 
 /// Tells the store what it needs of a table for the metadata of keys.
 fn adopt_write_policy(table: &Table, store: &mut Store) {
-    store.set_legacy(!table.is_upgraded());
+    store.set_legacy(!table.speaks(3));
     store.set_epochs(|shard| table.shard_epoch(shard).0);
     if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
         store.set_node_name(&format!("{}:{}", node.address.host, node.address.main_port()));
