@@ -81,12 +81,9 @@ stage_regions() {
         test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links}.py
 }
 
-# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both. Before them
-# come the tests of those features that the usual run leaves out under epoll.
+# The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.
 stage_values() {
     local code=0
-    RINGLANE_IO=epoll with_python_clients tests/clients/python -m 'not long' \
-        test_{cold_cluster,cold_faults,cold_persistence,compression}.py || code=1
     local -x RINGLANE_TEST_VALUES
     for RINGLANE_TEST_VALUES in compressed cold compressed,cold; do
         echo "RINGLANE_TEST_VALUES=$RINGLANE_TEST_VALUES"

@@ -23,6 +23,14 @@ with_pytest() {
 
 with_python_clients() { with_pytest python tests/clients/python/requirements.txt "$@"; }
 
+# Prints 0 and 1 in alternate runs. That decides which half of the Python files runs with epoll. In a new clone, the
+# commit decides.
+next_turn() {
+    local record=$target/test-turn last
+    last=$(cat "$record" 2>/dev/null || git rev-parse --short HEAD 2>/dev/null || echo 0)
+    mkdir -p "$target" && echo $(((16#$last + 1) % 2)) | tee "$record"
+}
+
 with_node() { from_npm "$1" && (cd "$1" && node --test --test-reporter=tap .); }
 
 # if_changed NAME FUNCTION PATH...: in a full usual run, skips a stage that has passed in this clone with these sources.
@@ -60,9 +68,9 @@ stage_build() { cargo_at_root build --locked "${workspace[@]}" --bins --tests --
 
 stage_rust() { rust_tests "${workspace[@]}" --tests; }
 
-# The server with epoll, as where io_uring is forbidden: the Rust tests about sockets, turns and links, and the clients.
+# The server with epoll, as where io_uring is forbidden: the Rust tests about sockets, turns and links, and the Node clients.
 # Tests that only compare replies are left out, because replies do not depend on the I/O backend.
-# The tests of persistence and of cold values choose their backends themselves.
+# The Python tests alternate between the backends (next_turn).
 stage_epoll() {
     export RINGLANE_IO=epoll
     local code=0
@@ -70,19 +78,12 @@ stage_epoll() {
     rust_tests "${workspace[@]}" --test all -- \
         {blocking,connections,main_port,handshakes,hostile,inbox,memory,nodes,pipelines,pubsub,pushes,tracking}:: \
         {access,bad_input,conditions,isolation,unusual_input,uploads,upstash}:: || code=1
-    stage_python --ignore=test_{containers,failover,first_use,full_cluster,import,layout,operations,report,sentinel,single_stream}.py \
-        --ignore=test_{cluster_recovery,disk_faults,journal,secured_clients,snapshots,warm_starts}.py \
-        --ignore-glob='test_origins*.py' --ignore-glob='test_caching*' --ignore-glob='test_acl*' \
-        --ignore=test_{cluster_script,copies,link_compression,plan,scaling,zones,zone_reads}.py --ignore-glob='test_regions_*' \
-        --ignore=test_{backup,following,full_disks,growing,import_safety,loading,migration_manual,moving_out,replay}.py \
-        --ignore=test_{origin_paths,tls_certificates}.py \
-        --ignore=test_{cold,cold_cluster,cold_faults,cold_persistence,compression}.py \
-        -k "not (test_relay and (lease or spread or keyspace or select))" || code=1
     stage_node || code=1
     return $code
 }
 
 stage_python() {
+    echo "TEST_TURN=$TEST_TURN"
     command -v promtool >/dev/null || from_debian prometheus promtool
     # Symfony's cache is tested with the real library.
     need php:php-cli
@@ -96,7 +97,7 @@ stage_python() {
     # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
     from_npm tests/clients/node || return 1
     # Most of these tests wait for timers, so two files run at a time.
-    with_python_clients tests/clients/python --numprocesses 2 --dist loadfile -m 'not long' "$@"
+    with_python_clients tests/clients/python --numprocesses 2 --dist loadfile -m 'not long'
 }
 
 stage_node() { with_node tests/clients/node; }

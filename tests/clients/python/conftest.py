@@ -1,3 +1,6 @@
+import os
+import zlib
+
 import pytest
 import redis
 
@@ -5,6 +8,25 @@ from certificates import Authority
 from faulty_disk import FaultyDisk, compile_library
 from persistence import Instance
 from replica import CLUSTERS, serve
+
+GIVEN_BACKEND = os.environ.get("RINGLANE_IO")
+
+
+def backend_of(path):
+    """Half of the files run with epoll, and the other half if TEST_TURN is odd. RINGLANE_IO overrides that."""
+    turn = int(os.environ.get("TEST_TURN", "0"))
+    return GIVEN_BACKEND or ("auto", "epoll")[(zlib.crc32(path.name.encode()) + turn) % 2]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def backend(request):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("RINGLANE_IO", backend_of(request.path))
+        yield
+
+
+def pytest_runtest_setup(item):
+    item.add_report_section("setup", "backend", f"RINGLANE_IO={backend_of(item.path)}")
 
 
 @pytest.fixture(scope="module")
