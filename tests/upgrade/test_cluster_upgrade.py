@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import shutil
+import subprocess
 import threading
 import time
 from urllib.request import Request, urlopen
@@ -16,8 +17,10 @@ from cluster import until
 from nodes import PASSWORD, Cluster, cluster_command, connect
 from persistence import rewrite
 from samples import content, fill
-from server import BINARY
+from server import BINARY, Server
 
+# The newest protocol between nodes.
+PROTOCOL = 4
 # Each client has this many writes acknowledged by every mix of old and new nodes.
 WRITES_PER_STEP = 200
 # The commands and options that need protocol 3, in an order in which they succeed.
@@ -133,7 +136,7 @@ def test_a_rolling_upgrade_under_load_loses_no_key(released, cluster):
 
 def test_tls_and_users_reach_the_cluster_with_the_last_upgraded_node(released, cluster, tmp_path):
     if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release speaks the newest protocol")
+        pytest.skip("this release already speaks protocol 3")
     identity, aclfile = Authority(tmp_path).issue(), tmp_path / "users.acl"
     aclfile.write_text(f"user default on >{PASSWORD} ~* &* +@all\nuser app on >word ~* +@all\n")
     first, *_, last = cluster.ports
@@ -160,7 +163,7 @@ def test_tls_and_users_reach_the_cluster_with_the_last_upgraded_node(released, c
 
 def test_zones_and_copies_wait_for_the_last_upgraded_node(released, cluster):
     if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release speaks the newest protocol")
+        pytest.skip("this release already speaks protocol 3")
     first, *_, last = cluster.ports
     with connect(first) as client:
         fill(client)
@@ -184,7 +187,7 @@ def test_zones_and_copies_wait_for_the_last_upgraded_node(released, cluster):
 
 def test_link_compression_waits_for_the_last_upgraded_node(released, cluster):
     if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release speaks the newest protocol")
+        pytest.skip("this release already speaks protocol 3")
     first, *_, last = cluster.ports
 
     def compresses():
@@ -233,7 +236,7 @@ def test_a_cluster_with_appendonly_keeps_its_data_on_disk_after_an_upgrade(relea
 
 def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_then(released, cluster):
     if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release speaks the newest protocol")
+        pytest.skip("this release already speaks protocol 3")
     *early, last = cluster.ports
     for port in early:
         cluster.stop(port)
@@ -261,8 +264,8 @@ def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_th
                 assert b'"value":"v"' in response.read()
         cluster.stop(last)
         cluster.start(last)
-        until(lambda: cluster.status()["protocol"] == 3)
-        until(lambda: "the cluster now uses protocol 3" in cluster.servers[early[0]].logged())
+        until(lambda: cluster.status()["protocol"] == PROTOCOL)
+        until(lambda: f"the cluster now uses protocol {PROTOCOL}" in cluster.servers[early[0]].logged())
         assert client.config_set("failure-timeout", 5000)
         assert client.execute_command("CL.THROTTLE", "k", 1, 1, 1)[0] == 0
         for port in cluster.ports:
@@ -278,4 +281,52 @@ def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_th
     cluster.start(last, released)
     until(lambda: "runs an older version of Ringlane" in cluster.logs())
     until(lambda: "update the older one" in cluster.servers[last].logged())
-    assert cluster.status()["protocol"] == 3
+    assert cluster.status()["protocol"] == PROTOCOL
+
+
+def test_the_role_ports_are_named_once_the_last_node_is_upgraded(released, cluster):
+    if "--layout" not in subprocess.run([released, "--help"], capture_output=True, text=True).stdout:
+        pytest.skip("this release lacks the layout single")
+    cluster.settings["layout"] = "single"
+    for port in cluster.ports:
+        cluster.start(port, released, sentinel_port=port + 9)
+    before = cluster.wait_until_replicated(cluster.ports[0], released)
+    sentinel = redis.Sentinel([("127.0.0.1", port + 9) for port in cluster.ports])
+    *early, last = cluster.ports
+
+    def named_primary():
+        with contextlib.suppress(redis.ConnectionError):
+            return sentinel.discover_master("mymaster")[1]
+
+    for port in cluster.ports:
+        cluster.stop(port)
+        cluster.start(port, sentinel_port=port + 9, role_port=port + 8)
+        status = cluster.wait_until_replicated(port)
+        if port != last:
+            assert status["protocol"] == before["protocol"]
+            assert f"127.0.0.1:{last}" in status["old-nodes"]
+            until(lambda: named_primary() in cluster.ports)
+            # What the released protocol has keeps working meanwhile.
+            with sentinel.master_for("mymaster", password=PASSWORD) as client:
+                assert client.incr("steps") == early.index(port) + 1
+                assert client.execute_command("ACL", "SETUSER", f"user{port}")
+                assert client.config_set("forget-after", port)
+    until(lambda: named_primary() in [port + 8 for port in cluster.ports])
+    until(lambda: len(sentinel.discover_slaves("mymaster")) == 2)
+    assert cluster.status()["protocol"] == PROTOCOL
+    with sentinel.slave_for("mymaster", password=PASSWORD) as client:
+        assert client.get("steps") == b"2"
+
+    # The released version neither opens the upgraded directory nor joins without it.
+    cluster.stop(last)
+    directory = cluster.settings["dir"] / f"cluster-{last}"
+    command = Server(binary=released, port=last, **cluster.settings).command
+    refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert refused.returncode != 0 and "version" in refused.stderr, refused.stderr
+    cluster.start(last)
+    cluster.wait_until_replicated(last)
+    cluster.stop(last)
+    shutil.rmtree(directory)
+    cluster.start(last, released)
+    until(lambda: "runs an older version of Ringlane" in cluster.logs())
+    until(lambda: "update the older one" in cluster.servers[last].logged())

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ringlane_cluster_control::{NodeStatus, Question, StandingStatus, Status};
+use ringlane_cluster_control::{Layout, NodeStatus, Question, StandingStatus, Status};
 
 use super::report;
 use super::target::Target;
@@ -29,6 +29,10 @@ const CLEAR: &str = "\x1b[H\x1b[J";
 
 const TAKEN_OVER: &str = "The takeover succeeded. The status is DOWN for a few seconds, until this node has become \
                           the Raft leader. Then run `ringlane cluster remove NODE` for each lost node.";
+
+const NOW_SPREAD: &str = "Warning: the keys of a command, transaction or script must now share a slot, and there is only \
+                          database 0. Programs that expect one Redis server, such as most job queues, will get CROSSSLOT \
+                          errors. To go back, run `ringlane cluster layout single`.";
 
 /// A subcommand and the node to which it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,8 +113,13 @@ impl Asking {
                 status
             }
             Action::Layout { layout: Some(layout) } => {
-                self.status_of_leader()?;
-                self.ask(Question::Layout { layout: layout.clone() })?
+                let before = self.status_of_leader()?;
+                let status = self.ask(Question::Layout { layout: layout.clone() })?;
+                if layout == Layout::Spread.name() && before.layout != status.layout {
+                    // The layout has changed even if this cannot be printed.
+                    let _ = writeln!(io::stderr(), "{NOW_SPREAD}");
+                }
+                status
             }
             Action::Takeover => {
                 let status = self.ask(Question::Takeover)?;

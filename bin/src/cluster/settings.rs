@@ -7,15 +7,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringlane_cluster_control::capacity::gauge::Goal;
 use ringlane_cluster_control::{
-    ClusterUsers, Copies, FailureTimeout, Layout, LiveOptions, ScalingOptions, Setting,
-    SharedSettings, TlsPolicy, USERS_BYTES_MAX, UsersChange, Zone,
+    ClusterUsers, CommonSettings, Copies, FailureTimeout, Layout, LiveOptions, ScalingOptions,
+    Setting, SharedSettings, TlsPolicy, USERS_BYTES_MAX, UsersChange, Zone,
 };
-use ringlane_settings::{Catalog, Id, LiveSettings, ROWS, Secret, Settings};
+use ringlane_settings::{
+    Catalog, Id, LiveSettings, OriginKind, OriginSettings, ROWS, Secret, Settings,
+};
 use ringlane_store::Classes;
 use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
 
 use crate::machine;
+
+/// The settings that should be the same on all nodes, besides the origins.
+const COMMON_SETTINGS: [&[u8]; 2] = [b"maxmemory-policy", b"cold-size"];
 
 #[derive(Debug)]
 pub struct NodeSettings {
@@ -26,6 +31,8 @@ pub struct NodeSettings {
     classes: Classes,
     encoded_catalog: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
+    /// The origins as nodes compare them.
+    origins: String,
     cores: f64,
 }
 
@@ -48,7 +55,8 @@ impl NodeSettings {
             .configured_users()
             .map(|users| UsersChange::of_all(0, users).ok_or_else(too_large));
         let cores = machine::usable_cores(Path::new("/"));
-        Ok(Self { settings, last, classes, encoded_catalog, users: users.transpose()?, cores })
+        let (users, origins) = (users.transpose()?, describe(&settings.start().origins));
+        Ok(Self { settings, last, classes, encoded_catalog, users, origins, cores })
     }
 }
 
@@ -82,6 +90,12 @@ impl LiveOptions for NodeSettings {
             forget_after_seconds: live.forget_after_seconds,
             copies: Copies::new(live.copies.into()).expect("the setting has the same choices"),
         }
+    }
+
+    fn common_settings(&self) -> CommonSettings {
+        let mut common = self.settings.get(&COMMON_SETTINGS);
+        common.push(("the origins".to_owned(), self.origins.clone()));
+        CommonSettings::new(common)
     }
 
     fn zone(&self) -> Zone {
@@ -158,6 +172,22 @@ impl LiveOptions for NodeSettings {
             tracing::warn!(%error, "cannot apply a cluster-wide setting to this node's configuration");
         }
     }
+}
+
+/// Lists the origins with their kinds and statements. Their addresses may rightly differ between nodes, and can hold passwords.
+fn describe(origins: &[OriginSettings]) -> String {
+    let describe = |origin: &OriginSettings| match &origin.kind {
+        OriginKind::Http { .. } => format!("{} (HTTP)", origin.name),
+        OriginKind::Postgres { load, store, delete, listen, .. } => {
+            let digest = Sha256::digest(format!("{:?}", (load, store, delete, listen)));
+            format!(
+                "{} (PostgreSQL, SQL with checksum {:02x}{:02x})",
+                origin.name, digest[0], digest[1]
+            )
+        }
+    };
+    let sorted: BTreeSet<String> = origins.iter().map(describe).collect();
+    format!("[{}]", Vec::from_iter(sorted).join(", "))
 }
 
 fn passwords(live: &LiveSettings) -> Vec<Secret> {

@@ -25,6 +25,7 @@
 
 mod admin_api;
 mod clock;
+mod common_settings;
 mod disk;
 mod event;
 mod live;
@@ -50,6 +51,7 @@ pub use admin_api::{
     CapacityStatus, Health, MemoryStatus, NodeStatus, Question, Reply, ShardsStatus,
     StandingStatus, Status, ZoneStatus, ask, ask_with,
 };
+pub use common_settings::CommonSettings;
 pub use disk::{DiskError, directory};
 pub use live::{LiveOptions, PlainOptions, ScalingOptions, SharedSettings, TlsPolicy};
 pub use ringlane_cluster_core::Layout;

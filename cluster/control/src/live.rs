@@ -10,6 +10,8 @@ use ringlane_cluster_core::users::{ClusterUsers, UsersChange};
 use ringlane_cluster_core::zones::Zone;
 use ringlane_tls::node::Credentials;
 
+use crate::common_settings::CommonSettings;
+
 /// The settings that apply to the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedSettings {
@@ -77,6 +79,10 @@ pub trait LiveOptions: Debug + Send + Sync {
     }
 
     fn shared_settings(&self) -> SharedSettings;
+
+    fn common_settings(&self) -> CommonSettings {
+        CommonSettings::default()
+    }
 
     fn zone(&self) -> Zone {
         Zone::default()

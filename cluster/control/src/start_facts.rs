@@ -35,6 +35,7 @@ pub fn has_cluster(options: &Options) -> Result<bool, StartError> {
             cluster: None,
             is_founder: false,
             hash_seed: None,
+            protocol: None,
             ..record
         })?;
     }

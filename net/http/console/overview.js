@@ -17,10 +17,11 @@ const TRACKS = [
   {
     title: 'Commands',
     form: perSecond,
-    lines: [{ series: 'commands_per_second', name: '' }],
+    lines: [{ series: 'commands_per_second', name: 'all' }, { series: 'errors_per_second', name: 'errors' }],
     readings: [
       { field: 'instantaneous_ops_per_sec', of: field('instantaneous_ops_per_sec') },
-      { field: 'total_commands_processed', name: 'total', form: count, of: field('total_commands_processed') }
+      { field: 'total_commands_processed', name: 'total', form: count, of: field('total_commands_processed') },
+      { field: 'total_error_replies', name: 'errors', form: count, of: field('total_error_replies') }
     ]
   },
   {

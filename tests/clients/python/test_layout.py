@@ -22,6 +22,7 @@ def change_layout(cluster, layout):
     def is_changed():
         done = cluster_command(cluster.ports[1], "layout", layout)
         print(done.stderr, end="")
+        assert ("CROSSSLOT" in done.stderr) == (done.returncode == 0 and layout == "spread")
         return done.returncode == 0
 
     until(is_changed)
@@ -103,3 +104,19 @@ def test_a_spare_replaces_a_drained_primary_and_the_next_one_hands_over(tmp_path
             assert client.exists(*KEYS) == len(KEYS)
         until(lambda: "not healthy and settled" in cluster_command(third, "layout", "spread").stderr)
         assert "data was lost" not in cluster.logs()
+
+
+def test_nodes_whose_settings_differ_are_named_in_the_status_and_the_log(tmp_path):
+    origins = tmp_path / "origins.toml"
+    origins.write_text('[origin.api]\nurl = "http://127.0.0.1:1/secret/{key}"\n')
+    with Cluster(tmp_path, lanes=1) as cluster:
+        first, second, odd = cluster.ports
+        cluster.start(first)
+        cluster.start(second)
+        cluster.start(odd, maxmemory_policy="noeviction", cold_size="256mb", config=origins)
+        cluster.wait_until_replicated(first)
+        for difference in ("maxmemory-policy noeviction", "cold-size 268435456", "the origins [api (HTTP)]"):
+            for text in (cluster.page, cluster.servers[odd].logged):
+                until(lambda: f"127.0.0.1:{odd} has {difference}" in text())  # noqa: B023
+        assert "secret/" not in cluster.page() + cluster.logs()
+        assert cluster.page().startswith("OK: ")

@@ -13,7 +13,9 @@ use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole}
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use super::frames::{self, FORMAT_VERSION_WITH_SEED, HEAD_BYTES, Head, Kind, Next};
+use super::frames::{
+    self, FORMAT_VERSION_WITH_PROTOCOL, FORMAT_VERSION_WITH_SEED, HEAD_BYTES, Head, Kind, Next,
+};
 use super::{DiskError, GenerationFiles, Mark, Marks};
 
 const NODE: &str = "node";
@@ -40,9 +42,20 @@ pub struct NodeRecord {
     pub weight: Option<u64>,
     /// The cluster's hash seed, once it uses protocol 3. The file then has a format that older versions refuse.
     pub hash_seed: Option<u64>,
+    /// The cluster's protocol, once that is 4 or newer and the seed is known. Versions that speak only protocol 3 then refuse
+    /// the file.
+    pub protocol: Option<u16>,
 }
 
 impl NodeRecord {
+    fn kind(self) -> Kind {
+        match (self.hash_seed, self.protocol) {
+            (None, _) => Kind::Node,
+            (Some(_), None) => Kind::NodeWithSeed,
+            (Some(_), Some(_)) => Kind::NodeWithProtocol,
+        }
+    }
+
     fn to_bytes(self) -> Vec<u8> {
         let mut out = bytes_of(&self.identity);
         self.cluster.write(&mut out);
@@ -50,6 +63,9 @@ impl NodeRecord {
         self.weight.write(&mut out);
         if let Some(seed) = self.hash_seed {
             seed.write(&mut out);
+            if let Some(protocol) = self.protocol {
+                protocol.write(&mut out);
+            }
         }
         out
     }
@@ -61,7 +77,8 @@ impl NodeRecord {
             cluster: Wire::read(from)?,
             is_founder: Wire::read(from)?,
             weight: Wire::read(from)?,
-            hash_seed: (kind == Kind::NodeWithSeed).then(|| Wire::read(from)).transpose()?,
+            hash_seed: (kind != Kind::Node).then(|| Wire::read(from)).transpose()?,
+            protocol: (kind == Kind::NodeWithProtocol).then(|| Wire::read(from)).transpose()?,
         };
         from.end().map(|()| record)
     }
@@ -123,6 +140,9 @@ impl Directory {
     pub fn node(&self) -> Result<Option<NodeRecord>, DiskError> {
         let kind = match self.read(NODE, Kind::Node) {
             Err(DiskError::OtherFormatVersion(_, FORMAT_VERSION_WITH_SEED)) => Kind::NodeWithSeed,
+            Err(DiskError::OtherFormatVersion(_, FORMAT_VERSION_WITH_PROTOCOL)) => {
+                Kind::NodeWithProtocol
+            }
             Ok(_) | Err(_) => Kind::Node,
         };
         let Some(body) = self.read(NODE, kind)? else { return Ok(None) };
@@ -132,7 +152,7 @@ impl Directory {
     }
 
     pub fn keep_node(&self, record: &NodeRecord) -> Result<(), DiskError> {
-        let kind = if record.hash_seed.is_some() { Kind::NodeWithSeed } else { Kind::Node };
+        let kind = record.kind();
         let written = self.replace(NODE, kind, &[record.to_bytes()]);
         written.map(drop).map_err(|error| DiskError::Io(self.file(NODE), error))
     }
@@ -259,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_file_of_format_2_is_one_of_format_1_and_the_hash_seed() {
+    fn each_format_of_the_node_file_adds_a_field_to_the_one_before() {
         let identity = Identity { node: NodeId(1), start: Start(2) };
         let old = NodeRecord {
             identity,
@@ -267,11 +287,16 @@ mod tests {
             is_founder: false,
             weight: None,
             hash_seed: None,
+            protocol: None,
         };
         let new = NodeRecord { hash_seed: Some(7), ..old };
         let bytes = [1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0];
         assert_eq!((&old.to_bytes()[..], &new.to_bytes()[..]), (&bytes[..15], &bytes[..]));
         assert_eq!(NodeRecord::from_bytes(&bytes[..15], Kind::Node), Ok(old));
         assert_eq!(NodeRecord::from_bytes(&bytes, Kind::NodeWithSeed), Ok(new));
+        let (newest, bytes) =
+            (NodeRecord { protocol: Some(4), ..new }, [&bytes[..], &[4, 0]].concat());
+        assert_eq!(newest.to_bytes(), bytes);
+        assert_eq!(NodeRecord::from_bytes(&bytes, newest.kind()), Ok(newest));
     }
 }

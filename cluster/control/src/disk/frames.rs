@@ -7,9 +7,10 @@
 //! ```
 //! Numbers are little-endian, checksums are CRC-32.
 
-/// The format version of all files of a node, and that of a node file with a hash seed.
+/// The format version of all files of a node, and those of a node file with a hash seed and with a protocol.
 const FORMAT_VERSION: u32 = 1;
 pub const FORMAT_VERSION_WITH_SEED: u32 = 2;
+pub const FORMAT_VERSION_WITH_PROTOCOL: u32 = 3;
 
 pub const HEAD_BYTES: usize = 8;
 const FRAME_HEAD_BYTES: usize = 12;
@@ -27,19 +28,20 @@ const HOLE_BYTES_MIN: usize = 16;
 pub enum Kind {
     Node,
     NodeWithSeed,
+    NodeWithProtocol,
     Log,
     Table,
 }
 
 pub fn head(kind: Kind) -> [u8; HEAD_BYTES] {
-    let letter = match kind {
-        Kind::Node | Kind::NodeWithSeed => b'N',
-        Kind::Log => b'L',
-        Kind::Table => b'T',
+    let (letter, format_version) = match kind {
+        Kind::Node => (b'N', FORMAT_VERSION),
+        Kind::NodeWithSeed => (b'N', FORMAT_VERSION_WITH_SEED),
+        Kind::NodeWithProtocol => (b'N', FORMAT_VERSION_WITH_PROTOCOL),
+        Kind::Log => (b'L', FORMAT_VERSION),
+        Kind::Table => (b'T', FORMAT_VERSION),
     };
-    let format_version =
-        if kind == Kind::NodeWithSeed { FORMAT_VERSION_WITH_SEED } else { FORMAT_VERSION }
-            .to_le_bytes();
+    let format_version = format_version.to_le_bytes();
     [
         b'R',
         b'L',

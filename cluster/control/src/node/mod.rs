@@ -306,6 +306,7 @@ impl Node {
         self.step(ControlInput::Tick { voters: &voters }).await;
         self.report().await;
         self.report_load();
+        self.compare_common_settings();
         self.report_journal();
         self.look_at_lease();
         self.event_log.look_as_leader(&self.control);
@@ -365,6 +366,7 @@ impl Node {
                 has_users: self.marks.has(Mark::HasUsers),
             }),
             Request::Load { from, report } => self.note_load(from, *report),
+            Request::Common { from, settings } => self.answer_common_settings(from, &settings),
             // The transport handles these itself.
             Request::Append(_)
             | Request::Vote(_)
@@ -392,8 +394,14 @@ fn count_start(directory: &Directory, is_supplier: bool) -> Result<NodeRecord, S
     transport::fill_randomly(&mut drawn).map_err(StartError::System)?;
     let drawn = NodeId::new(u64::from_le_bytes(drawn), is_supplier);
     let identity = Identity::at_start(found.map(|record| record.identity), drawn.0);
-    let nothing =
-        NodeRecord { identity, cluster: None, is_founder: false, weight: None, hash_seed: None };
+    let nothing = NodeRecord {
+        identity,
+        cluster: None,
+        is_founder: false,
+        weight: None,
+        hash_seed: None,
+        protocol: None,
+    };
     let record = NodeRecord { identity, ..found.unwrap_or(nothing) };
     directory.keep_node(&record)?;
     Ok(record)

@@ -35,7 +35,7 @@ impl Node {
                     }
                     match entry {
                         Entry::Node { node, .. } => self.learn_nodes(Some(node))?,
-                        Entry::Settings(_) => self.learn_hash_seed(),
+                        Entry::Settings(_) => self.learn_settings(),
                         Entry::Rows(_)
                         | Entry::Layout(_)
                         | Entry::Classes(_)
@@ -46,23 +46,31 @@ impl Node {
                 News::Table(id, table) => {
                     self.step(ControlInput::Snapshot(index_of(&id), &table)).await;
                     self.learn_nodes(None)?;
-                    self.learn_hash_seed();
+                    self.learn_settings();
                 }
             }
         }
         Ok(())
     }
 
-    /// Keeps the cluster's hash seed for the next start.
-    fn learn_hash_seed(&mut self) {
-        let seed = self.control.table().settings().map(|settings| settings.hash_seed);
-        if seed.is_none() || std::mem::replace(&mut self.record.hash_seed, seed) == seed {
+    /// Keeps the cluster's hash seed and protocol for the next start.
+    fn learn_settings(&mut self) {
+        let (Some(settings), before) = (self.control.table().settings(), self.record) else {
+            return;
+        };
+        let seed = Some(settings.hash_seed);
+        self.record.hash_seed = seed;
+        // A node that replays its Raft log passes through the older protocols again.
+        self.record.protocol = before.protocol.max(Some(settings.protocol).filter(|it| *it >= 4));
+        if self.record == before {
             return;
         }
         if let Err(error) = self.directory.keep_node(&self.record) {
-            self.shared.warnings.raise(&format!("cannot save the cluster's hash seed: {error}"));
+            self.shared
+                .warnings
+                .raise(&format!("cannot save the cluster's hash seed and protocol: {error}"));
         }
-        if seed != Some(self.options.hash_seed) {
+        if seed != before.hash_seed && seed != Some(self.options.hash_seed) {
             tracing::warn!(
                 "this node started before it could learn the cluster's hash seed: until it is restarted, a SCAN \
                  may miss keys of a shard that moves to or from it meanwhile"

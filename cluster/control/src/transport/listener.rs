@@ -220,7 +220,10 @@ async fn answer(request: Request, guest: Option<Guest>, shared: &Shared) -> Answ
             | Request::StartFacts),
             _,
         )
-        | (request @ (Request::HearsLeader | Request::Load { .. }), Some(_)) => {
+        | (
+            request @ (Request::HearsLeader | Request::Load { .. } | Request::Common { .. }),
+            Some(_),
+        ) => {
             let (answer, answered) = oneshot::channel();
             let _ = shared.events.send(Event::Asked(request, answer)).await;
             answered.await.unwrap_or(Answer::Cannot)
@@ -276,6 +279,7 @@ async fn ask_raft(request: Request, guest: Guest, shared: &Shared) -> Option<Ans
         | Request::StartFacts
         | Request::Stays
         | Request::Invite { .. }
-        | Request::Load { .. } => None,
+        | Request::Load { .. }
+        | Request::Common { .. } => None,
     }
 }

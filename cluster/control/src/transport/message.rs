@@ -10,6 +10,7 @@ use ringlane_cluster_core::topology::HOST_BYTES_MAX;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, fields, write_bytes, write_text};
 use ringlane_cluster_core::{Member, NodeId};
 
+use crate::common_settings::CommonSettings;
 use crate::raft::encoding::{Ballot, Id, read_entries, write_entries};
 use crate::raft::{Saved, TypeConfig, Vote};
 
@@ -57,6 +58,11 @@ pub enum Request {
         from: NodeId,
         report: Box<LoadReport>,
     },
+    /// Tells the Raft leader a node's values of the settings that all nodes should share. It answers with its own.
+    Common {
+        from: NodeId,
+        settings: CommonSettings,
+    },
 }
 
 impl Request {
@@ -72,6 +78,7 @@ impl Request {
             | Self::Known { .. }
             | Self::Admin(_) => PROTOCOL_OLDEST,
             Self::StartFacts | Self::Stays | Self::Invite { .. } | Self::Load { .. } => 3,
+            Self::Common { .. } => 4,
         }
     }
 }
@@ -111,6 +118,7 @@ pub enum Answer {
     StartFacts(StartFacts),
     Stays(bool),
     NodesWanted(u16),
+    Common(CommonSettings),
 }
 
 impl Wire<'_> for Leader {
@@ -171,6 +179,11 @@ impl Wire<'_> for Request {
                 from.write(out);
                 report.write(out);
             }
+            Self::Common { from, settings } => {
+                12u8.write(out);
+                from.write(out);
+                settings.write(out);
+            }
         }
     }
 
@@ -198,7 +211,8 @@ impl Wire<'_> for Request {
             9 => Self::Stays,
             10 => Self::Invite { lane: Wire::read(from)?, by: Wire::read(from)? },
             11 => Self::Load { from: Wire::read(from)?, report: Wire::read(from)? },
-            12.. => return Err(Malformed::Meaningless),
+            12 => Self::Common { from: Wire::read(from)?, settings: Wire::read(from)? },
+            13.. => return Err(Malformed::Meaningless),
         })
     }
 }
@@ -261,6 +275,10 @@ impl Wire<'_> for Answer {
                 14u8.write(out);
                 nodes.write(out);
             }
+            Self::Common(settings) => {
+                15u8.write(out);
+                settings.write(out);
+            }
         }
     }
 
@@ -284,7 +302,8 @@ impl Wire<'_> for Answer {
             12 => Self::StartFacts(Wire::read(from)?),
             13 => Self::Stays(Wire::read(from)?),
             14 => Self::NodesWanted(Wire::read(from)?),
-            15.. => return Err(Malformed::Meaningless),
+            15 => Self::Common(Wire::read(from)?),
+            16.. => return Err(Malformed::Meaningless),
         })
     }
 }

@@ -12,8 +12,9 @@ const LOOKS_MAX: usize = 720;
 const _: () = assert!(LOOKS_MAX as u64 * INTERVAL.as_secs() == 3600);
 
 /// The series that each sample contributes to.
-pub const SERIES: [(&str, Measure); 11] = [
+pub const SERIES: [(&str, Measure); 12] = [
     ("commands_per_second", Measure::Rate("total_commands_processed")),
+    ("errors_per_second", Measure::Rate("total_error_replies")),
     ("latency_p50_us", Measure::Latency(50.0, 1)),
     ("latency_p95_us", Measure::Latency(95.0, 1)),
     ("latency_p99_us", Measure::Latency(99.0, 1)),
