@@ -51,7 +51,8 @@ impl Node {
             members: Vec::new(),
         };
         if node.is_in_cluster {
-            node.shards = served_shards(&info);
+            // A replica in a full sync says so at its role port, but it serves no shards anyway.
+            (node.shards, node.is_syncing) = (served_shards(&info), false);
             match connection.call(&[b"CLUSTER", b"SLOTS"]) {
                 Ok(ranges) => (node.member_ids, node.members) = listed(ranges, endpoint)?,
                 Err(error) if error.code() == Some("ERR") => {}
@@ -60,6 +61,7 @@ impl Node {
             // INFO prefers plain ports, so a TLS client turns to it only as a last resort.
             if node.members.is_empty() || !matches!(endpoint, Endpoint::Tls(..)) {
                 node.members.extend(replicas(&info, endpoint));
+                node.members.extend(primary(&info, endpoint));
             }
         }
         Ok((node, connection.into_stream()))
@@ -89,7 +91,13 @@ fn served_shards(info: &str) -> ShardSet {
     ranges.filter_map(slots).flatten().filter_map(Slot::new).map(Shard::of).collect()
 }
 
-/// The main ports of the nodes that have replicas of this node's shards.
+/// The primary that the role port of a replica names.
+fn primary(info: &str, asked: &Endpoint) -> Option<Endpoint> {
+    let port = field(info, "master_port")?.parse().ok().filter(|port| *port > 0)?;
+    Some(asked.sibling(Some(field(info, "master_host")?.to_owned()), port))
+}
+
+/// The addresses of the nodes that have replicas of this node's shards.
 fn replicas(info: &str, asked: &Endpoint) -> Vec<Endpoint> {
     let address = |line| {
         let (host, port) = (subfield(line, "ip")?, subfield(line, "port")?);

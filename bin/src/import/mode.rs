@@ -14,6 +14,9 @@ use crate::address::Address;
 /// How often an import that follows a source turns the mode on again, for nodes that have joined or restarted.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
+const NAME_MAIN_PORT: &str = ". The import has to find all nodes, so name a main port instead of a role port, \
+    and do not use `advertise off`";
+
 /// The target is in import mode until this is dropped.
 pub struct ImportMode {
     address: Address,
@@ -39,8 +42,13 @@ impl ImportMode {
         let failed = |node: &Endpoint, error| {
             format!("cannot turn import-mode on at {}", describe(&node.to_string(), &error))
         };
+        let nodes = self.find_nodes().map_err(|error| {
+            let hides_nodes = error.to_string().contains("cluster support disabled");
+            let advice = if hides_nodes { NAME_MAIN_PORT } else { "" };
+            failed(&self.address.endpoint, error) + advice
+        })?;
         let mut result = Ok(());
-        for node in self.find_nodes().map_err(|error| failed(&self.address.endpoint, error))? {
+        for node in nodes {
             let outcome = self.set(&node, b"yes");
             if outcome.as_ref().err().is_none_or(Error::is_timeout) && !self.nodes.contains(&node) {
                 self.nodes.push(node.clone());

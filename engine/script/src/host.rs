@@ -24,7 +24,8 @@ use crate::news::News;
 use crate::registry::{Kept, Registry, Script, sha1_hex};
 use crate::rights::Rights;
 use crate::run::{
-    HeavyCall, Listeners, Observed, Published, Reach, ReadKey, Run, RunState, StoreKind, Watcher,
+    HeavyCall, Listeners, Observed, Published, READ_ONLY_REPLICA, Reach, ReadKey, Run, RunState,
+    StoreKind, Watcher,
 };
 use crate::tape::Tape;
 use crate::undeclared_keys::{AllFree, Needs, OnScratch, Permission, SlotAccess};
@@ -136,6 +137,8 @@ pub struct LaneScripts {
     place: StoreKind,
     /// See `set_user`.
     pub(crate) user: Option<Arc<User>>,
+    /// See `set_on_replica`.
+    is_on_replica: bool,
     /// See `take_denied`.
     denied: Option<Box<Rights>>,
     pub(crate) interpreter: Box<Interpreter>,
@@ -207,6 +210,7 @@ impl LaneScripts {
             slot_access: Rc::new(AllFree),
             on_scratch: None,
             is_full: false,
+            is_on_replica: false,
             runs: 0,
             interrupted: 0,
             errors: ErrorCodes::default(),
@@ -282,6 +286,12 @@ impl LaneScripts {
     /// Sets the restricted user of the scripts that begin from now on. None stands for an unrestricted user.
     pub fn set_user(&mut self, user: Option<Arc<User>>) {
         self.user = user;
+    }
+
+    /// Sets whether the scripts that begin from now on are refused writes, as those on a Redis replica are.
+    #[inline]
+    pub fn set_on_replica(&mut self, is_on_replica: bool) {
+        self.is_on_replica = is_on_replica;
     }
 
     /// The rights of the script that has just ended, if some of its calls were denied.
@@ -722,6 +732,9 @@ impl LaneScripts {
             return refuse("ERR Can not execute a script with write flag using *_ro command.");
         }
         let no_writes = read_only || flags.no_writes;
+        if self.is_on_replica && !flags.plain && !no_writes {
+            return Err(READ_ONLY_REPLICA);
+        }
         if !flags.plain && !flags.allow_oom && !no_writes && (self.is_full || store.is_full()) {
             store.note_refused();
             return refuse(
@@ -750,6 +763,7 @@ impl LaneScripts {
             database: context.database,
             rights: self.user.clone().map(|user| Box::new(Rights::new(user))),
             read_only: read_only || flags.no_writes,
+            is_on_replica: self.is_on_replica,
             allow_oom: flags.allow_oom,
             resp3: false,
             reach,

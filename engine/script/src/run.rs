@@ -126,6 +126,8 @@ pub struct RunState {
     /// None if the user is unrestricted.
     pub rights: Option<Box<Rights>>,
     pub read_only: bool,
+    /// Its client has connected to a replica.
+    pub is_on_replica: bool,
     /// It was declared to run without regard to memory.
     pub allow_oom: bool,
     /// `redis.setresp(3)` was called.
@@ -176,6 +178,9 @@ pub struct Run<'a> {
     pub state: RunState,
 }
 
+/// Clients recognise this error by its whole text.
+pub const READ_ONLY_REPLICA: CommandError =
+    CommandError::Fixed("READONLY You can't write against a read only replica.");
 const NOT_FROM_SCRIPT: CommandError =
     CommandError::Fixed("ERR This Redis command is not allowed from script");
 
@@ -263,6 +268,9 @@ impl Run<'_> {
         if self.state.read_only && spec.access == Access::Write {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(Refused(CommandError::Fixed(text)));
+        }
+        if self.state.is_on_replica && spec.access == Access::Write {
+            return Err(Refused(READ_ONLY_REPLICA));
         }
         Ok(())
     }

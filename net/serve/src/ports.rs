@@ -1,5 +1,5 @@
-//! This module opens the main port and the lane ports, with and without TLS. Lanes accept on the plain ports
-//! themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
+//! This module opens the main port, the role port and the lane ports, with and without TLS. Lanes accept on the plain
+//! ports themselves. The handshake threads accept on the TLS ports, and pass finished connections to the lanes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,6 +24,7 @@ const LANE_PORTS_TRIES_MAX: usize = 32;
 /// The listeners of either the plain ports or the TLS ports. Each port has one for every address, or none if it is off.
 pub struct Ports {
     main: Vec<Listener>,
+    role: Vec<Listener>,
     lanes: Vec<Vec<Listener>>,
 }
 
@@ -58,9 +59,18 @@ impl Ports {
             base_setting: "tls-lane-port-base",
             is_base_given: start.tls_lane_ports_are_given,
         };
-        // Both main ports come first, because lane ports can give way to them.
+        // The main ports and the role port come first, because lane ports can give way to them.
         let (plain_main, tls_main) = (plain.open_main_port()?, tls.open_main_port()?);
-        Ok((plain.add_lane_ports(plain_main)?, tls.add_lane_ports(tls_main)?))
+        let role =
+            open_role_port(start, if start.has_plain_ports { &plain_main } else { &tls_main })?;
+        let (mut plain, mut tls) =
+            (plain.add_lane_ports(plain_main)?, tls.add_lane_ports(tls_main)?);
+        if start.has_plain_ports {
+            plain.role = role;
+        } else {
+            tls.role = role;
+        }
+        Ok((plain, tls))
     }
 
     pub fn addresses(&self) -> Vec<SocketAddr> {
@@ -75,9 +85,9 @@ impl Ports {
         self.lanes.iter().map(|listeners| port_of(listeners).unwrap_or(0)).collect()
     }
 
-    /// Returns the listeners of the main port and of one lane's port.
+    /// Returns the listeners of the main port, the role port and one lane's port.
     pub fn listeners_of(&self, lane: usize) -> impl Iterator<Item = &Listener> {
-        self.main.iter().chain(&self.lanes[lane])
+        self.main.iter().chain(&self.role).chain(&self.lanes[lane])
     }
 
     /// Makes the handshake threads accept on these ports until the result is dropped.
@@ -85,11 +95,12 @@ impl Ports {
         let Some(handshakes) = &shared.handshakes else { return Ok(Vec::new()) };
         let lanes = (0..).map(|lane| Some(LaneId(lane))).zip(&self.lanes);
         let mut all = Vec::new();
-        for (lane, listeners) in lanes.chain([(None, &self.main)]) {
+        for (lane, listeners) in lanes.chain([(None, &self.main), (None, &self.role)]) {
             for listener in listeners {
                 // The shared state owns the threads.
                 let shared = Arc::downgrade(shared);
-                let deliver = move |accepted| pass_to_lane(&shared, lane, accepted);
+                let is_role_port = listener.is_role_port;
+                let deliver = move |accepted| pass_to_lane(&shared, lane, is_role_port, accepted);
                 let listen = |socket: socket2::Socket| {
                     handshakes.listen(socket.into(), Service::Resp, deliver)
                 };
@@ -139,7 +150,7 @@ impl Wanted<'_> {
                 Ok(_) | Err(_) => break,
             }
         }
-        Ok(Ports { main, lanes: lanes? })
+        Ok(Ports { main, role: Vec::new(), lanes: lanes? })
     }
 
     /// Opens a port for every lane at every address of the main port. With a base, the ports are consecutive from it.
@@ -175,13 +186,34 @@ impl Wanted<'_> {
     }
 }
 
-/// Passes a client to the lane whose port it has reached. For the main port, `lane` is None.
-fn pass_to_lane(shared: &Weak<Shared>, lane: Option<LaneId>, accepted: Accepted) {
+/// Opens the role port at every address of the main port.
+fn open_role_port(start: &StartSettings, main: &[Listener]) -> Result<Vec<Listener>, StartError> {
+    let Some(port) = start.role_port else { return Ok(Vec::new()) };
+    let open = |main: &Listener| {
+        let (port_kind, address) = (PortKind::Main, SocketAddr::new(main.address.ip(), port));
+        let mut listener =
+            Listener::open(port_kind, address, start.tcp_backlog).map_err(|source| {
+                StartError::Listen { setting: "role-port", port_kind, address, source }
+            })?;
+        listener.is_role_port = true;
+        Ok(listener)
+    };
+    main.iter().map(open).collect()
+}
+
+/// Passes a client to the lane whose port it has reached. For the main port and the role port, `lane` is None.
+fn pass_to_lane(
+    shared: &Weak<Shared>,
+    lane: Option<LaneId>,
+    is_role_port: bool,
+    accepted: Accepted,
+) {
     let (Some(shared), Ok(local)) = (shared.upgrade(), accepted.socket.local_addr()) else {
         return;
     };
     let client = TlsClient {
         port_kind: lane.map_or(PortKind::Main, |_| PortKind::Lane),
+        is_role_port,
         socket: Socket::of_client(accepted.socket.into(), Cipher::new(accepted.connection)),
         ends: (accepted.peer.into(), local.into()),
         certificate_name: accepted.certificate_name,

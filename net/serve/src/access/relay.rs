@@ -11,11 +11,15 @@ use crate::access::login;
 use crate::io::address::{Sender, SpeaksFor};
 use crate::io::relayed_session::{frame_of, write_sender};
 use crate::io::ring::ConnectionId;
-use crate::io::session::Session;
+use crate::io::session::{RelayingReplica, Session};
 use crate::lane::state::LaneState;
+use crate::message::cluster_state::SharedClusterState;
 
 const NOT_UPGRADED: CommandError = CommandError::Fixed(
     "NOPERM Until all nodes are upgraded, a replica relays only an unrestricted default user to the primary",
+);
+const NO_READ_ONLY_RELAY: CommandError = CommandError::Fixed(
+    "ERR Until all nodes are upgraded, the role port of a replica cannot relay commands to the primary",
 );
 
 /// Returns the bytes that open a client's relay. None means that it may not be relayed, and its connection is closing.
@@ -26,6 +30,17 @@ pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
         state.drain(id);
         return None;
     };
+    if session.port_role.is_some() {
+        // A primary of an earlier protocol would run the client's writes.
+        let directory = state.shared.cluster_state.as_ref().and_then(SharedClusterState::directory);
+        let Some(directory) = directory.filter(|it| it.published.table.speaks(4)) else {
+            state.refuse(id, &NO_READ_ONLY_RELAY);
+            state.drain(id);
+            return None;
+        };
+        let (node, run_id) = (directory.published.me.node, state.shared.run_id.clone());
+        session.relaying_replica = Some(Box::new(RelayingReplica { node, run_id }));
+    }
     if !state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3)) {
         if needs_no_check(&user) {
             return Some(frame_of(session, None));

@@ -10,9 +10,11 @@ use ringlane_resp::Version;
 
 use super::client::{NAME_REFUSED, is_printable_name};
 use super::cluster;
+use super::role_port::tell_is_primary;
 use crate::access::credentials::Credentials;
 use crate::access::{check, login};
 use crate::admin::reads::default_reader;
+use crate::clients::role_port;
 use crate::execute::served::{Served, Step, done, ok, session};
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
@@ -105,6 +107,8 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
     if greeting.name.is_some_and(|name| !is_printable_name(name)) {
         return Err(CommandError::Fixed(NAME_REFUSED));
     }
+    let role = if tell_is_primary(state, id) { "master" } else { "replica" };
+    let advertise = state.live.advertise;
     let session = session(state, id);
     if let Some(user) = user {
         login::set_user(session, user);
@@ -116,9 +120,9 @@ pub fn hello(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
         session.version = version;
     }
     let (client, version, port_kind) = (session.id, session.version, session.port_kind);
-    let mode = cluster::mode(state.live.advertise, port_kind);
+    let mode = cluster::mode(session.advertise(advertise), port_kind);
     let zone = Zone::new(&state.live.availability_zone);
-    done(state, id, |reply| write_greeting(reply, client, version, mode, &zone))
+    done(state, id, |reply| write_greeting(reply, client, version, (mode, role), &zone))
 }
 
 /// Writes the answer to HELLO. The server is called redis, as the version is Redis's: clients turn
@@ -127,7 +131,7 @@ fn write_greeting(
     reply: &mut RespReply<'_>,
     client: u64,
     version: Version,
-    mode: &str,
+    (mode, role): (&str, &str),
     zone: &Zone,
 ) {
     reply.map(7 + usize::from(zone.name().is_some()));
@@ -142,7 +146,7 @@ fn write_greeting(
     });
     reply.bulk(b"id");
     reply.integer(client as i64);
-    for (name, value) in [("mode", mode), ("role", "master")] {
+    for (name, value) in [("mode", mode), ("role", role)] {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }
@@ -177,6 +181,7 @@ pub fn reset(state: &mut LaneState, id: ConnectionId) -> Served {
     session.read_only = false;
     let reader = default_reader(&state.live);
     session.reader.choose(reader.reads(), reader.lag_ms_max());
+    role_port::choose_reads(session);
     session.name.clear();
     login::refresh(state, id);
     done(state, id, |reply| reply.simple("RESET"))

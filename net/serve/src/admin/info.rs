@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use ringlane_command::{Args, Reply};
 
+use super::role_port::RoleReport;
 use super::{cluster, symfony};
 use crate::execute::served::{Served, Step, session};
 use crate::io::reply::RespReply;
@@ -46,10 +47,12 @@ fn sections<N: AsRef<[u8]>>(asked: &[N]) -> impl Iterator<Item = (usize, &'stati
 
 fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let Some(connection) = state.connections.get(answers.connection) else { return };
-    let port_kind = connection.session.port_kind;
+    let (port_kind, advertise) =
+        (connection.session.port_kind, connection.session.advertise(state.live.advertise));
     let lanes = reports(answers.by_lane);
+    let role = RoleReport::tell(state, answers.connection, &lanes);
     let told = report::scope(&lanes, port_kind, state.lane);
-    let is_cluster = cluster::is_found(state.live.advertise, port_kind);
+    let is_cluster = cluster::is_found(advertise, port_kind);
     let server = (&*state.shared, &*state.settings, &*state.live);
     let facts = Facts::new(server, state.store.now(), is_cluster, (&lanes, told));
     let mut text = String::new();
@@ -62,7 +65,7 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
         write!(text, "{empty}# {}\r\n", section.title).expect("writing to a string");
         for line in facts.lines(at) {
             match section.each {
-                Each::Server => write_fields(&mut text, &line),
+                Each::Server => write_fields(&mut text, &line, role.as_ref()),
                 each => write_line(&mut text, each, &line),
             }
         }
@@ -71,8 +74,11 @@ fn finish(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>
 }
 
 /// A line for each field: `used_memory:916200`.
-fn write_fields(text: &mut String, line: &Line) {
+fn write_fields(text: &mut String, line: &Line, role: Option<&RoleReport>) {
     for field in &line.fields {
+        if role.is_some_and(|role| role.write_field(field.metric.name, text)) {
+            continue;
+        }
         let name = &field.name;
         write!(text, "{name}:{field}\r\n").expect("writing to a string");
         if let (Unit::Size, Value::Whole(bytes)) = (field.metric.unit, &field.value) {

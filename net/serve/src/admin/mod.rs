@@ -21,6 +21,7 @@ pub mod reads;
 pub mod region;
 pub mod renames;
 pub mod replica;
+mod role_port;
 pub mod script;
 pub mod server;
 pub mod slowlog;
@@ -29,7 +30,7 @@ pub mod transaction;
 
 use ringlane_command::{Args, CommandSpec, ServeCommand};
 
-use crate::execute::served::{Served, Subcommand};
+use crate::execute::served::{Served, Subcommand, ok, session};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Question};
@@ -49,6 +50,12 @@ impl LaneState {
         args: Args<'_>,
     ) -> Served {
         match command {
+            // The role decides where reads run at the role port, as it does in Valkey outside a cluster.
+            ServeCommand::ReadOnly | ServeCommand::ReadWrite
+                if session(self, id).port_role.is_some() =>
+            {
+                ok(self, id)
+            }
             ServeCommand::Acl => subcommand(self, id, spec, args, acl::SUBCOMMANDS),
             ServeCommand::Asking => cluster::asking(self, id),
             ServeCommand::Auth => auth::auth(self, id, args),
@@ -58,6 +65,7 @@ impl LaneState {
             ServeCommand::Client => subcommand(self, id, spec, args, client::SUBCOMMANDS),
             ServeCommand::Cluster => {
                 cluster::check_enabled(self)?;
+                role_port::refuse_cluster(self, id)?;
                 subcommand(self, id, spec, args, cluster::SUBCOMMANDS)
             }
             ServeCommand::Config => subcommand(self, id, spec, args, config::SUBCOMMANDS),

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_resp::Version;
 
+use super::role_port::RoleReport;
 use crate::clients::waits::WaitsFor;
 use crate::execute::served::{Served, Step, Subcommand, done};
 use crate::io::reply::{RespReply, quoted};
@@ -154,9 +155,13 @@ pub fn role(state: &mut LaneState, id: ConnectionId) -> Served {
 }
 
 fn finish_role(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
+    let lanes = reports(answers.by_lane);
+    if let Some(report) = RoleReport::tell(state, answers.connection, &lanes) {
+        return report.write_role(reply);
+    }
     let directory = state.shared.cluster_state.as_ref().and_then(SharedClusterState::directory);
     let replica_nodes = directory.as_ref().map_or(&[][..], |it| &it.counts().replica_nodes);
-    write_role(reply, &Changes::of(&reports(answers.by_lane)), replica_nodes);
+    write_role(reply, &Changes::of(&lanes), replica_nodes);
 }
 
 fn write_role(reply: &mut RespReply<'_>, changes: &Changes, replica_nodes: &[ReplicaNode]) {

@@ -7,13 +7,20 @@ use indexmap::IndexSet;
 use ringlane_base::Millis;
 use ringlane_cluster_core::Member;
 use ringlane_command::{Flags, Run, ServeCommand};
+use ringlane_settings::LiveSettings;
 
 use crate::clients::connection::Connection;
+use crate::clients::role_port;
 use crate::execute::call::Call;
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::nodes::role::Role;
+use crate::nodes::role::title::Title;
+use crate::nodes::state::Nodes;
+
+/// The errors that only a cluster gives, while it has no primary or a replica has no data.
+const OUTAGE_ERRORS: [&[u8]; 3] = [b"-CLUSTERDOWN ", b"-TRYAGAIN ", b"-UNKNOWN "];
 
 /// What happens to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +30,7 @@ pub enum Verdict {
     Wait,
     /// It is answered with MOVED.
     Redirect,
-    /// It is answered with CLUSTERDOWN.
+    /// It is answered with CLUSTERDOWN, unless its connection `closes_when_down`.
     Refuse,
     /// Its connection has state on this node, which is no longer the primary, or it has waited for its user in vain.
     Close,
@@ -42,6 +49,8 @@ pub struct Wait {
 /// One lane's gate.
 pub struct Gate {
     role: Role,
+    /// What the connections to the role port were last compared with.
+    title: Title,
     /// Since when the node has had no lease, or the cluster no primary.
     down_since: Option<Millis>,
     /// In the order of their arrival.
@@ -60,6 +69,7 @@ impl Gate {
         let (down_since, waiting, overdue) = Default::default();
         Self {
             role,
+            title: if role == Role::Unrestricted { Title::Primary } else { Title::Detached },
             down_since,
             waiting,
             overdue,
@@ -86,6 +96,15 @@ impl Gate {
         self.down_since = (role == Role::Down).then_some(now);
     }
 
+    pub fn title(&self) -> Title {
+        self.title
+    }
+
+    /// Returns whether the title has changed.
+    pub fn set_title(&mut self, title: Title) -> bool {
+        std::mem::replace(&mut self.title, title) != title
+    }
+
     pub fn set_users_version(&mut self, version: u64) {
         self.users_version = version;
     }
@@ -104,6 +123,10 @@ impl Gate {
         if !session.authenticated || (session.uses_primary && self.is_open()) {
             return Verdict::Run;
         }
+        // `dispatch` refuses it, after it has checked the client's rights.
+        if role_port::refusal(session, call.spec).is_some() {
+            return Verdict::Run;
+        }
         let is_local = match Scope::of(call.spec) {
             // The number of databases depends on the layout.
             Scope::Node => {
@@ -112,7 +135,9 @@ impl Gate {
                     && call.args.get(1) != Some(b"0"))
             }
             Scope::Clients => {
-                self.relay_target(connection).is_none() || session.speaks_for.is_some()
+                self.relay_target(connection).is_none()
+                    || session.speaks_for.is_some()
+                    || session.port_role.is_some()
             }
             Scope::Primary => false,
         };
@@ -217,6 +242,28 @@ impl Gate {
     pub fn relayed(&self) -> u64 {
         self.relayed
     }
+}
+
+/// Whether a connection is closed instead of being told of an outage. Programs for one Redis server reconnect, whereas
+/// many of them end when they get an error that they do not know.
+pub fn closes_when_down(
+    connection: &Connection,
+    live: &LiveSettings,
+    nodes: Option<&Nodes>,
+) -> bool {
+    let session = &connection.session;
+    let is_at_main_port = !is_redirected(connection) && session.speaks_for.is_none();
+    // A node that has just started may not know the layout yet.
+    let may_be_single = nodes.is_some_and(|nodes| {
+        let topology = nodes.topology().filter(|it| it.has_begun());
+        topology.is_none_or(|it| it.is_single() || it.layout().next().is_some())
+    });
+    may_be_single && (session.port_role.is_some() || (live.closes_when_down && is_at_main_port))
+}
+
+/// Whether a reply tells of an outage, which has overtaken a command that had passed the gate.
+pub fn is_outage_error(reply: &[u8]) -> bool {
+    OUTAGE_ERRORS.iter().any(|error| reply.starts_with(error))
 }
 
 /// Cluster clients find the primary themselves, and a thread's command has no socket to relay.

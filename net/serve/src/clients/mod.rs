@@ -6,5 +6,6 @@ pub mod dials;
 pub mod gate;
 pub mod input;
 pub mod replies;
+pub mod role_port;
 pub mod upstream;
 pub mod waits;

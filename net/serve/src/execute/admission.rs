@@ -4,7 +4,7 @@ use ringlane_base::Slot;
 use ringlane_command::CommandError;
 
 use crate::access::check;
-use crate::clients::gate::Verdict;
+use crate::clients::gate::{Verdict, closes_when_down};
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::Call;
 use crate::io::clock;
@@ -51,7 +51,9 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
             return Admission::Keep;
         }
         Verdict::Close => {
-            if connection.session.awaited_users() > 0 {
+            if connection.session.awaited_users() > 0
+                && !closes_when_down(connection, &state.live, state.nodes.as_deref())
+            {
                 state.refuse(id, &USERS_BEHIND);
             }
             state.drain(id);
@@ -64,6 +66,10 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
         }
         Verdict::Refuse => {
             state.gate.note_refusal();
+            if closes_when_down(connection, &state.live, state.nodes.as_deref()) {
+                state.drain(id);
+                return Admission::Drop;
+            }
             None
         }
     };

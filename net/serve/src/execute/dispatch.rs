@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use crate::access::{check, login, waiting};
 use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::role_port;
 use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
 use crate::execute::alone::run_alone;
@@ -289,7 +290,7 @@ impl LaneState {
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
         let mut options = options_of(&connection.session, mark, self.handler_limits);
         let is_lane_port = connection.session.port_kind == PortKind::Lane;
-        if (is_restricted || !connection.session.is_unrestricted)
+        if (is_restricted || options.is_read_only || !connection.session.is_unrestricted)
             && let Err(error) = authorize(self, call, &mut options)
         {
             self.turn_down(id, spec, error);
@@ -933,6 +934,7 @@ pub(super) fn options_of(
         sender: session.user.as_ref().map(|user| user.id()),
         limits,
         waiting: Waiting::Later,
+        is_read_only: session.is_of_replica(),
     }
 }
 
@@ -947,7 +949,8 @@ fn authorize(
     let connection = state.connections.get(call.connection).expect("looked up by the caller");
     options.user =
         connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
-    forbidden(connection, call.spec).map_or(Ok(()), Err)
+    let refusal = role_port::refusal(&connection.session, call.spec);
+    refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
 }
 
 /// Whether a request runs alone, because its reply may come late.

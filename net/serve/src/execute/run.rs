@@ -208,9 +208,12 @@ pub fn run_here(
     args: Args<'_>,
     routed: Option<RoutedKey>,
     options: &ExecOptions,
-    host: Option<&mut Host<'_>>,
+    mut host: Option<&mut Host<'_>>,
     out: &mut ReplyBuffer,
 ) -> Outcome {
+    if let Some(host) = &mut host {
+        host.scripts.set_on_replica(options.is_read_only);
+    }
     if options.user.is_some() {
         return call_restricted(store, spec, args, routed, options, host, out);
     }

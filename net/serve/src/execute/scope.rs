@@ -23,7 +23,7 @@ const OF_CLIENTS: &[&str] = &["kill", "list", "pause", "unblock", "unpause"];
 pub enum Scope {
     /// Its session, or the node that the client has connected to. That node answers it.
     Node,
-    /// Other clients, or the list of classes. It goes to the primary if there is one, except from HTTP and lane ports.
+    /// Other clients, or the list of classes. It goes to the primary if there is one, but only from the main port.
     Clients,
     /// Keys, channels, scripts, or state that the connection has at the primary.
     Primary,

@@ -1,5 +1,5 @@
-//! This module opens the listening sockets: the main port and the Unix socket, which all lanes share, and each lane's
-//! own port.
+//! This module opens the listening sockets: the main port, the role port and the Unix socket, which all lanes share, and
+//! each lane's own port.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -21,6 +21,7 @@ const IN_USE_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(50
 #[derive(Clone)]
 pub struct Listener {
     pub port_kind: PortKind,
+    pub is_role_port: bool,
     pub socket: Arc<Socket>,
     pub address: Address,
     /// The file of a Unix socket.
@@ -65,7 +66,13 @@ impl Listener {
     pub fn open(port_kind: PortKind, address: SocketAddr, backlog: u32) -> io::Result<Self> {
         let socket = listen(address, backlog)?;
         let address = socket.local_addr()?.as_socket().expect("bound to an IP address");
-        Ok(Self { port_kind, socket: Arc::new(socket), address: address.into(), file: None })
+        Ok(Self {
+            port_kind,
+            is_role_port: false,
+            socket: Arc::new(socket),
+            address: address.into(),
+            file: None,
+        })
     }
 
     /// Opens a Unix socket, which behaves like the main port. An existing socket file is replaced, as in Redis, because
@@ -95,7 +102,13 @@ impl Listener {
         // The path is leaked once per server, because every session refers to it.
         let address = Address::Unix(path.display().to_string().leak());
         let file = Some(Arc::new(file));
-        Ok(Self { port_kind: PortKind::Main, socket: Arc::new(socket), address, file })
+        Ok(Self {
+            port_kind: PortKind::Main,
+            is_role_port: false,
+            socket: Arc::new(socket),
+            address,
+            file,
+        })
     }
 
     /// The peer's and the own address of a socket that was accepted here.

@@ -7,13 +7,16 @@ use ringlane_cluster_copies::Level;
 use ringlane_resp::{Version, write_command};
 
 use crate::io::address::{Address, Sender, SpeaksFor};
-use crate::io::session::{Claim, ReplyMode, Session};
+use crate::io::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
 /// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
 const IMPORTS: u8 = 1;
 /// Precedes the client's user. Only under protocol 3.
 const LOGIN: u8 = 2;
+/// Precedes the node at whose role port the client has connected. Only under protocol 4.
+const REPLICA: u8 = 3;
+const RUN_ID_BYTES: usize = 40;
 /// The name of the request with which the relay of a proxy names the sender of the next commands. It has no reply.
 const SENDER: &[u8] = b"relay sender";
 const REPLY_MODES: [ReplyMode; 3] = [ReplyMode::On, ReplyMode::Off, ReplyMode::Skip];
@@ -44,6 +47,10 @@ pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
         out.push(LOGIN);
         (user.get(), version).write(out);
         (session.is_tls, session.relay_secret).write(out);
+    }
+    if let Some(replica) = &session.relaying_replica {
+        out.push(REPLICA);
+        (replica.node, replica.run_id.as_bytes()).write(out);
     }
     let mut frame = Vec::new();
     write_bytes(out, &mut frame);
@@ -84,6 +91,11 @@ pub fn restore(bytes: &[u8], session: &mut Session) -> Result<(), Malformed> {
     if from.passes(LOGIN) {
         (id, version) = (read_user(from)?, Some(u64::read(from)?));
         (session.is_tls, session.relay_secret) = Wire::read(from)?;
+    }
+    if from.passes(REPLICA) {
+        let replica = RelayingReplica { node: Wire::read(from)?, run_id: from.text(RUN_ID_BYTES)? };
+        session.relaying_replica = Some(Box::new(replica));
+        session.port_role = Some(PortRole::Replica);
     }
     session.set_claim(Claim::User { id, version });
     session.is_relayed = true;
@@ -163,6 +175,18 @@ mod tests {
         assert_eq!(frame_of(&restored, None), frame);
         assert!((4..frame.len()).all(|end| restore(&frame[4..end], &mut restored).is_err()));
         assert_eq!(restore(&[2], &mut restored), Err(Malformed::OtherFormatVersion(2)));
+    }
+
+    #[test]
+    fn a_client_of_a_role_port_stays_at_a_replica() {
+        let new = || Session::new(1, PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
+        let (mut session, mut relayed) = (new(), new());
+        let node = ringlane_cluster_core::NodeId(7);
+        session.relaying_replica =
+            Some(Box::new(RelayingReplica { node, run_id: "a".repeat(RUN_ID_BYTES) }));
+        restore(&frame_of(&session, Some((UserId::DEFAULT, 3)))[4..], &mut relayed).unwrap();
+        assert!(relayed.is_of_replica());
+        assert_eq!(relayed.relaying_replica, session.relaying_replica);
     }
 
     #[test]

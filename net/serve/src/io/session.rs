@@ -7,8 +7,10 @@ use ringlane_access::{DEFAULT_USER, User, UserId};
 use ringlane_base::{Database, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::{FloorAge, Reader};
+use ringlane_cluster_core::NodeId;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
 use ringlane_resp::Version;
+use ringlane_settings::Advertise;
 use ringlane_store::Traces;
 
 use crate::io::address::{Address, SpeaksFor};
@@ -22,6 +24,25 @@ pub enum PortKind {
     Main,
     /// A lane port accepts this lane's slots and answers MOVED for others.
     Lane,
+}
+
+/// What the client of a role port takes its node for. `clients/role_port.rs` keeps it current.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortRole {
+    /// The node has known no primary since the client connected.
+    Undecided,
+    Primary,
+    /// Writes are refused.
+    Replica,
+    /// The client was told of a replica whose link is down. Its writes wait, because the node may be the next primary.
+    Detached,
+}
+
+/// The node that relays a client of its role port to this one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayingReplica {
+    pub node: NodeId,
+    pub run_id: String,
 }
 
 /// What commands do with the data, which decides whether their replies wait for the journal.
@@ -81,6 +102,9 @@ pub struct Session {
     /// Unique within the process, ascending.
     pub id: u64,
     pub port_kind: PortKind,
+    /// Set if the client has connected to a role port. Apart from its role, that is a main port.
+    pub port_role: Option<PortRole>,
+    pub relaying_replica: Option<Box<RelayingReplica>>,
     /// The other end of the socket; see `client`.
     pub peer: Address,
     pub local: Address,
@@ -159,6 +183,8 @@ impl Session {
         Self {
             id,
             port_kind,
+            port_role: None,
+            relaying_replica: None,
             peer,
             local,
             speaks_for: None,
@@ -209,6 +235,17 @@ impl Session {
             .as_ref()
             .and_then(SpeaksFor::sender)
             .map_or(self.peer, |it| it.client.into())
+    }
+
+    /// Whether the client has connected to the role port of a replica, which may be another node.
+    #[inline]
+    pub fn is_of_replica(&self) -> bool {
+        self.port_role == Some(PortRole::Replica)
+    }
+
+    /// How the setting `advertise` applies to the client.
+    pub fn advertise(&self, setting: Advertise) -> Advertise {
+        if self.port_role.is_some() { Advertise::Off } else { setting }
     }
 
     /// Suspends the session's rights until the lane has settled the claim.

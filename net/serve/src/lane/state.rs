@@ -18,7 +18,7 @@ use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
-use crate::clients::gate::Gate;
+use crate::clients::gate::{self, Gate};
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::cold::fetches::Fetches;
 use crate::cold::replies::cold_bytes_max;
@@ -572,6 +572,13 @@ impl LaneState {
         reply: &ReplyBuffer,
         stretch: Stretch,
     ) {
+        if !self.gate.is_open()
+            && gate::is_outage_error(reply.plain(stretch))
+            && let Some(connection) = self.connections.get(id)
+            && gate::closes_when_down(connection, &self.live, self.nodes.as_deref())
+        {
+            self.close(id);
+        }
         let Some(connection) = self.connections.get(id) else { return };
         if reply.has_blobs() && connection.waits_for_its_reader() {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();

@@ -45,13 +45,14 @@ use crate::admin::config;
 use crate::clients::connection::Phase;
 use crate::clients::dials::Dials;
 use crate::clients::replies::SendState;
+use crate::clients::role_port;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::cold::replies::Window;
 use crate::execute::batch::Batch;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Completion, ConnectionId, Ring, Token};
-use crate::io::session::{PortKind, Session};
+use crate::io::session::{PortKind, PortRole, Session};
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
@@ -447,10 +448,12 @@ impl Lane {
         self.state.stats.connections_received += 1;
         // The peer may have gone again already.
         let Ok(ends) = listener.ends(&socket) else { return };
-        let Some(session) = self.state.open_session(listener.port_kind, ends, &mut socket, None)
+        let Some(mut session) =
+            self.state.open_session(listener.port_kind, ends, &mut socket, None)
         else {
             return;
         };
+        session.port_role = listener.is_role_port.then_some(PortRole::Undecided);
         self.place_connection(socket, session);
     }
 
@@ -470,7 +473,9 @@ impl Lane {
     }
 
     /// Serves a connection from now on.
-    fn adopt(&mut self, socket: Socket, session: Session) {
+    fn adopt(&mut self, socket: Socket, mut session: Session) {
+        // The role may have changed while the connection was on its way from another lane.
+        let has_same_role = role_port::follow(&mut session, self.state.gate.title());
         let descriptor: RawFd = socket.as_raw_fd();
         let id = self.state.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];
@@ -484,6 +489,9 @@ impl Lane {
         self.state.receive(id, &mut self.ring);
         self.take_early_input(id);
         login::refresh(&mut self.state, id);
+        if !has_same_role {
+            self.state.drain(id);
+        }
     }
 
     /// Bytes have arrived, or the peer has shut down its side.

@@ -47,6 +47,8 @@ pub struct ExecOptions {
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.
     pub waiting: Waiting,
+    /// The client has connected to the role port of a replica, so its scripts may not write.
+    pub is_read_only: bool,
 }
 
 impl Default for ExecOptions {
@@ -63,6 +65,7 @@ impl Default for ExecOptions {
             sender: None,
             limits,
             waiting: Waiting::Never,
+            is_read_only: false,
         }
     }
 }

@@ -56,6 +56,7 @@ pub struct Call {
 /// A client that has finished its TLS handshake.
 pub struct TlsClient {
     pub port_kind: PortKind,
+    pub is_role_port: bool,
     pub socket: Socket,
     /// The peer's address and the local address.
     pub ends: (Address, Address),

@@ -74,6 +74,8 @@ pub struct Request {
     /// See `ExecOptions::sender`. Another node is told it only if it is also the request's `user`.
     pub sender: Option<UserId>,
     carries_user: bool,
+    /// See `ExecOptions::is_read_only`. Only the layout `single` has it, so it is not sent to other nodes.
+    is_read_only: bool,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
     /// The `client_tag` of its connection. It is not sent to other nodes.
@@ -107,6 +109,7 @@ impl Request {
             mark,
             sender: user.or(options.sender),
             carries_user: user.is_some(),
+            is_read_only: options.is_read_only,
             epoch: Epoch(0),
             client: return_to.connection().map_or(0, client_tag),
         }
@@ -156,6 +159,7 @@ impl Request {
             sender,
             limits,
             waiting: Waiting::Never,
+            is_read_only: self.is_read_only,
         }
     }
 

@@ -1,6 +1,7 @@
 //! This module builds the report of one lane's metrics for the lane or thread that requested it.
 
 use ringlane_base::{Database, LaneId};
+use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{CommandCounts, CommandStats, Durations, ErrorCodes};
 use ringlane_store::ClassCounts;
 
@@ -9,6 +10,7 @@ use crate::lane::state::LaneState;
 use crate::metrics::rates::Totals;
 use crate::metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
 use crate::metrics::table;
+use crate::nodes::role::title::primary_silent_ms;
 
 /// Connections among which a report looks for the largest buffers, so that a report does not hold
 /// up a lane with tens of thousands of connections.
@@ -49,6 +51,9 @@ fn changes(state: &LaneState) -> Changes {
     let Some(nodes) = &state.nodes else { return changes };
     let Some(replicas) = nodes.replicas() else { return changes };
     changes.made = replicas.stats().written;
+    let stream = replicas.replica(STREAM_ROW).filter(|_| nodes.is_single());
+    changes.stream = stream.and_then(|it| Some(it.last()?.number));
+    changes.primary_silent_ms = primary_silent_ms(nodes);
     for (_, replica) in replicas.replicas().filter(|(_, replica)| replica.primary_epoch().is_some())
     {
         let last = replica.last().unwrap_or_default().number;

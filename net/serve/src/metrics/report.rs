@@ -38,13 +38,20 @@ pub struct Changes {
     pub lacking: BTreeMap<NodeId, u64>,
     /// The time since the last message from each other node; 0 if it is reachable.
     pub silent_ms: BTreeMap<NodeId, u64>,
+    /// In the layout `single`, the number of the stream's last group, if this lane has the complete stream.
+    pub stream: Option<u64>,
+    /// In that layout, the time since the last message from the primary, if this lane has a link to it.
+    pub primary_silent_ms: Option<u64>,
 }
 
 impl Changes {
     /// Over several lanes.
     pub fn of(reports: &[LaneReport]) -> Self {
         let mut sum = Self::default();
-        for Self { made, lacking, silent_ms } in reports.iter().map(|report| &report.changes) {
+        for report in reports {
+            let Self { made, lacking, silent_ms, stream, primary_silent_ms } = &report.changes;
+            sum.stream = sum.stream.or(*stream);
+            sum.primary_silent_ms = sum.primary_silent_ms.or(*primary_silent_ms);
             sum.made = sum.made.saturating_add(*made);
             for (node, count) in lacking {
                 sum.lacks(*node, *count);
@@ -89,7 +96,12 @@ impl Changes {
 
     /// The offset of a replica node: all changes made, minus those that it lacks.
     pub fn at(&self, node: NodeId) -> u64 {
-        self.made.saturating_sub(self.lacking.get(&node).copied().unwrap_or(0))
+        self.behind(self.made, node)
+    }
+
+    /// The offset of a replica node whose primary has this one.
+    pub fn behind(&self, offset: u64, node: NodeId) -> u64 {
+        offset.saturating_sub(self.lacking.get(&node).copied().unwrap_or(0))
     }
 }
 

@@ -146,6 +146,10 @@ impl Link {
         self.carries
     }
 
+    pub fn received_at(&self) -> Millis {
+        self.received_at
+    }
+
     pub fn socket(&self) -> RawFd {
         self.socket.as_raw_fd()
     }

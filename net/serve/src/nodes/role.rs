@@ -1,5 +1,7 @@
 //! This file derives a node's role towards its clients from the table, the lease and the stream.
 
+pub mod title;
+
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::layout::STREAM_ROW;
 

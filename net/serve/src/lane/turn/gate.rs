@@ -1,17 +1,22 @@
 //! This file keeps the gate in step with the node's role. It ends the waits for a primary, and closes the connections
 //! that a change of the primary has made invalid.
 
+use std::collections::HashSet;
+
 use ringlane_base::Millis;
 use ringlane_cluster_core::interface::Report;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::gate::{Verdict, Wait};
+use crate::clients::role_port;
 use crate::clients::waits::WaitsFor;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
+use crate::io::session::PortRole;
 use crate::nodes::held::ABANDONED_MS_MIN;
 use crate::nodes::role::Role;
+use crate::nodes::role::title::Title;
 
 impl Lane {
     #[inline]
@@ -40,8 +45,13 @@ impl Lane {
         let Some(nodes) = &self.state.nodes else { return };
         let now = clock::since_boot();
         if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
-            self.end_connections(|it| it.depends_on_primary() || it.upstream.is_some());
+            self.end_connections(|it| {
+                it.depends_on_primary()
+                    || it.upstream.is_some()
+                    || it.session.port_role == Some(PortRole::Primary)
+            });
         }
+        self.update_title();
         self.end_plain_relays();
         self.close_retired_relays(now);
         self.review_waits();
@@ -51,6 +61,7 @@ impl Lane {
     fn change_role(&mut self, role: Role) {
         self.state.gate.set_role(role, clock::since_boot());
         self.dials.restart(role.other_primary());
+        self.update_title();
         match role {
             Role::Replica(primary) => self.end_connections(|it| {
                 it.depends_on_primary()
@@ -58,7 +69,11 @@ impl Lane {
             }),
             Role::Primary | Role::Parked => self.end_connections(|it| it.upstream.is_some()),
             Role::Unrestricted | Role::Unknown => {
-                self.end_connections(|it| it.upstream.is_some() || it.session.is_relayed);
+                self.end_connections(|it| {
+                    it.upstream.is_some()
+                        || it.session.is_relayed
+                        || (role == Role::Unrestricted && it.session.is_of_replica())
+                });
                 for connection in self.state.connections.iter_mut() {
                     connection.session.uses_primary = false;
                 }
@@ -66,6 +81,18 @@ impl Lane {
             Role::Down | Role::Changing { .. } => {}
         }
         self.review_waits();
+    }
+
+    /// Closes the connections to the role port if the node has changed its role there.
+    fn update_title(&mut self) {
+        let title = Title::of(self.state.nodes.as_deref(), self.state.gate.role());
+        if self.state.gate.set_title(title) {
+            let connections = self.state.connections.iter_mut();
+            let ending: HashSet<ConnectionId> = connections
+                .filter_map(|it| (!role_port::follow(&mut it.session, title)).then_some(it.id))
+                .collect();
+            self.end_connections(|it| ending.contains(&it.id));
+        }
     }
 
     /// Closes connections after the replies to their finished commands.

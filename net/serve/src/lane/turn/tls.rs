@@ -16,6 +16,7 @@ use super::sources::Arrival;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::io::ring::ConnectionId;
+use crate::io::session::PortRole;
 use crate::io::socket::Socket;
 use crate::message::inbox::TlsClient;
 
@@ -58,12 +59,14 @@ impl TlsWork {
 impl Lane {
     /// Serves a client that has finished its handshake.
     pub(super) fn admit_tls(&mut self, client: TlsClient) {
-        let TlsClient { port_kind, mut socket, ends, certificate_name, server_name } = client;
+        let TlsClient { port_kind, is_role_port, mut socket, ends, certificate_name, server_name } =
+            client;
         self.state.stats.connections_received += 1;
         let session =
             self.state.open_session(port_kind, ends, &mut socket, certificate_name.as_deref());
         if let Some(mut session) = session {
             (session.is_tls, session.server_name) = (true, server_name);
+            session.port_role = is_role_port.then_some(PortRole::Undecided);
             self.place_connection(socket, session);
         }
     }
