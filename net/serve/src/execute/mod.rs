@@ -27,5 +27,6 @@ pub mod rights;
 pub mod run;
 pub mod scope;
 pub mod served;
+pub mod stale_reads;
 pub mod visit;
 pub mod web_guard;

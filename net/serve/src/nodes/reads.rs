@@ -1,6 +1,8 @@
 //! This file routes the reads of one lane's connections to the replicas on this node or in its zone (see
 //! `cluster/copies/src/fresh`). It keeps the connections that wait for a replica, and tells primaries which keys are read.
 
+pub mod diversion;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
