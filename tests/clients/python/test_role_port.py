@@ -283,14 +283,16 @@ def test_the_tools_accept_a_role_port(cluster, tmp_path):
         return f"redis://:{PASSWORD}@127.0.0.1:{port + ROLE}"
 
     for port in (cluster.primary, cluster.replicas[0], cluster.spare):
-        for words in [("ping", "--ready"), ("top", "--once"), ("backup", tmp_path / str(port))]:
+        for words in [("ping", "--ready"), ("top", "--once")]:
             done = run(*words, "-p", port + ROLE, "-a", PASSWORD)
             assert done.returncode == 0, done.stderr
+        done = run("backup", "--from", url(port), "--to", tmp_path / str(port))
+        assert done.returncode == 0, done.stderr
     with Server() as other:
         address = f"redis://127.0.0.1:{other.port}"
         assert run("import", "--from", url(cluster.replicas[0]), "--to", address).returncode == 0
         assert Raw(other.port, password=None)("MGET", "a", "b") == ["1", "2"]
-        done = run("import", "--from", address, "--to", url(cluster.replicas[0]), "--flush")
+        done = run("import", "--from", address, "--to", url(cluster.replicas[0]))
         assert done.returncode == 1 and "read only replica" in done.stderr
     (tmp_path / "log.aof").write_bytes(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n")
     done = run("import", "--from", tmp_path / "log.aof", "--to", url(cluster.primary), "--flush")

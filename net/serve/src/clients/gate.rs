@@ -210,6 +210,11 @@ impl Gate {
         self.waiting.push((id, wait));
     }
 
+    /// Whether a connection has waited for a primary in vain.
+    pub fn is_overdue(&self, id: ConnectionId) -> bool {
+        self.overdue.contains(&id)
+    }
+
     pub fn note_overdue(&mut self, id: ConnectionId) {
         self.overdue.insert(id);
     }

@@ -31,6 +31,7 @@ use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
+use crate::execute::stale_reads::{self, Judgement};
 use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::relayed_session::restore_sender;
@@ -101,6 +102,15 @@ impl LaneState {
         match command.action {
             Action::Command { spec, target, routed } => {
                 let call = Call { connection: command.connection, spec, target, routed, args };
+                match stale_reads::judge(self, &call) {
+                    Judgement::Usual => {}
+                    Judgement::Run(target) => {
+                        self.run_command(course, index, &Call { target, ..call });
+                        return replica_reads::finish(self, call.connection);
+                    }
+                    Judgement::Refused => return,
+                }
+                let Some(connection) = self.connections.get(command.connection) else { return };
                 if !replica_reads::concerns(&connection.session, &self.gate, self.nodes.is_some()) {
                     return self.run_command(course, index, &call);
                 }
@@ -289,6 +299,7 @@ impl LaneState {
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
         let mut options = options_of(&connection.session, mark, self.handler_limits);
+        stale_reads::restrict(&mut options, in_transaction);
         let is_lane_port = connection.session.port_kind == PortKind::Lane;
         if (is_restricted || options.is_read_only || !connection.session.is_unrestricted)
             && let Err(error) = authorize(self, call, &mut options)
@@ -437,6 +448,9 @@ impl LaneState {
 
     /// Runs a command over several lanes, as its row's `merge` says.
     fn execute_on_several(&mut self, call: &Call<'_>, options: ExecOptions) {
+        if stale_reads::walk(self, call, options) {
+            return;
+        }
         let Call { connection: id, spec, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
         let lane_port = connection.session.port_kind == PortKind::Lane;
@@ -799,6 +813,7 @@ impl LaneState {
         let visit = Visit::of(from, request, args, self.handler_limits);
         // Key watchers are held while a transaction runs.
         let waiting = if self.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
+        let waiting = stale_reads::waiting(&visit.options, waiting);
         let options = ExecOptions { waiting, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {

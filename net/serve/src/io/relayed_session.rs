@@ -2,7 +2,7 @@
 //! and RESP follows it. `docs/cluster-formats.md` describes the format.
 
 use ringlane_access::UserId;
-use ringlane_base::wire::{Malformed, Reader, Wire, write_bytes};
+use ringlane_base::wire::{Malformed, Reader, Wire, write_bytes, write_text};
 use ringlane_cluster_copies::Level;
 use ringlane_resp::{Version, write_command};
 
@@ -50,7 +50,8 @@ pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     }
     if let Some(replica) = &session.relaying_replica {
         out.push(REPLICA);
-        (replica.node, replica.run_id.as_bytes()).write(out);
+        replica.node.write(out);
+        write_text(&replica.run_id, out);
     }
     let mut frame = Vec::new();
     write_bytes(out, &mut frame);

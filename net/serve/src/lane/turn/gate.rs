@@ -45,8 +45,13 @@ impl Lane {
         let Some(nodes) = &self.state.nodes else { return };
         let now = clock::since_boot();
         if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
+            let keeps_readers = self.state.live.allows_reads_when_down;
             self.end_connections(|it| {
-                it.depends_on_primary()
+                let is_reader = keeps_readers
+                    && !it.is_bound()
+                    && it.blocked.is_none()
+                    && it.session.watched.is_empty();
+                (it.depends_on_primary() && !is_reader)
                     || it.upstream.is_some()
                     || it.session.port_role == Some(PortRole::Primary)
             });
