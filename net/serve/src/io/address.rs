@@ -89,6 +89,10 @@ struct Latest {
 }
 
 impl SpeaksFor {
+    /// Follows the last reply on a proxy's connection that a former primary closes: no further command has run. It is a
+    /// push, so that no command can return it. Only under protocol 4.
+    pub const END_MARK: &[u8] = b">1\r\n$3\r\nend\r\n";
+
     /// Names the authenticated sender of the next commands. All earlier commands must have been answered.
     pub fn set(&self, client: SocketAddr, user: UserId, is_composed: bool) {
         *self.lock() = Latest { sender: Some(Sender { client, user, is_composed }), is_new: true };

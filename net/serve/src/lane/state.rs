@@ -25,6 +25,7 @@ use crate::cold::replies::cold_bytes_max;
 use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::execute::openings::Openings;
+use crate::io::address::SpeaksFor;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
@@ -540,6 +541,17 @@ impl LaneState {
         if let Some(connection) = self.connections.get(id)
             && connection.phase == Phase::Open
         {
+            if connection.session.speaks_for.is_some()
+                && connection.upstream.is_none()
+                && !connection.is_bound()
+                && !self.gate.is_open()
+                && self.nodes.as_ref().is_some_and(|it| it.is_single() && it.speaks(4))
+            {
+                let target = connection.replies.reply_target();
+                let from = target.mark();
+                target.bytes.extend_from_slice(SpeaksFor::END_MARK);
+                connection.replies.reply_written(from);
+            }
             connection.phase = Phase::Draining;
             Self::mark_dirty(&mut self.dirty, connection);
         }

@@ -390,8 +390,12 @@ impl Parcel {
         }
     }
 
-    /// Drops the requests once they are answered; only the answers travel on.
+    /// Drops the requests once they are answered; only the answers travel on. A read whose reply waits for replicas
+    /// stays, because it may have to be repeated.
     pub fn clear_requests(&mut self) {
+        if self.required_acks.is_some() && self.requests.iter().all(|it| !it.spec.may_replicate()) {
+            return;
+        }
         self.requests.clear();
         self.args.clear();
         self.blobs.clear();

@@ -247,7 +247,8 @@ impl Link {
             return (is_due && !self.is_retired).then_some(Due::Probe);
         };
         let is_unanswered = now.since(probed_at) >= stretch(SILENT_MS_MAX - PROBE_MS_IDLE);
-        (is_unanswered && silent_ms >= stretch(SILENT_MS_MAX)).then_some(Due::End)
+        let silent_ms_max = SILENT_MS_MAX * timeout.lease_ms() / FailureTimeout::DEFAULT.lease_ms();
+        (is_unanswered && silent_ms >= silent_ms_max).then_some(Due::End)
     }
 
     /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies.
