@@ -190,7 +190,7 @@ def test_the_role_port_answers_as_a_real_primary_and_replica_do(cluster, program
             for words in [("WAIT", 0, 0), ("WAITAOF", 0, 0, 0)]:
                 assert client(*words).split(".")[0] == peer(*words).split(".")[0]
             words = ("EVAL", "return redis.call('set', KEYS[1], 'x')", 1, "a")
-            assert client(*words) == peer(*words)
+            assert client(*words).split(" script: ")[0] == peer(*words).split(" script: ")[0] == READONLY
 
         for commands in CONVERSATIONS:
             replies = []
@@ -271,6 +271,14 @@ def test_no_option_of_a_connection_lets_it_write_at_a_replica(cluster):
         assert client("SET", "b", 1).startswith("-NOPERM")
         assert client("SET", "a", 2) == client("EVAL", "return redis.pcall('del', 'a')", 1, "a") == READONLY
     assert Raw(port)("EVAL", "return redis.call('incrby', KEYS[1], 0)", 1, "a") == 1
+
+
+@pytest.mark.parametrize("place", ["role", "lane"])
+def test_a_replica_accepts_the_handshake_of_a_client_with_a_cache(cluster, place):
+    port = cluster.replicas[0]
+    client = connect(port + ROLE if place == "role" else cluster.servers[port].lane_ports[0], protocol=3)
+    assert client.execute_command("CLIENT", "TRACKING", "ON", "OPTIN") == b"OK"
+    assert client.execute_command("ROLE")[0] == (b"slave" if place == "role" else b"master")
 
 
 def test_the_tools_accept_a_role_port(cluster, tmp_path):

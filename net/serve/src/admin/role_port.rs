@@ -36,9 +36,10 @@ enum Side {
     Replica { host: String, port: u16, link: Link },
 }
 
-/// A reachable replica that has a role port.
+/// A reachable in-sync replica at its role port. No others are listed, because Redisson waits for as many as it finds.
 struct Listed {
-    node: ReplicaNode,
+    host: String,
+    port: u16,
     offset: u64,
 }
 
@@ -123,15 +124,14 @@ impl RoleReport {
         let offset = self.offset.unwrap_or(0) as i64;
         match &self.side {
             Side::Primary(replicas) => {
-                let online: Vec<&Listed> = replicas.iter().filter(|it| it.node.in_sync).collect();
                 reply.array(3);
                 reply.bulk(b"master");
                 reply.integer(offset);
-                reply.array(online.len());
-                for Listed { node, offset } in online {
+                reply.array(replicas.len());
+                for Listed { host, port, offset } in replicas {
                     reply.array(3);
-                    reply.bulk(node.host.as_bytes());
-                    reply.bulk(node.port.to_string().as_bytes());
+                    reply.bulk(host.as_bytes());
+                    reply.bulk(port.to_string().as_bytes());
                     reply.bulk(offset.to_string().as_bytes());
                 }
             }
@@ -173,11 +173,8 @@ impl RoleReport {
             Side::Primary(replicas) => {
                 line("role", &"master");
                 line("connected_slaves", &replicas.len());
-                for (number, Listed { node, offset }) in replicas.iter().enumerate() {
-                    let ReplicaNode { host, port, in_sync, .. } = node;
-                    let state = if *in_sync { "online" } else { "send_bulk" };
-                    let value =
-                        format!("ip={host},port={port},state={state},offset={offset},lag=0");
+                for (number, Listed { host, port, offset }) in replicas.iter().enumerate() {
+                    let value = format!("ip={host},port={port},state=online,offset={offset},lag=0");
                     line(&format!("slave{number}"), &value);
                 }
                 return;
@@ -228,8 +225,12 @@ impl Link {
 fn listed(directory: &Directory, changes: &Changes, offset: u64) -> Vec<Listed> {
     let at_role_port = |it: &ReplicaNode| {
         let port = directory.published.table.node(it.node)?.address.failover_ports.role;
-        let (node, offset) = (ReplicaNode { port, ..it.clone() }, changes.behind(offset, it.node));
-        (port > 0 && changes.reaches(it.node)).then_some(Listed { node, offset })
+        let (host, offset) = (it.host.clone(), changes.behind(offset, it.node));
+        (port > 0 && it.in_sync && changes.reaches(it.node)).then_some(Listed {
+            host,
+            port,
+            offset,
+        })
     };
     directory.counts().replica_nodes.iter().filter_map(at_role_port).collect()
 }

@@ -139,7 +139,12 @@ impl Gate {
                     || session.speaks_for.is_some()
                     || session.port_role.is_some()
             }
-            Scope::Primary => false,
+            // Cluster clients set up tracking on each connection, even if they use it only to ask for the slots.
+            Scope::Primary => {
+                matches!(call.spec.run, Run::Serve(ServeCommand::Client))
+                    && session.port_kind == PortKind::Lane
+                    && self.role.other_primary().is_some()
+            }
         };
         if is_local {
             return Verdict::Run;
