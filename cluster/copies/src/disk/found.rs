@@ -50,7 +50,8 @@ impl Found {
         self.is_supplied.store(false, Ordering::SeqCst);
     }
 
-    fn is_supplied(&self) -> bool {
+    /// Whether the keys are those of a standalone server, with which this node is going to bootstrap a cluster.
+    pub fn is_supplied(&self) -> bool {
         self.is_supplied.load(Ordering::SeqCst)
     }
 

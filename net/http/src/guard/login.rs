@@ -2,6 +2,7 @@
 //! it needs no password.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringlane_access::{DEFAULT_USER, User};
 use ringlane_serve::{Credentials as Presented, Lanes, LoginError};
@@ -13,6 +14,9 @@ use crate::sender::Peer;
 
 const NO_PASSWORD: &[u8] = b"NOAUTH Authentication required.";
 
+/// How often a request checks whether the node has received its users.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// How a request has proved its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
@@ -20,6 +24,13 @@ pub enum Proof {
     Certificate,
     /// The user needs no password, so anyone could have sent the request.
     None,
+}
+
+/// Waits while a node that has just started does not know its users, for at most a few seconds after its start.
+pub async fn await_users(lanes: &Lanes) {
+    while lanes.delays_logins() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// # Errors

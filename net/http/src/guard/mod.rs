@@ -68,6 +68,7 @@ impl Permission {
 /// Passes a request on with its `Sender` and `Permission`, or refuses it.
 pub async fn guard(With(state): With<Arc<State>>, request: Request, next: Next) -> Response {
     state.numbers.requests.fetch_add(1, Ordering::Relaxed);
+    login::await_users(&state.lanes).await;
     let live = state.live();
     let (mut parts, body) = request.into_parts();
     let peer = PEER.get();

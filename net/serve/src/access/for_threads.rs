@@ -11,6 +11,11 @@ use crate::io::address::Address;
 use crate::lanes::Lanes;
 
 impl Lanes {
+    /// Whether logins should wait, because the node has just started and does not know its current users yet.
+    pub fn delays_logins(&self) -> bool {
+        !self.shared().may_authenticate() && self.shared().may_delay_login()
+    }
+
     /// Returns the user of these credentials. Wrong ones are recorded in ACL LOG.
     ///
     /// # Errors

@@ -5,6 +5,9 @@
 //! Clients that are configured for a cluster send CLUSTER SLOTS, or CLUSTER NODES as their first question, and get the
 //! cluster. Clients that detect the mode send HELLO, INFO, CLUSTER INFO or CLUSTER SHARDS, and find a standalone
 //! server. `tests/all/handshakes.rs` lists the questions of each client.
+//!
+//! A map of slots is always whole. Clients replace their map with any that they get, but ask another node after an error,
+//! so a node that has no current map gives an error.
 
 use std::sync::Arc;
 
@@ -18,6 +21,7 @@ use ringlane_settings::Advertise;
 use crate::admin::cluster_view::View;
 use crate::execute::rights::carried_user;
 use crate::execute::served::{Served, Step, Subcommand, done, ok, session, sum};
+use crate::io::clock;
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
@@ -42,6 +46,10 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
 const SLOT_KEYS_MAX: usize = 4096;
 const DISABLED: &str = "ERR This instance has cluster support disabled";
 const INVALID_SLOT: &str = "ERR Invalid slot";
+const NOT_JOINED: &str =
+    "CLUSTERDOWN This node has no map of slots until it has joined its cluster. Ask another node";
+const CUT_OFF: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft voters, so its map of slots may be \
+    outdated. Ask another node";
 
 /// Refuses a command that only a cluster can answer, if the settings say that there is none.
 pub fn check_enabled(state: &LaneState) -> Result<(), CommandError> {
@@ -77,6 +85,22 @@ fn view(state: &mut LaneState, id: ConnectionId) -> View {
     View::new(&shared, advertise, &zone, lane, session(state, id))
 }
 
+/// The view for a command that reports the map of slots. The last map stays valid for as long as commands wait for a
+/// lease, so that clients get one during an election, and for good if they may read without a lease.
+fn view_with_map(state: &mut LaneState, id: ConnectionId) -> Result<View, CommandError> {
+    if let (Some(cluster_state), Some(nodes)) = (&state.shared.cluster_state, &state.nodes) {
+        let directory = cluster_state.directory().filter(|it| it.is_current());
+        let directory = directory.ok_or(CommandError::Fixed(NOT_JOINED))?;
+        let known_at = directory.received_at.max(cluster_state.writes_until());
+        if clock::since_boot().since(known_at) >= nodes.wait_ms_max()
+            && !state.live.allows_reads_when_down
+        {
+            return Err(CommandError::Fixed(CUT_OFF));
+        }
+    }
+    Ok(view(state, id))
+}
+
 /// `CLUSTER INFO`.
 fn info(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     check_found(state, id)?;
@@ -92,7 +116,7 @@ fn nodes(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     if session(state, id).knows_single {
         check_found(state, id)?;
     }
-    let view = view(state, id);
+    let view = view_with_map(state, id)?;
     let is_reached = |slot| state.owners.lane_of(slot) != LaneId::NOBODY;
     let text = view.nodes_text(state.store.now().wall.0, is_reached);
     done(state, id, |reply| reply.verbatim(&text))
@@ -100,14 +124,14 @@ fn nodes(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 
 /// `CLUSTER SLOTS`.
 fn slots(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let view = view(state, id);
+    let view = view_with_map(state, id)?;
     done(state, id, |reply| view.write_slots(reply))
 }
 
 /// `CLUSTER SHARDS`.
 fn shards(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     check_found(state, id)?;
-    let view = view(state, id);
+    let view = view_with_map(state, id)?;
     done(state, id, |reply| view.write_shards(reply))
 }
 

@@ -55,7 +55,8 @@ impl View {
                 let directory = cluster_state.directory();
                 let known = directory.as_ref().and_then(|it| it.myself(unit, lane, is_tls));
                 me = known.unwrap_or(me);
-                directory.map_or_else(Arc::default, |it| it.primaries(unit, is_tls))
+                let current = directory.filter(|it| it.is_current());
+                current.map_or_else(Arc::default, |it| it.primaries(unit, is_tls))
             }
         };
         if let Some(primary) = primaries.all.iter().find(|primary| primary.id == me.id) {
@@ -100,11 +101,10 @@ impl View {
     }
 
     /// The lines of `CLUSTER INFO`. A slot counts as failed while it has no primary. All slots do on a node that has
-    /// stopped serving because it cannot reach a majority of the voters.
+    /// stopped serving because it cannot reach a majority of the voters. A node without a current table knows no slots.
     pub fn info_text(&self, serves: bool) -> String {
-        let Primaries { all, epoch, slots_with_primary, slots_without_primary, .. } =
-            &*self.primaries;
-        let (assigned, known) = (slots_with_primary + slots_without_primary, self.all().count());
+        let Primaries { all, epoch, slots_with_primary, .. } = &*self.primaries;
+        let (assigned, known) = (if all.is_empty() { 0 } else { SLOT_COUNT }, self.all().count());
         let slots_with_primary = if serves { *slots_with_primary } else { 0 };
         let slots_without_primary = assigned - slots_with_primary;
         let state = if slots_with_primary == SLOT_COUNT { "ok" } else { "fail" };

@@ -29,6 +29,7 @@ pub fn begin_turn(state: &mut LaneState) {
         read_orders(state);
     }
     if state.disk.is_active {
+        state.disk.answers_loading = state.disk.is_loading() && state.shared.cannot_forward();
         state.disk.look(&state.shared.disk, state.store.now().steady);
     }
 }
@@ -153,13 +154,19 @@ fn run_task(state: &mut LaneState) {
         && state.fetches.is_idle()
         && state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0;
     line(state).is_idle.store(is_idle, Ordering::SeqCst);
-    if is_idle
+    // The commands of a loading cluster node use no key of its store, and may never pause.
+    let is_forwarding = state.nodes.is_some() && state.disk.is_loading();
+    if (is_idle || is_forwarding)
         && let Some(mut task) =
             state.disk.task.take().or_else(|| line(state).tasks.1.try_recv().ok())
     {
         let status = task(&mut state.store);
         state.disk.task = (status != TaskStatus::Done).then_some(task);
         state.disk.is_task_waiting = status == TaskStatus::Waiting;
+        if is_forwarding && state.nodes.as_ref().is_some_and(|it| it.topology().is_some()) {
+            // The task may have set the journal's classes, but commands are checked against those of the cluster.
+            state.store.set_classes(&state.caching.class_changes().catalog().classes);
+        }
     }
 }
 

@@ -38,6 +38,8 @@ pub struct LaneDisk {
     pub(super) is_task_waiting: bool,
     pub(super) changes: ChangeCounts,
     pub(super) waits: DiskWaits,
+    /// The server is loading, and `Shared::cannot_forward`.
+    pub(super) answers_loading: bool,
     is_overfull: bool,
     is_congested: bool,
     restricts: bool,
@@ -76,6 +78,12 @@ impl LaneDisk {
 
     pub fn is_loading(&self) -> bool {
         self.orders.stage < Stage::Serving
+    }
+
+    /// Whether commands are refused with LOADING, because no other node can run them either.
+    #[inline]
+    pub fn answers_loading(&self) -> bool {
+        self.answers_loading
     }
 
     pub fn is_replica(&self) -> bool {

@@ -31,10 +31,13 @@ pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), C
     let LaneState { connections, disk, shared, store, .. } = state;
     let connection = connections.get(call.connection).expect("looked up by the caller");
     let (data_use, is_import) = (connection.data_use(call.spec), connection.session.is_own_import);
-    if disk.is_loading()
-        && !is_import
-        && (!call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes)
-    {
+    let must_have_loaded = if disk.answers_loading() {
+        !call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes
+    } else {
+        // Other nodes run the commands of a cluster node, except those on its own files.
+        call.spec.flags.contains(Flags::NO_ASYNC_LOADING)
+    };
+    if disk.is_loading() && !is_import && must_have_loaded {
         return Err(LOADING);
     }
     if data_use == DataUse::Writes

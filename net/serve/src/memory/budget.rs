@@ -100,7 +100,8 @@ impl LaneState {
 
     fn shares_memory(&self) -> bool {
         match &self.nodes {
-            Some(nodes) => nodes.speaks(3),
+            // A lane that is loading has a table, but takes no part in eviction yet.
+            Some(nodes) => nodes.speaks(3) && nodes.replicas().is_some(),
             None => self.shared.lanes() > 1 && self.live.maxmemory.is_some(),
         }
     }

@@ -2,7 +2,8 @@
 //! table on first use, and kept while that table is the newest.
 //!
 //! While a slot has no primary, as during a failover, a node names itself, and its ports hold commands until there is a
-//! primary. Clients such as redis-py refuse to work with a slot map that has gaps.
+//! primary. Clients such as redis-py refuse to work with a slot map that has gaps, and Redisson disconnects from the
+//! nodes that it leaves out.
 //!
 //! Where the primaries are lane ports, the replicas are listed at the main ports of their nodes, so no address is both.
 
@@ -11,11 +12,13 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, SLOTS_PER_SHARD, Shard, ShardSet, Slot};
+use ringlane_base::{LaneId, Millis, SLOTS_PER_SHARD, Shard, ShardSet, Slot};
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::zones::{self, Zone};
-use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing, Topology};
+use ringlane_cluster_core::{Member, NodeFacts, NodeId, Standing, Start, Topology};
+
+use crate::io::clock;
 
 /// What clients take for a primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,12 +48,13 @@ impl Primary {
     /// Creates a primary without slots.
     fn new(member: Member, facts: &NodeFacts, unit: Unit, is_tls: bool) -> Self {
         let address = &facts.address;
-        // New with each start of the node, as its memory is; the same whatever the table says.
         let (port, lane) = match unit {
             Unit::Lane => (address.lane_port_for(member.lane, is_tls), u64::from(member.lane.0)),
             Unit::Node => (address.port_for(is_tls), u64::MAX),
         };
-        let id = format!("{:016x}{:08x}{lane:016x}", member.node.0, member.start.0);
+        // The id survives a restart, as in Redis Cluster. Redisson follows slots from id to id, and would never notice
+        // that one has moved to an address that it knows under another id.
+        let id = format!("{:016x}{:08x}{lane:016x}", member.node.0, Start::FIRST.0);
         Self {
             id,
             host: Some(address.host.clone()),
@@ -81,8 +85,6 @@ pub struct Primaries {
     pub epoch: u64,
     /// The number of slots that have a primary.
     pub slots_with_primary: usize,
-    /// The number of slots that have replicas but no primary.
-    pub slots_without_primary: usize,
     /// The reply to CLUSTER SLOTS in RESP2 and in RESP3. It is long where there are several nodes, and after a
     /// failover all clients ask for it at once.
     pub slots_reply: [OnceLock<Bytes>; 2],
@@ -96,11 +98,7 @@ impl Primaries {
         for (shard, row) in table.shards() {
             primaries.epoch = primaries.epoch.max(row.epoch.0);
             let owner = table.primary(shard);
-            match owner {
-                Some(_) => primaries.slots_with_primary += SLOTS_PER_SHARD,
-                None if row.assignments.is_empty() => {}
-                None => primaries.slots_without_primary += SLOTS_PER_SHARD,
-            }
+            primaries.slots_with_primary += owner.map_or(0, |_| SLOTS_PER_SHARD);
             let Some(facts) = table.node(owner.map_or(me.node, |owner| owner.node)) else {
                 continue;
             };
@@ -229,20 +227,41 @@ pub struct ReplicaNode {
     pub in_sync: bool,
 }
 
+/// Whether the cluster has formed, and this table is newer than the node's start. A node that restarts first replays
+/// older ones.
+pub fn is_current(Published { table, me, .. }: &Published) -> bool {
+    table.has_begun() && table.node(me.node).is_some_and(|facts| facts.start >= me.start)
+}
+
 /// The newest table, with what clients and metrics are told of it.
 #[derive(Debug)]
 pub struct Directory {
     pub published: Arc<Published>,
+    /// When the table arrived, on the clock of leases.
+    pub received_at: Millis,
     /// Each is kept twice: for plain clients, and for TLS clients.
     lanes: [OnceLock<Arc<Primaries>>; 2],
     nodes: [OnceLock<Arc<Primaries>>; 2],
     counts: OnceLock<Counts>,
+    awaits_journals: OnceLock<bool>,
 }
 
 impl Directory {
     pub fn new(published: Arc<Published>) -> Self {
-        let (lanes, nodes, counts) = Default::default();
-        Self { published, lanes, nodes, counts }
+        let (lanes, nodes, counts, awaits_journals) = Default::default();
+        Self { published, received_at: clock::since_boot(), lanes, nodes, counts, awaits_journals }
+    }
+
+    pub fn is_current(&self) -> bool {
+        is_current(&self.published)
+    }
+
+    /// Whether no node can serve any shard until journals have been loaded.
+    pub fn awaits_journals(&self) -> bool {
+        *self.awaits_journals.get_or_init(|| {
+            let table = &self.published.table;
+            self.is_current() && table.rows().all(|(_, row)| table.is_orphaned(row))
+        })
     }
 
     pub fn primaries(&self, unit: Unit, is_tls: bool) -> Arc<Primaries> {

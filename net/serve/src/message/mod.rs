@@ -32,6 +32,7 @@ pub mod returns;
 pub mod scan;
 pub mod shared;
 pub mod slots;
+pub mod starting;
 pub mod stream_queues;
 pub mod under_way;
 pub mod waits;

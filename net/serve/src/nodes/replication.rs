@@ -105,6 +105,10 @@ impl Replication {
         parts: Parts<'_>,
         now: Millis,
     ) -> bool {
+        // Another lane may have finished loading a turn earlier.
+        if self.replicas.is_none() {
+            return false;
+        }
         if self.early.is_none() {
             self.early = shared.cluster_state.as_ref().and_then(|it| it.stream_queues().pop(lane));
         }

@@ -245,7 +245,10 @@ impl Host for Server {
     }
 
     fn forget_definitions(&self) {
-        self.shared.scripts.forget_libraries();
+        // A cluster node also has libraries from the other nodes, which do not send them again.
+        if !self.is_cluster {
+            self.shared.scripts.forget_libraries();
+        }
         self.load_classes(&Classes::default());
     }
 

@@ -8,7 +8,7 @@ use crate::metrics::table::{Facts, Metric, metrics};
 use crate::metrics::value::Value;
 
 pub const PERSISTENCE: &[Metric] = metrics! {
-    "loading" Gauge Count Process(|it| flag(it.shared.disk.is_loading())),
+    "loading" Gauge Count Process(|it| flag(it.shared.disk.is_loading() && it.shared.cannot_forward())),
         "1 while the server loads its data and answers LOADING."
         => "redis_loading_dump_file";
     "loading_total_bytes" Gauge Bytes Process(|it| status(it).total_bytes.into()),
@@ -22,8 +22,8 @@ pub const PERSISTENCE: &[Metric] = metrics! {
     "loading_start_time" Gauge Seconds Process(|it| it.shared.started.wall.seconds().into()),
         "Unix time at which the server started, and with it the loading."
         => "redis_start_time_seconds";
-    "async_loading" Gauge Count Always("0"),
-        "Always 0: keys are not served while they are loaded."
+    "async_loading" Gauge Count Process(|it| flag(it.shared.disk.is_loading() && !it.shared.cannot_forward())),
+        "1 while a cluster node loads its journal, and other nodes run the commands of its clients."
         => "redis_async_loading";
     "current_cow_peak" Gauge Bytes Always("0"), "Always 0: the process never forks.";
     "current_cow_size" Gauge Bytes Always("0"), "Always 0: the process never forks.";

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Once};
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
+use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
 use ringlane_settings::Catalog;
@@ -13,6 +14,7 @@ use crate::clients::connection::Phase;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
+use crate::message::directory;
 use crate::message::exec_options::Slices;
 use crate::message::gather::{Kind, Recipient, Spread};
 use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction, Returned, Settle};
@@ -52,20 +54,29 @@ impl LaneState {
             replicas.set_lease(nodes.table.has_lease());
         }
         let resigns = cluster_state.resigns() && !nodes.replication.has_resigned();
-        if let Some(table) = cluster_state.newer_than(nodes.table.version()) {
-            let found = self.shared.disk.found.get().filter(|_| nodes.table.version() == 0);
-            if self.disk.is_loading() || found.is_some_and(|it| !it.can_begin(&table)) {
+        let (has_started, is_loading) = (nodes.replicas().is_some(), self.disk.is_loading());
+        // A lane that has loaded its keys starts replication with the table that it may have already.
+        let known = if has_started || is_loading { nodes.table.version() } else { 0 };
+        if let Some(table) = cluster_state.newer_than(known) {
+            let found = self.shared.disk.found.get();
+            let replicates =
+                has_started || (!is_loading && found.is_none_or(|it| it.can_begin(&table)));
+            let is_new = table.version != nodes.table.version();
+            // Until then it only routes, and only once it has caught up with the Raft log.
+            let routes = nodes.table.version() > 0 || directory::is_current(&table);
+            if replicates || (is_new && routes) {
+                self.adopt_table(table, replicates);
+            } else if is_new {
                 // A lane without a table serves nothing, so the node may have its lease.
                 return cluster_state.adopt(self.lane, table.version);
             }
-            self.adopt_table(table);
         }
         if let Some(nodes) = self.nodes.as_mut().filter(|it| !it.newer_users.is_empty()) {
             for peer in nodes.newer_users.release(self.live.users.version(), nodes.now) {
                 nodes.set_paused(peer, false);
             }
         }
-        if resigns && let Some(nodes) = &mut self.nodes {
+        if resigns && let Some(nodes) = self.nodes.as_mut().filter(|it| it.replicas().is_some()) {
             nodes.replication.resign(&mut self.store, nodes.now);
             self.apply_replication();
         }
@@ -75,7 +86,8 @@ impl LaneState {
         self.route_held();
     }
 
-    fn adopt_table(&mut self, new: Arc<Published>) {
+    /// Routes by a table from now on. Unless the lane `replicates`, it leaves the keys of its store alone.
+    fn adopt_table(&mut self, new: Arc<Published>, replicates: bool) {
         let has_new_catalog = self.caching.class_changes().adopt(new.table.classes());
         if has_new_catalog {
             share_catalog(self);
@@ -90,40 +102,24 @@ impl LaneState {
                 connection.session.written.note_new_primaries(&changed);
             }
         }
+        let layout_of = |table: &Topology| (table.is_single(), table.layout().since());
+        let (old_layout, new_layout) =
+            (nodes.table.topology().map(layout_of), layout_of(&new.table));
+        let has_single = nodes.table.is_single() || new.table.is_single();
         let (version, peers) = (new.version, nodes.transport.peers_mut());
         let is_new_identity =
             nodes.table.adopt(Arc::clone(&new), peers, &mut self.outbox, nodes.now);
-        let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
+        let has_new_layout = has_single && (is_new_identity || old_layout != Some(new_layout));
         adopt_write_policy(&nodes.table, &mut self.store);
         // They also replace those that a journal has left.
         self.store.set_classes(&self.caching.class_changes().catalog().classes);
-        let Self { stream, store, pacer, shared, lane, .. } = self;
-        let has_new_layout =
-            stream.ends_with(topology, me) && (stream.is_on() || topology.is_single());
-        // This node has acknowledged what was dealt to the lane under the previous layout.
-        while has_new_layout
-            && nodes.replication.receive_local(
-                (shared, *lane),
-                |queued, stream| stream.is_current(&queued.1),
-                Parts { stream, store, pacer },
-                nodes.now,
-            )
-        {}
-        if is_new_identity {
-            let log_bytes = replication::log_bytes_max(self.live.maxmemory, shared.lanes());
-            let found = shared.disk.found.get().map(|found| (found, &*new));
-            nodes.replication.start(me, log_bytes, found, Parts { stream, store, pacer });
-            if let Some(replicas) = nodes.replication.replicas_mut() {
-                replicas.use_board(Arc::clone(self.replica_reads.board()));
-            }
-        }
-        if let Some(replicas) = nodes.replication.replicas_mut() {
-            stream.note_table(new, replicas, store);
-        }
-        self.replica_reads.read_table(topology, me, shared.lanes() as u16);
-        nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
         if has_new_layout {
             nodes.unconfirmed.clear();
+        }
+        if replicates {
+            replicate_by(self, new, is_new_identity, has_new_layout);
+        }
+        if has_new_layout {
             self.refresh_settings();
             close_for_layout(self);
         }
@@ -400,6 +396,52 @@ impl LaneState {
             nodes.held.mark_abandoned(from, is_its);
         }
     }
+}
+
+/// Passes the table that the lane has just adopted to replication, and starts that if it is the first of its identity.
+fn replicate_by(
+    state: &mut LaneState,
+    new: Arc<Published>,
+    is_new_identity: bool,
+    has_new_layout: bool,
+) {
+    let LaneState {
+        nodes: Some(nodes),
+        stream,
+        store,
+        pacer,
+        shared,
+        lane,
+        live,
+        replica_reads,
+        ..
+    } = state
+    else {
+        return;
+    };
+    let (Some(me), Some(topology)) = (nodes.table.me(), nodes.table.topology()) else { return };
+    // This node has acknowledged what was dealt to the lane under the previous layout.
+    while has_new_layout
+        && nodes.replication.receive_local(
+            (shared, *lane),
+            |queued, stream| stream.is_current(&queued.1),
+            Parts { stream, store, pacer },
+            nodes.now,
+        )
+    {}
+    if is_new_identity || nodes.replication.replicas().is_none() {
+        let log_bytes = replication::log_bytes_max(live.maxmemory, shared.lanes());
+        let found = shared.disk.found.get().map(|found| (found, &*new));
+        nodes.replication.start(me, log_bytes, found, Parts { stream, store, pacer });
+        if let Some(replicas) = nodes.replication.replicas_mut() {
+            replicas.use_board(Arc::clone(replica_reads.board()));
+        }
+    }
+    if let Some(replicas) = nodes.replication.replicas_mut() {
+        stream.note_table(new, replicas, store);
+    }
+    replica_reads.read_table(topology, me, shared.lanes() as u16);
+    nodes.replication.read_table(topology, Parts { stream, store, pacer }, nodes.now);
 }
 
 /// Turns away the requests that wait for cold values and may no longer run here, before later ones can overtake them.
