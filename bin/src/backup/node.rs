@@ -9,7 +9,7 @@ use ringlane_resp::Value;
 
 /// The limit on connecting, and on each reply other than a snapshot.
 pub const REPLY_MAX: Duration = Duration::from_secs(8);
-/// The ids in CLUSTER SLOTS begin with this many digits that name the node. The others name its start and its lane.
+/// The ids in CLUSTER SLOTS begin with this many digits that name the node. The others name its lane.
 const NODE_ID_DIGITS: usize = 16;
 
 /// What a server has said at one moment.
@@ -55,7 +55,7 @@ impl Node {
             (node.shards, node.is_syncing) = (served_shards(&info), false);
             match connection.call(&[b"CLUSTER", b"SLOTS"]) {
                 Ok(ranges) => (node.member_ids, node.members) = listed(ranges, endpoint)?,
-                Err(error) if error.code() == Some("ERR") => {}
+                Err(error) if matches!(error.code(), Some("ERR" | "CLUSTERDOWN")) => {}
                 Err(error) => return Err(error),
             }
             // INFO prefers plain ports, so a TLS client turns to it only as a last resort.

@@ -14,7 +14,7 @@ import redis
 import rq
 
 from cluster import PATIENCE_SECONDS, free_port, until
-from nodes import PASSWORD, Cluster, cluster_command, connect
+from nodes import PASSWORD, Cluster, cluster_command, connect, is_listening
 from peers import peer_parameter, running_peer
 from server import BINARY, Server
 
@@ -393,6 +393,42 @@ def test_the_role_port_follows_the_layout_and_speaks_tls(identity, authority, tm
         assert [connect(it + ROLE, **options).incr("a") for it in cluster.ports] == [2, 3, 4]
         assert cluster_command(primary, "layout", "single").returncode == 0
         until(lambda: roles() == [b"master", b"slave", b"slave"])
+
+
+@pytest.mark.long
+def test_a_node_is_no_primary_while_it_starts_and_tells_when_it_is_one_again(tmp_path):
+    with Cluster(tmp_path, layout="single", appendonly="yes") as cluster:
+        old, replicas, _ = start(cluster)
+        primary = Raw(old + ROLE)
+        for batch in range(40):
+            assert primary("MSET", *(f"{batch}:{it}" for it in range(10_000))) == "OK"
+        until(lambda: primary("WAIT", 2, 1000) == 2)
+        cluster.stop(old)
+        with concurrent.futures.ThreadPoolExecutor() as threads:
+            started = threads.submit(cluster.start, old, role_port=old + ROLE)
+            until(lambda: is_listening(old + ROLE))
+
+            def follows():
+                client = Raw(old + ROLE)
+                assert client.roles() == REPLICA
+                assert client("SET", "0:0", "x") == READONLY
+                assert client("GET", "0:0") == "0:1"
+                return Raw(old + ROLE).info()["master_link_status"] == "up"
+
+            until(follows)
+            started.result()
+
+        (new,) = (it for it in replicas if Raw(it + ROLE)("ROLE")[0] == "master")
+        polling = Raw(new + ROLE)
+        assert polling("SET", "a", 1) == "OK"
+        others = [server.process for port, server in cluster.servers.items() if port != new]
+        for process in others:
+            process.send_signal(signal.SIGSTOP)
+        until(lambda: polling.info()["role"] == "slave")
+        for process in others:
+            process.send_signal(signal.SIGCONT)
+        # It is closed whether this node or another one is the primary afterwards.
+        polling.expect_close()
 
 
 @pytest.mark.long

@@ -15,6 +15,7 @@ use crate::execute::call::Call;
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
+use crate::message::starting::Missing;
 use crate::nodes::role::Role;
 use crate::nodes::role::title::Title;
 use crate::nodes::state::Nodes;
@@ -44,6 +45,8 @@ pub struct Wait {
     pub was_paused: bool,
     /// There has been no reachable primary at some time during the wait.
     pub has_stalled: bool,
+    /// The command waits for this instead of a primary, and is not relayed.
+    pub missing: Option<Missing>,
 }
 
 /// One lane's gate.
@@ -193,9 +196,15 @@ impl Gate {
         self.role.other_primary().filter(|_| !stays)
     }
 
-    pub fn begin_wait(&mut self, id: ConnectionId, was_paused: bool, now: Millis) {
-        let has_stalled = self.role.other_primary().is_none();
-        self.waiting.push((id, Wait { since: now, was_paused, has_stalled }));
+    pub fn begin_wait(
+        &mut self,
+        id: ConnectionId,
+        was_paused: bool,
+        missing: Option<Missing>,
+        now: Millis,
+    ) {
+        let has_stalled = missing.is_some() || self.role.other_primary().is_none();
+        self.waiting.push((id, Wait { since: now, was_paused, has_stalled, missing }));
         self.has_new_waits |= !has_stalled;
     }
 

@@ -9,6 +9,7 @@ use crate::clients::waits::WaitsFor;
 use crate::execute::call::Call;
 use crate::io::clock;
 use crate::lane::state::LaneState;
+use crate::message::starting::Missing;
 use crate::nodes::outputs::Failure;
 
 const USERS_BEHIND: CommandError =
@@ -32,7 +33,13 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
     if connection.session.at_replica.is_some() {
         return Admission::Run;
     }
-    let verdict = state.gate.judge(connection, call);
+    let knows_users = state.logins.may_authenticate();
+    let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
+        .filter(|_| !state.gate.is_overdue(id))
+        // The role port has no map of slots.
+        .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
+    let verdict =
+        if missing.is_some() { Verdict::Wait } else { state.gate.judge(connection, call) };
     let is_owed = connection.replies.places_waiting() > 0;
     let is_busy = is_owed || connection.waits_for.contains(WaitsFor::COMMAND);
     let error = match verdict {
@@ -47,7 +54,7 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
             if was_paused {
                 connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::PAUSE);
             }
-            state.gate.begin_wait(id, was_paused, clock::since_boot());
+            state.gate.begin_wait(id, was_paused, missing, clock::since_boot());
             return Admission::Keep;
         }
         Verdict::Close => {

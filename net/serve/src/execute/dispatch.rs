@@ -140,7 +140,7 @@ impl LaneState {
         {
             return self.cut_before(command, course.batch, course.ring);
         }
-        if self.gate.role() != Role::Unrestricted && !self.disk.is_loading() {
+        if self.gate.role() != Role::Unrestricted && !self.disk.answers_loading() {
             match admit(self, call, false) {
                 Admission::Run => {}
                 Admission::Keep => return self.cut_before(command, course.batch, course.ring),

@@ -385,7 +385,7 @@ impl LaneState {
         // This comes first, so that the users below are at least as new as the permission.
         self.logins.set_may_authenticate(self.shared.may_authenticate());
         let version = self.settings.version();
-        let is_spread = self.nodes.is_some() && !self.stream.is_on();
+        let is_spread = self.nodes.as_ref().is_some_and(|nodes| !nodes.is_single());
         if version != self.live_version || is_spread != self.is_spread {
             self.is_spread = is_spread;
             self.store.set_every_slot(self.is_alone());

@@ -137,14 +137,19 @@ impl Lane {
         let state = &mut self.state;
         let connection = state.connections.get(id).filter(|it| it.phase == Phase::Open);
         if let (Some(connection), Some(nodes)) = (connection, &state.nodes) {
-            let (target, waited_ms) = (state.gate.relay_target(connection), now.since(wait.since));
+            let target = state.gate.relay_target(connection).filter(|_| wait.missing.is_none());
+            let waited_ms = now.since(wait.since);
+            let goes_on = match wait.missing {
+                Some(missing) => missing.is_awaited(&state.shared, state.logins.may_authenticate()),
+                None => state.gate.verdict_for_primary(connection) == Verdict::Wait,
+            };
             wait.has_stalled |= target.is_none() || self.dials.has_just_failed(now);
             // A client that has only shut down its sending side looks the same, and is served if nothing is wrong.
             let has_left =
                 connection.input.ended && wait.has_stalled && waited_ms >= ABANDONED_MS_MIN;
             if has_left || (wait.was_paused && target.is_some()) {
                 state.drain(id);
-            } else if state.gate.verdict_for_primary(connection) == Verdict::Wait {
+            } else if goes_on {
                 if let Some(primary) = target
                     && let Some(socket) = self.dials.take_opened()
                 {
