@@ -130,6 +130,7 @@ const TOO_MANY_PAUSED: &str =
     "BUSY This lane is already running its limit of 32 scripts. Try again later.";
 
 /// The scripts of one lane.
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub struct LaneScripts {
     pub(crate) registry: Arc<Registry>,
     pub(crate) clocks: Clocks,

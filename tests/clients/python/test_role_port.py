@@ -470,7 +470,11 @@ def test_a_worker_of_rq_outlives_an_outage(tmp_path, offset):
                 run_job()
                 cluster.kill(*replicas)
                 node = Raw(primary)
-                until(lambda: int(node.info("nodes")["held_too_long"]) > 0)
+                until(
+                    lambda: (
+                        re.search("held_too_long=[1-9]", node("INFO", "nodes")) or worker.poll() is not None
+                    )
+                )
                 start(cluster, replicas)
                 run_job()
             finally:

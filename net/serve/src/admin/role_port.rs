@@ -62,6 +62,10 @@ pub fn tell_is_primary(state: &mut LaneState, id: ConnectionId) -> bool {
         PortRole::Undecided | PortRole::Primary if title == Title::Primary => true,
         PortRole::Undecided | PortRole::Primary => {
             *role = PortRole::Detached;
+            if title == Title::Detached {
+                // The lease may be back before the next tick, which has to see a change all the same.
+                state.gate.set_title(title);
+            }
             false
         }
     }

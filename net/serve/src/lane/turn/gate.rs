@@ -47,6 +47,7 @@ impl Lane {
         if self.state.gate.take_outage(nodes.wait_ms_max(), now) {
             let keeps_readers = self.state.live.allows_reads_when_down;
             self.end_connections(|it| {
+                // Its reads can still be answered, and it has no state that another primary would lack.
                 let is_reader = keeps_readers
                     && !it.is_bound()
                     && it.blocked.is_none()
