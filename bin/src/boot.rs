@@ -5,6 +5,7 @@ use std::process;
 use std::sync::Arc;
 
 use ringlane_base::HashSeed;
+use ringlane_cluster_control::Options;
 use ringlane_http::{Http, HttpListeners};
 use ringlane_origin::Origins;
 use ringlane_serve::{Adoption, Server};
@@ -50,11 +51,16 @@ pub fn serve(
         None => HttpListeners::none(),
     };
     let (mut server, node) = start_server(settings)?;
+    let (node, options) = node.unzip();
     let started = origins.start(settings, server.lanes());
-    if let Err(reason) = started.and_then(|()| sentinel::start(settings, &server)) {
-        end(server);
-        return Err(reason);
-    }
+    let announcer =
+        match started.and_then(|()| sentinel::start(settings, &server, options.as_ref())) {
+            Ok(announcer) => announcer,
+            Err(reason) => {
+                end(server);
+                return Err(reason);
+            }
+        };
     let cluster = node.as_ref().map(Node::status);
     let http = match http.serve(settings, server.lanes(), cluster) {
         Ok(http) => http,
@@ -72,6 +78,7 @@ pub fn serve(
         pidfile: pidfile.clone(),
         stopper: server.stopper(),
         node: node.clone(),
+        announcer,
         settings: Arc::clone(settings),
     };
     signal_handler.start().map_err(|error| format!("cannot start the signal thread: {error}"))?;
@@ -109,8 +116,8 @@ fn load(
     Ok(is_serving)
 }
 
-/// Starts the server and, if `join` is set, the node's control plane.
-fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<Node>), String> {
+/// Starts the server and, if `join` is set, the node's control plane, whose options are returned with it.
+fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<(Node, Options)>), String> {
     let start = settings.start();
     let Some(cluster) = &start.cluster else {
         let server = ringlane_serve::start_unloaded(settings, None, start.directory)
@@ -123,8 +130,8 @@ fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<Node>), Stri
         ringlane_serve::start_unloaded(settings, Some(HashSeed(options.hash_seed)), directory)
             .map_err(|error| error.to_string())?;
     let adoption = start.adopts_keys.then(|| Adoption::new(&server, knows_cluster));
-    match Node::start(&server, options, adoption) {
-        Ok(node) => Ok((server, Some(node))),
+    match Node::start(&server, options.clone(), adoption) {
+        Ok(node) => Ok((server, Some((node, options)))),
         Err(reason) => {
             end(server);
             Err(reason)

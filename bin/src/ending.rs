@@ -13,6 +13,7 @@ use ringlane_settings::Settings;
 use crate::cluster::node::Node;
 use crate::logs::Destination;
 use crate::reload::Reloader;
+use crate::sentinel::Announcer;
 use crate::signals::{Signal, Signals};
 use crate::systemd;
 
@@ -35,6 +36,8 @@ pub struct SignalHandler {
     pub stopper: Stopper,
     /// None for a standalone server.
     pub node: Option<Arc<Node>>,
+    /// None unless the server is a cluster node with a Sentinel port.
+    pub announcer: Option<Announcer>,
     pub settings: Arc<Settings>,
 }
 
@@ -55,6 +58,7 @@ impl SignalHandler {
             }
         }
         systemd::notify("STOPPING=1");
+        self.announcer.iter().for_each(Announcer::announce_stop);
         let waits_for_disk = self.stopper.waits_for_disk(&self.settings.live());
         let _extension = waits_for_disk.then(systemd::extend_timeout);
         let seconds = u64::from(self.settings.live().shutdown_timeout_seconds);
@@ -63,6 +67,8 @@ impl SignalHandler {
                 self.wait(Instant::now() + DISK_MAX, || self.stopper.save_before_handover());
             }
             self.hand_over(node, Duration::from_secs(seconds));
+            // The process may exit before the Sentinel port would notice the new primary by itself.
+            self.announcer.iter().for_each(Announcer::announce_stop);
         }
         tracing::info!(
             "shutting down: draining connections; a second signal stops the server at once"

@@ -1,15 +1,26 @@
-//! Serves the Sentinel port, at which clients ask for the address of the primary. It runs on a thread of its own and
-//! touches no key. This file owns the sockets, and `session.rs` answers the commands.
+//! Serves the Sentinel port, at which clients ask for the primary and its replicas, and hear of changes. It runs on a
+//! thread of its own and touches no key. This file owns the clients' sockets.
+//!
+//! ```text
+//! table, probes ─▶ watcher ─▶ monitor ─▶ view ─┬─▶ replies ─┬─▶ session ─▶ client
+//!                                              └─▶ events ──┘
+//! ```
 
+mod commands;
+mod events;
+mod monitor;
+mod replies;
 mod session;
+mod view;
+mod watcher;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
-use ringlane_cluster_control::{Endpoint, Referral, listen};
+use ringlane_cluster_control::{Options, listen};
 use ringlane_serve::{Lanes, Server};
 use ringlane_settings::Settings;
 use ringlane_tls::{Accepted, Listening, Service};
@@ -21,7 +32,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use session::{Session, Switch, View};
+use monitor::Ports;
+use replies::Query;
+use session::{Next, Session};
+use view::{Place, View};
+use watcher::Watcher;
 
 const CONNECTIONS_MAX: u64 = 10_000;
 
@@ -34,12 +49,11 @@ const SEND_MAX: Duration = Duration::from_secs(10);
 /// After this idle time, the system checks whether a client still exists.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// How often the primary is looked up for subscribers, and how soon a failed `accept` is repeated.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How soon a failed `accept` is repeated.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// A new primary is announced this much later than it is named, so that clients which are already searching find it first.
-/// The failover detector of ioredis closes its client for good if the announcement interrupts a search.
-const ANNOUNCE_DELAY: Duration = Duration::from_millis(500);
+/// How long a node that stops waits for its events to be sent.
+const ANNOUNCE_MAX: Duration = Duration::from_millis(100);
 
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 const PROTECTED: &[u8] =
@@ -53,14 +67,22 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 struct Sentinel {
     settings: Arc<Settings>,
     lanes: Lanes,
-    port: u16,
+    /// The main port of the same kind as this one.
+    main_port: u16,
     /// The server has only TLS ports, so this port speaks TLS and names those.
     is_tls: bool,
     next_id: AtomicI64,
     names: Vec<String>,
     room: Semaphore,
-    /// Only the latest change of the primary is kept, so a slow subscriber has no queue.
-    switches: watch::Sender<Option<Switch>>,
+    started_at: Instant,
+    /// None for a standalone server.
+    watcher: Option<Arc<Watcher>>,
+}
+
+/// Lets a cluster node that stops tell the subscribers of its Sentinel port.
+pub struct Announcer {
+    watcher: Arc<Watcher>,
+    runtime: Handle,
 }
 
 /// The port needs no password, so its connections may take only a quarter of the process's files.
@@ -70,12 +92,17 @@ pub fn connections_max() -> u64 {
         .map_or(CONNECTIONS_MAX, |files| CONNECTIONS_MAX.min(files / 4))
 }
 
-/// Opens the Sentinel port on the server's addresses, if one is set, and serves it until the process ends.
+/// Opens the Sentinel port on the server's addresses, if one is set, and serves it until the process ends. A
+/// cluster node gives the options of its control plane, and gets an announcer.
 ///
 /// # Errors
 /// The port cannot be opened. The message says what to change.
-pub fn start(settings: &Arc<Settings>, server: &Server) -> Result<(), String> {
-    let Some(own) = settings.start().sentinel else { return Ok(()) };
+pub fn start(
+    settings: &Arc<Settings>,
+    server: &Server,
+    cluster: Option<&Options>,
+) -> Result<Option<Announcer>, String> {
+    let Some(own) = settings.start().sentinel else { return Ok(None) };
     if server.client_addresses().is_empty() {
         return Err(
             "Sentinel clients need a TCP port, not only a Unix socket: set --port".to_owned()
@@ -89,15 +116,25 @@ pub fn start(settings: &Arc<Settings>, server: &Server) -> Result<(), String> {
     let failed = |error| format!("cannot start the thread of the Sentinel port: {error}");
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let (lanes, is_tls) = (server.lanes(), server.addresses().is_empty());
+    let main_port = if is_tls { lanes.tls_port() } else { lanes.main_port() };
+    let has_role_port = settings.start().role_port.is_some();
+    let ports = Ports { is_tls, has_role_port, sentinel_offset: own.port.wrapping_sub(main_port) };
+    let watch =
+        |it| Watcher::start(Arc::clone(settings), lanes.clone(), ports, it, runtime.handle());
+    let watcher = cluster.map(watch).transpose().map_err(failed)?;
+    let announcer =
+        watcher.clone().map(|watcher| Announcer { watcher, runtime: runtime.handle().clone() });
     let sentinel = Arc::new(Sentinel {
         settings: Arc::clone(settings),
-        lanes: server.lanes(),
-        port: own.port,
-        is_tls: server.addresses().is_empty(),
+        lanes,
+        main_port,
+        is_tls,
         next_id: AtomicI64::new(1),
         names: own.names,
         room: Semaphore::new(connections_max() as usize),
-        switches: watch::Sender::new(None),
+        started_at: Instant::now(),
+        watcher,
     });
     let mut tls_listeners = Vec::new();
     for address in server.client_addresses().iter().map(|it| SocketAddr::new(it.ip(), own.port)) {
@@ -112,41 +149,26 @@ pub fn start(settings: &Arc<Settings>, server: &Server) -> Result<(), String> {
         tracing::info!("answering Sentinel clients on {address}");
     }
     let run = move || {
-        runtime.block_on(sentinel.announce_switches());
+        runtime.block_on(std::future::pending::<()>());
         drop(tls_listeners);
     };
-    std::thread::Builder::new().name("sentinel".to_owned()).spawn(run).map(drop).map_err(failed)
+    std::thread::Builder::new().name("sentinel".to_owned()).spawn(run).map_err(failed)?;
+    Ok(announcer)
+}
+
+impl Announcer {
+    /// Sends clients away from this node, and waits until subscribers have been told all that has happened so far.
+    pub fn announce_stop(&self) {
+        self.watcher.note_stopping();
+        self.watcher.look();
+        // This task is queued behind the connections that have just been woken.
+        let (done, waits) = mpsc::channel();
+        self.runtime.spawn(async move { done.send(()) });
+        let _ = waits.recv_timeout(ANNOUNCE_MAX);
+    }
 }
 
 impl Sentinel {
-    fn primary(&self) -> Option<Endpoint> {
-        self.referral()?.primary
-    }
-
-    /// The primary's `port` is of the same kind as the Sentinel port.
-    fn referral(&self) -> Option<Referral> {
-        let mut referral = self.lanes.referral()?;
-        if self.is_tls
-            && let Some(primary) = &mut referral.primary
-        {
-            primary.port = primary.tls_port;
-        }
-        Some(referral)
-    }
-
-    async fn announce_switches(&self) {
-        let mut known: Option<Endpoint> = None;
-        loop {
-            if let Some(to) = self.primary()
-                && let Some(from) = known.replace(to.clone()).filter(|from| *from != to)
-            {
-                sleep(ANNOUNCE_DELAY).await;
-                self.switches.send_replace(Some(Switch { from, to }));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
     /// With TLS, the port stays open as long as the result is kept.
     fn listen(self: Arc<Self>, address: SocketAddr) -> io::Result<Option<Listening>> {
         let listener = listen(address)?;
@@ -170,7 +192,7 @@ impl Sentinel {
                     sentinel.admit(&mut socket, peer, &host).await
                 });
             } else {
-                sleep(POLL_INTERVAL).await;
+                sleep(ACCEPT_PAUSE).await;
             }
         }
     }
@@ -203,16 +225,25 @@ impl Sentinel {
     }
 
     async fn serve(&self, socket: &mut dyn Socket, peer: SocketAddr, host: &str) -> io::Result<()> {
-        let mut session = Session::new(self.next_id.fetch_add(1, Ordering::Relaxed));
-        let (mut switches, mut is_first_read) = (self.switches.subscribe(), true);
-        let mut input = [0; READ_BYTES_MAX];
-        // A client that connects during the delay has no reason to reconnect.
-        let mut first_primary = self.primary();
+        let mut session = Session::new(self.next_id.fetch_add(1, Ordering::Relaxed), &self.names);
+        let mut views = self.watcher.as_ref().map(|it| it.subscribe());
+        let (mut input, mut is_first_read, mut is_checked) = ([0; READ_BYTES_MAX], true, false);
         while !session.has_ended() {
-            let mut output = Vec::new();
             // Each reply is sent before the next command runs, which bounds the output.
-            if !session.answer_next(&self.view(host), &mut output) {
-                tokio::select! {
+            let mut output = Vec::new();
+            match session.parse_next(&mut output) {
+                Next::Command(command) => {
+                    // One check is enough for the commands that have arrived together.
+                    if let Some(watcher) = &self.watcher
+                        && command.query().is_some_and(Query::has_flags)
+                        && !std::mem::replace(&mut is_checked, true)
+                    {
+                        watcher.check_nodes().await;
+                    }
+                    session.answer(&command, &self.view(host), &mut output);
+                }
+                Next::Nothing => {}
+                Next::Incomplete => tokio::select! {
                     read = socket.read(&mut input) => match read? {
                         0 => break,
                         length => {
@@ -221,16 +252,11 @@ impl Sentinel {
                                 break;
                             }
                             session.receive(&input[..length]);
+                            is_checked = false;
                         }
                     },
-                    Ok(()) = switches.changed() => {
-                        if let Some(switch) = &*switches.borrow_and_update()
-                            && first_primary.take().is_none_or(|it| it != switch.to)
-                        {
-                            session.announce(switch, &self.names, &mut output);
-                        }
-                    }
-                }
+                    Some(view) = next_view(views.as_mut()) => session.follow(&view, &mut output),
+                },
             }
             send(socket, &output).await?;
         }
@@ -238,17 +264,20 @@ impl Sentinel {
     }
 
     /// A standalone server names itself, by the host that the client has reached.
-    fn view(&self, host: &str) -> View<'_> {
-        let port = if self.is_tls { self.lanes.tls_port() } else { self.lanes.main_port() };
-        let referral = self.referral().unwrap_or_else(|| {
-            let (id, host) = (format!("{:040x}", std::process::id()), host.to_owned());
-            Referral {
-                primary: Some(Endpoint { id, host, port, tls_port: port }),
-                ..Referral::default()
-            }
-        });
-        View { names: &self.names, referral, port_offset: self.port.wrapping_sub(port) }
+    fn view(&self, host: &str) -> Arc<View> {
+        if let Some(watcher) = &self.watcher {
+            return watcher.look();
+        }
+        let place = Place { host: host.to_owned(), port: self.main_port };
+        Arc::new(View::standalone(place, self.started_at, Instant::now()))
     }
+}
+
+/// Waits for a view with events. A standalone server has none.
+async fn next_view(views: Option<&mut watch::Receiver<Arc<View>>>) -> Option<Arc<View>> {
+    let views = views?;
+    views.changed().await.ok()?;
+    Some(Arc::clone(&views.borrow_and_update()))
 }
 
 /// Sets the options of a new connection, and returns the address that the client has reached.

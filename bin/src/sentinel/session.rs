@@ -1,12 +1,17 @@
-//! Answers the commands of one connection to the Sentinel port. It has no socket or clock.
+//! Parses and answers the commands of one connection to the Sentinel port, and writes its events. It has no socket or
+//! clock.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::sync::Arc;
 
 use ringlane_base::glob;
-use ringlane_cluster_control::{Endpoint, Referral};
 use ringlane_resp::{Limits, Parser, Step, Version, Writer};
 use ringlane_serve::REDIS_VERSION;
+
+use super::commands::{self, Row, Topic, Verb};
+use super::events::{self, Event};
+use super::replies::{self, Query};
+use super::view::{Contact, View};
 
 const COMMAND_BYTES_MAX: usize = 4096;
 
@@ -23,47 +28,45 @@ const LIMITS: Limits = Limits {
     ..Limits::unauthenticated()
 };
 
-const SWITCH_CHANNEL: &[u8] = b"+switch-master";
-
-/// Some clients compare this text.
-const NO_SUCH_NAME: &[u8] = b"ERR No such master with that name";
-const UNKNOWN_SUBCOMMAND: &[u8] = b"ERR unknown subcommand or wrong number of arguments: SENTINEL supports \
-    GET-MASTER-ADDR-BY-NAME, MASTER, MASTERS, REPLICAS, SLAVES and SENTINELS. Use `ringlane cluster` to manage the \
-    cluster";
-
-/// What the node knows at the moment.
-pub struct View<'a> {
-    pub names: &'a [String],
-    pub referral: Referral,
-    /// The distance from a node's main port to its Sentinel port, modulo 65536.
-    pub port_offset: u16,
+/// A known command with an allowed number of arguments.
+pub struct Command {
+    row: &'static Row,
+    args: Vec<Vec<u8>>,
 }
 
-/// A change of the primary.
-pub struct Switch {
-    pub from: Endpoint,
-    pub to: Endpoint,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    Channel,
-    Pattern,
+/// What the input holds next.
+pub enum Next {
+    Command(Command),
+    /// An empty line, or an error whose reply has been written.
+    Nothing,
+    Incomplete,
 }
 
 #[derive(Default)]
-pub struct Session {
+pub struct Session<'a> {
     id: i64,
+    /// The names of the primary.
+    names: &'a [String],
     parser: Parser,
     input: Vec<u8>,
     version: Version,
-    subscriptions: BTreeSet<(Kind, Vec<u8>)>,
+    client_name: Option<Vec<u8>>,
+    subscriptions: BTreeSet<(Topic, Vec<u8>)>,
+    /// The view of the client's last events or, before it subscribes, the one from which it has the primary. It thus
+    /// misses no change between its question and its subscription.
+    told: Option<Arc<View>>,
     has_ended: bool,
 }
 
-impl Session {
-    pub fn new(id: i64) -> Self {
-        Self { id, ..Self::default() }
+impl Command {
+    pub fn query(&self) -> Option<Query> {
+        Query::of(&self.args).filter(|_| self.row.verb == Verb::Sentinel)
+    }
+}
+
+impl<'a> Session<'a> {
+    pub fn new(id: i64, names: &'a [String]) -> Self {
+        Self { id, names, ..Self::default() }
     }
 
     /// Whether the connection is to be closed after its last reply.
@@ -75,102 +78,136 @@ impl Session {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Answers one command. Returns false if more input is needed.
-    pub fn answer_next(&mut self, view: &View<'_>, output: &mut Vec<u8>) -> bool {
+    pub fn parse_next(&mut self, output: &mut Vec<u8>) -> Next {
         if self.input.is_empty() {
-            return false;
+            return Next::Incomplete;
         }
-        let (mut input, mut args, mut blobs) =
-            (std::mem::take(&mut self.input), Vec::new(), Vec::new());
+        let (mut args, mut blobs) = (Vec::new(), Vec::new());
         let out = &mut Writer::new(output, self.version);
-        let (consumed, is_complete) =
-            match self.parser.parse(&input, &LIMITS, &mut args, &mut blobs) {
-                Ok(Step::Command { consumed }) => {
-                    let words: Vec<&[u8]> =
-                        args.iter().map(|arg| arg.resolve(&input, &blobs)).collect();
-                    self.run(&words[0].to_ascii_lowercase(), &words[1..], view, out);
-                    (consumed, true)
-                }
-                Ok(Step::Empty { consumed }) => (consumed, true),
-                Ok(Step::Incomplete { consumed }) => (consumed, false),
-                Err(error) => {
-                    out.error(format!("ERR Protocol error: {error}").as_bytes());
-                    self.has_ended = true;
-                    return true;
-                }
-            };
-        input.drain(..consumed);
-        self.input = input;
-        is_complete
+        let (consumed, next) = match self.parser.parse(&self.input, &LIMITS, &mut args, &mut blobs)
+        {
+            Ok(Step::Command { consumed }) => {
+                let words = args.iter().map(|arg| arg.resolve(&self.input, &blobs).to_vec());
+                (consumed, look_up(words.collect(), out))
+            }
+            Ok(Step::Empty { consumed }) => (consumed, Next::Nothing),
+            Ok(Step::Incomplete { consumed }) => (consumed, Next::Incomplete),
+            Err(error) => {
+                out.error(format!("ERR Protocol error: {error}").as_bytes());
+                self.has_ended = true;
+                return Next::Nothing;
+            }
+        };
+        self.input.drain(..consumed);
+        next
     }
 
-    /// Writes `+switch-master` for each name and each matching subscription.
-    pub fn announce(&self, Switch { from, to }: &Switch, names: &[String], output: &mut Vec<u8>) {
+    /// Writes the reply, after the events that have led to this view.
+    pub fn answer(&mut self, command: &Command, view: &Arc<View>, output: &mut Vec<u8>) {
+        self.follow(view, output);
+        self.run(command, view, &mut Writer::new(output, self.version));
+        if command.query().is_some_and(Query::names_primary) {
+            self.told = Some(Arc::clone(view));
+        }
+        self.follow(view, output);
+    }
+
+    /// Writes the events that have led to this view, for each name and each matching subscription.
+    pub fn follow(&mut self, view: &Arc<View>, output: &mut Vec<u8>) {
+        if self.subscriptions.is_empty() {
+            return;
+        }
+        let Some(old) = self.told.replace(Arc::clone(view)) else { return };
         let out = &mut Writer::new(output, self.version);
-        for name in names {
-            let text = format!("{name} {} {} {} {}", from.host, from.port, to.host, to.port);
-            for (kind, topic) in &self.subscriptions {
-                match kind {
-                    Kind::Channel if topic == SWITCH_CHANNEL => {
-                        push(&[b"message", topic, text.as_bytes()], out);
-                    }
-                    Kind::Pattern if glob::matches(topic, SWITCH_CHANNEL) => {
-                        push(&[b"pmessage", topic, SWITCH_CHANNEL, text.as_bytes()], out);
-                    }
-                    Kind::Channel | Kind::Pattern => {}
+        for name in self.names {
+            events::between(&old, view, name).iter().for_each(|event| self.publish(event, out));
+        }
+        // This node will not hear of a failover, and some clients ask another one only if their subscription ends.
+        self.has_ended |= view.contact == Contact::CutOff && old.contact != Contact::CutOff;
+    }
+
+    fn publish(&self, Event { channel, text }: &Event, out: &mut Writer<'_>) {
+        let (channel, text) = (channel.as_bytes(), text.as_bytes());
+        for (kind, topic) in &self.subscriptions {
+            match kind {
+                Topic::Channel if topic == channel => push(&[b"message", channel, text], out),
+                Topic::Pattern if glob::matches(topic, channel) => {
+                    push(&[b"pmessage", topic, channel, text], out);
                 }
+                Topic::Channel | Topic::Pattern => {}
             }
         }
     }
 
-    fn run(&mut self, command: &[u8], args: &[&[u8]], view: &View<'_>, out: &mut Writer<'_>) {
+    fn run(&mut self, command: &Command, view: &View, out: &mut Writer<'_>) {
+        let args = &command.args[..];
         let is_subscriber = self.version == Version::Resp2 && !self.subscriptions.is_empty();
-        match (command, args) {
-            (b"sentinel", [subcommand, args @ ..]) => view.answer(&subcommand.to_ascii_lowercase(), args, out),
-            (b"subscribe", [_, ..]) => self.subscribe(Kind::Channel, command, args, out),
-            (b"psubscribe", [_, ..]) => self.subscribe(Kind::Pattern, command, args, out),
-            (b"unsubscribe", _) => self.unsubscribe(Kind::Channel, command, args, out),
-            (b"punsubscribe", _) => self.unsubscribe(Kind::Pattern, command, args, out),
-            (b"ping", [] | [_]) if is_subscriber => push(&[b"pong", args.first().copied().unwrap_or_default()], out),
-            (b"ping", []) => out.simple("PONG"),
-            (b"ping", [text]) => out.bulk(text),
-            (b"hello", _) => self.hello(args.first().copied(), out),
-            // The port has no password, but many clients are configured to send one.
-            (b"auth", [_] | [_, _]) => out.simple("OK"),
-            (b"client", [subcommand, args @ ..]) => match (&subcommand.to_ascii_lowercase()[..], args) {
-                (b"setname", [_]) | (b"setinfo", [_, _]) => out.simple("OK"),
-                (b"id", []) => out.integer(self.id),
-                _ => out.error(b"ERR unknown subcommand: the Sentinel port supports CLIENT ID, SETINFO and SETNAME"),
-            },
-            (b"info", _) => out.verbatim(&view.info()),
-            (b"role", []) => {
+        match command.row.verb {
+            Verb::Sentinel => replies::sentinel(args, self.names, view, out),
+            Verb::Info => replies::info(args, self.names, view, out),
+            Verb::Role => {
                 out.array(2);
                 out.bulk(b"sentinel");
-                out.array(view.names.len());
-                view.names.iter().for_each(|name| out.bulk(name.as_bytes()));
+                out.array(self.names.len());
+                self.names.iter().for_each(|name| out.bulk(name.as_bytes()));
             }
-            (b"quit", _) => {
+            Verb::Subscribe(kind) => self.subscribe(kind, command, out),
+            Verb::Unsubscribe(kind) => self.unsubscribe(kind, command, out),
+            Verb::Hello => self.hello(args, out),
+            // The port has no password, but many clients are configured to send one.
+            Verb::Auth => out.simple("OK"),
+            Verb::Client => self.client(args, out),
+            Verb::Command => commands::describe(args, out),
+            Verb::Config if args[0].eq_ignore_ascii_case(b"get") => out.map(0),
+            Verb::Config => {
+                out.error(b"ERR unknown subcommand: change settings at a node's main port");
+            }
+            Verb::Ping if is_subscriber => {
+                push(&[b"pong", args.first().map(Vec::as_slice).unwrap_or_default()], out);
+            }
+            Verb::Ping if args.is_empty() => out.simple("PONG"),
+            Verb::Ping | Verb::Echo => out.bulk(&args[0]),
+            Verb::Quit => {
                 out.simple("OK");
                 self.has_ended = true;
             }
-            _ => {
-                let error = format!(
-                    "ERR unknown command '{}' or wrong number of arguments: the Sentinel port only tells where the \
-                     primary is",
-                    String::from_utf8_lossy(command)
-                );
-                out.error(error.as_bytes());
-            }
         }
     }
 
-    fn hello(&mut self, version: Option<&[u8]>, out: &mut Writer<'_>) {
-        self.version = match version {
+    fn client(&mut self, args: &[Vec<u8>], out: &mut Writer<'_>) {
+        match (&args[0].to_ascii_lowercase()[..], &args[1..]) {
+            (b"id", []) => out.integer(self.id),
+            (b"getname", []) => match &self.client_name {
+                Some(name) => out.bulk(name),
+                None => out.null(),
+            },
+            (b"setname", [name]) => {
+                self.client_name = Some(name.clone()).filter(|it| !it.is_empty());
+                out.simple("OK");
+            }
+            // Clients set these on all their connections. They have no effect where there are no keys.
+            (b"setinfo", [_, _]) | (b"tracking" | b"capa", [_, ..]) | (b"no-evict" | b"no-touch", [_]) => {
+                out.simple("OK");
+            }
+            _ => out.error(
+                b"ERR unknown subcommand or wrong number of arguments: the Sentinel port supports CLIENT ID, GETNAME, \
+                  SETNAME, SETINFO, TRACKING, CAPA, NO-EVICT and NO-TOUCH",
+            ),
+        }
+    }
+
+    fn hello(&mut self, args: &[Vec<u8>], out: &mut Writer<'_>) {
+        self.version = match args.first().map(Vec::as_slice) {
             None => self.version,
             Some(b"2") => Version::Resp2,
             Some(b"3") => Version::Resp3,
             Some(_) => return out.error(b"NOPROTO unsupported protocol version"),
         };
+        if let [_, .., option, name] = args
+            && option.eq_ignore_ascii_case(b"setname")
+        {
+            self.client_name = Some(name.clone());
+        }
         out.version = self.version;
         out.map(6);
         for word in ["server", "redis", "version", REDIS_VERSION, "proto"] {
@@ -185,41 +222,42 @@ impl Session {
         out.array(0);
     }
 
-    fn subscribe(&mut self, kind: Kind, command: &[u8], topics: &[&[u8]], out: &mut Writer<'_>) {
-        let new =
-            topics.iter().filter(|it| !self.subscriptions.contains(&(kind, it.to_vec()))).count();
-        if self.subscriptions.len() + new > SUBSCRIPTIONS_MAX
-            || topics.iter().any(|it| it.len() > CHANNEL_BYTES_MAX)
+    fn subscribe(&mut self, kind: Topic, Command { row, args }: &Command, out: &mut Writer<'_>) {
+        let is_new = |topic: &&Vec<u8>| !self.subscriptions.contains(&(kind, (*topic).clone()));
+        if self.subscriptions.len() + args.iter().filter(is_new).count() > SUBSCRIPTIONS_MAX
+            || args.iter().any(|it| it.len() > CHANNEL_BYTES_MAX)
         {
             let error = format!(
                 "ERR the Sentinel port allows {SUBSCRIPTIONS_MAX} subscriptions of up to {CHANNEL_BYTES_MAX} bytes"
             );
             return out.error(error.as_bytes());
         }
-        for topic in topics {
-            self.subscriptions.insert((kind, topic.to_vec()));
-            self.confirm(command, Some(topic), out);
+        for topic in args {
+            self.subscriptions.insert((kind, topic.clone()));
+            self.confirm(row, Some(topic), out);
         }
     }
 
-    fn unsubscribe(&mut self, kind: Kind, command: &[u8], topics: &[&[u8]], out: &mut Writer<'_>) {
-        let ending: Vec<_> = if topics.is_empty() {
+    fn unsubscribe(&mut self, kind: Topic, Command { row, args }: &Command, out: &mut Writer<'_>) {
+        let ending: Vec<_> = if args.is_empty() {
             self.subscriptions.iter().filter(|it| it.0 == kind).cloned().collect()
         } else {
-            topics.iter().map(|topic| (kind, topic.to_vec())).collect()
+            args.iter().map(|topic| (kind, topic.clone())).collect()
         };
         if ending.is_empty() {
-            self.confirm(command, None, out);
+            self.confirm(row, None, out);
         }
         for subscription in ending {
-            self.subscriptions.remove(&subscription);
-            self.confirm(command, Some(&subscription.1), out);
+            if self.subscriptions.remove(&subscription) && self.subscriptions.is_empty() {
+                self.told = None;
+            }
+            self.confirm(row, Some(&subscription.1), out);
         }
     }
 
-    fn confirm(&self, command: &[u8], topic: Option<&[u8]>, out: &mut Writer<'_>) {
+    fn confirm(&self, row: &Row, topic: Option<&[u8]>, out: &mut Writer<'_>) {
         out.push(3);
-        out.bulk(command);
+        out.bulk(row.name.as_bytes());
         match topic {
             Some(topic) => out.bulk(topic),
             None => out.null(),
@@ -228,95 +266,22 @@ impl Session {
     }
 }
 
-impl View<'_> {
-    /// Answers a subcommand of SENTINEL.
-    fn answer(&self, subcommand: &[u8], args: &[&[u8]], out: &mut Writer<'_>) {
-        let name = self.names.iter().find(|name| args.first() == Some(&name.as_bytes()));
-        match (subcommand, args.len(), name, &self.referral.primary) {
-            (b"get-master-addr-by-name", 1, Some(_), Some(primary)) => {
-                out.array(2);
-                out.bulk(primary.host.as_bytes());
-                out.bulk(primary.port.to_string().as_bytes());
-            }
-            (b"get-master-addr-by-name", 1, ..) => out.null_array(),
-            (b"masters", 0, _, Some(primary)) => {
-                out.array(self.names.len());
-                self.names.iter().for_each(|name| self.describe_primary(name, primary, out));
-            }
-            (b"master", 1, Some(name), Some(primary)) => self.describe_primary(name, primary, out),
-            (b"masters", 0, ..) | (b"replicas" | b"slaves", 1, Some(_), _) => out.array(0),
-            (b"sentinels", 1, Some(_), _) => {
-                out.array(self.referral.others.len());
-                for Endpoint { id, host, port, .. } in &self.referral.others {
-                    let port = port.wrapping_add(self.port_offset).to_string();
-                    map(
-                        &[
-                            ("name", id),
-                            ("ip", host),
-                            ("port", &port),
-                            ("runid", id),
-                            ("flags", "sentinel"),
-                        ],
-                        out,
-                    );
-                }
-            }
-            (b"master" | b"replicas" | b"slaves" | b"sentinels", 1, ..) => out.error(NO_SUCH_NAME),
-            _ => out.error(UNKNOWN_SUBCOMMAND),
-        }
+fn look_up(mut words: Vec<Vec<u8>>, out: &mut Writer<'_>) -> Next {
+    let name = words.remove(0).to_ascii_lowercase();
+    if let Some(row) = commands::find(&name, words.len()) {
+        return Next::Command(Command { row, args: words });
     }
-
-    fn describe_primary(&self, name: &str, primary: &Endpoint, out: &mut Writer<'_>) {
-        let others = self.referral.others.len();
-        map(
-            &[
-                ("name", name),
-                ("ip", &primary.host),
-                ("port", &primary.port.to_string()),
-                ("runid", &primary.id),
-                ("flags", "master"),
-                ("role-reported", "master"),
-                ("config-epoch", &self.referral.epoch.to_string()),
-                ("num-slaves", "0"),
-                ("num-other-sentinels", &others.to_string()),
-                ("quorum", &(others.div_ceil(2) + 1).to_string()),
-            ],
-            out,
-        );
-    }
-
-    fn info(&self) -> String {
-        let (names, nodes) = (self.names.len(), self.referral.others.len() + 1);
-        let mut text = format!(
-            "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\n\r\n\
-             # Sentinel\r\nsentinel_masters:{names}\r\n"
-        );
-        let state = match &self.referral.primary {
-            Some(Endpoint { host, port, .. }) => format!("ok,address={host}:{port}"),
-            None => "odown".to_owned(),
-        };
-        for (number, name) in self.names.iter().enumerate() {
-            write!(
-                text,
-                "master{number}:name={name},status={state},slaves=0,sentinels={nodes}\r\n"
-            )
-            .expect("writing to a String cannot fail");
-        }
-        text
-    }
+    let error = format!(
+        "ERR unknown command '{}' or wrong number of arguments: the Sentinel port only tells where the primary is",
+        String::from_utf8_lossy(&name)
+    );
+    out.error(error.as_bytes());
+    Next::Nothing
 }
 
 fn push(words: &[&[u8]], out: &mut Writer<'_>) {
     out.push(words.len());
     for word in words {
         out.bulk(word);
-    }
-}
-
-fn map(fields: &[(&str, &str)], out: &mut Writer<'_>) {
-    out.map(fields.len());
-    for (name, value) in fields {
-        out.bulk(name.as_bytes());
-        out.bulk(value.as_bytes());
     }
 }
