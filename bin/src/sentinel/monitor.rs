@@ -200,13 +200,18 @@ impl Monitor {
             Some(Replica {
                 is_linked: is_up && self.referral.has_lease && primary.is_up(),
                 is_promotable: is_up && !node.leaves,
-                offset: if is_up { self.changes.at(node.identity.node) } else { 0 },
+                offset: if is_up { self.offset_of(node) } else { 0 },
                 instance,
             })
         };
         let nodes = self.referral.nodes.iter().filter(|it| it.is_replica && it.id != primary.id);
         let replicas = nodes.filter_map(replica).filter(|it| it.instance.place != primary.place);
         by_place(replicas, |it| &it.instance)
+    }
+
+    /// Only the primary knows what each replica lacks. Another replica gives its own offset, and a spare 0.
+    fn offset_of(&self, node: &Endpoint) -> u64 {
+        self.changes.behind(self.changes.stream.unwrap_or(0), node.identity.node)
     }
 
     fn peers(&self) -> BTreeMap<Place, Instance> {
