@@ -2,8 +2,8 @@
 //! the view that it was last told of, so a slow one gets only the net change.
 //!
 //! ```text
-//! failover:  +sdown ─▶ +odown ─▶ +new-epoch ─▶ +slave-reconf-done ─▶ -odown ─▶ +switch-master ─▶ +slave
-//! handover:                      +new-epoch ─▶ +slave-reconf-done ───────────▶ +switch-master ─▶ +slave
+//! failover:  +sdown ─▶ +odown ─▶ +slave-reconf-done ─▶ -odown ─▶ +switch-master ─▶ +slave
+//! handover:                      +slave-reconf-done ───────────▶ +switch-master ─▶ +slave
 //! ```
 
 use std::collections::BTreeSet;
@@ -82,9 +82,6 @@ impl Events<'_> {
         let has_failed = self.primary.follows_failure || before.deposed_at.is_some();
         if has_failed {
             self.of_primary(before, true, true);
-        }
-        if self.new.epoch != self.old.epoch {
-            self.push("+new-epoch", self.new.epoch.to_string());
         }
         for (place, _) in self.new.replicas.iter().filter(|(at, it)| it.is_linked && *at != from) {
             self.push("+slave-reconf-done", self.replica_text(place, from));

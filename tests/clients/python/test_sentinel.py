@@ -1,5 +1,6 @@
 """Tests the Sentinel port, with redis-py's Sentinel client and with raw bytes."""
 
+import random
 import socket
 
 import pytest
@@ -9,6 +10,7 @@ from redis.retry import Retry
 
 from cluster import PATIENCE_SECONDS, free_port, until
 from nodes import PASSWORD, Cluster, connect
+from sentinels import NODE_REDIS_PATTERNS, Wire
 from server import Server
 
 
@@ -34,10 +36,12 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
         witness, other = (port for port in cluster.ports if port != old)
         others = connect(witness + 9).sentinel_sentinels("mymaster")
         assert {it["port"] for it in others} == {old + 9, other + 9}
+        assert connect(witness + 9).sentinel_slaves("mymaster") == []
         events = connect(witness + 9).pubsub()
         events.subscribe("+switch-master")
-        events.psubscribe("*")
+        events.psubscribe("+switch-*")
         assert [events.get_message(timeout=PATIENCE_SECONDS)["data"] for _ in range(2)] == [1, 2]
+        patterns = Wire(witness + 9).listen("PSUBSCRIBE", *NODE_REDIS_PATTERNS)
 
         cluster.kill(old)
         until(lambda: named_by(witness + 9) not in (old, None))
@@ -55,9 +59,16 @@ def test_a_sentinel_client_keeps_working_when_the_primary_is_killed(tmp_path):
         newcomer.ping()
         kinds = [newcomer.get_message(timeout=PATIENCE_SECONDS)["type"] for _ in range(2)]
         assert kinds == ["subscribe", "pong"]
+        assert patterns.events_until("+slave")[-2:] == [
+            ("-odown", f"master mymaster 127.0.0.1 {old}"),
+            ("+slave", f"slave 127.0.0.1:{old} 127.0.0.1 {old} @ mymaster 127.0.0.1 {new}"),
+        ]
 
         cluster.kill(other)
         until(lambda: named_by(witness + 9) is None)
+        assert Wire(witness + 9).reply_to("SENTINEL", "CKQUORUM", "mymaster").startswith("NOQUORUM 1 usable")
+        # A node that is cut off makes its subscribers look for another one.
+        patterns.wait_until_closed()
 
 
 @pytest.fixture(scope="module")
@@ -83,6 +94,16 @@ def test_a_standalone_server_names_itself_under_each_name(server, protocol):
         (b"\r\nPING\r\n" * 200, b"+PONG\r\n" * 200),
         (b"ROLE", b"*2\r\n$8\r\nsentinel\r\n"),
         (b"GET key", b"-ERR unknown command 'get'"),
+        (b"ECHO a\r\nCONFIG GET timeout", b"$1\r\na\r\n*0\r\n"),
+        (b"CONFIG SET maxmemory 1", b"-ERR unknown subcommand"),
+        (b"CLIENT TRACKING ON OPTIN\r\nCLIENT NO-TOUCH ON\r\nCLIENT CAPA redirect", b"+OK\r\n" * 3),
+        (b"CLIENT SETNAME a\r\nCLIENT GETNAME", b"+OK\r\n$1\r\na\r\n"),
+        (b"CLIENT KILL ID 1", b"-ERR unknown subcommand"),
+        (b"COMMAND DOCS get ping", b"*2\r\n$4\r\nping\r\n*4\r\n$7\r\nsummary\r\n"),
+        (b"COMMAND INFO get echo", b"*2\r\n$-1\r\n*10\r\n$4\r\necho\r\n:2\r\n"),
+        (b"INFO replication", b"$0\r\n"),
+        (b"SENTINEL CKQUORUM one", b"+OK 1 usable Sentinels."),
+        (b"SENTINEL MYID", b"$40\r\n"),
         (b"HELLO 4", b"-NOPROTO"),
         (b"SENTINEL", b"-ERR"),
         (b"SENTINEL FAILOVER one", b"-ERR unknown subcommand"),
@@ -99,6 +120,15 @@ def test_replies(server, sent, reply):
     with socket.create_connection(server.sentinel, PATIENCE_SECONDS) as connection:
         connection.sendall(sent + b"\r\nQUIT\r\n")
         assert connection.makefile("rb").read().startswith(reply)
+
+
+def test_any_mixture_of_known_words_gets_a_reply(server):
+    wire, draw = Wire(server.sentinel[1]), random.Random(1)
+    commands = [it for it in wire("COMMAND", "LIST") if it != "quit" and "subscribe" not in it]
+    words = "one 2 3 get setname tracking id docs info count master primaries replicas ckquorum myid".split()
+    for _ in range(2000):
+        wire.reply_to(draw.choice(commands), *draw.choices([*words, "", "\r\n"], k=draw.randrange(4)))
+    assert wire("PING") == "PONG"
 
 
 @pytest.mark.parametrize("has_plain_port", [False, True])
@@ -119,21 +149,25 @@ def test_the_port_speaks_tls_if_the_server_has_no_plain_port(identity, has_plain
 
 
 @pytest.mark.long
-def test_a_tls_client_is_told_of_a_failover(identity, tmp_path):
-    options = identity.redis_options()
+@pytest.mark.parametrize("has_role_port", [False, True])
+def test_a_tls_client_is_told_of_a_failover(identity, tmp_path, has_role_port):
+    options, offset = identity.redis_options(), 8 if has_role_port else 0
     with Cluster(tmp_path, layout="single", tls=identity, tls_only=True) as cluster:
         for port in cluster.ports:
-            cluster.start(port, sentinel_port=port + 9)
+            cluster.start(port, sentinel_port=port + 9, role_port=port + 8 if has_role_port else 0)
         for port in cluster.ports:
             cluster.wait_until_replicated(port)
-        old = named_by(cluster.ports[0] + 9, **options)
+        old = named_by(cluster.ports[0] + 9, **options) - offset
         witness, other = (port for port in cluster.ports if port != old)
         client = connect(witness + 9, **options)
         assert {it["port"] for it in client.sentinel_sentinels("mymaster")} == {old + 9, other + 9}
+        replicas = {it["port"] for it in client.sentinel_slaves("mymaster")}
+        assert replicas == ({witness + 8, other + 8} if has_role_port else set())
         events = client.pubsub()
         events.subscribe("+switch-master")
         assert events.get_message(timeout=PATIENCE_SECONDS)["data"] == 1
         cluster.kill(old)
         _, _, before, _, after = events.get_message(timeout=PATIENCE_SECONDS)["data"].split()
-        assert int(before) == old and int(after) in (witness, other)
+        assert int(before) - offset == old and int(after) - offset in (witness, other)
+        until(lambda: named_by(int(after) - offset + 9, **options) == int(after))
         assert connect(int(after), **options).set("a", 1)
