@@ -68,12 +68,13 @@ def test_frozen_nodes_do_not_look_healthy(tmp_path):
         writer = logged_in(primary + ROLE)
         for number in range(10):
             writer("SET", number, number)
-        offset = writer.info("replication")["master_repl_offset"]
-        assert int(offset) >= 10
-        for asked in (wire, Wire(primary + SENTINEL)):
-            until(
-                lambda it=asked: {x["slave-repl-offset"] for x in it.listed("REPLICAS").values()} == {offset}
-            )
+
+        def has_offsets(port):
+            offset = writer.info("replication")["master_repl_offset"]
+            listed = Wire(port + SENTINEL).listed("REPLICAS").values()
+            return offset != "0" and {it["slave-repl-offset"] for it in listed} == {offset}
+
+        until(lambda: has_offsets(primary) and has_offsets(witness))
 
         cluster.servers[replica].process.send_signal(signal.SIGSTOP)
         listener.events_until("+sdown", name_of(replica))
