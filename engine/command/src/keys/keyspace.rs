@@ -39,7 +39,8 @@ pub fn filtered_handler(merge: Merge) -> Option<FilteredHandler> {
 /// It looks at no more keys than SCAN does, so it may miss those of a user who has very few among many.
 #[allow(clippy::unnecessary_wraps, reason = "the shape of all handlers")]
 fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<(), CommandError> {
-    match context.store.random_key_where(context.database, SCAN_KEYS_MAX, is_visible) {
+    let key = context.store.random_key_where(context.database, SCAN_KEYS_MAX, is_visible);
+    match key.filter(|_| !context.store.is_passive()) {
         Some(key) => context.reply.bulk(&key),
         None => context.reply.null(),
     }
@@ -48,7 +49,7 @@ fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<()
 
 /// `DBSIZE`, of this lane's store.
 pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let count = context.store.len(context.database);
+    let count = if context.store.is_passive() { 0 } else { context.store.len(context.database) };
     context.reply.integer(count as i64);
     Ok(())
 }
@@ -56,15 +57,22 @@ pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `FLUSHALL [ASYNC | SYNC]`. Both mean the same: gone at once, freed in slices.
 pub fn flushall(context: &mut Context<'_>) -> Result<(), CommandError> {
     check_flush_mode(context.args)?;
-    context.store.flush(None);
+    flush(context.store, None);
     context.reply.simple("OK");
     Ok(())
+}
+
+/// A passive store, such as that of a loading cluster node, is the primary of none of its keys.
+fn flush(store: &mut Store, database: Option<Database>) {
+    if !store.is_passive() {
+        store.flush(database);
+    }
 }
 
 /// `FLUSHDB [ASYNC | SYNC]`
 pub fn flushdb(context: &mut Context<'_>) -> Result<(), CommandError> {
     check_flush_mode(context.args)?;
-    context.store.flush(Some(context.database));
+    flush(context.store, Some(context.database));
     context.reply.simple("OK");
     Ok(())
 }

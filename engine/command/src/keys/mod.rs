@@ -165,7 +165,7 @@ pub fn copy(context: &mut Context<'_>) -> Result<(), CommandError> {
 
 /// `RANDOMKEY`, of this lane's store.
 pub fn random(context: &mut Context<'_>) -> Result<(), CommandError> {
-    match context.store.random_key(context.database) {
+    match context.store.random_key(context.database).filter(|_| !context.store.is_passive()) {
         Some(key) => context.reply.bulk(&key),
         None => context.reply.null(),
     }
