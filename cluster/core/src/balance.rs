@@ -1,6 +1,8 @@
 //! Plans the placement of replicas on the Raft leader. New replicas are added first, and old ones are dropped only once
 //! the new ones are in sync. `ring.rs` computes the target placement of the layout `spread`.
 
+mod stand_ins;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,6 +120,17 @@ impl Planner {
         self.steps(table, grants, obstacles)
     }
 
+    /// The primary that each shard should have while some hosts are shutting down, down or loading.
+    fn stand_ins(&self, table: &Topology, grants: &Grants) -> BTreeMap<Shard, Member> {
+        let is_present =
+            |it: &Host| stays_up(it.node, grants) && !self.recovery.is_loading(it.node);
+        let present: Vec<Host> = self.hosts.iter().map(|it| it.0).filter(is_present).collect();
+        if table.is_single() || present.len() == self.hosts.len() {
+            return BTreeMap::new();
+        }
+        stand_ins::choose(table, &self.wanted, &present)
+    }
+
     fn steps(&self, table: &Topology, grants: &Grants, obstacles: &Obstacles) -> Vec<RowChange> {
         // A node that is shutting down may have told only the previous Raft leader.
         let all_known =
@@ -137,7 +150,8 @@ impl Planner {
                 count.syncing += usize::from(!assignment.in_sync && has_source(row));
             }
         }
-        let lost_zone = lost_one_of_two_zones(table, grants);
+        let (lost_zone, stand_ins) =
+            (lost_one_of_two_zones(table, grants), self.stand_ins(table, grants));
         let mut changes = Vec::new();
         // Only so many replicas sync at a time, so the shards that are closest to being lost come first.
         let mut rows: Vec<_> = table.rows().zip(&self.wanted).collect();
@@ -157,8 +171,9 @@ impl Planner {
                 },
                 be_primary: &|node| grants.may_be_primary(node) == Some(true),
             };
-            let shard =
-                Placing { shard, row, wanted, table, may, recovery: &self.recovery, lost_zone };
+            let stand_in = stand_ins.get(&shard).copied().filter(|_| has_source(row));
+            let recovery = &self.recovery;
+            let shard = Placing { shard, row, wanted, table, may, recovery, lost_zone, stand_in };
             let step = shard.step(&self.hosts, grants, obstacles);
             let Some(step) = step.filter(|step| all_known || !matches!(step, Step::Prefer(_)))
             else {
@@ -330,6 +345,8 @@ struct Placing<'a> {
     recovery: &'a Recovery,
     /// See `lost_one_of_two_zones`.
     lost_zone: Option<&'a str>,
+    /// See `Planner::stand_ins`.
+    stand_in: Option<Member>,
 }
 
 impl Placing<'_> {
@@ -380,9 +397,12 @@ impl Placing<'_> {
         if let Some(best) = best.filter(|best| broken(best) < broken(&primary)) {
             return (row.preferred != Some(best)).then_some(Step::Prefer(best));
         }
-        self.finish_move(primary, grants, |member| {
-            best.is_none_or(|it| broken(member) <= broken(&it))
-        })
+        let is_reached = |member: &Member| best.is_none_or(|it| broken(member) <= broken(&it));
+        let is_new = |member: &Member| *member != primary && row.preferred != Some(*member);
+        if let Some(stand_in) = self.stand_in.filter(is_reached).filter(is_new) {
+            return Some(Step::Prefer(stand_in));
+        }
+        self.finish_move(primary, grants, is_reached)
     }
 
     /// With one copy, a shard does not wait for a node that stays down.
@@ -464,7 +484,8 @@ impl Placing<'_> {
         // If the wanted primary is shutting down, the current one stays. Choosing a new substitute each time would move
         // shards back and forth.
         let present = wanted.iter().filter(|member| **member == primary);
-        let mut candidates = wanted.first().into_iter().chain(present).chain(&wanted);
+        let mut candidates =
+            self.stand_in.iter().chain(wanted.first()).chain(present).chain(&wanted);
         let first = candidates.find(|member| (may.be_primary)(member.node) && is_reached(member));
         let first = *first.or(wanted.first().filter(|member| is_reached(member)))?;
         let is_primary = primary == first && row.preferred.is_none();
@@ -535,7 +556,15 @@ mod tests {
     }
 
     fn settle_despite(table: &mut Topology, grants: &Grants, obstacles: &Obstacles) {
-        let mut planner = Planner::default();
+        settle_with(&mut Planner::default(), table, grants, obstacles);
+    }
+
+    fn settle_with(
+        planner: &mut Planner,
+        table: &mut Topology,
+        grants: &Grants,
+        obstacles: &Obstacles,
+    ) {
         for _ in 0..100 {
             let changes = planner.plan(table, grants, obstacles);
             if changes.is_empty() {
@@ -627,6 +656,82 @@ mod tests {
         let steps = steps(&table, &grants);
         assert!(!steps.is_empty(), "it hands over its primaries");
         assert!(steps.iter().all(|step| matches!(step, Step::Prefer(_))), "{steps:?}");
+    }
+
+    /// The numbers of primaries of the nodes that have any, in ascending order.
+    fn primary_counts(table: &Topology) -> Vec<usize> {
+        let census = crate::census::Census::of(table, |_| true);
+        let mut counts: Vec<usize> = census.nodes.values().map(|it| it.primaries).collect();
+        counts.retain(|count| *count > 0);
+        counts.sort_unstable();
+        counts
+    }
+
+    fn assert_shared_evenly(table: &Topology, nodes: u64, case: &str) {
+        let counts = primary_counts(table);
+        let is_even = counts.len() as u64 == nodes && counts[counts.len() - 1] - counts[0] <= 1;
+        assert!(is_even, "{case}: {counts:?}");
+    }
+
+    /// Gives each primary of this node to its first replica, and drops the node's replicas.
+    fn leave_unevenly(table: &mut Topology, node: u64) {
+        let gone = member(node, 1);
+        let change =
+            |(shard, row): (Shard, &Row), step| RowChange { shard, version: row.version, step };
+        let led = table.rows().filter(|(_, row)| row.primary == Some(gone));
+        let heir = |row: &Row| row.in_sync().filter(|it| *it != gone).min().unwrap();
+        let promotions = led.map(|it| change(it, Step::Promote(heir(it.1)))).collect();
+        assert_eq!(table.apply(&Entry::Rows(promotions)), []);
+        let held = table.rows().filter(|(_, row)| row.assignment(gone).is_some());
+        let drops = held.map(|it| change(it, Step::Drop(gone))).collect();
+        assert_eq!(table.apply(&Entry::Rows(drops)), []);
+    }
+
+    #[test]
+    fn the_other_nodes_share_the_primaries_of_a_node_that_shuts_down() {
+        for (nodes, away) in [(3, 1), (3, 2), (3, 3), (5, 1), (5, 4)] {
+            let (mut table, mut grants) = settled(nodes);
+            start(&mut table, &mut grants, away, 1, true);
+            let moves = steps(&table, &grants).len();
+            assert!(moves <= (2 * TAKES_MAX).div_ceil(nodes as usize), "only its primaries move");
+            settle(&mut table, &grants);
+            assert_shared_evenly(&table, nodes - 1, &format!("node {away} of {nodes}"));
+        }
+    }
+
+    #[test]
+    fn the_primaries_of_a_node_that_is_down_or_loading_are_evened_out() {
+        for (nodes, is_loading) in [(3, false), (3, true), (5, false), (5, true)] {
+            let ((mut table, mut grants), mut planner) = (settled(nodes), Planner::default());
+            assert_eq!(planner.plan(&table, &grants, &Obstacles::default()), []);
+            leave_unevenly(&mut table, 2);
+            (0..=OVER_MS / 50).for_each(|at| grants.tick(Millis(at * 50)));
+            for node in (1..=nodes).filter(|node| *node != 2) {
+                start(&mut table, &mut grants, node, 1, false);
+            }
+            if is_loading {
+                start(&mut table, &mut grants, 2, 2, false);
+                planner.recovery_mut().note(NodeId(2), Start(2), None);
+            }
+            settle_with(&mut planner, &mut table, &grants, &Obstacles::default());
+            assert_shared_evenly(
+                &table,
+                nodes - 1,
+                &format!("{nodes} nodes, loading: {is_loading}"),
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_just_returned_gets_its_share_when_the_next_one_is_gone() {
+        let ((mut table, mut grants), mut planner) = (settled(3), Planner::default());
+        assert_eq!(planner.plan(&table, &grants, &Obstacles::default()), []);
+        leave_unevenly(&mut table, 3);
+        apply(&mut table, Step::InSync(member(3, 1)));
+        start(&mut table, &mut grants, 2, 1, true);
+        leave_unevenly(&mut table, 2);
+        settle_with(&mut planner, &mut table, &grants, &Obstacles::default());
+        assert_shared_evenly(&table, 2, "the second node is gone");
     }
 
     #[test]

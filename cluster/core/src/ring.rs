@@ -66,6 +66,25 @@ pub(crate) fn choose_primaries(held: Vec<Vec<usize>>, quotas: &[usize]) -> Vec<V
     plan.held
 }
 
+/// Does the same with quotas in proportion to the weights of the hosts. Each shard must have a holder.
+pub(crate) fn share_primaries(held: Vec<Vec<usize>>, hosts: &[Host]) -> Vec<Vec<usize>> {
+    let quotas = primary_quotas(&held, hosts).1;
+    choose_primaries(held, &quotas)
+}
+
+/// How many primaries each host has, and how many it should have.
+fn primary_quotas(held: &[Vec<usize>], hosts: &[Host]) -> (Vec<usize>, Vec<usize>) {
+    let (mut counts, mut caps) = (vec![0; hosts.len()], vec![0; hosts.len()]);
+    for holders in held {
+        counts[holders[0]] += 1;
+        for &host in holders {
+            caps[host] += 1;
+        }
+    }
+    let quotas = quotas(held.len(), hosts, &caps, &counts);
+    (counts, quotas)
+}
+
 /// Divides the sum of `have` equally, but gives no host more than its cap.
 pub(crate) fn equal_quotas(caps: &[usize], have: &[usize]) -> Vec<usize> {
     let equals = vec![Host { node: NodeId(0), weight: 1, zone: None }; have.len()];
@@ -114,14 +133,7 @@ impl Plan {
     }
 
     fn even_out_primaries(&mut self, hosts: &[Host]) {
-        let (mut counts, mut caps) = (vec![0; self.hosts], vec![0; self.hosts]);
-        for held in &self.held {
-            counts[held[0]] += 1;
-            for &host in held {
-                caps[host] += 1;
-            }
-        }
-        let quotas = quotas(self.held.len(), hosts, &caps, &counts);
+        let (counts, quotas) = primary_quotas(&self.held, hosts);
         self.even_out(What::Primaries, counts, &quotas);
     }
 

@@ -118,7 +118,12 @@ impl Recovery {
 
     /// The running nodes that are loading their journals.
     pub fn loading(&self) -> impl Iterator<Item = NodeId> {
-        self.nodes.iter().filter(|(_, it)| it.is_loading && !it.is_dead).map(|(node, _)| *node)
+        self.nodes.keys().copied().filter(|node| self.is_loading(*node))
+    }
+
+    /// Whether a node runs and is loading its journal.
+    pub fn is_loading(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|it| it.is_loading && !it.is_dead)
     }
 
     /// The lane on which a node has found a shard.
