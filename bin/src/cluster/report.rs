@@ -220,6 +220,9 @@ fn problems(status: &Status) -> Vec<String> {
     };
     let nodes = status.nodes.iter().filter(is_missing);
     let nodes = nodes.map(|node| format!("{} is down.", node.address));
+    let loading = status.nodes.iter().filter(|node| node.loading);
+    let nodes =
+        nodes.chain(loading.map(|node| format!("{} is loading its journal.", node.address)));
     let links = status.broken_links.iter();
     let links = links.map(|[one, other]| format!("{one} and {other} cannot reach each other."));
     let journals = status.nodes_without_journal.iter();
@@ -301,6 +304,7 @@ fn state(status: &Status, node: &NodeStatus) -> &'static str {
     match (node.standing, node.lives) {
         (StandingStatus::Removed, _) => "removed",
         (_, Some(false)) => "down",
+        _ if node.loading => "loading",
         (StandingStatus::Drains, _) if node.has_to_give() > 0 => "draining",
         // It waits for another node that can take its replicas.
         (StandingStatus::Drains, _) if node.keeps > 0 => "waiting",
@@ -356,6 +360,10 @@ mod tests {
         ] {
             assert_eq!(summary(&status(shards, lives)), expected);
         }
+        let mut loading = status(healthy, Some(true));
+        loading.nodes[0].loading = true;
+        assert_eq!(summary(&loading), "DEGRADED: cache3:6379 is loading its journal.");
+        assert_eq!(state(&loading, &loading.nodes[0]), "loading");
         let from_follower = Status { answered_by: "02".to_owned(), ..status(healthy, Some(true)) };
         assert_eq!(summary(&from_follower), format!("DEGRADED: {SILENT_LEADER}"));
     }

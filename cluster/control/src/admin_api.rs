@@ -131,7 +131,8 @@ pub struct ZoneStatus {
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     Ok,
-    /// Every key is served, but a replica, a node, a link or a journal is missing, or the Raft leader did not answer.
+    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, or the Raft
+    /// leader did not answer.
     Degraded,
     /// Some or all keys are not served.
     Down,
@@ -175,6 +176,8 @@ pub struct NodeStatus {
     pub standing: StandingStatus,
     /// Whether it has a lease, or `None` if the answering node is not the Raft leader.
     pub lives: Option<bool>,
+    /// It runs and is loading its journal. Only the Raft leader knows that.
+    pub loading: bool,
     pub votes: bool,
     pub starts: u32,
     pub lanes: u16,
@@ -235,7 +238,7 @@ impl Status {
             Health::Down
         } else if whole < total
             || !self.is_from_leader()
-            || self.nodes.iter().any(is_missing)
+            || self.nodes.iter().any(|node| is_missing(node) || node.loading)
             || !self.broken_links.is_empty()
             || !self.nodes_without_journal.is_empty()
         {

@@ -296,6 +296,7 @@ impl Leader {
     pub fn plan(&mut self, table: &Topology, now: Millis) -> Vec<Entry> {
         let stale_ms = table.failure_timeout().stretch(STALE_REPORT_MS);
         self.usages.retain(|node| self.grants.has_lease(node), self.grants.ran_ms(), stale_ms);
+        self.usages.excuse(self.planner.recovery().loading(), self.grants.ran_ms());
         let again_ms = table.failure_timeout().stretch(AGAIN_MS);
         self.proposed.retain(|_, changes| {
             changes.retain(|(_, at)| !has_passed(Some(*at), again_ms, now));

@@ -74,7 +74,7 @@ pub struct Capacity {
 #[derive(Clone, Debug, Default)]
 pub struct Usages {
     reports: BTreeMap<NodeId, (Usage, usize)>,
-    /// When each node that others report as unreachable was last known to be down.
+    /// When each node that others report as unreachable was last known to be down or loading.
     down_at_ms: BTreeMap<NodeId, u64>,
     /// For each node, how many of its last reports in a row said that it is running out of memory.
     shortages: BTreeMap<NodeId, u8>,
@@ -95,6 +95,12 @@ impl Usages {
         self.down_at_ms.retain(|_, at_ms| now_ms - *at_ms < stale_ms);
         let unreached = self.reports.values().flat_map(|(usage, _)| &usage.unreached);
         self.down_at_ms.extend(unreached.filter(|node| !is_up(**node)).map(|node| (*node, now_ms)));
+    }
+
+    /// Treats the reports that these nodes are unreachable like those about a node that is down. A node that loads its
+    /// journal may be slow to open its links, and one of protocol 3 opens only some.
+    pub fn excuse(&mut self, loading: impl Iterator<Item = NodeId>, now_ms: u64) {
+        self.down_at_ms.extend(loading.map(|node| (node, now_ms)));
     }
 
     pub fn memory(&self, node: NodeId) -> Option<NodeMemory> {
@@ -202,6 +208,16 @@ mod tests {
             usages.note(NodeId(2), usage(200, 500, false, &[]), 0);
             assert_eq!(usages.is_too_small(NodeId(2), NodeId(1)), expected);
         }
+    }
+
+    #[test]
+    fn a_node_that_is_loading_has_no_broken_link() {
+        let mut usages = Usages::default();
+        usages.note(NodeId(1), usage(0, 0, false, &[2, 3]), 0);
+        usages.excuse([NodeId(2)].into_iter(), 1000);
+        assert_eq!(usages.broken_links(|_| true), BTreeSet::from([(NodeId(1), NodeId(3))]));
+        usages.retain(|_| true, 1500, 500);
+        assert_eq!(usages.broken_links(|_| true).len(), 2);
     }
 
     #[test]

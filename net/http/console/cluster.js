@@ -17,15 +17,16 @@ const COLOURS = 8
 const CELL = 10
 
 /** @typedef {{ resident: number, maxmemory: number, 'primary-keys': number, 'replica-keys': number }} Memory */
-/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
+/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
 /** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
 /** @param {NodeStatus} node */
-function state ({ standing, lives }) {
+function state ({ standing, lives, loading }) {
   if (standing === 'removed') return 'removed'
   if (lives === false) return 'down'
   if (lives === null) return 'unknown'
+  if (loading) return 'loading'
   return standing === 'drains' ? 'draining' : 'up'
 }
 
@@ -39,6 +40,7 @@ export function sentence ({ cluster, leader, nodes, shards, troubles, health }) 
   const down = Math.max(total - led, shards.down ?? 0)
   const counts = [
     nodes.some(node => node.lives === null && state(node) !== 'removed') && 'the Raft leader did not answer',
+    ...nodes.map(({ address, loading }) => loading && `${address} is loading its journal`),
     down > 0 && `${count(down)} have no running primary`,
     whole < total && `${count(total - whole)} are under-replicated`,
     moving > 0 && `${count(moving)} are syncing or moving`
@@ -131,7 +133,8 @@ export class Cluster {
   async update (info) {
     if (performance.now() - this.askedAt < REST) return
     this.askedAt = performance.now()
-    const slots = run('CLUSTER', 'SLOTS').catch(error => denial(error) ? [] : Promise.reject(error))
+    // A node that is cut off from its cluster gives no map, and the status says why.
+    const slots = run('CLUSTER', 'SLOTS').catch(error => denial(error) || error.message.includes('CLUSTERDOWN') ? [] : Promise.reject(error))
     const [status, ranges] = await Promise.all([/** @type {Promise<Status | null>} */ (ask('api/v1/cluster')), slots])
     this.parts.hidden = !status
     if (!status) return write(this.sentence, 'This server is not part of a cluster. Start it with --join to make it one of the nodes.')

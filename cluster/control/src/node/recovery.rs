@@ -26,7 +26,7 @@ pub fn waits(control: &Control) -> BTreeMap<(NodeId, Cause), String> {
     let wait = |(node, shards)| {
         let cause = match grants.dead_ms(node) {
             Some(_) => Cause::Down,
-            None if recovery.loading().any(|it| it == node) => Cause::Loading,
+            None if recovery.is_loading(node) => Cause::Loading,
             None => Cause::Silent,
         };
         Some(((node, cause), sentence(&main_port(control.table().node(node)?), cause, shards)))

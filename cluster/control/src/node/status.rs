@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringlane_cluster_core::census::{Census, Holdings, ShardCounts};
+use ringlane_cluster_core::control::Control;
 use ringlane_cluster_core::identity::Identity;
-use ringlane_cluster_core::lease::Grants;
 use ringlane_cluster_core::settings::PROTOCOL_NEWEST;
 use ringlane_cluster_core::usage::Usages;
 use ringlane_cluster_core::{NodeFacts, NodeId, Standing, Start, Topology, zones};
@@ -65,7 +65,7 @@ impl Node {
             let is_own = usages.is_none() && node == self.me() && self.has_caught_up();
             let memory = if is_own { Some(self.lanes.usage().memory) } else { memory(node) };
             let memory = memory.map(MemoryStatus::from);
-            let known = of_node(node, facts, grants);
+            let known = of_node(node, facts, &self.control);
             // Without a Raft leader, this node cannot tell whether another one has the only replica.
             let alone = if hears_leader || node == self.me() { alone } else { 0 };
             NodeStatus { votes, leads, copies, takes, gives, keeps, alone, memory, ..known }
@@ -264,7 +264,9 @@ pub fn counts_with(Identity { node, start }: Identity, nodes: &[NodeStatus]) -> 
     nodes.iter().any(|status| is_it(status) && status.lives == Some(true))
 }
 
-fn of_node(node: NodeId, facts: &NodeFacts, grants: Option<&Grants>) -> NodeStatus {
+fn of_node(node: NodeId, facts: &NodeFacts, control: &Control) -> NodeStatus {
+    let lives = control.grants().map(|grants| grants.has_lease(node));
+    let is_loading = control.recovery().is_some_and(|it| it.is_loading(node));
     NodeStatus {
         node: name(node),
         address: main_port(facts),
@@ -274,7 +276,8 @@ fn of_node(node: NodeId, facts: &NodeFacts, grants: Option<&Grants>) -> NodeStat
             Standing::Drains => StandingStatus::Drains,
             Standing::Removed => StandingStatus::Removed,
         },
-        lives: grants.map(|grants| grants.has_lease(node)),
+        lives,
+        loading: is_loading && lives == Some(true),
         starts: facts.start.0,
         lanes: facts.lanes,
         weight: facts.weight,
