@@ -263,3 +263,20 @@ def test_every_map_is_whole_through_restarts_failovers_and_changes_of_the_layout
         finally:
             is_done.set()
         assert all(watcher.result() > 0 for watcher in watchers)
+
+
+@pytest.mark.long
+def test_logins_stop_waiting_at_a_node_that_cannot_rejoin(tmp_path):
+    with Cluster(tmp_path, lanes=1) as cluster:
+        cluster.start_all()
+        port = cluster.ports[0]
+        with Session(port, PASSWORD) as admin:
+            assert admin("ACL SETUSER app on >secret-of-app ~* +@all") == "OK"
+        cluster.kill_all()
+        cluster.start(port, http_port=port + 2)
+        web = Web(cluster.servers[port], basic("app", "secret-of-app"))
+        with Session(port) as session, ThreadPoolExecutor() as pool:
+            response = pool.submit(web.ask, "POST /get/key")
+            assert session("AUTH app secret-of-app").startswith("LOADING")
+            assert response.result().status == 503
+        assert subprocess.run([BINARY, "ping", "-p", str(port), "-a", PASSWORD]).returncode == 0
