@@ -62,9 +62,9 @@ pub use ringlane_cluster_core::topology::{Address, FailoverPorts};
 pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
 pub use ringlane_cluster_core::zones::Zone;
 pub use start_facts::{find_start_facts, has_cluster};
-pub use transport::StartFacts;
 #[doc(hidden)]
 pub use transport::read_all;
+pub use transport::{Probe, StartFacts};
 
 /// The default distance from the main port to the node port.
 pub const NODE_PORT_OFFSET: u16 = 10_000;

@@ -1,9 +1,6 @@
 //! Determines the address that this node announces if `announce-host` is not set. It is the source address of the
 //! node's connections to the other nodes.
 
-#[path = "probe.rs"]
-mod probe;
-
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;

@@ -58,7 +58,7 @@ inert! {
     "replica-ignore-disk-write-errors" Live Flag, "no", "A cluster node whose disk fails keeps serving from memory";
     "replica-lazy-flush" Live Flag, "yes", "Memory is always freed incrementally";
     "replica-priority" Live Integer { min: 0, max: i64::MAX }, "100", "A failover always promotes the most up-to-date in-sync replica";
-    "replica-announced" Live Flag, "yes", "Ringlane does not announce replicas to Sentinel clients";
+    "replica-announced" Live Flag, "yes", "The Sentinel port lists all replicas that have a `role-port`";
     "replica-announce-ip" Live Text, "", "`announce-host` sets the address that a node announces";
     "replica-announce-port" Live Integer { min: 0, max: 65535 }, "0", "A node announces the ports on which it listens";
     "replica-full-sync-buffer-limit" Live Memory { min: 0, max: u64::MAX }, "0", "A cluster uses its own replication protocol, not Redis's";

@@ -263,7 +263,7 @@ settings! {
     RolePort "role-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
         "Sets a port that behaves as a Redis primary or replica does, for the layout `single`. A replica answers writes there with READONLY, and the Sentinel port names this port instead of the main port. It speaks TLS if the server has only TLS ports. 0 disables it";
     SentinelPort "sentinel-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
-        "Sets the port at which Sentinel clients can ask for the primary, usually 26379. It needs no password and gives no access to keys. Use the same distance from `port` on every node. 0 disables it";
+        "Sets the port at which Sentinel clients can ask for the primary, usually 26379. It needs no password and gives no access to keys. 0 disables it";
     SentinelNames "sentinel-names" Cluster Start Words, Fixed("mymaster"),
         "Lists the names under which Sentinel clients find the primary, separated by commas or spaces";
     NodePort "node-port" Cluster Start Integer { min: 0, max: 65535 }, Fixed("0"),
@@ -472,6 +472,8 @@ settings! {
         "Raises an alert when this many shards have no primary. 0 disables the alert";
     AlertCopies "alert-copies" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many shards are under-replicated. 0 disables the alert";
+    AlertLinks "alert-links" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this node cannot reach this many other nodes that still hold in-sync replicas. 0 disables the alert";
     AlertZones "alert-zones" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many shards have all their in-sync replicas in one of several zones. 0 disables the alert";
     AlertNodes "alert-nodes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),

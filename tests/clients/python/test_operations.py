@@ -145,6 +145,7 @@ def test_status_log_and_metrics_follow_nodes_that_die_and_return(cluster):
     until(lambda: cluster.page().startswith("DEGRADED: "))
     with connect(first) as client:
         until(lambda: client.info("cluster")["cluster_nodes_missing"] == 1)
+        assert client.info("cluster")["cluster_links_broken"] == 0
     until(lambda: cluster.status()["shards"]["moving"] == 0)
     assert "stopping it now" not in cluster.page()
 
@@ -327,9 +328,13 @@ def test_a_broken_link_is_named_and_every_ready_node_serves_every_key(tmp_path):
         until(lambda: list(map(sorted, json.loads(status("--json"))["broken-links"])) == [sorted(followers)])
         until(lambda: any("is broken, although both nodes run" in it.logged() for it in servers.values()))
         until(lambda: all(is_ready(host) and serves_every_key(host) for host in announced))
+        with connect(port, host=one) as client:
+            until(lambda: client.info("cluster")["cluster_links_broken"] == 1)
+            until(lambda: client.info("alerts").get("alert_links", {}).get("state", "ok") != "ok")
 
-        relays[one].refused = relays[other].refused = None
-        assert status(f"--wait={PATIENCE_SECONDS}").startswith("OK: ")
+            relays[one].refused = relays[other].refused = None
+            assert status(f"--wait={PATIENCE_SECONDS}").startswith("OK: ")
+            until(lambda: client.info("cluster")["cluster_links_broken"] == 0)
 
         (leader,) = set(announced) - {one, other}
         relays[one].refused, relays[leader].refused = servers[leader].process.pid, servers[one].process.pid

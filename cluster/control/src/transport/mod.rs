@@ -13,6 +13,7 @@
 //! | `lookup.rs` | addresses and name resolution |
 //! | `caller.rs` | connecting to a node |
 //! | `links.rs` | long-lived connections to other nodes |
+//! | `probe.rs` | asking whether a node runs, for the Sentinel port |
 //! | `listener.rs` | incoming connections |
 //! | `unproven.rs` | the limit on connections that have not proven the password yet |
 //! | `shared.rs` | the node's state that connections share |
@@ -25,6 +26,7 @@ mod links;
 mod listener;
 mod lookup;
 mod message;
+mod probe;
 mod protection;
 mod shared;
 mod stream;
@@ -44,6 +46,7 @@ pub use links::Links;
 pub use listener::listen;
 pub use lookup::{LOOKUPS_MAX, Resolver, host_and_port, node_address};
 pub use message::{Answer, Leader, Request, StartFacts};
+pub use probe::Probe;
 pub use shared::{Guest, Now, Shared};
 pub use stream::{Parts, Stream};
 

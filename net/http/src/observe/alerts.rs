@@ -101,6 +101,8 @@ pub const ALERTS: &[Alert] = &[
         "Some shards are under-replicated."),
     row("nodes", Now("cluster_nodes_missing"), AtLeast(|it| it.nodes as f64), 30,
         "Some nodes have no in-sync replica, and are probably down."),
+    row("links", Now("cluster_links_broken"), AtLeast(|it| it.links as f64), 30,
+        "This node cannot reach another one that runs; the cluster's status names both."),
     row("zones", Now("cluster_shards_in_one_zone"), AtLeast(|it| it.zones as f64), 300,
         "Some shards have all their in-sync replicas in one zone, and would be lost with it."),
     row("persistence", Now("persistence_problems"), AtLeast(|it| it.persistence as f64), 0,

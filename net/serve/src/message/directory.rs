@@ -196,6 +196,8 @@ pub struct Counts {
     pub shards: ShardCounts,
     /// Of the shards that have a primary, those whose primary this node cannot reach.
     pub unreached: usize,
+    /// Nodes that this node cannot reach, although they hold in-sync replicas.
+    pub broken_links: usize,
     /// See `zones::shards_in_one_zone`.
     pub in_one_zone: usize,
     /// What this node has of them.
@@ -307,6 +309,7 @@ impl Directory {
             missing,
             shards,
             unreached: 0,
+            broken_links: 0,
             wanted: 0,
             in_one_zone: zones::shards_in_one_zone(table),
             own,
@@ -323,6 +326,15 @@ impl Directory {
         let table = &self.published.table;
         let primaries = table.shards().filter_map(|(shard, _)| table.primary(shard));
         primaries.filter(|primary| nodes.contains(&primary.node)).count()
+    }
+
+    /// Counts those of these nodes that hold an in-sync replica. A failover takes them away from a node that is down.
+    pub fn holders_among(&self, nodes: &[NodeId]) -> usize {
+        let table = &self.published.table;
+        let holds = |node: &&NodeId| {
+            table.rows().any(|(_, row)| row.in_sync().any(|member| member.node == **node))
+        };
+        nodes.iter().filter(holds).count()
     }
 
     fn replica_nodes(&self) -> Vec<ReplicaNode> {

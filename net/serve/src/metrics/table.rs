@@ -353,7 +353,9 @@ impl<'a> Facts<'a> {
             let mut counts = directory.counts().given_majority(has_majority);
             if has_majority {
                 counts.wanted = cluster_state.nodes_wanted().into();
-                counts.unreached = directory.primaries_on(&cluster_state.usage().unreached);
+                let unreached = cluster_state.usage().unreached;
+                counts.unreached = directory.primaries_on(&unreached);
+                counts.broken_links = directory.holders_among(&unreached);
             }
             Some(counts)
         });

@@ -46,7 +46,8 @@ pub const NODES: &[Metric] = metrics! {
     "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.gate.waiting()),
         "Commands that are waiting for their shard to have a reachable primary.";
     "held_too_long" Counter Count Sum(|lane| of(lane, Nodes::held_too_long) + lane.gate.refusals()),
-        "Commands that waited too long for a primary and were answered with CLUSTERDOWN.";
+        "Commands that waited too long for a primary and were answered with CLUSTERDOWN, or whose connection was \
+         closed instead.";
     "relayed_connections" Gauge Count Sum(|lane| lane.gate.relayed()),
         "Client connections that are relayed to the primary in the layout `single`.";
     "promised" Gauge Count Sum(|lane| of(lane, |it| it.awaiting_ack() as u64)),

@@ -38,7 +38,7 @@ pub const SERVER: &[Metric] = metrics! {
         "A random ID of 40 hexadecimal digits that changes with each start."
         => "redis_instance_info" Info;
     "tcp_port" Gauge Count Process(|it| u64::from(it.shared.main_port).into()),
-        "The main port; 0 if there is none."
+        "The main port; 0 if there is none. The role port reports itself."
         => "redis_instance_info" Info;
     "server_time_usec" Gauge Microseconds Process(|it| it.now.wall.0.saturating_mul(1000).into()),
         "The current Unix time.";
@@ -227,7 +227,8 @@ fn library_bytes(facts: &Facts<'_>) -> usize {
 
 pub const REPLICATION: &[Metric] = metrics! {
     "role" Text Count Process(|it| if it.import().is_some() { "slave" } else { "master" }.into()),
-        "`slave` under `replicaof`, and otherwise `master`: every node accepts writes for any key."
+        "`slave` under `replicaof`, and otherwise `master`: every node accepts writes for any key. At the role \
+         port, this section is that of a Redis primary or replica instead."
         => "redis_instance_info" Info;
     "master_host" Text Count Import(|it| it.host.clone().into()), "The host of the Redis or Valkey that is followed.";
     "master_port" Gauge Count Import(|it| u64::from(it.port).into()), "Its port.";
@@ -316,6 +317,8 @@ pub const CLUSTER: &[Metric] = metrics! {
     "cluster_nodes" Gauge Count Cluster(|it| it.nodes), "Nodes in the cluster, including this one.";
     "cluster_nodes_missing" Gauge Count Cluster(|it| it.missing),
         "Nodes that should hold replicas but have no in-sync replica, because they are down or have just joined.";
+    "cluster_links_broken" Gauge Count Cluster(|it| it.broken_links),
+        "Nodes that this node cannot reach, although they still hold in-sync replicas. It is 0 while this node has no lease.";
     "cluster_nodes_wanted" Gauge Count Cluster(|it| it.wanted),
         "Nodes that the cluster needs for its load, as a target for an autoscaler. It is 0 while this node has no lease \
          or does not know the number yet.";

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlane_cluster_core::referral::Endpoint;
-use ringlane_cluster_core::wire::{bytes_of, read_whole};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use ringlane_cluster_core::wire::bytes_of;
 use tokio::time::timeout;
 
+use super::caller::read_answer;
+use super::{Answer, Caller, Introduction, Purpose, Request, Stream, frame, node_address};
 use crate::Options;
-use crate::transport::{Answer, Caller, Introduction, Purpose, Request, Stream, node_address};
 
 /// The reply names one address.
-const ANSWER_BYTES_MAX: u32 = 1024;
+const ANSWER_BYTES_MAX: usize = 1024;
 
 /// Asks one start of one node, again and again.
 pub struct Probe {
@@ -59,14 +59,10 @@ impl Probe {
     }
 
     async fn exchange(&mut self, mut stream: Stream) -> Option<bool> {
-        let request = bytes_of(&(0u64, Request::FindLeader));
-        let length = (request.len() as u32).to_le_bytes();
-        stream.write_all(&[&length[..], &request].concat()).await.ok()?;
-        stream.flush().await.ok()?;
-        let length = stream.read_u32_le().await.ok().filter(|it| *it <= ANSWER_BYTES_MAX)?;
-        let mut bytes = vec![0; length as usize];
-        stream.read_exact(&mut bytes).await.ok()?;
-        let (_, answer): (u64, Answer) = read_whole(&bytes).ok()?;
+        frame::write(&mut stream, [&0u64.to_le_bytes(), &bytes_of(&Request::FindLeader)])
+            .await
+            .ok()?;
+        let (_, answer) = read_answer(&frame::read(&mut stream, ANSWER_BYTES_MAX).await.ok()?)?;
         self.stream = Some(stream);
         Some(matches!(answer, Answer::Leader(Some(_))))
     }
