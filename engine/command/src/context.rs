@@ -242,6 +242,8 @@ pub enum Waiting {
     Over,
     /// It may not: inside a transaction or a script.
     Never,
+    /// It may not, and it can neither take a lease nor ask an origin, because its node has lost its cluster's majority.
+    Down,
 }
 
 /// One command at its lane: what it may read, change and say. The time is the store's

@@ -13,7 +13,7 @@ use crate::databases::Databases;
 use crate::eviction::{Eviction, Hands, queue_bits, weight_of};
 use crate::expiry::wheel::Item;
 use crate::expiry::wheels::Wheels;
-use crate::expiry::{is_fielded, soonest};
+use crate::expiry::{has_only_due_fields, is_fielded, soonest};
 use crate::loading::Loading;
 use crate::maintenance::state::{Defrag, Upkeep};
 use crate::memory::slab::{Handle, Slab};
@@ -357,6 +357,14 @@ impl Store {
         Some(found)
     }
 
+    /// Whether a replica has a hash under this key that its primary would have removed with its last field.
+    #[inline]
+    pub(crate) fn has_emptied_hash(&self, key: &Key<'_>) -> bool {
+        !self.shards.is_own(self.slot_index(key.slot))
+            && !self.is_replaying
+            && self.find_entry(key).is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
+    }
+
     /// Removes an entry that is gone. On a replica or in import mode it is only hidden until the primary removes it.
     #[cold]
     fn meet_due(&mut self, found: Found) {
@@ -479,7 +487,7 @@ impl Store {
     /// Whether the key exists; a use, counted as a hit or a miss.
     #[inline]
     pub fn contains(&mut self, key: &Key<'_>) -> bool {
-        self.find_used(key).is_some()
+        self.find_used(key).is_some() && !self.has_emptied_hash(key)
     }
 
     /// Marks a use; whether the key exists.
@@ -493,7 +501,7 @@ impl Store {
 
     /// The key's expiry, if it has one; None if there is no such key.
     pub fn expiry(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
-        let found = self.find_live(key)?;
+        let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
         Some(self.entry(found).expiry())
     }
 

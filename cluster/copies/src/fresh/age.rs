@@ -14,6 +14,9 @@ const STEPS_MIN: u64 = 2;
 pub struct FloorAge(pub u8);
 
 impl FloorAge {
+    /// Marks a stale read, which has no floor. Any complete replica on its own node may answer it.
+    pub const STALE: Self = Self(1);
+
     /// Converts a time on this node's clock. Another clock may be slower by a tenth, so this leaves out an eighth.
     pub(super) fn of(ms: u64) -> Self {
         let steps = (ms - ms / 8) / STEP_MS;
@@ -22,7 +25,7 @@ impl FloorAge {
 
     #[inline]
     pub fn allows_other_nodes(self) -> bool {
-        self.0 > 0
+        u64::from(self.0) >= STEPS_MIN
     }
 
     /// The floor at the node that has received a read by `now`. The read's time in transit only raises it.

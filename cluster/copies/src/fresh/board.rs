@@ -1,7 +1,7 @@
 //! Shows all lanes of a node how fresh each lane's replicas are, so that a read is routed at its connection's lane.
 
 use std::sync::atomic::Ordering::{Relaxed, Release, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use ringlane_base::{LaneId, Millis, Shard};
 
@@ -13,6 +13,9 @@ const SEQUENCE_BITS: u32 = 20;
 pub struct Moment(pub(super) u64);
 
 impl Moment {
+    /// A replica that is fresh as of this moment has all its data, which may be of any age. That satisfies no floor.
+    pub(super) const COMPLETE: Self = Self(1);
+
     #[inline]
     pub(super) fn at(time: Millis) -> Self {
         Self(time.0 << SEQUENCE_BITS)
@@ -31,6 +34,10 @@ pub struct Source {
 pub struct Board {
     /// The moment of the newest question.
     clock: AtomicU64,
+    /// How often a replica has stopped being complete.
+    losses: AtomicU64,
+    /// The shards of which the node answers stale reads whenever it has no lease.
+    stale_shards: AtomicUsize,
     lanes: Vec<LaneBoard>,
 }
 
@@ -51,13 +58,37 @@ impl Board {
     pub fn new(lanes: usize) -> Self {
         let rows = || Shard::all().map(|_| AtomicU64::new(0)).collect();
         let lane = |_| LaneBoard { fresh: rows(), changed: rows(), ..LaneBoard::default() };
-        Self { clock: AtomicU64::new(0), lanes: (0..lanes).map(lane).collect() }
+        Self { lanes: (0..lanes).map(lane).collect(), ..Self::default() }
     }
 
     #[inline]
     pub fn is_fresh(&self, source: Source, floor: Moment) -> bool {
+        self.fresh_as_of(source) > floor.max(Moment::COMPLETE)
+    }
+
+    /// Whether a replica or a primary is known to have all data of its row. See `Replicas::survey`.
+    #[inline]
+    pub fn is_complete(&self, source: Source) -> bool {
+        self.fresh_as_of(source) >= Moment::COMPLETE
+    }
+
+    /// A number that changes before a complete replica loses any data.
+    pub fn losses(&self) -> u64 {
+        self.losses.load(SeqCst)
+    }
+
+    pub fn stale_shards(&self) -> usize {
+        self.stale_shards.load(Relaxed)
+    }
+
+    pub fn set_stale_shards(&self, shards: usize) {
+        self.stale_shards.store(shards, Relaxed);
+    }
+
+    #[inline]
+    fn fresh_as_of(&self, source: Source) -> Moment {
         let lane = self.lanes.get(source.lane.index());
-        lane.is_some_and(|lane| lane.fresh[source.row.index()].load(SeqCst) > floor.0)
+        Moment(lane.map_or(0, |lane| lane.fresh[source.row.index()].load(SeqCst)))
     }
 
     /// Whether a replica that was fresh still has its data.
@@ -127,8 +158,10 @@ impl Board {
     }
 
     pub(super) fn withdraw(&self, source: Source) {
-        if let Some(lane) = self.lanes.get(source.lane.index()) {
-            lane.fresh[source.row.index()].store(0, Release);
+        if let Some(lane) = self.lanes.get(source.lane.index())
+            && lane.fresh[source.row.index()].swap(0, SeqCst) > 0
+        {
+            self.losses.fetch_add(1, SeqCst);
         }
     }
 

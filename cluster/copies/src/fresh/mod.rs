@@ -2,7 +2,8 @@
 //!
 //! A replica asks its primary for its last group. Once it has applied that group, it is *fresh as of* the moment at which
 //! it asked. Each connection has a *floor*, which is a moment on the same node. A replica answers the connection's reads
-//! if it is fresh as of a later moment than the floor.
+//! if it is fresh as of a later moment than the floor. A *stale read*, at a node without a lease, has no floor and needs
+//! only a complete replica.
 //!
 //! | file | owns |
 //! |---|---|

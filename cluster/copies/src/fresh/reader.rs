@@ -81,12 +81,22 @@ impl fmt::Display for Token {
     }
 }
 
+/// What a client has asked for explicitly, and a stale read would not give it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Promises {
+    lag: bool,
+    token: bool,
+    /// Reads that were sent under an earlier promise may be unanswered.
+    earlier: bool,
+}
+
 /// One connection's state. While it reads from primaries, it need not be told of any command. In all methods, `is_owed`
 /// means that earlier commands of the connection are unanswered.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reader {
     reads: Reads,
     lag_ms_max: u32,
+    promises: Promises,
     floor: Moment,
     /// A time after the floor last rose. It is taken only when another node is to answer a read.
     floor_time: Option<Millis>,
@@ -122,11 +132,40 @@ impl Reader {
     pub fn choose(&mut self, reads: Reads, lag_ms_max: u32) {
         // The previous kind did not record everything that the new one has to see.
         self.has_used_primary |= reads != self.reads;
+        self.promises.earlier |= !self.accepts_stale();
+        self.promises.lag = false;
         (self.reads, self.lag_ms_max) = (reads, lag_ms_max);
+    }
+
+    /// Notes that the client has named the maximum lag of the last `choose` itself.
+    pub fn promise_lag(&mut self) {
+        self.promises.lag = true;
+    }
+
+    /// Lets stale reads ignore the tokens so far, because the connection goes on for another client.
+    pub fn release_tokens(&mut self) {
+        self.promises.token = false;
+    }
+
+    /// Whether a node without a lease may answer the connection's next read from any complete replica.
+    pub fn accepts_stale(&self) -> bool {
+        self.reads != Reads::Causal && !self.promises.lag && !self.promises.token
+    }
+
+    /// The same for all its reads that are unanswered.
+    pub fn has_accepted_stale(&self) -> bool {
+        self.accepts_stale() && !self.promises.earlier
+    }
+
+    /// Notes before a read whether earlier commands are unanswered. `route_read` includes this.
+    #[inline]
+    pub fn note_owed(&mut self, is_owed: bool) {
+        self.promises.earlier &= is_owed;
     }
 
     /// Makes later reads see everything that the token stands for.
     pub fn read_after(&mut self, token: Token, process: u64, board: &Board) {
+        self.promises.token = true;
         let is_ours = token.process == process || !holds(Rule::ForeignTokenIsNow);
         let moment = if is_ours { token.moment.min(board.now()) } else { board.now() };
         (self.floor, self.floor_time) = (self.floor.max(moment), None);
@@ -151,6 +190,7 @@ impl Reader {
         board: &Board,
         now: Millis,
     ) -> Route {
+        self.note_owed(is_owed);
         let is_causal = self.reads == Reads::Causal;
         if is_owed && is_causal {
             return Route::AwaitReplies;

@@ -39,6 +39,7 @@ pub struct Rounds {
     /// always a little behind would never become fresh.
     awaited: BTreeMap<Shard, [(Moment, LastGroup); 2]>,
     has_published: bool,
+    wants_survey: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -50,9 +51,9 @@ struct Asked {
 
 impl Rounds {
     pub fn new(lane: LaneId) -> Self {
-        let (board, has_lease, questions, asked, asks_until, awaited, has_published) =
-            Default::default();
-        Self { board, lane, has_lease, questions, asked, asks_until, awaited, has_published }
+        let (board, questions, asked, asks_until, awaited) = Default::default();
+        let (has_lease, has_published, wants_survey) = Default::default();
+        Self { board, lane, has_lease, questions, asked, asks_until, awaited, has_published, wants_survey }
     }
 
     /// Forgets everything that concerns the replicas of a previous layout or identity.
@@ -113,6 +114,11 @@ impl Replicas {
     /// Sets whether the node had a lease after the messages of this turn had arrived.
     pub fn set_lease(&mut self, has_lease: bool) {
         self.rounds.has_lease = has_lease;
+    }
+
+    /// Has the board show, from the end of this turn, which rows this lane has completely. That needs no primary.
+    pub fn survey(&mut self) {
+        self.rounds.wants_survey = true;
     }
 
     /// Whether a replica has become fresher since the last call.
@@ -184,9 +190,16 @@ impl Replicas {
         );
     }
 
-    /// Returns the rows that have received the group of an answer, each with the moment of the question.
+    /// Returns the rows that have received the group of an answer, each with the moment of the question. After
+    /// `survey`, it also returns those that are merely complete.
     pub(crate) fn take_reached(&mut self) -> Vec<(Shard, Moment)> {
         let mut reached = Vec::new();
+        if take(&mut self.rounds.wants_survey) {
+            let complete = self.lane.replicas().filter(|(row, replica)| {
+                (replica.is_complete() || replica.takes_writes()) && !self.shadow.is_moving(*row)
+            });
+            reached.extend(complete.map(|(row, _)| (row, Moment::COMPLETE)));
+        }
         self.rounds.awaited.retain(|row, [oldest, newest]| {
             let is_usable = |it: &&Replica<Group>| {
                 it.is_complete() && it.row().epoch == oldest.1.epoch && !self.shadow.is_moving(*row)

@@ -39,7 +39,7 @@ fn wait(
                 arguments: None,
             })))
         }
-        Waiting::Over | Waiting::Never => Ok(()),
+        Waiting::Over | Waiting::Never | Waiting::Down => Ok(()),
     }
 }
 
@@ -56,6 +56,9 @@ pub fn answer_by_class(context: &mut Context<'_>, takes_lease: bool) -> Result<b
 #[inline(never)]
 fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, CommandError> {
     let (key, now) = (context.key(1), context.store.now().steady);
+    if context.waiting == Waiting::Down {
+        return refuse_load(context, &key).map(|()| false);
+    }
     let applies = context.waiting != Waiting::Never
         && key.bytes.len() <= KEY_BYTES_MAX
         && context.store.is_primary_of(ringlane_base::Shard::of(key.slot));
@@ -95,6 +98,17 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     context.store.count_miss(&key);
     context.reply.null();
     Ok(true)
+}
+
+/// Refuses a read that would load its key, because a null would claim that the origin has no value.
+fn refuse_load(context: &mut Context<'_>, key: &Key<'_>) -> Result<(), CommandError> {
+    let class = context.store.classes().find(key.bytes);
+    let loads = key.database == Database(0) && class.is_some_and(|it| it.1.origin.is_some());
+    if !loads || context.store.expiry(key).is_some() {
+        return Ok(());
+    }
+    context.store.count_miss(key);
+    Err(origin_error("the key is not cached, and a node without a Raft majority loads nothing"))
 }
 
 /// `LEASE.GET key lease-ms [WAIT ms] [STALE ms]`

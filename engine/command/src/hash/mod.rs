@@ -3,7 +3,7 @@
 pub mod expiry;
 pub mod rows;
 
-use ringlane_base::Now;
+use ringlane_base::{Now, Shard};
 use ringlane_store::types::{Hash, HashView, Item};
 use ringlane_store::{Key, NoticeClasses};
 
@@ -200,7 +200,16 @@ pub fn hexists(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `HLEN key`
 pub fn hlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let length = context.store.view::<Hash>(&key)?.map_or(0, HashView::len);
+    // Only the primary removes expired fields, and a replica may be without one for long.
+    let is_replica = !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_excerpt();
+    let now = context.store.expiry_now();
+    let length = match context.store.view::<Hash>(&key)? {
+        Some(hash) if is_replica && hash.next_expiry().is_due(now) => {
+            context.limits.claim(hash.len())?;
+            live_len(hash)
+        }
+        view => view.map_or(0, HashView::len),
+    };
     context.reply.integer(length as i64);
     Ok(())
 }

@@ -11,9 +11,10 @@ mod import_mode;
 pub mod wheel;
 pub mod wheels;
 
-use ringlane_base::Soonest;
+use ringlane_base::{Now, Soonest};
 
 use crate::table::entry::Entry;
+use crate::types::{CollectionType, Hash};
 use crate::{TypeName, types};
 
 /// When the first fields of the hash are due, if it is a hash that has such fields.
@@ -28,6 +29,12 @@ pub(crate) fn next_field_expiry(entry: Entry<'_>) -> Soonest {
 /// When the wheels must look at the entry: at its expiry or at that of its first fields.
 pub(crate) fn soonest(entry: Entry<'_>) -> Soonest {
     Soonest::of(entry.expiry().into_iter().chain(next_field_expiry(entry).each()))
+}
+
+/// Whether the entry is a hash whose fields have all expired. A primary soon removes such a key, but a replica keeps it
+/// for as long as it has no primary.
+pub(crate) fn has_only_due_fields(entry: Entry<'_>, now: Now) -> bool {
+    next_field_expiry(entry).is_due(now) && Hash::view(entry.collection().body, now).is_all_due()
 }
 
 /// Whether some field of the entry has an expiry.

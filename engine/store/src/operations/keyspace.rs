@@ -236,7 +236,7 @@ impl Store {
 
     /// What OBJECT and MEMORY USAGE report about the key. This does not count as a use.
     pub fn object(&mut self, key: &Key<'_>) -> Option<ObjectInfo> {
-        let found = self.find_live(key)?;
+        let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
         let entry = self.entry(found);
         let encoding = match entry.plain() {
             Some(Value::Integer(_)) => "int",

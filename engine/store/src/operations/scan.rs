@@ -1,16 +1,18 @@
 //! This module implements SCAN, with a cursor that stays valid while tables grow, split, shrink and merge.
 //!
 //! ```text
-//! cursor: | slot 14 | field 18 | bucket 9 | hardened 1 | generation 10 | end 10 |     low bits first
+//! cursor: | slot 14 | field 18 | bucket 9 | hardened 1 | generation 10 | end 10 | replicas 1 |     low bits first
 //! ```
 //! The slot is in the low 14 bits, so that a request on the main port can be routed to its lane. A cursor that is
 //! returned to a client has `end` 0 and stays below 2^53, so a client may read it as a double. Between lanes, `end` is
-//! the shard before which the store stops, because other lanes own the slots from there on. If a segment's generation
-//! differs from the cursor's, its entries have moved, and that segment alone is scanned again from its start.
+//! the shard before which the store stops, because other lanes own the slots from there on, and `replicas` includes
+//! the shards of which the store is a replica. If a segment's generation differs from the cursor's, its entries have
+//! moved, and that segment alone is scanned again from its start.
 
 use ringlane_base::{Database, SHARD_COUNT, SLOT_COUNT, SLOTS_PER_SHARD, Shard, Slot};
 
 use crate::TypeName;
+use crate::expiry::has_only_due_fields;
 use crate::store::Store;
 use crate::table::entry::Entry;
 use crate::table::segment::{FIELD_BITS, SEGMENT_BUCKETS_MAX, Segment};
@@ -21,7 +23,8 @@ const BUCKET_BITS: u32 = SEGMENT_BUCKETS_MAX.ilog2();
 const GENERATION_BITS: u32 = 10;
 /// The number of bits in a cursor that is returned to clients.
 const GIVEN_BITS: u32 = SLOT_BITS + FIELD_BITS + BUCKET_BITS + 1 + GENERATION_BITS;
-const _: () = assert!(GIVEN_BITS <= 53 && GIVEN_BITS + SHARD_COUNT.ilog2() <= 64);
+const WITH_REPLICAS: u64 = 1 << (GIVEN_BITS + SHARD_COUNT.ilog2());
+const _: () = assert!(GIVEN_BITS <= 53);
 
 /// Empty slots that count as one step.
 const EMPTY_SLOTS_STEP: usize = 16;
@@ -46,6 +49,11 @@ pub fn cursor_at(slot: Slot) -> u64 {
 pub fn cursor_until(cursor: u64, end: Option<Slot>) -> u64 {
     let given = cursor & ((1 << GIVEN_BITS) - 1);
     end.map_or(given, |slot| (Shard::of(slot).index() as u64) << GIVEN_BITS | given)
+}
+
+/// The same cursor, with which a store also shows the keys of its replicas. It must follow `cursor_until`.
+pub fn cursor_with_replicas(cursor: u64) -> u64 {
+    cursor | WITH_REPLICAS
 }
 
 /// Where a store ends with this cursor (`cursor_until`).
@@ -131,8 +139,10 @@ impl Store {
         let (mut shown, mut empty) = (0, 0);
         let end = end_of(cursor).unwrap_or(usize::MAX).saturating_sub(usize::from(self.first_slot));
         let end = end.min(self.slots.len());
+        let shows_replicas = cursor & WITH_REPLICAS != 0 || self.is_passive();
         while slot < end {
-            if !self.shards.is_own(slot) {
+            let is_replica = !self.shards.is_own(slot);
+            if is_replica && !shows_replicas {
                 (slot, position, generation) = (slot + 1, Position::default(), None);
                 continue;
             }
@@ -158,7 +168,10 @@ impl Store {
                 }
                 if let Some(handle) = segment.table.get_bucket(bucket) {
                     let entry = Entry::of(&self.slab, handle);
-                    if entry.header().physical() == physical && !self.is_gone(entry) {
+                    if entry.header().physical() == physical
+                        && !self.is_gone(entry)
+                        && !(is_replica && has_only_due_fields(entry, self.now))
+                    {
                         visit(entry.key(), entry.header().type_name());
                         shown += 1;
                     }

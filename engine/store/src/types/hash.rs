@@ -115,6 +115,14 @@ impl<'a> HashView<'a> {
         self.len() == 0
     }
 
+    /// Whether every field is due.
+    pub fn is_all_due(self) -> bool {
+        match self.repr {
+            Repr::Packed(_) => self.fields().next().is_none(),
+            Repr::Large(table) => table.is_all_due(self.now),
+        }
+    }
+
     /// As OBJECT ENCODING names it.
     pub fn encoding(self) -> &'static str {
         match self.repr {

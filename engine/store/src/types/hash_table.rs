@@ -327,10 +327,15 @@ impl HashTable {
         self.table.iter()
     }
 
+    /// Whether every field is due.
+    pub fn is_all_due(&self, now: Now) -> bool {
+        self.due.len() == self.len() && self.due.all_due(now)
+    }
+
     /// A field that is not due, all of them equally likely.
     pub fn random(&self, now: Now, rng: &mut fastrand::Rng) -> Option<RecordParts<'_>> {
         let is_live = |parts: &RecordParts<'_>| parts.expiry.is_none_or(|at| !at.is_due(now));
-        if self.due.len() == self.len() && self.due.all_due(now) {
+        if self.is_all_due(now) {
             return None;
         }
         for _ in 0..RANDOM_DRAWS_MAX {

@@ -43,7 +43,15 @@ pub fn reads(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served 
         }
         _ => return Err(CommandError::Syntax),
     };
-    session(state, id).reader.choose(reads, lag_ms_max);
+    let session = session(state, id);
+    session.reader.choose(reads, lag_ms_max);
+    if !options.is_empty() {
+        session.reader.promise_lag();
+    }
+    // Each HTTP request that has tokens sends them after this command.
+    if session.speaks_for.is_some() {
+        session.reader.release_tokens();
+    }
     ok(state, id)
 }
 

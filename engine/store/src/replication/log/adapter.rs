@@ -78,6 +78,13 @@ impl Store {
 
     /// Records the effects of changes that were made elsewhere and whose results have been given back.
     pub fn record_effects(&mut self, effects: &Effects) {
+        if self.is_passive() {
+            // Only reads run for a replica. If a key has expired meanwhile, the primary alone may remove it.
+            for effect in effects.iter().filter(|it| matches!(it, Effect::Slide { .. })) {
+                self.take_over_effect(&effect);
+            }
+            return;
+        }
         if self.spills.has_returned() {
             return self.record_with_whole_values(effects);
         }
