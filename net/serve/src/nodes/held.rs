@@ -46,6 +46,8 @@ pub struct HeldWork {
     queue: VecDeque<Held>,
     /// The table, a link, the lease or the time has changed since the work was last routed.
     is_due: bool,
+    /// The node has had no lease for so long that no work waits for an owner.
+    is_impatient: bool,
     misrouted: u64,
     timeouts: u64,
 }
@@ -53,6 +55,7 @@ pub struct HeldWork {
 impl HeldWork {
     /// Holds work behind all that arrived before it.
     pub fn hold(&mut self, from: LaneId, work: Work, now: Millis) {
+        self.is_due |= self.is_impatient;
         self.push(Held::new(from, work, None, now));
     }
 
@@ -132,7 +135,7 @@ impl HeldWork {
             (false, false) => router.route_received(held.from, &held.work),
         };
         let timeout = held.work.blocking_timeout();
-        let is_in_time = !is_overdue(held.since, table, now);
+        let is_in_time = !self.is_impatient && !is_overdue(held.since, table, now);
         // Only the lane of its client holds a blocking command beyond the usual limit.
         let may_wait = match timeout {
             None => is_in_time,
@@ -216,6 +219,15 @@ impl HeldWork {
         for queue in [&mut self.returned, &mut self.queue] {
             queue.retain(|held| held.from != from);
         }
+    }
+
+    pub fn set_impatient(&mut self, is_impatient: bool) {
+        self.is_due |= is_impatient;
+        self.is_impatient = is_impatient;
+    }
+
+    pub fn is_impatient(&self) -> bool {
+        self.is_impatient
     }
 
     /// Has the work routed again in the next turn.

@@ -203,7 +203,7 @@ impl Nodes {
 
     /// How long a command may wait for a primary.
     pub fn wait_ms_max(&self) -> u64 {
-        self.table.failure_timeout().stretch(HELD_MS_MAX)
+        if self.held.is_impatient() { 0 } else { self.table.failure_timeout().stretch(HELD_MS_MAX) }
     }
 
     /// Whether every shard has as many in-sync replicas as `quorum` and `strong` require.

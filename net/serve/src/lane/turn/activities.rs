@@ -22,6 +22,7 @@ use crate::admin::mrc::REFERENCES_A_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
+use crate::execute::stale_reads;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::lane::state::SLICE_US;
 use crate::memory::budget::EVICTION_UNITS;
@@ -115,7 +116,7 @@ activities! {
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
-            slice |lane| lane.state.look_at_table();
+            slice |lane| { lane.state.look_at_table(); stale_reads::begin_turn(&mut lane.state); };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state),
@@ -147,7 +148,7 @@ activities! {
         // Sends this turn's changes to the replicas.
         "copies" within TURN_MS_MAX "milliseconds",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.replication_is_due()),
-            slice |lane| lane.state.flush_replication();
+            slice |lane| { lane.state.flush_replication(); stale_reads::end_turn(&mut lane.state); };
         "disk" within 1 "task",
             due |lane| disk::is_due(&lane.state),
             slice |lane| if lane.state.disk.is_active() { disk::pass_changes(&mut lane.state) };

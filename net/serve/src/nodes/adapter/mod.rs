@@ -23,6 +23,7 @@ use crate::lane::state::LaneState;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Request, ReturnTo};
 use crate::nodes::outputs::{Failure, Output};
+use crate::nodes::reads::diversion;
 use crate::nodes::work::Work;
 
 impl LaneState {
@@ -80,6 +81,10 @@ impl LaneState {
 
     /// Answers work of this lane's clients with an error.
     fn fail_work(&mut self, work: Work, failure: Failure) {
+        let work = match diversion::divert(self, work, failure) {
+            Ok(output) => return self.apply_outputs(output),
+            Err(work) => work,
+        };
         if let Some(nodes) = &mut self.nodes {
             nodes.unknown += u64::from(failure == Failure::Unknown);
         }
