@@ -18,13 +18,14 @@ use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Phase};
-use crate::clients::gate::Gate;
+use crate::clients::gate::{self, Gate};
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::cold::fetches::Fetches;
 use crate::cold::replies::cold_bytes_max;
 use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
 use crate::execute::openings::Openings;
+use crate::io::address::SpeaksFor;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
@@ -540,6 +541,17 @@ impl LaneState {
         if let Some(connection) = self.connections.get(id)
             && connection.phase == Phase::Open
         {
+            if connection.session.speaks_for.is_some()
+                && connection.upstream.is_none()
+                && !connection.is_bound()
+                && !self.gate.is_open()
+                && self.nodes.as_ref().is_some_and(|it| it.is_single() && it.speaks(4))
+            {
+                let target = connection.replies.reply_target();
+                let from = target.mark();
+                target.bytes.extend_from_slice(SpeaksFor::END_MARK);
+                connection.replies.reply_written(from);
+            }
             connection.phase = Phase::Draining;
             Self::mark_dirty(&mut self.dirty, connection);
         }
@@ -572,6 +584,13 @@ impl LaneState {
         reply: &ReplyBuffer,
         stretch: Stretch,
     ) {
+        if !self.gate.is_open()
+            && gate::is_outage_error(reply.plain(stretch))
+            && let Some(connection) = self.connections.get(id)
+            && gate::closes_when_down(connection, &self.live, self.nodes.as_deref())
+        {
+            self.close(id);
+        }
         let Some(connection) = self.connections.get(id) else { return };
         if reply.has_blobs() && connection.waits_for_its_reader() {
             connection.early_bytes += reply.len_of(stretch) - reply.plain(stretch).len();
