@@ -27,6 +27,8 @@ pub struct Table {
     /// This lane's identity in that table.
     me: Option<Member>,
     has_lease: bool,
+    /// The node only answers stale reads, so in `spread` no shard has an owner.
+    is_down: bool,
     /// The owners have to be computed again.
     is_stale: bool,
     handovers: Vec<Handover>,
@@ -48,6 +50,7 @@ impl Table {
             epochs: vec![Epoch(0); SHARD_COUNT],
             me: None,
             has_lease: false,
+            is_down: false,
             is_stale: false,
             handovers: Vec::new(),
         }
@@ -155,6 +158,11 @@ impl Table {
         self.has_lease = has_lease;
     }
 
+    pub fn set_down(&mut self, is_down: bool) {
+        self.is_stale |= self.is_down != is_down;
+        self.is_down = is_down;
+    }
+
     /// Computes the owner of each shard, or None before the first table. A shard has no owner during a handover, while
     /// its primary is unreachable, or while this lane is its primary and cannot take writes. In the layout `single`
     /// the owners are always the lanes of this node that hold the shards.
@@ -168,6 +176,9 @@ impl Table {
         if topology.is_single() {
             let (me, lanes) = (self.me?, peers.local_lanes());
             return Some(Owners::deal(|shard| topology.layout().lane_of(me, lanes, shard)));
+        }
+        if self.is_down {
+            return Some(Owners::deal(|_| LaneId::NOBODY));
         }
         let mut in_handover = ShardSet::default();
         in_handover.extend(self.handovers.iter().map(|it| it.shard));
