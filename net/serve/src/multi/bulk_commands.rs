@@ -176,6 +176,11 @@ impl BulkCommands {
         );
     }
 
+    /// The connection that waits for a command.
+    pub fn client_of(&mut self, number: u32) -> Option<ConnectionId> {
+        self.under_way.find(number).map(|bulk| bulk.connection)
+    }
+
     /// How many bulk commands are under way.
     pub fn len(&self) -> usize {
         self.under_way.len()
