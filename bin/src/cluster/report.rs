@@ -12,6 +12,8 @@ use crate::columns;
 const NO_LEADER: &str = "this node cannot reach a Raft leader and serves no keys. Either it is cut off, or a \
                          majority of the voters is down.";
 
+const ONLY_READS: &str = "this node cannot reach a Raft leader. Either it is cut off, or a majority of the voters is down.";
+
 const SILENT_LEADER: &str = "the Raft leader did not answer, so the state of the nodes is unknown.";
 
 const SEARCHING: &str = "the nodes are still looking for each other. Ask again in a few seconds to see which \
@@ -213,7 +215,8 @@ pub fn summary(status: &Status) -> String {
 fn problems(status: &Status) -> Vec<String> {
     if status.leader.is_none() {
         // Only the Raft leader knows which nodes are running, so any count would be a guess.
-        return vec![NO_LEADER.to_owned()];
+        let stale = stale_reads(status).map(|reads| format!("{ONLY_READS} {reads}"));
+        return vec![stale.unwrap_or_else(|| NO_LEADER.to_owned())];
     }
     let is_missing = |node: &&NodeStatus| {
         node.lives == Some(false) && (node.standing == StandingStatus::Serves || node.votes)
@@ -238,7 +241,16 @@ fn problems(status: &Status) -> Vec<String> {
         format!("{} {} {what}.", shard_count(count), verbs[usize::from(count > 1)])
     });
     let leader = (!status.is_from_leader()).then(|| SILENT_LEADER.to_owned());
-    leader.into_iter().chain(nodes).chain(links).chain(journals).chain(shards).collect()
+    let causes = leader.into_iter().chain(nodes).chain(links).chain(journals);
+    causes.chain(shards).chain(stale_reads(status)).collect()
+}
+
+/// Says what a node without a lease still answers.
+fn stale_reads(status: &Status) -> Option<String> {
+    let (shards, total) = (status.shards_read_when_down, status.shards.total);
+    (shards > 0).then(|| {
+        format!("This node refuses writes, and reads {shards} of {total} shards from replicas that may be stale.")
+    })
 }
 
 const HEADER: [&str; 11] = [

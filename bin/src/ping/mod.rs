@@ -63,14 +63,16 @@ impl Ping {
             Answer::Refusal(reason) if !self.ready => {
                 return Ok(format!("{endpoint} answers: {reason}\n"));
             }
-            Answer::Info(info) => readiness::read(&info).map_err(str::to_owned),
+            Answer::Info(info) => {
+                readiness::read(&info).map(|it| it.map(str::to_owned)).map_err(str::to_owned)
+            }
             Answer::Refusal(reason) => self
                 .http_endpoint(settings)
                 .and_then(|port| http::readiness(&port, ANSWER_TIME_MAX))
                 .ok_or_else(|| format!("{endpoint} refused the readiness check: {reason}"))?,
         };
-        readiness.map_err(|why_not| format!("{endpoint} is not ready: {why_not}"))?;
-        Ok(format!("{endpoint} is ready\n"))
+        let limit = readiness.map_err(|why_not| format!("{endpoint} is not ready: {why_not}"))?;
+        Ok(format!("{endpoint} is {}\n", limit.as_deref().unwrap_or("ready")))
     }
 
     /// Returns the server's main port, or its Unix socket if it listens on nothing else. It returns the TLS port if

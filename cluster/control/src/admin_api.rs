@@ -115,6 +115,9 @@ pub struct Status {
     pub zone_risks: Vec<String>,
     /// The addresses of the nodes that have `appendonly yes` and cannot write their journals. `warnings` has the causes.
     pub nodes_without_journal: Vec<String>,
+    /// The shards that the answering node reads from its own replicas, because it has no lease and
+    /// `cluster-allow-reads-when-down` is on.
+    pub shards_read_when_down: usize,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

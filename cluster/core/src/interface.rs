@@ -159,6 +159,11 @@ pub trait Lanes: Send + Sync {
     /// Whether the node is shutting down.
     fn resigns(&self) -> bool;
 
+    /// The shards of which the node answers stale reads now, because it has no lease.
+    fn shards_read_when_down(&self) -> usize {
+        0
+    }
+
     /// Whether the node is still loading its journal.
     fn is_loading(&self) -> bool {
         false

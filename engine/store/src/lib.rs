@@ -96,7 +96,9 @@ pub use metadata::{
 };
 pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
-pub use operations::scan::{cursor_at, cursor_end, cursor_slot, cursor_until, cursor_with_replicas};
+pub use operations::scan::{
+    cursor_at, cursor_end, cursor_slot, cursor_until, cursor_with_replicas,
+};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
 pub use options::{Budget, Limits, Options, Policy, Traces, Work};

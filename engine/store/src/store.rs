@@ -362,7 +362,9 @@ impl Store {
     pub(crate) fn has_emptied_hash(&self, key: &Key<'_>) -> bool {
         !self.shards.is_own(self.slot_index(key.slot))
             && !self.is_replaying
-            && self.find_entry(key).is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
+            && self
+                .find_entry(key)
+                .is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
     }
 
     /// Removes an entry that is gone. On a replica or in import mode it is only hidden until the primary removes it.

@@ -43,7 +43,7 @@ pub async fn health(With(state): With<Arc<State>>) -> Result<Response, Problem> 
 /// Check readiness
 ///
 /// Succeeds if the server serves clients and, in a cluster, all shards are served. If it fails, send clients to another
-/// server.
+/// server. Under `cluster-allow-reads-when-down`, it also succeeds while the server answers only reads.
 #[cfg_attr(test, utoipa::path(get, path = "/ready", tag = "server", security(()), responses(
     (status = 200, description = "The server is ready for clients", body = Status),
     (status = 503, description = "The server is not ready for clients", body = crate::openapi::Problem, content_type = crate::problem::CONTENT),
@@ -54,8 +54,14 @@ pub async fn ready(With(state): With<Arc<State>>) -> Result<Response, Problem> {
     if answer.starts_with(b"-") {
         return Err(Problem::of_command(answer[1..].trim_ascii()));
     }
-    let read = readiness::read(&String::from_utf8_lossy(&answer)).map_err(str::to_owned);
-    read.map(|()| well()).map_err(Problem::busy)
+    match readiness::read(&String::from_utf8_lossy(&answer)) {
+        Ok(None) => Ok(well()),
+        Ok(Some(limit)) => {
+            let body = serde_json::json!({ "status": "ok", "detail": limit }).to_string();
+            Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+        }
+        Err(why_not) => Err(Problem::busy(why_not.to_owned())),
+    }
 }
 
 /// The response to a successful check.
@@ -65,6 +71,10 @@ pub struct Status {
     /// Always `ok`.
     #[allow(dead_code, reason = "describes what `WELL` says")]
     status: String,
+    /// Present if the server is ready for reads only.
+    #[allow(dead_code, reason = "describes what `ready` says")]
+    #[schema(nullable = false)]
+    detail: Option<String>,
 }
 
 async fn ask(state: &State, lane: LaneId, words: &[&[u8]]) -> Result<Vec<u8>, Problem> {

@@ -320,6 +320,12 @@ impl interface::Lanes for Lanes {
         self.0.cluster_state.as_ref().map_or_else(Vec::new, SharedClusterState::take_reports)
     }
 
+    fn shards_read_when_down(&self) -> usize {
+        let without_lease =
+            self.0.cluster_state.as_ref().filter(|it| clock::since_boot() >= it.writes_until());
+        without_lease.map_or(0, |it| it.freshness().stale_shards())
+    }
+
     fn is_loading(&self) -> bool {
         self.0.disk.is_loading()
     }

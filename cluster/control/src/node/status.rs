@@ -107,6 +107,7 @@ impl Node {
             requires_tls: table.requires_tls(),
             plain_nodes: self.plain_nodes(),
             copies: Some(table.copies().count()),
+            shards_read_when_down: self.lanes.shards_read_when_down(),
             ..Status::default()
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);

@@ -53,7 +53,17 @@ impl Rounds {
     pub fn new(lane: LaneId) -> Self {
         let (board, questions, asked, asks_until, awaited) = Default::default();
         let (has_lease, has_published, wants_survey) = Default::default();
-        Self { board, lane, has_lease, questions, asked, asks_until, awaited, has_published, wants_survey }
+        Self {
+            board,
+            lane,
+            has_lease,
+            questions,
+            asked,
+            asks_until,
+            awaited,
+            has_published,
+            wants_survey,
+        }
     }
 
     /// Forgets everything that concerns the replicas of a previous layout or identity.

@@ -201,7 +201,8 @@ pub fn hexists(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn hlen(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
     // Only the primary removes expired fields, and a replica may be without one for long.
-    let is_replica = !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_excerpt();
+    let is_replica =
+        !context.store.is_primary_of(Shard::of(key.slot)) || context.store.is_excerpt();
     let now = context.store.expiry_now();
     let length = match context.store.view::<Hash>(&key)? {
         Some(hash) if is_replica && hash.next_expiry().is_due(now) => {

@@ -139,7 +139,7 @@ impl Store {
         let (mut shown, mut empty) = (0, 0);
         let end = end_of(cursor).unwrap_or(usize::MAX).saturating_sub(usize::from(self.first_slot));
         let end = end.min(self.slots.len());
-        let shows_replicas = cursor & WITH_REPLICAS != 0 || self.is_passive();
+        let shows_replicas = cursor & WITH_REPLICAS != 0;
         while slot < end {
             let is_replica = !self.shards.is_own(slot);
             if is_replica && !shows_replicas {

@@ -11,6 +11,8 @@ use crate::execute::admission::{Admission, admit};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::held::Held;
+use crate::execute::replica_reads;
+use crate::execute::stale_reads::{self, Judgement};
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -139,6 +141,11 @@ impl LaneState {
             (target, routed)
         };
         let call = Call { connection: id, spec, target, routed, args };
+        let call = match stale_reads::judge(self, &call) {
+            Judgement::Usual => call,
+            Judgement::Run(target) => Call { target, ..call },
+            Judgement::Refused => return self.mark_ready(id),
+        };
         match admit(self, &call, true) {
             Admission::Run => {}
             Admission::Keep => return self.offloads.hold_back_first(held.clone()),
@@ -149,9 +156,10 @@ impl LaneState {
         let queued = connection.transaction.is_some() && spec.is_queued();
         let is_muted = ClientChecks::of(connection).is_muted;
         self.execute_now(&call, is_muted);
+        replica_reads::finish(self, id);
         self.own_begun_bulk(args);
         let later = self.offloads.take_begun();
-        if !self.counts_elsewhere(target) && !queued && !later {
+        if !self.counts_elsewhere(call.target) && !queued && !later {
             self.observe(id, spec, clock::ticks().wrapping_sub(begun), &slices);
         }
         self.mark_ready(id);

@@ -2,6 +2,7 @@
 //! client may not run, and writes without memory. Handlers produce their own errors.
 
 use ringlane_base::{LaneId, Shard, Slot};
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::caching::NOT_UPGRADED;
 use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Flags, FormedKeys, Keys, Merge, parse, table,
@@ -17,6 +18,7 @@ use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::redirect;
 use crate::message::shared::LaneLine;
+use crate::nodes::reads::outage::Stage;
 use crate::nodes::state::Nodes;
 
 const FORMED_KEYS: &str = "CROSSSLOT The BY and GET patterns may name keys in other slots: use \
@@ -160,13 +162,15 @@ impl LaneState {
     }
 
     /// Returns the MOVED error for a slot of another lane, with the address of that lane's port, or None if the slot
-    /// has no owner at the moment.
+    /// has no owner at the moment. A node that answers stale reads does so at any port.
     pub fn moved(&mut self, id: ConnectionId, slot: Slot) -> Option<CommandError> {
         let owner = self.owners.lane_of(slot);
-        if owner == LaneId::NOBODY {
+        let session = &self.connections.get(id)?.session;
+        let is_stale = session.at_replica == Some(FloorAge::STALE)
+            || self.replica_reads.outage().stage() == Stage::Down;
+        if owner == LaneId::NOBODY || is_stale {
             return None;
         }
-        let session = &self.connections.get(id)?.session;
         let address = match &self.nodes {
             Some(nodes) => redirect::in_cluster(nodes.topology()?, slot, session)?,
             None => redirect::standalone(&self.shared, owner, session),

@@ -1,10 +1,14 @@
 //! This module builds the reply of a SCAN that proceeds slice by slice and lane by lane.
 
-use ringlane_base::{LaneId, Slot};
-use ringlane_command::keys::keyspace::ScanRequest;
+use std::sync::Arc;
+
+use ringlane_base::{LaneId, Owners, Slot};
+use ringlane_cluster_copies::fresh::FloorAge;
+use ringlane_command::keys::keyspace::{ScanRequest, scan_cursor};
 use ringlane_command::merge::MISFIT;
-use ringlane_command::{Args, CommandSpec};
+use ringlane_command::{Args, CommandSpec, Reply, table};
 use ringlane_resp::Version;
+use ringlane_store::{cursor_slot, cursor_until, cursor_with_replicas};
 
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
@@ -35,8 +39,20 @@ pub struct Scan {
     pub keys: ReplyBuffer,
     /// The lane has come to the end of its part.
     pub changes_lane: bool,
-    /// It is the work of a KEYS, whose answer has no cursor.
-    pub is_keys: bool,
+    form: Form,
+    /// For a stale read, the lanes that hold the replicas. They replace the owners.
+    replicas: Option<Arc<Owners>>,
+}
+
+/// The form of the whole answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    /// A cursor and keys, for SCAN.
+    Page,
+    /// For KEYS.
+    Keys,
+    /// For DBSIZE.
+    Count,
 }
 
 /// The answer to a slice, taken apart: the part before the keys.
@@ -66,6 +82,65 @@ pub fn is_long(args: Args<'_>) -> bool {
 }
 
 impl Scan {
+    /// A SCAN that keeps to this lane until it is aimed.
+    pub fn new(
+        spec: &'static CommandSpec,
+        options: ExecOptions,
+        args: Args<'_>,
+        lane: LaneId,
+    ) -> Self {
+        Self {
+            spec,
+            options,
+            args: args.from(0).iter().map(|argument| argument.to_vec()).collect(),
+            lane,
+            is_alone: true,
+            end: None,
+            left: ScanRequest::parse(args).ok().map(|request| request.count),
+            found: 0,
+            keys: ReplyBuffer::default(),
+            changes_lane: false,
+            form: Form::Page,
+            replicas: None,
+        }
+    }
+
+    /// KEYS, as a SCAN that goes on to the end and so finds the keys of shards that move meanwhile.
+    pub fn listing(pattern: &[u8], options: ExecOptions, lane: LaneId) -> Self {
+        let spec = table::find(b"scan").expect("it is in the table");
+        let most = i64::MAX.to_string();
+        let words = [&b"scan"[..], b"0", b"match", pattern, b"count", most.as_bytes()];
+        Self { form: Form::Keys, ..Self::new(spec, options, Args::new(&words, &[]), lane) }
+    }
+
+    /// DBSIZE, without the keys that have expired.
+    pub fn counting(options: ExecOptions, lane: LaneId) -> Self {
+        Self { form: Form::Count, ..Self::listing(b"*", options, lane) }
+    }
+
+    /// Chooses the lane that has the slot of the cursor, and where that lane's part ends.
+    pub fn aim(&mut self, owners: &Owners) {
+        self.is_alone = false;
+        let owners = self.replicas.as_deref().unwrap_or(owners);
+        if let Ok(slot) = scan_cursor(&self.args[1]).map(cursor_slot) {
+            (self.lane, self.end) = (owners.lane_of(slot), owners.next_run(slot));
+        }
+    }
+
+    /// Makes the rest of the SCAN a stale read at these lanes.
+    pub fn use_replicas(&mut self, holders: Arc<Owners>) {
+        self.options.at_replica = Some(FloorAge::STALE);
+        self.replicas = None;
+        self.aim(&holders);
+        self.replicas = Some(holders);
+    }
+
+    /// The cursor that the next slice gives to its store, unless the client's is malformed.
+    pub fn slice_cursor(&self) -> Option<u64> {
+        let cursor = cursor_until(scan_cursor(&self.args[1]).ok()?, self.end);
+        Some(if self.replicas.is_some() { cursor_with_replicas(cursor) } else { cursor })
+    }
+
     /// How many keys the next slice may look at.
     pub fn slice(&self) -> Option<usize> {
         self.left.map(|left| left.min(SLICE_KEYS))
@@ -83,10 +158,12 @@ impl Scan {
             return self.refuse(|keys| RespReply::new(keys, version).error_line(&MISFIT));
         };
         self.args[1] = cursor.to_vec();
-        let from = stretch.from.after(length);
-        self.keys.append(reply, Stretch { from, to: stretch.to });
-        // So that very many keys are not copied again with each slice.
-        self.keys.share_end(PIECE_BYTES);
+        if self.form != Form::Count {
+            let from = stretch.from.after(length);
+            self.keys.append(reply, Stretch { from, to: stretch.to });
+            // So that very many keys are not copied again with each slice.
+            self.keys.share_end(PIECE_BYTES);
+        }
         self.found += found;
         if self.args[1] == b"0" {
             self.left = Some(left.saturating_sub(found));
@@ -111,11 +188,15 @@ impl Scan {
         let mut keys = self.keys;
         if self.left.is_some() {
             let mut reply = RespReply::new(out, version);
-            if !self.is_keys {
-                reply.array_header(2);
-                reply.bulk_line(&self.args[1]);
+            match self.form {
+                Form::Page => {
+                    reply.array_header(2);
+                    reply.bulk_line(&self.args[1]);
+                    reply.array_header(self.found);
+                }
+                Form::Keys => reply.array_header(self.found),
+                Form::Count => reply.integer(self.found as i64),
             }
-            reply.array_header(self.found);
         }
         out.append_all(&mut keys);
     }

@@ -1,13 +1,29 @@
 //! This module decides whether the server is ready for clients. INFO reports the result, and `/ready` over HTTP and
 //! `ringlane ping --ready` read it there, so that all three agree.
 
+use ringlane_base::SHARD_COUNT;
+
 use crate::io::clock;
 use crate::metrics::table::Facts;
 
 const READY: &str = "ready";
+const READY_FOR_READS: &str = "ready for reads only";
+const NO_MAJORITY: &str = "this node cannot reach a majority of the Raft voters";
 
-/// The value of the field `readiness`: `ready`, or why not.
-pub fn of(facts: &Facts<'_>) -> &'static str {
+/// The value of the field `readiness`: `ready`, a sentence that begins with `ready for reads only`, or why not.
+pub fn of(facts: &Facts<'_>) -> String {
+    let shards = facts.shared.cluster_state.as_ref().map_or(0, |it| it.freshness().stale_shards());
+    let is_new = facts.shared.region_status.awaits_first_sync(&facts.live.regions);
+    match for_all_commands(facts) {
+        // It stays ready from the end of its lease on, so that a load balancer never drops it.
+        NO_MAJORITY if shards > 0 && !is_new => format!(
+            "{READY_FOR_READS}: {NO_MAJORITY}; it reads {shards} of {SHARD_COUNT} shards from replicas that may be stale"
+        ),
+        readiness => readiness.to_owned(),
+    }
+}
+
+fn for_all_commands(facts: &Facts<'_>) -> &'static str {
     if facts.shared.disk.is_loading() {
         return "this server is loading its data";
     }
@@ -19,9 +35,7 @@ pub fn of(facts: &Facts<'_>) -> &'static str {
     }
     match facts.cluster().filter(|it| it.nodes > 0) {
         None => "this node has found no cluster yet",
-        Some(_) if clock::since_boot() >= cluster_state.writes_until() => {
-            "this node cannot reach a majority of the Raft voters"
-        }
+        Some(_) if clock::since_boot() >= cluster_state.writes_until() => NO_MAJORITY,
         Some(it) if it.shards.with_primary < it.shards.total => {
             "some shards of the cluster have no primary"
         }
@@ -32,10 +46,12 @@ pub fn of(facts: &Facts<'_>) -> &'static str {
     }
 }
 
-/// Reads the readiness from the reply to `INFO server`. The error is the reason why the server is not ready.
-pub fn read(info: &str) -> Result<(), &str> {
+/// Reads the readiness from the reply to `INFO server`. A server that is ready for reads only says so in the
+/// text. The error is the reason why the server is not ready.
+pub fn read(info: &str) -> Result<Option<&str>, &str> {
     match info.lines().find_map(|line| line.strip_prefix("readiness:")) {
-        Some(READY) => Ok(()),
+        Some(READY) => Ok(None),
+        Some(limit) if limit.starts_with(READY_FOR_READS) => Ok(Some(limit)),
         Some(why_not) => Err(why_not),
         None => Err("INFO has no readiness field: check that this is a Ringlane server"),
     }

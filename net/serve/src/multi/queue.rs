@@ -120,6 +120,10 @@ impl Transaction {
         })
     }
 
+    pub fn commands_mut(&mut self) -> &mut Parcel {
+        &mut self.commands
+    }
+
     /// How many commands are queued.
     pub fn len(&self) -> usize {
         self.commands.requests.len()

@@ -2,22 +2,15 @@
 //! served between slices. It visits the slots in ascending order, whichever lane owns them, so a cursor stays valid
 //! when slots change their owner.
 
-use ringlane_base::{LaneId, Owners, Slot};
-use ringlane_command::keys::keyspace::{ScanRequest, scan_cursor};
-use ringlane_command::{Args, CommandSpec, Merge, table};
-use ringlane_store::{cursor_at, cursor_slot, cursor_until};
+use ringlane_base::LaneId;
+use ringlane_command::{Args, CommandSpec, Merge};
+use ringlane_store::cursor_at;
 
-use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan::Scan;
-
-/// The lane that owns this slot, and the next slot that it does not own.
-fn run_from(owners: &Owners, slot: Slot) -> (LaneId, Option<Slot>) {
-    (owners.lane_of(slot), owners.next_run(slot))
-}
 
 impl LaneState {
     /// Begins a SCAN at the lane that its cursor has come to. `alone`: it keeps to this lane.
@@ -29,43 +22,18 @@ impl LaneState {
         args: Args<'_>,
         alone: bool,
     ) {
-        let scan = self.scan_of(spec, options, args, alone);
+        let mut scan = Scan::new(spec, options, args, self.lane);
+        if !alone {
+            scan.aim(&self.owners);
+        }
         self.run_scan(to, scan);
     }
 
-    /// KEYS over all nodes: a SCAN that goes on to the end, and so finds the keys of shards that move meanwhile.
+    /// KEYS over all nodes.
     pub fn begin_keys(&mut self, to: Recipient, options: ExecOptions, pattern: &[u8]) {
-        let spec = table::find(b"scan").expect("it is in the table");
-        let most = i64::MAX.to_string();
-        let words = [&b"scan"[..], b"0", b"match", pattern, b"count", most.as_bytes()];
-        let scan = self.scan_of(spec, options, Args::new(&words, &[]), false);
-        self.run_scan(to, Scan { is_keys: true, ..scan });
-    }
-
-    fn scan_of(
-        &self,
-        spec: &'static CommandSpec,
-        options: ExecOptions,
-        args: Args<'_>,
-        alone: bool,
-    ) -> Scan {
-        let (lane, end) = match scan_cursor(&args[1]) {
-            Ok(cursor) if !alone => run_from(&self.owners, cursor_slot(cursor)),
-            Ok(_) | Err(_) => (self.lane, None),
-        };
-        Scan {
-            spec,
-            options,
-            args: args.from(0).iter().map(|argument| argument.to_vec()).collect(),
-            lane,
-            is_alone: alone,
-            end,
-            left: ScanRequest::parse(args).ok().map(|request| request.count),
-            found: 0,
-            keys: ReplyBuffer::default(),
-            changes_lane: false,
-            is_keys: false,
-        }
+        let mut scan = Scan::listing(pattern, options, self.lane);
+        scan.aim(&self.owners);
+        self.run_scan(to, scan);
     }
 
     fn run_scan(&mut self, to: Recipient, scan: Scan) {
@@ -89,7 +57,7 @@ impl LaneState {
             && let Some(first) = scan.end
         {
             scan.args[1] = cursor_at(first).to_string().into_bytes();
-            (scan.lane, scan.end) = run_from(&self.owners, first);
+            scan.aim(&self.owners);
         }
         if scan.left == Some(0) {
             begun.remaining = 0;
@@ -105,9 +73,7 @@ impl LaneState {
     pub fn restart_scan(&mut self, gather: u32) {
         // Its client may have gone, and the number may be another's.
         let Some(Gather { kind: Kind::Scan(scan), .. }) = self.gathers.find(gather) else { return };
-        if let Ok(cursor) = scan_cursor(&scan.args[1]) {
-            (scan.lane, scan.end) = run_from(&self.owners, cursor_slot(cursor));
-        }
+        scan.aim(&self.owners);
         self.scan_slice(gather);
     }
 
@@ -134,10 +100,9 @@ impl LaneState {
             unreachable!("it is a SCAN's")
         };
         let slice = scan.slice().map(|keys| keys.to_string());
-        let cursor =
-            scan_cursor(&scan.args[1]).map(|cursor| cursor_until(cursor, scan.end).to_string());
+        let cursor = scan.slice_cursor().map(|cursor| cursor.to_string());
         let mut args: Vec<&[u8]> = scan.args.iter().map(Vec::as_slice).collect();
-        if let (Some(slice), Ok(cursor)) = (&slice, &cursor) {
+        if let (Some(slice), Some(cursor)) = (&slice, &cursor) {
             args[1] = cursor.as_bytes();
             // If COUNT is given twice, the last one counts.
             args.extend([b"COUNT", slice.as_bytes()]);

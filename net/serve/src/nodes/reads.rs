@@ -1,16 +1,18 @@
 //! This file routes the reads of one lane's connections to the replicas on this node or in its zone (see
 //! `cluster/copies/src/fresh`). It keeps the connections that wait for a replica, and tells primaries which keys are read.
+//! `outage.rs` and `diversion.rs` add the stale reads of a node without a lease.
 
 pub mod diversion;
+pub mod outage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringlane_base::{Database, LaneId, Millis, SHARD_COUNT, Shard, Slot};
+use ringlane_base::{Database, LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
 use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Route, Source};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
-use ringlane_cluster_core::{Member, Topology};
-use ringlane_command::{CommandSpec, Flags, Keys, Run};
+use ringlane_cluster_core::{Member, Standing, Topology};
+use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, Run};
 use ringlane_store::OwnedKey;
 
 use crate::io::clock;
@@ -20,6 +22,7 @@ use crate::message::outbox::Outbox;
 use crate::message::parcel::Request;
 use crate::message::shared::Shared;
 use crate::nodes::peers::Peers;
+use crate::nodes::reads::outage::Outage;
 use crate::nodes::table::Table;
 
 /// One read in this many counts as a use at the primary, which would otherwise evict the keys that are read most.
@@ -35,6 +38,10 @@ pub struct ReplicaReads {
     holders: Vec<Option<LaneId>>,
     /// The peer that has an in-sync replica of each shard in this node's zone, unless the primary is in this zone.
     in_zone: Vec<Option<LaneId>>,
+    /// The lane that has each shard on this node, whether it is the primary, in sync or neither.
+    stale_holders: Arc<Owners>,
+    outage: Outage,
+    lanes: u16,
     is_single: bool,
     /// The time of this turn.
     now: Millis,
@@ -60,6 +67,9 @@ pub struct ReadCounts {
     pub for_peers: u64,
     pub waits: u64,
     pub timeouts: u64,
+    pub stale: u64,
+    /// The held work that was given up and then answered by a replica.
+    pub diverted: u64,
 }
 
 impl ReplicaReads {
@@ -76,6 +86,9 @@ impl ReplicaReads {
             board,
             holders,
             in_zone,
+            stale_holders: Arc::new(Owners::deal(|_| LaneId::NOBODY)),
+            outage: Outage::default(),
+            lanes: shared.lanes() as u16,
             is_single,
             now,
             waiters,
@@ -94,6 +107,12 @@ impl ReplicaReads {
                 .row_of(shard)
                 .filter(|row| table.speaks(3) && !row.primary.iter().any(is_here))?;
             let member = row.in_sync().find(is_here)?;
+            // In `single`, a read that is under way when its replica is removed cannot go to the primary instead.
+            let leaves = row.assignment(member).is_some_and(|it| it.leaves)
+                || table.node(me.node).is_some_and(|it| it.standing != Standing::Serves);
+            if leaves && table.is_single() {
+                return None;
+            }
             Some(if table.is_single() {
                 table.layout().lane_of(me, lanes, shard)
             } else {
@@ -101,6 +120,13 @@ impl ReplicaReads {
             })
         };
         self.holders = Shard::all().map(holder).collect();
+        self.stale_holders = Arc::new(Owners::deal(|shard| {
+            if table.is_single() {
+                return table.layout().lane_of(me, lanes, shard);
+            }
+            let assignments = table.row(shard).into_iter().flat_map(|row| &row.assignments);
+            assignments.map(|it| it.member).find(is_here).map_or(LaneId::NOBODY, |it| it.lane)
+        }));
     }
 
     /// Chooses among the reachable replicas in this node's zone. In the layout `single`, no request leaves its node.
@@ -132,6 +158,39 @@ impl ReplicaReads {
     }
 
     #[inline]
+    pub fn outage(&self) -> &Outage {
+        &self.outage
+    }
+
+    pub fn outage_mut(&mut self) -> &mut Outage {
+        &mut self.outage
+    }
+
+    pub fn note_stale_read(&mut self) {
+        self.counts.stale += 1;
+    }
+
+    /// The lane that has all keys of a slot, however old they may be.
+    pub fn complete_holder(&self, slot: Slot) -> Option<LaneId> {
+        let lane = self.stale_holders.lane_of(slot);
+        self.board.is_complete(self.source(lane, slot)).then_some(lane)
+    }
+
+    /// Counts the shards that this node has completely. In `single`, it has all or none.
+    pub fn complete_shards(&self) -> usize {
+        let is_complete = |lane, row| self.board.is_complete(Source { lane, row });
+        if !self.is_single {
+            let holder = |shard| self.stale_holders.lane_of_shard(shard);
+            return Shard::all().filter(|shard| is_complete(holder(*shard), *shard)).count();
+        }
+        if (0..self.lanes).all(|lane| is_complete(LaneId(lane), STREAM_ROW)) {
+            SHARD_COUNT
+        } else {
+            0
+        }
+    }
+
+    #[inline]
     pub fn holder(&self, slot: Slot) -> Option<LaneId> {
         self.holders[Shard::of(slot).index()]
     }
@@ -139,6 +198,9 @@ impl ReplicaReads {
     /// The lane whose replica answers a read with a floor of this age.
     #[inline]
     pub fn nearest(&self, slot: Slot, age: FloorAge) -> Option<LaneId> {
+        if age == FloorAge::STALE {
+            return Some(self.stale_holders.lane_of(slot)).filter(|lane| *lane != LaneId::NOBODY);
+        }
         self.holder(slot)
             .or_else(|| self.in_zone[Shard::of(slot).index()].filter(|_| age.allows_other_nodes()))
     }
@@ -146,6 +208,11 @@ impl ReplicaReads {
     /// Whether this lane can answer a read that was routed to its replica. A peer's read never waits for the replica,
     /// since that would take as long as asking the primary.
     pub fn accepts(&mut self, request: &Request, is_from_peer: bool) -> bool {
+        if request.at_replica == Some(FloorAge::STALE) {
+            // A request without a key is a part of a guarded read.
+            let is_here = |key: RoutedKey| self.complete_holder(key.slot) == Some(self.lane);
+            return !is_from_peer && request.routed.is_none_or(is_here);
+        }
         let Request { spec, routed: Some(key), at_replica: Some(age), .. } = *request else {
             return false;
         };

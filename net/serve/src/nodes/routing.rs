@@ -4,6 +4,7 @@
 //! In the layout `single` work stays on its node and has no epoch. Work with one was sent under `spread`, and does not run.
 
 use ringlane_base::{LaneId, Owners, Shard, Slot};
+use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
 use ringlane_command::RoutedKey;
 
@@ -63,8 +64,13 @@ impl<'a> Router<'a> {
             }
     }
 
-    /// Whether this lane owns the keys of a transaction, and already did when the transaction was sent.
+    /// Whether this lane owns the keys of a transaction, and already did when the transaction was sent. Stale reads
+    /// need no owner, and come only from this node.
     pub fn may_run_transaction(self, from: LaneId, transaction: &RemoteTransaction) -> bool {
+        let first = transaction.commands.requests.first();
+        if first.is_some_and(|it| it.at_replica == Some(FloorAge::STALE)) && self.is_local(from) {
+            return true;
+        }
         work::route_of(&transaction.commands).is_none_or(|(slot, epoch)| {
             if self.table.is_single() {
                 return epoch == Epoch(0);
@@ -129,6 +135,11 @@ impl<'a> Router<'a> {
         }
         let is_paused = |shard| self.table.names_me_primary(shard) && !self.owns(shard);
         if Shard::all().any(is_paused) { LaneId::NOBODY } else { lane }
+    }
+
+    fn is_local(self, lane: LaneId) -> bool {
+        let node = self.table.me().and_then(|me| self.table.topology()?.node(me.node));
+        node.is_some_and(|it| lane.0 < it.lanes)
     }
 
     fn lacks_owners(self) -> bool {

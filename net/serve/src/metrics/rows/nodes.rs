@@ -10,11 +10,17 @@ fn of(lane: &LaneState, read: impl Fn(&Nodes) -> u64) -> u64 {
     lane.nodes.as_deref().map_or(0, read)
 }
 
+fn refusals(lane: &LaneState) -> u64 {
+    let given_up = of(lane, Nodes::held_too_long);
+    given_up.saturating_sub(lane.replica_reads.counts().diverted) + lane.gate.refusals()
+}
+
 pub const NODES: &[Metric] = metrics! {
     "table_version" Gauge Count Sum(|lane| of(lane, Nodes::version)),
         "Version of the shard table that the lane uses; 0 if the node has not joined a cluster yet.";
     "may_write" Gauge Count Sum(|lane| of(lane, |it| it.may_write().into())),
-        "1 while the node holds a lease, otherwise 0. Without a lease its lanes run no commands on keys.";
+        "1 while the node holds a lease, otherwise 0. Without a lease its lanes run no commands on keys, \
+         except for stale reads.";
     "shards_led" Gauge Count Sum(|lane| of(lane, |it| it.primary_shards(lane.stream.is_open()))),
         "Shards of which the lane is the primary.";
     "shards_resting" Gauge Count Sum(|lane| of(lane, |it| it.shards_resting(lane.stream.is_open()))),
@@ -45,7 +51,7 @@ pub const NODES: &[Metric] = metrics! {
         "UNKNOWN replies, for commands that may or may not have run.";
     "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.gate.waiting()),
         "Commands that are waiting for their shard to have a reachable primary.";
-    "held_too_long" Counter Count Sum(|lane| of(lane, Nodes::held_too_long) + lane.gate.refusals()),
+    "held_too_long" Counter Count Sum(refusals),
         "Commands that waited too long for a primary and were answered with CLUSTERDOWN.";
     "relayed_connections" Gauge Count Sum(|lane| lane.gate.relayed()),
         "Client connections that are relayed to the primary in the layout `single`.";
@@ -59,6 +65,9 @@ pub const NODES: &[Metric] = metrics! {
         "Times that a read has waited for its replica to be fresh enough.";
     "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),
         "Reads that waited for their replica in vain and went to the primary.";
+    "stale_reads" Counter Count Sum(|lane| lane.replica_reads.counts().stale),
+        "Reads that this node's replicas have answered without a lease, under `cluster-allow-reads-when-down`. A \
+         transaction or a command on several keys may count more than once.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),
         "Replicas that needed a new full sync because a replicated change could not be applied or a cold value was lost.";
 };

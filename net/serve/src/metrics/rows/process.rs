@@ -56,8 +56,9 @@ pub const SERVER: &[Metric] = metrics! {
     "lanes" Gauge Count Process(|it| it.shared.lanes().into()),
         "Number of lanes, the threads that serve clients. Each owns a part of the keyspace.";
     "readiness" Text Count Process(|it| readiness::of(it).into()),
-        "`ready` if the server is serving clients and, in a cluster, can reach a primary for every shard; otherwise \
-         the reason why not.";
+        "`ready` if the server is serving clients and, in a cluster, can reach a primary for every shard. It begins \
+         with `ready for reads only` if a node without a lease answers reads. Otherwise it is the reason why the \
+         server is not ready.";
 };
 
 fn uptime(facts: &Facts<'_>) -> u64 {

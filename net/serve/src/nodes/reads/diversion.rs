@@ -1,10 +1,163 @@
-//! This file sends reads that have waited for a primary in vain to the replicas of a node without a lease.
+//! This file connects `Outage` to the lane's part in the cluster. In the layout `spread` it diverts reads that have no
+//! owner to this node's replicas: those that waited when the lease ended, and the parts of long reads and transactions.
 
+use std::sync::Arc;
+
+use ringlane_base::{LaneId, SHARD_COUNT};
+use ringlane_cluster_copies::Level;
+use ringlane_cluster_copies::fresh::FloorAge;
+use ringlane_command::{Args, Merge, Run};
+
+use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
+use crate::message::exec_options::Slices;
+use crate::message::gather::{Gather, Kind, Recipient};
+use crate::message::lane_message::LaneMessage;
+use crate::message::parcel::{Parcel, ReturnTo};
+use crate::message::scan::Scan;
 use crate::nodes::outputs::{Failure, Output};
+use crate::nodes::reads::outage::{Conditions, Stage, may_be_stale};
 use crate::nodes::work::Work;
 
-/// Takes work that is about to fail, and returns it unless a replica is to answer it.
-pub fn divert(_: &mut LaneState, work: Work, _: Failure) -> Result<Option<Output>, Work> {
-    Err(work)
+/// Begins a turn, after the lane has looked at its lease.
+pub fn follow_lease(state: &mut LaneState) {
+    let (Some(nodes), reads) = (&mut state.nodes, &mut state.replica_reads) else { return };
+    let is_allowed = state.live.allows_reads_when_down && nodes.speaks(3);
+    let (has_lease, before) = (nodes.table.has_lease(), reads.outage.stage());
+    let conditions = Conditions { has_lease, is_allowed, wait_ms: nodes.wait_ms_max() };
+    reads.outage.follow(conditions, reads.board.losses(), nodes.now);
+    let is_first_lane = state.lane == LaneId(0);
+    if reads.outage.take_survey(nodes.now) {
+        if let Some(replicas) = nodes.replication.replicas_mut() {
+            replicas.survey();
+        }
+        if is_first_lane {
+            reads.board.set_stale_shards(if is_allowed { reads.complete_shards() } else { 0 });
+        }
+    }
+    let stage = reads.outage.stage();
+    if stage == before {
+        return;
+    }
+    nodes.table.set_down(stage == Stage::Down);
+    nodes.held.set_impatient(stage == Stage::Down);
+    if stage == Stage::Normal {
+        // No invalidation will come for what clients have read from replicas.
+        state.tracking.flush_lane(state.lane);
+    }
+    if is_first_lane && stage == Stage::Down {
+        tracing::warn!(
+            "This node still has no lease. It refuses writes, and answers reads of {} of {SHARD_COUNT} shards \
+             from its own replicas, which may be stale.",
+            reads.complete_shards()
+        );
+    } else if is_first_lane && before == Stage::Down {
+        tracing::info!("This node no longer answers stale reads.");
+    }
+}
+
+/// Takes work that is about to fail.
+///
+/// # Errors
+/// No replica may answer the work, which is returned.
+pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Option<Output>, Work> {
+    let is_possible = failure == Failure::Down
+        && state.is_spread
+        && state.replica_reads.outage.stage() != Stage::Normal;
+    let Some(client) = is_possible.then(|| accepting_client(state, &work)).flatten() else {
+        return Err(work);
+    };
+    let is_request = matches!(&work, Work::Request(it) if !it.requests[0].spec.runs_script());
+    let is_guarded = !is_request || work.is_scan();
+    let output = send(state, work)?;
+    state.replica_reads.counts.diverted += 1;
+    state.replica_reads.note_stale_read();
+    if is_guarded {
+        state.replica_reads.outage.guard(client);
+    }
+    Ok(output)
+}
+
+/// Begins a SCAN over this node's replicas, all of which are complete.
+pub fn begin_scan(state: &mut LaneState, to: Recipient, mut scan: Scan) {
+    scan.use_replicas(Arc::clone(&state.replica_reads.stale_holders));
+    let (version, kind) = (scan.options.version, Kind::Scan(Box::new(scan)));
+    let gather = state.gathers.insert(Gather { to, version, remaining: 1, kind });
+    state.own_scans.push_back(gather);
+}
+
+/// The client of some work, if it accepts stale reads.
+fn accepting_client(state: &mut LaneState, work: &Work) -> Option<ConnectionId> {
+    let id = if let Some(ReturnTo::Slice { bulk, .. }) = work.return_to() {
+        state.bulk_commands.client_of(bulk)
+    } else {
+        work.client(&mut state.gathers, |it| state.coordinators.client_of(it))
+    }?;
+    state.connections.get(id)?.session.reader.has_accepted_stale().then_some(id)
+}
+
+fn send(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
+    let (reads, from) = (&state.replica_reads, state.lane);
+    let holder = work.route().and_then(|(slot, _)| reads.complete_holder(slot));
+    let has_all = || reads.complete_shards() == SHARD_COUNT;
+    let is_scan = work.is_scan();
+    match (work, holder) {
+        (Work::Request(parcel), _) if is_scan => {
+            if let ReturnTo::Part { gather, .. } = parcel.requests[0].return_to
+                && only_reads(&parcel)
+                && has_all()
+                && let Some(Gather { kind: Kind::Scan(scan), .. }) = state.gathers.find(gather)
+            {
+                scan.use_replicas(Arc::clone(&reads.stale_holders));
+                return Ok(Some(Output::RestartScan { gather }));
+            }
+            Err(Work::Request(parcel))
+        }
+        (Work::Request(mut parcel), Some(to)) if only_reads(&parcel) => {
+            mark_stale(&mut parcel);
+            Ok(Some(if to == from {
+                Output::RunRequest { from, parcel }
+            } else {
+                Output::Post { to, message: LaneMessage::Requests(parcel) }
+            }))
+        }
+        (Work::RemoteTransaction(mut transaction), Some(to))
+            if transaction.watch.is_none() && only_reads(&transaction.commands) =>
+        {
+            mark_stale(&mut transaction.commands);
+            Ok(Some(if to == from {
+                Output::RunTransaction { from, transaction }
+            } else {
+                Output::Post { to, message: LaneMessage::RemoteTransaction(transaction) }
+            }))
+        }
+        (Work::Spread(spread), _)
+            if spread.spec.merge == Merge::SpreadSum
+                && may_be_stale(spread.spec, Args::new(&[spread.spec.name.as_bytes()], &[]))
+                && spread.options.level == Level::Async
+                && has_all() =>
+        {
+            begin_scan(state, spread.to, Scan::counting(spread.options, from));
+            Ok(None)
+        }
+        (work, _) => Err(work),
+    }
+}
+
+/// Whether all commands on data are `async` reads that may be stale, and the others tell nobody anything.
+fn only_reads(commands: &Parcel) -> bool {
+    commands.requests.iter().all(|request| match request.spec.run {
+        Run::Serve(_) => !request.spec.may_replicate(),
+        Run::Store(_) => {
+            let mut words = Slices::new();
+            commands.slices(request, &mut words);
+            request.level == Level::Async && may_be_stale(request.spec, Args::new(&words, &[]))
+        }
+    })
+}
+
+fn mark_stale(commands: &mut Parcel) {
+    for request in &mut commands.requests {
+        (request.at_replica, request.traces.used) = (Some(FloorAge::STALE), false);
+    }
 }
