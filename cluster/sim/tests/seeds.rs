@@ -139,6 +139,14 @@ fn reads_from_replicas_keep_their_promises() {
 }
 
 #[test]
+fn a_partial_replica_never_counts_as_complete() {
+    let run =
+        |seed| reads::partial::run(seed).unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+    let least = (0..READ_SEEDS).map(run).min();
+    assert!(least > Some(10), "keys were missing only {least:?} times");
+}
+
+#[test]
 fn each_rule_of_reads_that_is_left_out_is_missed() {
     let is_missed = |rule| {
         (0..READ_SEEDS)

@@ -2,7 +2,9 @@
 
 import concurrent.futures
 import contextlib
+import itertools
 import json
+import socket
 import subprocess
 import tempfile
 import threading
@@ -12,7 +14,7 @@ import pytest
 import redis
 from redis.exceptions import ClusterDownError, MasterDownError, ReadOnlyError
 
-from cluster import free_port, until
+from cluster import PATIENCE_SECONDS, free_port, until
 from nodes import PASSWORD, Cluster, cluster_command, connect
 from origins import ClusterWithOrigins, HttpOrigin, attempt, write_settings
 from server import BINARY
@@ -234,6 +236,7 @@ def test_other_commands_are_refused_without_a_wait(outage, client):
         ("TOUCH key:0", "needs a primary"),
         ("LEASE.GET key:0 100", "needs a primary"),
         ("RANDOMKEY", "needs a primary"),
+        ("CLUSTER COUNTKEYSINSLOT 1", "majority"),
     ]:
         with pytest.raises(ClusterDownError, match=reason):
             call(client, line, TAGS[0])
@@ -342,15 +345,15 @@ def test_the_setting_changes_during_an_outage(outage, client):
 
 def test_all_is_as_before_when_the_majority_returns(outage):
     cluster = outage.cluster
-    with connect(outage.port, protocol=3) as tracking:
-        call(tracking, "CLIENT TRACKING ON")
-        assert call(tracking, "GET key:1") == VALUES[1]
+    with socket.create_connection(("127.0.0.1", outage.port), PATIENCE_SECONDS) as tracking:
+        tracking.sendall(f"HELLO 3 AUTH default {PASSWORD}\r\nCLIENT TRACKING ON\r\nGET key:1\r\n".encode())
+        lines = tracking.makefile("rb")
+        assert b"key:1\r\n" in lines
         for port in outage.dead:
             cluster.start(port)
         cluster.wait_until_replicated(outage.port)
         # A client drops its cache when it is disconnected, too.
-        with contextlib.suppress(redis.ConnectionError):
-            assert tracking.connection.read_response(push_request=True) == [b"invalidate", None]
+        assert b"".join(itertools.islice(lines, 4)) in (b">2\r\n$10\r\ninvalidate\r\n_\r\n", b"")
     before = total(outage.port, "stale_reads")
     for port in cluster.ports:
         with connect(port) as client:

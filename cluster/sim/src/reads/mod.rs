@@ -2,6 +2,7 @@
 //! In the second half of a run a primary is replaced, and neither it nor one of its replicas learns of that.
 
 mod clients;
+pub mod partial;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

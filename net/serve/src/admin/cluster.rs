@@ -27,6 +27,8 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Answers, Question};
+use crate::message::directory::Naming;
+use crate::nodes::reads::outage::Stage;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
     ("countkeysinslot", count_keys_in_slot),
@@ -79,10 +81,15 @@ fn check_found(state: &mut LaneState, id: ConnectionId) -> Result<(), CommandErr
     if found { Ok(()) } else { Err(CommandError::Fixed(DISABLED)) }
 }
 
+fn answers_stale_reads(state: &LaneState) -> bool {
+    state.replica_reads.outage().stage() == Stage::Down
+}
+
 fn view(state: &mut LaneState, id: ConnectionId) -> View {
     let (shared, advertise, lane) = (Arc::clone(&state.shared), state.live.advertise, state.lane);
     let zone = Zone::new(&state.live.availability_zone);
-    View::new(&shared, advertise, &zone, lane, session(state, id))
+    let naming = if answers_stale_reads(state) { Naming::OwnReplicas } else { Naming::Primaries };
+    View::new(&shared, (advertise, naming), &zone, lane, session(state, id))
 }
 
 /// The view for a command that reports the map of slots. The last map stays valid for as long as commands wait for a
@@ -117,7 +124,10 @@ fn nodes(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
         check_found(state, id)?;
     }
     let view = view_with_map(state, id)?;
-    let is_reached = |slot| state.owners.lane_of(slot) != LaneId::NOBODY;
+    let is_reached = |slot| {
+        state.owners.lane_of(slot) != LaneId::NOBODY
+            || (answers_stale_reads(state) && state.replica_reads.complete_holder(slot).is_some())
+    };
     let text = view.nodes_text(state.store.now().wall.0, is_reached);
     done(state, id, |reply| reply.verbatim(&text))
 }
@@ -174,9 +184,20 @@ fn answers_alone(state: &mut LaneState, id: ConnectionId, slot: Slot) -> bool {
     state.owns(slot) || session(state, id).port_kind == PortKind::Lane
 }
 
+/// Refuses to look into a slot at a node that may answer stale reads, because the slot would appear empty.
+fn check_has_owners(state: &LaneState) -> Result<(), CommandError> {
+    match state.replica_reads.outage().stage() {
+        Stage::Normal => Ok(()),
+        Stage::Lapsed | Stage::Down => Err(CommandError::Fixed(
+            "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and this command needs a primary.",
+        )),
+    }
+}
+
 /// `CLUSTER COUNTKEYSINSLOT slot`.
 fn count_keys_in_slot(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let slot = slot(&args[2], INVALID_SLOT)?;
+    check_has_owners(state)?;
     if answers_alone(state, id, slot) {
         let count = slot_length(state, slot);
         return done(state, id, |reply| reply.integer(count as i64));
@@ -193,6 +214,7 @@ fn get_keys_in_slot(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> 
     let count = usize::try_from(parse::integer(&args[3])?)
         .map_err(|_| CommandError::Fixed(REFUSAL))?
         .min(SLOT_KEYS_MAX);
+    check_has_owners(state)?;
     let user = session(state, id).restricted_user().map(|user| user.id());
     if answers_alone(state, id, slot) {
         let keys = slot_keys(state, slot, count, user);

@@ -15,7 +15,7 @@ use ringlane_settings::Advertise;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::{PortKind, Session};
-use crate::message::directory::{Primaries, Primary, Unit};
+use crate::message::directory::{Naming, Primaries, Primary, Unit};
 use crate::message::redirect;
 use crate::message::shared::Shared;
 
@@ -32,7 +32,7 @@ impl View {
     /// On the main port every lane presents itself as lane 0, so that a client that reconnects finds the same node.
     pub fn new(
         shared: &Shared,
-        advertise: Advertise,
+        (advertise, naming): (Advertise, Naming),
         zone: &Zone,
         lane: LaneId,
         session: &Session,
@@ -56,7 +56,7 @@ impl View {
                 let known = directory.as_ref().and_then(|it| it.myself(unit, lane, is_tls));
                 me = known.unwrap_or(me);
                 let current = directory.filter(|it| it.is_current());
-                current.map_or_else(Arc::default, |it| it.primaries(unit, is_tls))
+                current.map_or_else(Arc::default, |it| it.primaries(naming, unit, is_tls))
             }
         };
         if let Some(primary) = primaries.all.iter().find(|primary| primary.id == me.id) {
@@ -253,7 +253,7 @@ mod tests {
         let local = "[::ffff:10.0.0.5]:1".parse().expect("an address");
         View::new(
             &shared(),
-            advertise,
+            (advertise, Naming::Primaries),
             &Zone::default(),
             LaneId(1),
             &Session::new(1, port_kind, local, local, 0),
@@ -280,7 +280,7 @@ mod tests {
         let local = "[::1]:1".parse().expect("an address");
         let view = View::new(
             &shared,
-            Advertise::Lanes,
+            (Advertise::Lanes, Naming::Primaries),
             &Zone::default(),
             LaneId(0),
             &Session::new(1, PortKind::Main, local, local, 0),

@@ -3,7 +3,7 @@
 //!
 //! While a slot has no primary, as during a failover, a node names itself, and its ports hold commands until there is a
 //! primary. Clients such as redis-py refuse to work with a slot map that has gaps, and Redisson disconnects from the
-//! nodes that it leaves out.
+//! nodes that it leaves out. A node that answers stale reads names itself for all shards that it has.
 //!
 //! Where the primaries are lane ports, the replicas are listed at the main ports of their nodes, so no address is both.
 
@@ -90,15 +90,25 @@ pub struct Primaries {
     pub slots_reply: [OnceLock<Bytes>; 2],
 }
 
+/// Which member a map names for a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Naming {
+    Primaries,
+    /// This node's in-sync replica if it has one, and otherwise the primary.
+    OwnReplicas,
+}
+
 impl Primaries {
-    fn of(published: &Published, unit: Unit, is_tls: bool) -> Self {
+    fn of(published: &Published, naming: Naming, unit: Unit, is_tls: bool) -> Self {
         let Published { table, me, .. } = published;
         let mut primaries = Self::default();
         let mut found: BTreeMap<(NodeId, LaneId), Primary> = BTreeMap::new();
         for (shard, row) in table.shards() {
             primaries.epoch = primaries.epoch.max(row.epoch.0);
-            let owner = table.primary(shard);
-            primaries.slots_with_primary += owner.map_or(0, |_| SLOTS_PER_SHARD);
+            let primary = table.primary(shard);
+            primaries.slots_with_primary += primary.map_or(0, |_| SLOTS_PER_SHARD);
+            let own = (naming == Naming::OwnReplicas).then(|| own_replica(published, shard));
+            let owner = own.flatten().or(primary);
             let Some(facts) = table.node(owner.map_or(me.node, |owner| owner.node)) else {
                 continue;
             };
@@ -118,7 +128,7 @@ impl Primaries {
             primary.add(shard);
         }
         primaries.all = found.into_values().collect();
-        if unit == Unit::Lane && table.speaks(3) {
+        if unit == Unit::Lane && naming == Naming::Primaries && table.speaks(3) {
             primaries.replicas = replicas_by_node(table, is_tls);
         }
         primaries
@@ -166,6 +176,16 @@ impl Primaries {
         runs.sort_unstable_by_key(|(run, _)| run.start);
         runs
     }
+}
+
+/// The lane of this node that has an in-sync replica of a shard.
+fn own_replica(Published { table, me, .. }: &Published, shard: Shard) -> Option<Member> {
+    let mut member =
+        table.row_of(shard)?.in_sync().find(|it| (it.node, it.start) == (me.node, me.start))?;
+    if table.is_single() {
+        member.lane = table.layout().lane_of(member, table.node(me.node)?.lanes, shard);
+    }
+    Some(member)
 }
 
 fn replicas_by_node(table: &Topology, is_tls: bool) -> Vec<(Primary, ShardSet)> {
@@ -239,9 +259,9 @@ pub struct Directory {
     pub published: Arc<Published>,
     /// When the table arrived, on the clock of leases.
     pub received_at: Millis,
-    /// Each is kept twice: for plain clients, and for TLS clients.
-    lanes: [OnceLock<Arc<Primaries>>; 2],
-    nodes: [OnceLock<Arc<Primaries>>; 2],
+    /// Each is kept for either `Naming`, and for plain and TLS clients.
+    lanes: [[OnceLock<Arc<Primaries>>; 2]; 2],
+    nodes: [[OnceLock<Arc<Primaries>>; 2]; 2],
     counts: OnceLock<Counts>,
     awaits_journals: OnceLock<bool>,
 }
@@ -264,14 +284,14 @@ impl Directory {
         })
     }
 
-    pub fn primaries(&self, unit: Unit, is_tls: bool) -> Arc<Primaries> {
+    pub fn primaries(&self, naming: Naming, unit: Unit, is_tls: bool) -> Arc<Primaries> {
         let kept = match unit {
             Unit::Lane => &self.lanes,
             Unit::Node => &self.nodes,
         };
         Arc::clone(
-            kept[usize::from(is_tls)]
-                .get_or_init(|| Arc::new(Primaries::of(&self.published, unit, is_tls))),
+            kept[naming as usize][usize::from(is_tls)]
+                .get_or_init(|| Arc::new(Primaries::of(&self.published, naming, unit, is_tls))),
         )
     }
 

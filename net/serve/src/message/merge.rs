@@ -10,6 +10,10 @@ use ringlane_resp::Version;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 
+/// The error of a node that answers stale reads, for a key that it cannot read.
+pub const UNREADABLE_KEY: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and has no replica \
+    that may answer for a key of the command.";
+
 /// An answer in the making, at the end of a buffer.
 pub struct Merged {
     merging: Merging,
@@ -31,9 +35,9 @@ impl Merged {
         let head = head_of(replies, part);
         // Clients would take an error among the elements of an MGET for a value.
         let fails_all = matches!(head, Some((Head::Error, _)))
-            && [&b"-ORIGIN "[..], b"-OOM ", b"-NOPERM "]
+            && ["ORIGIN ", "OOM ", "NOPERM ", UNREADABLE_KEY]
                 .iter()
-                .any(|code| replies.plain(part).starts_with(code));
+                .any(|start| replies.plain(part)[1..].starts_with(start.as_bytes()));
         match if fails_all {
             self.merging.refuse()
         } else {

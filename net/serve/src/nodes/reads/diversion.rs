@@ -6,14 +6,15 @@ use std::sync::Arc;
 use ringlane_base::{LaneId, SHARD_COUNT};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
-use ringlane_command::{Args, Merge, Run};
+use ringlane_command::{Args, CommandError, Merge, Run};
 
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::Slices;
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Parcel, ReturnTo};
+use crate::message::merge::UNREADABLE_KEY;
+use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan::Scan;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::reads::outage::{Conditions, Stage, may_be_stale};
@@ -59,17 +60,21 @@ pub fn follow_lease(state: &mut LaneState) {
 /// Takes work that is about to fail.
 ///
 /// # Errors
-/// No replica may answer the work, which is returned.
+/// No replica may answer the work, which is returned to fail as usual.
 pub fn divert(state: &mut LaneState, work: Work, failure: Failure) -> Result<Option<Output>, Work> {
     let is_possible = failure == Failure::Down
         && state.is_spread
         && state.replica_reads.outage.stage() != Stage::Normal;
-    let Some(client) = is_possible.then(|| accepting_client(state, &work)).flatten() else {
+    if !is_possible {
         return Err(work);
-    };
+    }
+    let Some(client) = accepting_client(state, &work) else { return refuse_part(state, work) };
     let is_request = matches!(&work, Work::Request(it) if !it.requests[0].spec.runs_script());
     let is_guarded = !is_request || work.is_scan();
-    let output = send(state, work)?;
+    let output = match send(state, work) {
+        Ok(output) => output,
+        Err(work) => return refuse_part(state, work),
+    };
     state.replica_reads.counts.diverted += 1;
     state.replica_reads.note_stale_read();
     if is_guarded {
@@ -84,6 +89,20 @@ pub fn begin_scan(state: &mut LaneState, to: Recipient, mut scan: Scan) {
     let (version, kind) = (scan.options.version, Kind::Scan(Box::new(scan)));
     let gather = state.gathers.insert(Gather { to, version, remaining: 1, kind });
     state.own_scans.push_back(gather);
+}
+
+/// Refuses a part of an MGET in a way that fails all of it, and returns any other work.
+fn refuse_part(state: &mut LaneState, work: Work) -> Result<Option<Output>, Work> {
+    match work {
+        Work::Request(mut parcel) if parcel.requests[0].spec.merge == Merge::Ordered => {
+            let Request { return_to, version, .. } = parcel.requests[0];
+            state.stats.note_error(UNREADABLE_KEY.as_bytes());
+            parcel.refuse(return_to, version, &CommandError::Fixed(UNREADABLE_KEY));
+            parcel.clear_requests();
+            Ok(Some(Output::Deliver { to: state.lane, parcel }))
+        }
+        Work::Request(_) | Work::RemoteTransaction(_) | Work::Spread(_) => Err(work),
+    }
 }
 
 /// The client of some work, if it accepts stale reads.
