@@ -283,7 +283,6 @@ def test_a_cluster_client_reads_every_key(outage):
 
 def test_the_last_known_users_apply(outage):
     if not outage.has_users:
-        ask_once(outage.port, "PING")
         with pytest.raises(redis.AuthenticationError), connect(outage.port, password=None) as stranger:
             stranger.get(KEYS[0])
         return
@@ -351,7 +350,8 @@ def test_all_is_as_before_when_the_majority_returns(outage):
         assert b"key:1\r\n" in lines
         for port in outage.dead:
             cluster.start(port)
-        cluster.wait_until_replicated(outage.port)
+        for port in cluster.ports:
+            until(lambda port=port: b"readiness:ready\r" in (attempt(ask_once, port, "INFO server") or b""))
         # A client drops its cache when it is disconnected, too.
         assert b"".join(itertools.islice(lines, 4)) in (b">2\r\n$10\r\ninvalidate\r\n_\r\n", b"")
     before = total(outage.port, "stale_reads")
