@@ -51,7 +51,7 @@ pub struct PendingAck {
 pub enum Kept {
     Yes,
     NotYet,
-    /// This lane is no longer the shard's primary, so the outcome is unknown.
+    /// This lane has been replaced as the shard's primary, so the outcome is unknown.
     Lost,
 }
 
@@ -78,8 +78,10 @@ impl Replicas {
 
     pub fn is_kept(&self, pending_ack: &PendingAck) -> Kept {
         let PendingAck { shard, epoch, place, mark } = *pending_ack;
-        let replica = self.replica(shard).filter(|replica| replica.primary_epoch() == Some(epoch));
-        let Some(replica) = replica else { return Kept::Lost };
+        let Some(replica) = self.replica(shard) else { return Kept::Lost };
+        if replica.primary_epoch() != Some(epoch) {
+            return if replica.epoch_given_up() == Some(epoch) { Kept::Yes } else { Kept::Lost };
+        }
         let is_kept = match mark {
             Some(mark) => replica.is_confirmed(mark) && replica.strong() >= place.number,
             None => replica.quorum() >= place.number,

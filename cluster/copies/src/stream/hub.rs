@@ -216,7 +216,14 @@ impl Hub {
     /// Answers the requests for confirmation that have succeeded or failed.
     pub fn confirm(&mut self, context: &Context<'_>, outbox: &mut Outbox) {
         self.confirmations.retain(|(wanted, ack, deadline)| {
-            let kept = ack.map_or(Kept::Lost, |ack| context.replicas.is_kept(&ack));
+            let kept = match ack {
+                Some(ack) => context.replicas.is_kept(ack),
+                // The replies were made before a handover, and have left their connection's queue after it.
+                None if context.replica().is_some_and(|it| it.epoch_given_up().is_some()) => {
+                    Kept::Yes
+                }
+                None => Kept::Lost,
+            };
             let waits = kept == Kept::NotYet && context.now < *deadline;
             if !waits {
                 let answer = ToLane::Confirmed { id: wanted.id, is_kept: kept == Kept::Yes };

@@ -180,6 +180,8 @@ pub struct Replica<P> {
     served: Epoch,
     /// The latest epoch that is known to have come to this member by a handover.
     handed_over: Option<Epoch>,
+    /// It is known to have ended the epoch `served` itself, by a handover.
+    has_given_up: bool,
     /// Whether the lane was last told to serve.
     serves: bool,
     rests: bool,
@@ -222,6 +224,7 @@ impl<P: Payload> Replica<P> {
             primary: None,
             served: Epoch::default(),
             handed_over: None,
+            has_given_up: false,
             serves: false,
             rests: true,
             since: None,
@@ -418,6 +421,12 @@ impl<P: Payload> Replica<P> {
         !holds(Rule::ConfirmReads) || primary.is_confirmed(mark, &self.row, &self.context, self.me)
     }
 
+    /// The epoch in which this member was last the primary, if it ended that by a handover. All in-sync replicas then
+    /// had its writes, and no other primary existed while its reads ran, so all its replies count as confirmed.
+    pub fn epoch_given_up(&self) -> Option<Epoch> {
+        self.has_given_up.then_some(self.served)
+    }
+
     /// Whether this full sync to a member is still in progress.
     pub fn gives(&self, to: Member, sync: SyncNumber) -> bool {
         self.primary.as_ref().is_some_and(|primary| primary.gives(to, sync))
@@ -445,6 +454,9 @@ impl<P: Payload> Replica<P> {
         }
         if self.is_handed_over_by(row) {
             self.handed_over = Some(row.epoch);
+        }
+        if let Some(primary) = &self.primary {
+            self.has_given_up = primary.epoch() == self.served && primary.is_relieved_by(row);
         }
         self.row = row.clone();
         let Some(assignment) = row.assignment(self.me) else {
@@ -489,6 +501,7 @@ impl<P: Payload> Replica<P> {
                     self.disk.note_replacement();
                 }
                 *primary = Some(Primary::new(row, self.me, log.last().number));
+                self.has_given_up = false;
                 self.stop_building(out);
             }
         }

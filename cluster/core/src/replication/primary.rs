@@ -16,11 +16,13 @@ use crate::row::{Row, RowContext, Seal, Step};
 use crate::rules::{Rule, holds};
 use crate::topology::RowChange;
 
-/// How long commands are parked for a handover before it is put off.
-pub const PARK_MS_MAX: u64 = 20;
+/// How long commands are parked for a handover before it is put off. This doubles with each attempt, because under
+/// steady load a replica may always be further behind.
+const PARK_MS_MIN: u64 = 20;
 
-/// The same in `single`, where all lanes have to finish their work first, and where replies wait for disks.
-const PARK_SINGLE_MS_MAX: u64 = 500;
+/// The longest such time. It applies from the start in `single`, where all lanes have to finish their work first, and
+/// where replies wait for disks.
+const PARK_MS_MAX: u64 = 500;
 
 /// The unacknowledged slices of a full sync in `single`. In `spread` many shards sync at once, with one slice each.
 const SLICES_IN_FLIGHT_MAX: usize = 16;
@@ -61,6 +63,8 @@ pub(super) struct Primary<P> {
     /// The greatest group number that may have been acknowledged to a client, also by an earlier primary.
     acknowledged: u64,
     handover: Handover,
+    /// See `PARK_MS_MIN`.
+    park_ms: u64,
 }
 
 /// A member that is to be marked as in sync once it has saved a group. Writes already wait for it, so that it does not
@@ -166,13 +170,6 @@ impl<P> Shared<'_, P> {
         self.context.copies.in_sync_min()
     }
 
-    fn park_ms_max(&self, others: &[Other<P>]) -> u64 {
-        match self.layout {
-            Layout::Spread if !others.iter().any(|it| it.disk.delays_replies()) => PARK_MS_MAX,
-            Layout::Spread | Layout::Single => PARK_SINGLE_MS_MAX,
-        }
-    }
-
     fn slices_in_flight_max(&self) -> usize {
         match self.layout {
             Layout::Spread => 1,
@@ -198,6 +195,7 @@ impl<P: Payload> Primary<P> {
             quorum: 0,
             acknowledged: inherited,
             handover: Handover::No,
+            park_ms: PARK_MS_MIN,
         };
         primary.read(row, me);
         primary
@@ -282,7 +280,10 @@ impl<P: Payload> Primary<P> {
     }
 
     pub fn others_with(&self, number: u64) -> usize {
-        self.others.iter().filter(|other| other.disk.counted() >= number).count()
+        let has_it = |other: &&Other<P>| {
+            matches!(other.progress, Progress::Streaming) && other.disk.counted() >= number
+        };
+        self.others.iter().filter(has_it).count()
     }
 
     pub fn others_synced_with(&self, number: u64) -> usize {
@@ -313,6 +314,14 @@ impl<P: Payload> Primary<P> {
     pub fn hands_over(&self) -> bool {
         let asked = |(change, _): &(RowChange, _)| matches!(change.step, Step::Promote(_));
         matches!(self.handover, Handover::Parks { .. }) || self.request.as_ref().is_some_and(asked)
+    }
+
+    /// Whether the next row grants this primary's own request for a handover.
+    pub fn is_relieved_by(&self, next: &Row) -> bool {
+        self.request.is_some_and(|(change, _)| {
+            next.version == change.version.next()
+                && next.primary.map(Step::Promote) == Some(change.step)
+        })
     }
 
     pub fn mark_read(&mut self, number: u64) -> ReadMark {
@@ -664,7 +673,7 @@ impl<P: Payload> Primary<P> {
     }
 
     /// Parks writes when the shard should get another primary, and requests the handover once all in-sync replicas have
-    /// every group.
+    /// every group and have confirmed every read. No reply waits for them after that.
     fn hand_over(&mut self, shard: &Shared<'_, P>, now: Millis) {
         let fit = |member: &Member| {
             let streams = |other: &Other<P>| {
@@ -686,7 +695,12 @@ impl<P: Payload> Primary<P> {
                     *member != shard.me && stays && fit(member)
                 };
                 let preferred = shard.row.preferred.filter(may_be_primary);
-                let any_replica = || shard.row.in_sync().find(may_be_primary);
+                // Adjacent shards choose different replicas, so that the other nodes share a stopping node's primaries.
+                let any_replica = || {
+                    let mut able = shard.row.in_sync().filter(may_be_primary);
+                    let count = able.clone().count().max(1);
+                    able.nth(shard.shard.index() % count)
+                };
                 let to =
                     preferred.or_else(|| (leaves || shard.resigns).then(any_replica).flatten());
                 if let (Some(to), None) = (to, &self.request) {
@@ -696,15 +710,32 @@ impl<P: Payload> Primary<P> {
             Handover::Parks { to, since } if self.request.is_none() => {
                 let last = shard.log.last().number;
                 let rests = shard.rests || !holds(Rule::RestFirst);
-                if rests && self.waits(shard.row, shard.me).all(|member| self.has(member) >= last) {
+                let has_all = |member| {
+                    let beat = self.other(member).map(|it| it.beat).unwrap_or_default();
+                    self.has(member) >= last && beat >= self.beat
+                };
+                if rests && self.waits(shard.row, shard.me).all(has_all) {
                     let step = Step::Promote(to);
                     let version = shard.row.version;
                     self.request = Some((RowChange { shard: shard.shard, version, step }, None));
-                } else if now.since(since) >= shard.park_ms_max(&self.others) {
+                } else if now.since(since) >= self.park_ms_max(shard.layout) {
                     self.handover = Handover::PutOff { since: now };
+                    // More time does not help a replica that is unreachable.
+                    if self.others.iter().all(|it| it.works || !it.in_sync) {
+                        self.park_ms = PARK_MS_MAX.min(2 * self.park_ms);
+                    }
                 }
             }
             Handover::Parks { .. } => {}
+        }
+    }
+
+    fn park_ms_max(&self, layout: Layout) -> u64 {
+        match layout {
+            Layout::Spread if !self.others.iter().any(|it| it.disk.delays_replies()) => {
+                self.park_ms
+            }
+            Layout::Spread | Layout::Single => PARK_MS_MAX,
         }
     }
 
