@@ -267,13 +267,18 @@ impl MemoryLinks {
         if is_same && !self.has_news && !self.has_pending_delivery {
             return (Vec::new(), false);
         }
-        (self.exchanged, self.has_news) = (Some((demand, now)), false);
+        // The demand does not account for a supply that has just arrived, so a refusal is looked at again.
+        let is_settled = !evictor.pacer().must_update_account();
+        (self.exchanged, self.has_news) =
+            (Some((demand, now)), demand.refuses_writes && !is_settled);
         self.has_pending_delivery = false;
         let mut messages = Vec::new();
         for (member, primary) in &mut self.primaries {
             if !primary.has_unmet_demand() {
                 primary.silent_since = now;
             }
+            let refuses_writes = demand.refuses_writes && primary.may_be_refused(is_settled);
+            let demand = Demand { refuses_writes, ..demand };
             if primary.is_due(demand, now) {
                 (primary.sent, primary.has_spoken, primary.wants_demand) =
                     (Some((demand, now)), false, false);
@@ -317,6 +322,13 @@ fn unsent(lane: &Lane<Group>, to: Member) -> impl Unsent {
 impl Primary {
     fn has_unmet_demand(&self) -> bool {
         self.sent.zip(self.supply).is_some_and(|((demand, _), supply)| demand.laps != supply.done)
+    }
+
+    /// Whether it has said that it cannot evict. A full node also lacks a supply while its primary is new or silent, and
+    /// that must not fail any write.
+    fn may_be_refused(&self, is_settled: bool) -> bool {
+        self.supply.is_some_and(|it| it.evictable_bytes == 0)
+            && (is_settled || self.sent.is_some_and(|(it, _)| it.refuses_writes))
     }
 
     fn is_due(&self, demand: Demand, now: Millis) -> bool {
@@ -412,6 +424,25 @@ mod tests {
                 ..Primary::default()
             };
             assert_eq!(primary.is_due(demand(after), Millis(after_ms)), is_due, "{before} {after}");
+        }
+    }
+
+    #[test]
+    fn only_a_primary_that_cannot_evict_is_told_to_refuse_writes() {
+        for (evictable_bytes, is_settled, is_refused) in [
+            (None, true, false),
+            (Some(1), true, false),
+            (Some(0), false, false),
+            (Some(0), true, true),
+        ] {
+            let supply = evictable_bytes
+                .map(|evictable_bytes| Supply { evictable_bytes, ..Supply::default() });
+            let primary = Primary { supply, ..Primary::default() };
+            assert_eq!(
+                primary.may_be_refused(is_settled),
+                is_refused,
+                "{evictable_bytes:?} {is_settled}"
+            );
         }
     }
 

@@ -88,6 +88,10 @@ impl SupplyReports {
         store: &Store,
         now: Millis,
     ) -> Option<(HolderId, Supply)> {
+        // A passive store has nothing to supply, but it serves again if its handover is put off.
+        if store.is_passive() {
+            return None;
+        }
         self.0.iter_mut().find_map(|(id, reported)| {
             let holder = HolderId(*id);
             let done = pacer.done(holder)?;
