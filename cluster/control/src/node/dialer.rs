@@ -1,12 +1,12 @@
 //! Opens the connections that lanes request. A lane that gets none asks again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ringlane_base::LaneId;
-use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{Carries, Link};
+use ringlane_cluster_core::{Member, NodeId};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -16,27 +16,43 @@ use crate::transport::{Links, Parts, Purpose, Request, Shared};
 const DIALING_MAX: usize = 64;
 const WANTED_MAX: usize = 4096;
 
-/// The limit on relays that are being opened. It leaves room for other nodes among the primary's unproven connections.
-const RELAYS_DIALING_MAX: usize = 16;
+/// The limit on connections of one kind that are being opened to one node. It keeps a frozen node from holding up the
+/// connections to others, and leaves room for other nodes among a node's unproven connections.
+const DIALING_TO_NODE_MAX: usize = 16;
 /// How long a relay waits for its turn to be opened.
 const RELAY_QUEUED_MAX: Duration = Duration::from_millis(500);
 
 type Wanted = BTreeSet<(LaneId, Member, Carries)>;
+
+/// Applies `DIALING_TO_NODE_MAX`.
+#[derive(Clone, Default)]
+struct Turns(Arc<Mutex<BTreeMap<NodeId, Arc<Semaphore>>>>);
+
+impl Turns {
+    fn of(&self, node: NodeId) -> Arc<Semaphore> {
+        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.retain(|_, turns| Arc::strong_count(turns) > 1);
+        Arc::clone(
+            nodes.entry(node).or_insert_with(|| Arc::new(Semaphore::new(DIALING_TO_NODE_MAX))),
+        )
+    }
+}
 
 #[derive(Clone)]
 pub struct Dialer {
     shared: Arc<Shared>,
     links: Links,
     dialing: Arc<Semaphore>,
-    dialing_relays: Arc<Semaphore>,
+    link_turns: Turns,
+    relay_turns: Turns,
     wanted: Arc<Mutex<Wanted>>,
 }
 
 impl Dialer {
     pub fn new(shared: Arc<Shared>, links: Links) -> Self {
         let dialing = Arc::new(Semaphore::new(DIALING_MAX));
-        let dialing_relays = Arc::new(Semaphore::new(RELAYS_DIALING_MAX));
-        Self { shared, links, dialing, dialing_relays, wanted: Arc::default() }
+        let (link_turns, relay_turns, wanted) = Default::default();
+        Self { shared, links, dialing, link_turns, relay_turns, wanted }
     }
 
     /// Connects a lane of this node with one elsewhere. Only the smaller member of the two calls, so that two
@@ -68,7 +84,8 @@ impl Dialer {
 
     async fn dial_relay(&self, to: Member) -> Option<Parts> {
         let address = self.links.address_of(to.node)?;
-        let _turn = timeout(RELAY_QUEUED_MAX, self.dialing_relays.acquire()).await.ok()?;
+        let turns = self.relay_turns.of(to.node);
+        let _turn = timeout(RELAY_QUEUED_MAX, turns.acquire()).await.ok()?;
         let introduction = self.shared.introduction(Purpose::Relay { to });
         let connected = self.shared.caller.connect(&address, &introduction).await;
         let (stream, _) =
@@ -78,7 +95,8 @@ impl Dialer {
 
     async fn dial(&self, lane: LaneId, to: Member, carries: Carries) {
         let Some(address) = self.links.address_of(to.node) else { return };
-        let _turn = self.dialing.acquire().await;
+        let turns = self.link_turns.of(to.node);
+        let _turns = (turns.acquire().await, self.dialing.acquire().await);
         let introduction = self.shared.introduction(Purpose::Lane { from: lane, to, carries });
         match self.shared.caller.connect(&address, &introduction).await {
             Ok((stream, _)) => {
@@ -91,5 +109,19 @@ impl Dialer {
 
     fn wanted(&self) -> MutexGuard<'_, Wanted> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_does_not_answer_uses_up_only_its_own_turns() {
+        let turns = Turns::default();
+        let frozen = turns.of(NodeId(1));
+        let _all = frozen.try_acquire_many(DIALING_TO_NODE_MAX as u32).unwrap();
+        assert!(turns.of(NodeId(1)).try_acquire().is_err());
+        assert!(turns.of(NodeId(2)).try_acquire().is_ok());
     }
 }
