@@ -23,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// replace it are running.
 const VOTE_MAX: Duration = Duration::from_secs(2);
 
+/// How long it then waits until the lanes of other nodes know that it stops. Only a node that hangs takes so long.
+const LEAVE_MAX: Duration = Duration::from_secs(2);
+
 /// A running node.
 pub struct Node {
     lanes: Lanes,
@@ -186,15 +189,19 @@ impl Node {
             thread::sleep(POLL_INTERVAL);
         }
         self.leadership.step_down();
-        let deadline = deadline.min(Instant::now() + VOTE_MAX);
-        while self.leadership.has_spare_vote() && Instant::now() < deadline {
-            thread::sleep(POLL_INTERVAL);
-        }
+        wait_until(deadline.min(Instant::now() + VOTE_MAX), || !self.leadership.has_spare_vote());
+        wait_until(deadline.min(Instant::now() + LEAVE_MAX), || self.lanes.leave());
     }
 
     /// Returns why the control plane failed, or which data is lost when the node exits.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
+    }
+}
+
+fn wait_until(deadline: Instant, is_done: impl Fn() -> bool) {
+    while !is_done() && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
     }
 }
 

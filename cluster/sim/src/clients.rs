@@ -1,8 +1,10 @@
 //! Simulates clients at the main ports and records their history. A client sends up to two requests at once, a read
-//! followed by a write. The server's own rules (`forward.rs`) decide what happens to them when a link is lost.
+//! followed by a write. The server's own rules (`forward.rs`) decide what happens to them when a link is lost. As
+//! in the server, a write waits for an earlier read that replicas have to confirm, so that the read can be repeated.
 
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_core::forward::{Fate, Sender, Sent};
+use ringlane_cluster_core::rules::{Rule, holds};
 
 use crate::linear::{self, Operation};
 use crate::node::{Reply, Request};
@@ -12,7 +14,8 @@ use crate::registers::Register;
 #[derive(Clone, Copy, Debug)]
 pub struct Open {
     pub request: Request,
-    sent: Sent,
+    /// None until it is first sent.
+    sent: Option<Sent>,
     /// Where it was sent, by which link, and when; None while it is held.
     pub at: Option<(usize, u32, u64)>,
     pub called_at: u64,
@@ -41,6 +44,8 @@ pub struct Book {
     seen: Vec<Seen>,
     pub answered: usize,
     pub unknown: usize,
+    /// The requests that a primary has run and could not confirm.
+    pub unconfirmed: usize,
 }
 
 impl Client {
@@ -65,8 +70,19 @@ impl Client {
             Operation { called_at: at, answered_at: None, value: write, writes: write.is_some() };
         book.seen.push(Seen { client: number, register, operation, void: level == Level::Async });
         let request = Request { id, register, write, level, takes_ms };
-        let sent = self.sender.send(write.is_some());
-        self.open.push(Open { request, sent, at: None, called_at: at });
+        self.open.push(Open { request, sent: None, at: None, called_at: at });
+    }
+
+    /// Notes that the open request at this place is sent. Returns false if it has to wait for an earlier one.
+    pub fn send(&mut self, place: usize) -> bool {
+        let is_unconfirmed_read =
+            |it: &Open| it.request.write.is_none() && it.request.level != Level::Async;
+        if self.open[..place].iter().any(is_unconfirmed_read) && holds(Rule::KeepOrder) {
+            return false;
+        }
+        let Open { sent, request, .. } = &mut self.open[place];
+        sent.get_or_insert_with(|| self.sender.send(request.write.is_some()));
+        true
     }
 
     pub fn replied(&mut self, id: usize, reply: Reply, book: &mut Book, at: u64) {
@@ -74,7 +90,10 @@ impl Client {
         let value = match reply {
             Reply::Written => self.open[place].request.write,
             Reply::Value(value) => value,
-            Reply::Unknown => return self.lose(|open| open.request.id == id, book),
+            Reply::Unknown => {
+                book.unconfirmed += 1;
+                return self.lose(|open| open.request.id == id, book);
+            }
             Reply::NotHere => {
                 // It may be retried, unless it would then see a later write of its client.
                 if self.open[place].request.write.is_none() {
@@ -97,7 +116,7 @@ impl Client {
             if !lost(open) {
                 return true;
             }
-            if sender.after_loss(open.sent) == Fate::Again {
+            if open.sent.is_none_or(|sent| sender.after_loss(sent) == Fate::Again) {
                 open.at = None;
                 return true;
             }

@@ -428,7 +428,10 @@ impl Node {
         self.pending.retain(|pending| {
             let replica = replicas.replica(pending.shard);
             let primary = replica.filter(|replica| replica.primary_epoch() == Some(pending.epoch));
+            let is_given_up = replica.and_then(Replica::epoch_given_up) == Some(pending.epoch);
             let reply = match (primary, &pending.waits) {
+                (None, Waits::Write(_)) if is_given_up => Reply::Written,
+                (None, Waits::Read(_, value)) if is_given_up => Reply::Value(*value),
                 (None, _) => Reply::Unknown,
                 (Some(replica), Waits::Write(place)) => {
                     let safe = match pending.request.level {

@@ -42,6 +42,12 @@ impl World {
             Operation::LoseVoters => self.lose_voters()?,
             Operation::Fill(policy) => self.fill(policy)?,
         }
+        if operation == Operation::Join && self.book.unconfirmed > 0 {
+            return Err(format!(
+                "handovers have left {} requests unconfirmed",
+                self.book.unconfirmed
+            ));
+        }
         let healed_ms = (self.at - began) / MS;
         self.finish(healed_ms)
     }

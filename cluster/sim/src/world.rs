@@ -514,7 +514,7 @@ impl World {
             let shard = Shard::new(open.request.register.0 % self.plan.shards);
             let row = shard.and_then(|shard| self.nodes[gateway].control.table().row(shard));
             let owner = row.and_then(|row| row.primary).and_then(|member| self.find(member.node));
-            let Some(to) = owner else { continue };
+            let Some(to) = owner.filter(|_| self.clients[number].send(place)) else { continue };
             let link = self.link(gateway, to);
             self.clients[number].open[place].at = Some((to, link, self.at));
             self.send_in_order(gateway, to, Packet::Request { link, request: open.request });

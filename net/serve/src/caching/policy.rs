@@ -1,8 +1,9 @@
-//! This file says what the classes of its keys mean for the route and the consistency level of a command.
+//! This file says what the classes of its keys mean for the route and the consistency level of a command, and which
+//! writes wait for earlier reads.
 
-use ringlane_base::{Database, Slot};
+use ringlane_base::{Database, Shard, ShardSet, Slot};
 use ringlane_cluster_copies::Level;
-use ringlane_command::{Args, CommandSpec, Flags, Keys, Run};
+use ringlane_command::{Args, CommandSpec, Flags, Keys, Run, ServeCommand, table};
 use ringlane_store::{Class, ClassUses, Classes, Consistency, WriteMode};
 
 fn classes_of<'a>(
@@ -68,15 +69,57 @@ pub fn bit_of(slot: Slot) -> u64 {
     1 << (slot.index() % 64)
 }
 
-/// Whether a write must wait for the replies that its connection `is_owed`, because it would change what an earlier read is
-/// loading. A read is noted in `loading_slots`.
+/// A connection's reads that may run again after its later commands, since it was last owed no reply.
+#[derive(Default)]
+pub struct LateReads {
+    /// A bit for each slot, modulo 64, in which one may wait for an origin.
+    loading: u64,
+    /// The shards in which one waits for replicas, and is repeated after a failover.
+    unconfirmed: Option<Box<ShardSet>>,
+}
+
+impl LateReads {
+    /// Notes a read at the level `quorum` or `strong` in the layout `spread`.
+    pub fn note_unconfirmed(&mut self, spec: &CommandSpec, args: Args<'_>) {
+        self.unconfirmed.get_or_insert_default().extend(shards_of(spec, args));
+    }
+
+    #[inline]
+    pub fn has_unconfirmed(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    #[inline(never)]
+    fn changes_unconfirmed(&mut self, spec: &CommandSpec, args: Args<'_>, is_owed: bool) -> bool {
+        self.unconfirmed.take_if(|_| !is_owed);
+        let Some(shards) = &self.unconfirmed else { return false };
+        let (spec, args) = if matches!(spec.run, Run::Serve(ServeCommand::With)) {
+            let Ok(inner) = table::resolve(args.from(2)) else { return false };
+            (inner, Args::new(args.from(2), args.blobs()))
+        } else {
+            (spec, args)
+        };
+        spec.may_replicate() && shards_of(spec, args).any(|shard| shards.has(shard))
+    }
+}
+
+fn shards_of(spec: &CommandSpec, args: Args<'_>) -> impl Iterator<Item = Shard> {
+    spec.keys_of(args).map(move |index| Shard::of(Slot::of(&args[index])))
+}
+
+/// Whether a write must wait for the replies that its connection `is_owed`, because an earlier read could see it. A read
+/// that may wait for an origin is noted.
 #[inline]
 pub fn overtakes_load(
     classes: &Classes,
     spec: &CommandSpec,
     args: Args<'_>,
-    (loading_slots, is_owed): (&mut u64, bool),
+    (reads, is_owed): (&mut LateReads, bool),
 ) -> bool {
+    if reads.has_unconfirmed() && reads.changes_unconfirmed(spec, args, is_owed) {
+        return true;
+    }
+    let loading_slots = &mut reads.loading;
     if !classes.uses(ClassUses::FILLS) {
         return false;
     }

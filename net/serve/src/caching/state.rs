@@ -56,6 +56,10 @@ impl Caching {
         &mut self.jobs
     }
 
+    pub fn has_jobs(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
     pub fn class_changes(&mut self) -> &mut ClassChanges {
         &mut self.class_changes
     }

@@ -28,6 +28,10 @@ impl WriteWaits {
         self.by_key.insert((key, stamp), (deadline, reply));
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
     /// Takes a reply to the write with this stamp, or to one that it has replaced.
     pub fn take_up_to(&mut self, key: &[u8], stamp: Stamp) -> Option<Held> {
         let key: Arc<[u8]> = key.into();

@@ -6,6 +6,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{CommandSpec, Flags, Run};
 
+use crate::caching::policy::LateReads;
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
@@ -91,8 +92,8 @@ pub struct Connection {
     pub forwarded: usize,
     /// While replies are owed, a bit for each slot, modulo 64, that their commands may use. No hot copy answers for these.
     pub busy_slots: u64,
-    /// The same for the reads that may wait for an origin.
-    pub loading_slots: u64,
+    /// The reads that later writes wait for.
+    pub loading_slots: LateReads,
     /// Set while a command that may wait for keys is under way: the number of its reply's place,
     /// and the lane where it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
@@ -141,7 +142,7 @@ impl Connection {
             window: Window::UNLIMITED,
             forwarded: 0,
             busy_slots: 0,
-            loading_slots: 0,
+            loading_slots: LateReads::default(),
             blocked: None,
             leaving_for: None,
             above_soft_since_ms: None,

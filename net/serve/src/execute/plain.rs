@@ -526,7 +526,13 @@ fn forward(
 /// See `Client::has_checks`.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
-    !connection.session.is_unrestricted || classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
+    !connection.session.is_unrestricted || has_policies(classes, connection)
+}
+
+#[inline]
+fn has_policies(classes: &Classes, connection: &Connection) -> bool {
+    classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
+        || connection.loading_slots.has_unconfirmed()
 }
 
 /// Whether a command must be refused, or the class of its key needs more than the fast path does.
@@ -541,7 +547,7 @@ fn needs_dispatch(
         return true;
     }
     let (args, is_owed) = (Args::new(words, &[]), connection.replies.places_waiting() > 0);
-    classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
+    has_policies(classes, connection)
         && (class_level(classes, spec, args) != Level::Async
             || writes_through(classes, spec, args, connection.session.database)
             || overtakes_load(classes, spec, args, (&mut connection.loading_slots, is_owed)))

@@ -47,7 +47,14 @@ pub(super) fn apply_policies(
         least = least.max(Level::Quorum);
     }
     options.level = options.level.max(least);
-    if options.level != Level::Async && !state.is_spread {
+    if options.level == Level::Async {
+        return Ok(());
+    }
+    if state.is_spread {
+        if !spec.may_replicate() && !in_transaction {
+            connection.loading_slots.note_unconfirmed(spec, args);
+        }
+    } else {
         // In the layout `single`, the connection's output waits instead of the request.
         match connection.required_acks(spec, std::mem::take(&mut options.level)) {
             Some(by_majority) if nodes.has_enough_in_sync() => {

@@ -29,6 +29,8 @@ struct LaneNews {
     /// When it last had a turn, by the clock that counts from the start of the machine.
     turn_at: AtomicU64,
     usage: Mutex<LaneUsage>,
+    /// Its peers know that the node is about to stop.
+    has_left: AtomicBool,
 }
 
 /// What a lane holds and has read, and which nodes it cannot reach.
@@ -64,6 +66,8 @@ pub struct SharedClusterState {
     end: OnceLock<Bell>,
     /// The node is about to stop, so its lanes hand over their primary roles.
     resigns: AtomicBool,
+    /// They have done so, and the node has given up its lease for good.
+    is_leaving: AtomicBool,
     nodes_wanted: AtomicU16,
     stream_queues: StreamQueues,
     freshness: Arc<Board>,
@@ -88,6 +92,7 @@ impl SharedClusterState {
             bell: OnceLock::new(),
             end: OnceLock::new(),
             resigns: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             nodes_wanted: AtomicU16::new(0),
             stream_queues: StreamQueues::new(lanes),
             freshness: Arc::new(Board::new(lanes)),
@@ -173,6 +178,12 @@ impl SharedClusterState {
     pub fn resign(&self) {
         self.resigns.store(true, Ordering::Release);
     }
+
+    /// Ends the lease, and makes the lanes tell their peers. Returns whether all of those know.
+    pub fn leave(&self) -> bool {
+        self.is_leaving.store(true, Ordering::Release);
+        self.lanes.iter().all(|lane| lane.has_left.load(Ordering::Acquire))
+    }
 }
 
 /// The lanes' side.
@@ -216,7 +227,7 @@ impl SharedClusterState {
     /// Until when primaries may take writes.
     #[inline]
     pub fn writes_until(&self) -> Millis {
-        Millis(self.writes_until.load(Ordering::Acquire))
+        Millis(if self.is_leaving() { 0 } else { self.writes_until.load(Ordering::Acquire) })
     }
 
     /// Makes the node stop once other nodes have taken over. Returns false if `end_by` has not been called.
@@ -229,6 +240,15 @@ impl SharedClusterState {
 
     pub fn resigns(&self) -> bool {
         self.resigns.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.load(Ordering::Acquire)
+    }
+
+    pub fn note_left(&self, lane: LaneId) {
+        self.lanes[lane.index()].has_left.store(true, Ordering::Release);
     }
 
     /// Records that a lane has adopted the table of this version.

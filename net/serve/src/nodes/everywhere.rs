@@ -37,6 +37,13 @@ pub fn own_epochs(table: &Table) -> Epoch {
     digest.finish()
 }
 
+/// Returns the digest of the epochs of all shards, which changes whenever one gets a new primary.
+pub fn all_epochs(table: &Table) -> Epoch {
+    let mut digest = Digest::default();
+    Shard::all().for_each(|shard| digest.add(shard, table.shard_epoch(shard)));
+    digest.finish()
+}
+
 /// What is left to do after `withdraw`.
 pub struct Withdrawn {
     /// The work to route again. None if its command has already started again.

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use ringlane_base::{LaneId, Millis, Shard, ShardSet};
+use ringlane_cluster_core::Epoch;
 use ringlane_command::Flags;
 
 use crate::message::lane_message::{LaneMessage, Returned};
@@ -14,6 +15,7 @@ use crate::message::outbox::Outbox;
 use crate::message::parcel::ReturnTo;
 use crate::message::waits::Unblock;
 use crate::nodes::blocking::{self, Timeout};
+use crate::nodes::everywhere;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::routing::Router;
 use crate::nodes::table::Table;
@@ -26,6 +28,9 @@ pub const HELD_MS_MAX: u64 = 4500;
 /// for the replies, or not want any, and a planned handover must not fail its commands.
 pub const ABANDONED_MS_MIN: u64 = 100;
 
+/// Stands for the return of work that the lane has taken back from a lost peer. It waits for no newer table.
+pub const TAKEN_BACK: Returned = Returned { version: 0, is_late: false };
+
 /// One piece of held work.
 pub struct Held {
     /// The lane that waits for the reply.
@@ -34,6 +39,8 @@ pub struct Held {
     since: Millis,
     /// The table version of the lane that returned the work. None if it was not returned.
     returned: Option<u64>,
+    /// It has been at an owner before, so it is older than the work for its shard that has not.
+    has_been_routed: bool,
     /// The sender has reported that the client has left.
     is_abandoned: bool,
 }
@@ -41,13 +48,15 @@ pub struct Held {
 /// All work that one lane holds.
 #[derive(Default)]
 pub struct HeldWork {
-    /// Work that was sent and returned. It is older than all other work for its shard.
+    /// Work that has been at an owner. It is routed first.
     returned: VecDeque<Held>,
     queue: VecDeque<Held>,
     /// The table, a link, the lease or the time has changed since the work was last routed.
     is_due: bool,
     /// The node has had no lease for so long that no work waits for an owner.
     is_impatient: bool,
+    /// The digest of all epochs when a command on all shards was last routed, and when it was found to have changed.
+    epochs: (Epoch, Millis),
     misrouted: u64,
     timeouts: u64,
 }
@@ -57,6 +66,12 @@ impl HeldWork {
     pub fn hold(&mut self, from: LaneId, work: Work, now: Millis) {
         self.is_due |= self.is_impatient;
         self.push(Held::new(from, work, None, now));
+    }
+
+    /// Holds a read that has run here without being confirmed, so that it runs again.
+    pub fn repeat(&mut self, from: LaneId, work: Work, now: Millis) {
+        self.is_due = true;
+        self.push(Held { has_been_routed: true, ..Held::new(from, work, None, now) });
     }
 
     /// Takes work that has reached this lane, which cannot run it now. Returns it to its sender, or hands it back to
@@ -99,7 +114,8 @@ impl HeldWork {
         }
         // A lane that returned a part of a command on all shards may be about to adopt the table, so that waits.
         self.is_due |= !matches!(work, Work::Spread(_));
-        self.push(Held::new(lane, work, Some(returned.version), now));
+        let version = (returned != TAKEN_BACK).then_some(returned.version);
+        self.push(Held { has_been_routed: true, ..Held::new(lane, work, version, now) });
         output
     }
 
@@ -120,12 +136,13 @@ impl HeldWork {
     /// of this lane's clients.
     pub fn route(
         &mut self,
-        held: Held,
+        mut held: Held,
         router: Router<'_>,
         now: Millis,
         has_client_left: impl FnOnce(&Work) -> bool,
     ) -> Option<Output> {
         let table = router.table();
+        self.extend_while_shards_move(&mut held, table, now);
         let (is_own, held_ms) = (held.from == table.lane(), now.since(held.since));
         let is_abandoned = held_ms >= ABANDONED_MS_MIN
             && if is_own { has_client_left(&held.work) } else { held.is_abandoned };
@@ -146,7 +163,17 @@ impl HeldWork {
             self.push(held);
             return None;
         }
-        let Held { from, mut work, since, .. } = held;
+        let Held { from, mut work, since, has_been_routed, .. } = held;
+        if is_own && to != LaneId::NOBODY && (has_been_routed || to != from) {
+            work = match work {
+                // The marks of its WATCH were at the former owner.
+                Work::RemoteTransaction(mut transaction) if transaction.watch.is_some() => {
+                    transaction.touched = true;
+                    return Some(Output::DeliverTransaction { to: from, transaction });
+                }
+                other => other,
+            };
+        }
         if let (Work::Request(parcel), Some(_)) = (&mut work, timeout) {
             blocking::note_waited(parcel, held_ms);
             parcel.held_since = None;
@@ -165,6 +192,17 @@ impl HeldWork {
             (_, true) => Output::Post { to, message: forwarding(work, since, router) },
             (_, false) => Output::Post { to, message: returning(work, table, false) },
         })
+    }
+
+    /// A command on all shards needs a moment at which no shard moves, so its time counts from the last move.
+    fn extend_while_shards_move(&mut self, held: &mut Held, table: &Table, now: Millis) {
+        let Work::Spread(spread) = &mut held.work else { return };
+        let epochs = everywhere::all_epochs(table);
+        if self.epochs.0 != epochs {
+            self.epochs = (epochs, now);
+        }
+        held.since = held.since.max(self.epochs.1);
+        spread.since = spread.since.map(|_| held.since);
     }
 
     /// Fails work that has been held for too long.
@@ -188,10 +226,12 @@ impl HeldWork {
             held.from == from
                 && held.work.route().is_some_and(|(slot, _)| shards.has(Shard::of(slot)))
         };
-        let (taken, left) = std::mem::take(&mut self.queue).into_iter().partition(is_wanted);
-        self.queue = left;
-        for held in taken {
-            outbox.post(from, returning(held.work, table, false));
+        for queue in [&mut self.returned, &mut self.queue] {
+            let (taken, left) = std::mem::take(queue).into_iter().partition(is_wanted);
+            *queue = left;
+            for held in taken {
+                outbox.post(from, returning(held.work, table, false));
+            }
         }
     }
 
@@ -256,7 +296,7 @@ impl HeldWork {
     }
 
     fn push(&mut self, held: Held) {
-        let queue = if held.returned.is_some() { &mut self.returned } else { &mut self.queue };
+        let queue = if held.has_been_routed { &mut self.returned } else { &mut self.queue };
         queue.push_back(held);
     }
 }
@@ -276,7 +316,7 @@ impl Held {
             parcel.requests[0].redirect_to_primary();
         }
         let since = work.held_since().unwrap_or(now);
-        Self { from, work, since, returned, is_abandoned: false }
+        Self { from, work, since, returned, has_been_routed: false, is_abandoned: false }
     }
 }
 
@@ -325,7 +365,9 @@ fn running(from: LaneId, work: Work) -> Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::fixtures::{Cluster, HERE, PEER, describe, parcel, shard_of};
+    use crate::message::exec_options::ExecOptions;
+    use crate::message::gather::{Recipient, Spread};
+    use crate::nodes::fixtures::{Cluster, HERE, PEER, describe, member, parcel, shard_of};
 
     const START: Millis = Millis(1000);
 
@@ -359,6 +401,36 @@ mod tests {
         assert!(route(&mut held, &mut cluster, 10, false).is_empty());
         cluster.table.set_lease(true);
         assert_eq!(route(&mut held, &mut cluster, 20, false), ["run incr", "run get"]);
+    }
+
+    #[test]
+    fn work_of_a_lost_peer_runs_before_later_work_without_a_new_epoch() {
+        let (mut cluster, mut held) = (Cluster::new(), HeldWork::default());
+        let key = cluster.key_at(PEER);
+        held.hold(HERE, request(&format!("INCR {key}")), START);
+        let mut sent = parcel(&[(1, &format!("GET {key}"))]);
+        sent.requests[0].epoch = cluster.table.shard_epoch(shard_of(&key));
+        assert!(held.on_returned(HERE, Work::Request(sent), TAKEN_BACK, START).is_none());
+        assert_eq!(route(&mut held, &mut cluster, 10, false), ["forward get", "forward incr"]);
+    }
+
+    #[test]
+    fn a_command_on_all_shards_is_held_for_as_long_as_shards_move() {
+        let (mut cluster, mut held) = (Cluster::new(), HeldWork::default());
+        let shard = shard_of(&cluster.key_at(PEER));
+        cluster.table.set_lease(false);
+        let spec = ringlane_command::table::find(b"dbsize").expect("the command exists");
+        let (to, options, args) = (Recipient::Nobody, ExecOptions::default(), Vec::new());
+        held.hold(
+            HERE,
+            Work::Spread(Box::new(Spread { to, spec, options, args, since: None })),
+            START,
+        );
+        assert!(route(&mut held, &mut cluster, 0, false).is_empty());
+        cluster.move_shard(shard, member(0));
+        assert!(route(&mut held, &mut cluster, HELD_MS_MAX, false).is_empty());
+        assert_eq!(route(&mut held, &mut cluster, 2 * HELD_MS_MAX, false).len(), 1);
+        assert_eq!(held.timeouts(), 1);
     }
 
     #[test]

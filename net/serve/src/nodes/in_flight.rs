@@ -21,7 +21,7 @@ use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::sent::{RequestId, Sent};
 use crate::nodes::users::carries_user;
 use crate::nodes::wire::{self, Ended, PeerMessage, Word, Words, id_of};
-use crate::nodes::work::Work;
+use crate::nodes::work::{self, Work};
 
 /// A watching client of another node has that node's client id. The peer's number is stored above this many bits.
 const WATCHER_BITS: u32 = 48;
@@ -63,6 +63,18 @@ pub struct InFlight {
     waits: HashSet<u32>,
     /// The version of this lane's users.
     users_version: u64,
+    /// The peer's node is about to stop, and runs nothing that it has not answered.
+    is_leaving: bool,
+    farewell: Farewell,
+}
+
+/// Whether the peer knows that this node is about to stop.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Farewell {
+    #[default]
+    Unsent,
+    Sent,
+    Seen,
 }
 
 impl InFlight {
@@ -84,6 +96,19 @@ impl InFlight {
 
     pub fn set_users_version(&mut self, version: u64) {
         self.users_version = version;
+    }
+
+    /// Tells the peer once that this node is about to stop. Returns whether it has seen that.
+    pub fn say_leaving(&mut self, out: &mut Vec<u8>) -> bool {
+        if self.farewell == Farewell::Unsent {
+            self.farewell = Farewell::Sent;
+            frame_message(&PeerMessage::Leaving, out);
+        }
+        self.farewell == Farewell::Seen
+    }
+
+    pub fn note_leaving(&mut self) {
+        self.is_leaving = true;
     }
 
     fn name_users_version(&self, commands: &Parcel, out: &mut Vec<u8>) {
@@ -269,15 +294,7 @@ impl InFlight {
                 LaneMessage::Unblock { connection, sequence: u32::from(id.position), how }
             }
             PeerMessage::Watch { gather, connection, id, keys } => {
-                let keys = keys.0.into_iter().map(|key| key.0.into()).collect();
-                let (id, database) = (with_peer(from, id), Database(0));
-                LaneMessage::Watch(Box::new(WatchRequest {
-                    gather,
-                    connection,
-                    id,
-                    database,
-                    keys,
-                }))
+                watch_request(gather, connection, with_peer(from, id), keys)
             }
             PeerMessage::Watched { gather } => {
                 LaneMessage::Watched { gather: self.watches.take(&gather)? }
@@ -309,8 +326,14 @@ impl InFlight {
             PeerMessage::Close => return Some(Received::CloseOffer),
             PeerMessage::Closed { agrees } => return Some(Received::CloseResponse { agrees }),
             PeerMessage::KeyspaceEvents(value) => LaneMessage::KeyspaceEvents(value.0.into()),
+            PeerMessage::LeavingSeen => {
+                self.farewell = Farewell::Seen;
+                return None;
+            }
             // `Transport` handles these.
-            PeerMessage::Ping | PeerMessage::Pong | PeerMessage::News(_) => return None,
+            PeerMessage::Ping | PeerMessage::Pong | PeerMessage::News(_) | PeerMessage::Leaving => {
+                return None;
+            }
         }))
     }
 
@@ -320,13 +343,19 @@ impl InFlight {
         let waits = self.waits.drain().map(|gather| Output::Awaited { gather, replicas: 0 });
         let mut outputs: Vec<Output> = watches.chain(waits).collect();
         outputs.extend(self.lose_requests(now));
-        let transactions = self.transactions.drain().map(|(_, it)| Work::RemoteTransaction(it));
-        outputs.extend(transactions.map(|work| Output::Fail(work, Failure::Unknown)));
+        for (_, transaction) in self.transactions.drain() {
+            // Its connection has sent nothing behind it.
+            let is_repeated = self.is_leaving || work::only_reads(&transaction.commands);
+            outputs.push(repeat_or_fail(Work::RemoteTransaction(transaction), is_repeated));
+        }
+        self.farewell = Farewell::Unsent;
         outputs
     }
 
-    /// A write fails, because it may have run. A read is sent again, unless its client has sent a later write, which it
-    /// would then see. So is a blocking command, whose client would do the same after an error.
+    /// A write fails if it may have run. A read is sent again, unless its client has sent such a write to its slot
+    /// later, which it would then see. So is a blocking command, whose client would do the same after an error.
+    ///
+    /// Only the unanswered writes count, because no write overtakes a read of its client in the same slot.
     fn lose_requests(&mut self, now: Millis) -> Vec<Output> {
         let mut have_written = HashSet::new();
         let mut outputs = Vec::new();
@@ -335,29 +364,30 @@ impl InFlight {
             let Some(mut parcel) = self.requests.take_back(id) else { continue };
             blocking::note_waited(&mut parcel, now.since(sent_at));
             let request = &parcel.requests[0];
-            let client = match request.return_to {
-                ReturnTo::Place { connection, .. } => Some(connection),
-                // A part of a reply does not name its client.
-                ReturnTo::Part { .. } | ReturnTo::Slice { .. } => None,
-            };
+            let target = (request.client, work::route_of(&parcel).map(|(slot, _)| slot));
             // The client of a command on all shards waits for it, and flushing the shards twice does no harm.
-            let is_on_all = request.spec.is_on_databases();
-            let blocks = blocking::timeout(&parcel).is_some();
-            let writes = request.spec.may_replicate() && !is_on_all && !blocks;
-            let is_retried = is_on_all || (!writes && !have_written.contains(&client));
-            if writes {
-                have_written.insert(client);
-            }
-            let work = Work::Request(parcel);
-            outputs.push(if is_retried {
-                Output::Hold(work)
+            let is_repeated = if self.is_leaving || request.spec.is_on_databases() {
+                true
+            } else if request.spec.may_replicate() {
+                have_written.insert(target);
+                blocking::timeout(&parcel).is_some()
             } else {
-                Output::Fail(work, Failure::Unknown)
-            });
+                !have_written.contains(&target)
+            };
+            outputs.push(repeat_or_fail(Work::Request(parcel), is_repeated));
         }
         outputs.reverse();
         outputs
     }
+}
+
+fn repeat_or_fail(work: Work, is_repeated: bool) -> Output {
+    if is_repeated { Output::Hold(work) } else { Output::Fail(work, Failure::Unknown) }
+}
+
+fn watch_request(gather: u32, connection: ConnectionId, id: WatchId, keys: Words) -> LaneMessage {
+    let (database, keys) = (Database(0), keys.0.into_iter().map(|key| key.0.into()).collect());
+    LaneMessage::Watch(Box::new(WatchRequest { gather, connection, id, database, keys }))
 }
 
 /// Appends one message as a frame.
@@ -434,6 +464,22 @@ mod tests {
         ];
         assert_eq!(describe(in_flight.lose(Millis(5))), expected);
         assert!(in_flight.is_empty());
+    }
+
+    #[test]
+    fn after_a_loss_only_a_later_write_to_its_slot_fails_a_read() {
+        let requests = parcel(&[(1, "GET a"), (1, "LLEN l"), (1, "INCR b"), (1, "BLPOP l 0")]);
+        let reading = RemoteTransaction::new(9, None, parcel(&[(2, "GET b")]));
+        let mut in_flight = after_sending([
+            LaneMessage::Requests(requests),
+            LaneMessage::RemoteTransaction(Box::new(reading)),
+        ]);
+        let outputs = in_flight.lose(Millis(5));
+        assert!(matches!(outputs.last(), Some(Output::Hold(Work::RemoteTransaction(_)))));
+        assert_eq!(
+            describe(outputs)[..4],
+            ["hold get", "fail llen Unknown", "fail incr Unknown", "hold blpop"]
+        );
     }
 
     #[test]

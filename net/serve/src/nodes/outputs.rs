@@ -23,7 +23,7 @@ pub enum Output {
     RestartScan { gather: u32 },
     /// Post a message to another lane.
     Post { to: LaneId, message: LaneMessage },
-    /// Hold work of this lane's clients until its shard has an owner.
+    /// Route work of this lane's clients again that was meant for a peer, ahead of later work for its shard.
     Hold(Work),
     /// Record that a client's blocking command is held, and so waits at no lane.
     BlockedNowhere(ReturnTo),

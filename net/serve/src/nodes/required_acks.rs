@@ -1,5 +1,6 @@
 //! This file holds the replies to commands that ran with the consistency level `quorum` or `strong`. A reply waits
-//! until enough replicas have the command's changes, or have confirmed that this lane is still the primary.
+//! until enough replicas have the command's changes, or have confirmed that this lane is still the primary. If it may
+//! no longer be, a read is withdrawn to run again.
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_copies::{ACK_MS_MAX, Kept, PendingAck};
@@ -11,6 +12,8 @@ use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::Parcel;
 use crate::message::waits::UNCONFIRMED;
 use crate::nodes::outputs::Output;
+use crate::nodes::table::Table;
+use crate::nodes::work::{self, Work};
 
 pub const NO_REPLICAS: CommandError = CommandError::Fixed(
     "NOREPLICAS The shard has no second in-sync replica, which quorum and strong require. The command has not run.",
@@ -24,7 +27,10 @@ pub enum Finished {
 
 /// The replies that wait for acknowledgements. `Ack` identifies what each one waits for.
 pub struct PendingReplies<Ack = PendingAck> {
+    /// In the order in which they have run.
     pending: Vec<Pending<Ack>>,
+    /// The version of the table at the last `withdraw_reads`.
+    table_version: u64,
 }
 
 struct Pending<Ack> {
@@ -37,7 +43,7 @@ struct Pending<Ack> {
 
 impl<Ack> Default for PendingReplies<Ack> {
     fn default() -> Self {
-        Self { pending: Vec::new() }
+        Self { pending: Vec::new(), table_version: 0 }
     }
 }
 
@@ -54,22 +60,39 @@ impl<Ack> PendingReplies<Ack> {
         timeout: FailureTimeout,
         now: Millis,
     ) -> Vec<Output> {
-        let mut outputs = Vec::new();
-        let mut at = 0;
-        while let Some(pending) = self.pending.get(at) {
-            let kept = status(&pending.ack);
-            if kept == Kept::NotYet && now.since(pending.since) < timeout.stretch(ACK_MS_MAX) {
-                at += 1;
-                continue;
-            }
-            // Each reply has a reserved place in its connection, so their order does not matter.
-            let Pending { to, finished, .. } = self.pending.swap_remove(at);
-            outputs.push(match kept {
-                Kept::Yes => finished.deliver(to),
-                Kept::NotYet | Kept::Lost => finished.fail(to),
-            });
+        let is_over = |it: &mut Pending<Ack>| {
+            status(&it.ack) != Kept::NotYet || now.since(it.since) >= timeout.stretch(ACK_MS_MAX)
+        };
+        let output = |Pending { ack, to, finished, .. }| match status(&ack) {
+            Kept::Yes => finished.deliver(to),
+            Kept::NotYet | Kept::Lost => finished.fail(to),
+        };
+        self.pending.extract_if(.., is_over).map(output).collect()
+    }
+
+    /// Takes out the unconfirmed reads, if the node has no lease or their shards have new primaries. Each comes with the
+    /// lane that waits for it.
+    pub fn withdraw_reads(
+        &mut self,
+        status: impl Fn(&Ack) -> Kept,
+        table: &Table,
+    ) -> Vec<(LaneId, Work)> {
+        let version = std::mem::replace(&mut self.table_version, table.version());
+        if table.has_lease() && version == table.version() {
+            return Vec::new();
         }
-        outputs
+        let is_withdrawn = |it: &mut Pending<Ack>| {
+            it.finished.can_run_again()
+                && match status(&it.ack) {
+                    Kept::Yes => false,
+                    Kept::NotYet => !table.has_lease(),
+                    Kept::Lost => true,
+                }
+        };
+        self.pending
+            .extract_if(.., is_withdrawn)
+            .map(|it| (it.to, it.finished.into_work(it.since)))
+            .collect()
     }
 
     pub fn count(&self) -> usize {
@@ -89,6 +112,32 @@ impl Finished {
             Self::RemoteTransaction(transaction) => transaction.is_unknown = true,
         }
         self.deliver(to)
+    }
+
+    fn can_run_again(&self) -> bool {
+        match self {
+            // A parcel keeps its request only if that is a read.
+            Self::Requests(parcel) => !parcel.requests.is_empty() && work::only_reads(parcel),
+            // Its first run has removed the marks of a WATCH.
+            Self::RemoteTransaction(it) => it.watch.is_none() && work::only_reads(&it.commands),
+        }
+    }
+
+    /// Drops the replies. The wait for an owner counts from `since`.
+    fn into_work(self, since: Millis) -> Work {
+        match self {
+            Self::Requests(parcel) => {
+                let mut alone = work::copy_alone(&parcel, parcel.requests[0]);
+                alone.held_since = Some(since);
+                Work::Request(alone)
+            }
+            Self::RemoteTransaction(mut transaction) => {
+                transaction.commands.replies.clear();
+                transaction.commands.answers.clear();
+                transaction.commands.held_since = Some(since);
+                Work::RemoteTransaction(transaction)
+            }
+        }
     }
 
     fn deliver(self, to: LaneId) -> Output {

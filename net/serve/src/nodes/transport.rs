@@ -15,7 +15,7 @@ use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::outbox::Outbox;
 use crate::nodes::compression::{LinkCompression, is_compressed_between};
 use crate::nodes::demand::{Need, Pair};
-use crate::nodes::in_flight::{self, Received};
+use crate::nodes::in_flight::{self, InFlight, Received};
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::notes::shorten;
 use crate::nodes::outputs::Output;
@@ -250,6 +250,11 @@ impl Transport {
                 self.send_now(from, &PeerMessage::Pong);
                 None
             }
+            Frame::Message(PeerMessage::Leaving) => {
+                in_flight.into_iter().for_each(InFlight::note_leaving);
+                self.send_now(from, &PeerMessage::LeavingSeen);
+                None
+            }
             Frame::Message(message) => in_flight.and_then(|it| it.receive(from, message)),
         })
     }
@@ -386,6 +391,19 @@ impl Transport {
             Some((link.id(), link.peer(), due))
         });
         due.collect()
+    }
+
+    /// Tells each peer with a request link that this node is about to stop. Returns whether all have seen that. Every
+    /// reply must have been flushed, and the lane must run nothing for them any more.
+    pub fn say_leaving(&mut self) -> bool {
+        let mut is_seen = true;
+        for (_, peer) in self.peers.iter_mut() {
+            let place = peer.demand.link(Carries::Requests);
+            if let Some(link) = place.and_then(|place| self.links.at(place)) {
+                is_seen &= !peer.demand.has_unsent() && peer.in_flight.say_leaving(link.output());
+            }
+        }
+        is_seen
     }
 
     /// Offers a peer to close the idle request link. Nothing more is sent on it until the peer responds.

@@ -111,6 +111,10 @@ pub enum PeerMessage {
     Closed {
         agrees: bool,
     },
+    /// The sender's node is about to stop. It has answered everything that it has run, and runs nothing more. This and
+    /// its response require protocol 4.
+    Leaving,
+    LeavingSeen,
 }
 
 /// A byte string from a client.
@@ -196,6 +200,8 @@ choices! {
         18 RemoteTransactionAbandoned { number }
         19 Close
         20 Closed { agrees }
+        21 Leaving
+        22 LeavingSeen
         48 Note(note)
         65 UsersVersion(version)
     }
@@ -765,6 +771,8 @@ mod tests {
             (PeerMessage::RemoteTransactionAbandoned { number: 1 }, "1201000000"),
             (PeerMessage::Close, "13"),
             (PeerMessage::Closed { agrees: true }, "1401"),
+            (PeerMessage::Leaving, "15"),
+            (PeerMessage::LeavingSeen, "16"),
         ] {
             let written: Vec<String> =
                 bytes_of(&message).iter().map(|byte| format!("{byte:02x}")).collect();

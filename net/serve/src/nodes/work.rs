@@ -114,6 +114,11 @@ pub fn client_of(recipient: Recipient) -> Option<ConnectionId> {
     }
 }
 
+/// Whether none of these commands changes anything, so that they can be repeated.
+pub fn only_reads(commands: &Parcel) -> bool {
+    commands.requests.iter().all(|request| !request.spec.may_replicate())
+}
+
 /// Copies one request of a parcel into a parcel of its own.
 pub fn copy_alone(parcel: &Parcel, request: Request) -> Box<Parcel> {
     let mut alone = Box::<Parcel>::default();

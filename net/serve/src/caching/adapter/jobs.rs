@@ -77,7 +77,8 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
         if job.classes_version().is_some() {
             state.refresh_settings();
         }
-        if !state.gate.is_open()
+        // A primary in `single` finishes its jobs before it hands over.
+        if !(state.gate.is_open() || state.stream.is_draining())
             || job.classes_version() > Some(state.caching.class_changes.version())
         {
             return Status::WaitsForNodes;

@@ -232,6 +232,12 @@ fn finish_load(state: &mut LaneState, job: &OriginJob, answer: OriginAnswer) {
 fn finish_write(state: &mut LaneState, job: &OriginJob, answer: &OriginAnswer) {
     let (key, now) = (job.key.as_key(), state.store.now().steady);
     if matches!(answer, OriginAnswer::Failed(_)) || !serves(state, key.slot) {
+        // The shard may be in a handover. Its next primary delivers the write again, but its client need not wait for that.
+        while matches!(answer, OriginAnswer::Delivered)
+            && let Some(reply) = state.caching.write_waits.take_up_to(key.bytes, job.stamp)
+        {
+            release(state, reply, None);
+        }
         return state.caching.deliveries.end_call(key.bytes, Then::PauseFrom(now));
     }
     let is_newest = state.store.clear_undelivered(&key, job.stamp);

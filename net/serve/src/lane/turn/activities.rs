@@ -33,6 +33,7 @@ use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
 use crate::nodes::adapter::revoked::review_sent;
+use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
 use crate::offload::jobs::JOB_UNITS;
 use crate::pubsub::deliver::DELIVERIES_A_SLICE;
@@ -116,7 +117,11 @@ activities! {
         // This runs before any command, because shard ownership must not change within a turn.
         "table" within 1 "check",
             due |lane| lane.state.nodes.as_ref().is_some_and(|nodes| nodes.is_due()),
-            slice |lane| { lane.state.look_at_table(); stale_reads::begin_turn(&mut lane.state); };
+            slice |lane| {
+                lane.state.look_at_table();
+                repeat_unconfirmed_reads(&mut lane.state);
+                stale_reads::begin_turn(&mut lane.state);
+            };
         "stream" within TURN_BUDGET_US "microseconds", due Lane::is_stream_due, slice Lane::read_stream;
         "gate" within 1 "check per waiting connection", due Lane::is_gate_due, slice Lane::update_gate;
         "cold_reads" within SLICE_US "microseconds", due |lane| cold::can_resume(&lane.state),
@@ -198,7 +203,7 @@ activities! {
         "idle_clients" within IDLE_CHECKS_A_TICK "connections", slice Lane::check_idle_clients;
         "withheld" within 1 "check", slice |lane| { lane.withheld_long.append(&mut lane.withheld); false };
         "links" within 1 "question per link", slice Lane::tend_links;
-        "shutdown" within 1 "check", slice Lane::drain_if_told;
+        "shutdown" within 1 "check", slice |lane| { leaving::tick(&mut lane.state); lane.drain_if_told() };
     }
     between turns {
         // Expiry, eviction ahead of need, flushes.

@@ -50,12 +50,14 @@ impl Lane {
         }
     }
 
-    /// Whether no command is in progress here, other than those that wait for a key.
+    /// Whether no command is in progress here, other than those that wait for a key, and no reply waits for replicas.
     fn is_idle(&self) -> bool {
         let state = &self.state;
         state.coordinators.len() + state.bulk_commands.len() + state.offloads.len() == 0
             && !state.locks.any()
             && state.fetches.is_idle()
+            && !state.caching.has_jobs()
+            && state.nodes.as_ref().is_none_or(|nodes| nodes.awaiting_ack() == 0)
             && state.cut_parcels.is_empty()
             && state.outbox.is_empty()
             && !self.has_messages()

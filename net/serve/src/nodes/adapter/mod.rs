@@ -6,8 +6,10 @@
 //! | `routing.rs` | a new table; work that is sent, held or returned |
 //! | `peers.rs` | messages to and from peers; links that open, close or fail |
 //! | `replication.rs` | steps of replication, acknowledgements and WAIT |
+//! | `leaving.rs` | the end of this node, of which its peers are told |
 //! | `revoked.rs` | new users, who may forbid requests that have been sent |
 
+pub mod leaving;
 mod peers;
 mod replication;
 pub mod revoked;
@@ -22,6 +24,7 @@ use crate::io::reply_buffer::ReplyBuffer;
 use crate::lane::state::LaneState;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Request, ReturnTo};
+use crate::nodes::held::TAKEN_BACK;
 use crate::nodes::outputs::{Failure, Output};
 use crate::nodes::reads::diversion;
 use crate::nodes::work::Work;
@@ -54,7 +57,7 @@ impl LaneState {
                 }
                 self.outbox.post(to, message);
             }
-            Output::Hold(work) => self.hold(self.lane, work),
+            Output::Hold(work) => self.on_not_home(work, TAKEN_BACK),
             Output::BlockedNowhere(place) => self.note_blocked_at(place, LaneId::NOBODY),
             Output::Fail(work, failure) => self.fail_work(work, failure),
             Output::TimeOut(work) => {
@@ -102,6 +105,26 @@ impl LaneState {
         {
             *at = lane;
         }
+    }
+}
+
+/// Follows `look_at_table`. It holds the reads that can no longer be confirmed here, so that they run again at the next
+/// primary, ahead of later commands. Only under protocol 4 does the sender keep its later writes back for that.
+#[inline]
+pub fn repeat_unconfirmed_reads(state: &mut LaneState) {
+    while let Some(nodes) = state.nodes.as_deref_mut()
+        && nodes.pending_replies.count() > 0
+        && nodes.speaks(4)
+        && let Some(replicas) = nodes.replication.replicas()
+    {
+        let reads = nodes.pending_replies.withdraw_reads(|ack| replicas.is_kept(ack), &nodes.table);
+        if reads.is_empty() {
+            return;
+        }
+        for (from, work) in reads {
+            nodes.held.repeat(from, work, nodes.now);
+        }
+        state.look_at_table();
     }
 }
 

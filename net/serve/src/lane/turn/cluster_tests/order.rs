@@ -1,7 +1,10 @@
 //! These tests check that one client's commands keep their order while their shard moves between nodes, however the
-//! lanes interleave.
+//! lanes interleave, and that its reads are repeated.
 
 use std::time::Duration;
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::settings::SettingsChange;
 
 use super::*;
 use crate::io::clock;
@@ -72,6 +75,114 @@ fn a_client_keeps_its_order_while_a_shard_moves() {
             heard.split_whitespace().filter(|word| word.starts_with(':')).collect();
         assert_eq!(heard, expected, "seed {seed}");
     }
+}
+
+#[test]
+fn a_handover_waits_until_the_replicas_have_confirmed_a_read() {
+    let (mut nodes, key, shard) = replicated();
+    let mut client = nodes.client(1);
+    client.send(&format!("WITH strong GET {key}"));
+    nodes.turn_alone(1);
+    nodes.change(shard, Step::Prefer(member(2, 1)));
+    nodes.publish();
+    nodes.turn_alone(1);
+    nodes.apply_asked();
+    assert_eq!(nodes.owner(&key).node, identity(1).node);
+    while nodes.owner(&key) != member(2, 1) {
+        clock::pass(STILL);
+        nodes.decide();
+    }
+    nodes.come_to_rest();
+    assert_eq!(client.hear(), "$1 1");
+}
+
+#[test]
+fn an_unconfirmed_read_is_repeated_after_a_failover_and_sees_no_later_write() {
+    for (node, lane) in [(0, 0), (1, 0), (1, 1)] {
+        let (mut nodes, key, shard) = replicated();
+        let [mut client, mut other] =
+            [(); 2].map(|()| nodes.client_of(node, LaneId(lane), PortKind::Main));
+        // One replica confirms nothing from now on.
+        nodes.cut(1, 2);
+        assert_eq!(nodes.ask(&mut client, &format!("WITH strong GET {key}\nINCR {key}")), "");
+        let transaction = format!("CLIENT CONSISTENCY strong\nMULTI\nEXISTS {key}\nEXEC");
+        assert_eq!(nodes.ask(&mut other, &transaction), "+OK +OK +QUEUED");
+        nodes.nodes[1].cluster_state().allow_writes(Millis(0));
+        nodes.come_to_rest();
+        nodes.change(shard, Step::Fence);
+        nodes.change(shard, Step::Promote(member(0, 1)));
+        nodes.publish();
+        nodes.come_to_rest();
+        assert_eq!((&client.hear()[..], &other.hear()[..]), ("$1 1 :2", "*1 :1"), "{node} {lane}");
+    }
+}
+
+#[test]
+fn a_read_that_is_lost_with_its_link_runs_before_the_writes_that_were_held_meanwhile() {
+    let (mut nodes, key, shard) = replicated();
+    let mut client = nodes.client(0);
+    client.send(&format!("GET {key}"));
+    nodes.turn_alone(0);
+    nodes.change(shard, Step::Fence);
+    nodes.change(shard, Step::Promote(member(2, 1)));
+    nodes.publish();
+    client.send(&format!("INCR {key}"));
+    nodes.turn_alone(0);
+    nodes.cut(0, 1);
+    nodes.come_to_rest();
+    assert_eq!(client.hear(), "$1 1 :2");
+}
+
+#[test]
+fn writes_in_flight_to_a_node_that_has_left_run_once_at_the_new_primary() {
+    let (mut nodes, key, shard) = replicated();
+    // The first node does not learn of the new primary before the old one has gone.
+    nodes.change(shard, Step::Fence);
+    nodes.change(shard, Step::Promote(member(2, 1)));
+    nodes.version += 1;
+    (1..NODES).for_each(|node| nodes.show(node));
+    while !nodes.nodes[1].cluster_state().leave() {
+        nodes.come_to_rest();
+    }
+    let (mut client, mut other) = (nodes.client(0), nodes.client(0));
+    client.send(&format!("GET {key}\nINCR {key}"));
+    other.send(&format!("MULTI\nINCR {{{key}}}other\nEXEC"));
+    nodes.turn_alone(0);
+    nodes.cut(0, 1);
+    nodes.show(0);
+    nodes.come_to_rest();
+    assert_eq!((&client.hear()[..], &other.hear()[..]), ("$1 1 :2", "+OK +QUEUED *1 :1"));
+}
+
+#[test]
+fn a_watching_transaction_that_misses_its_primary_does_not_run_at_the_next() {
+    let (mut nodes, key, shard) = replicated();
+    let mut client = nodes.client(0);
+    assert_eq!(
+        nodes.ask(&mut client, &format!("WATCH {key}\nMULTI\nINCR {key}")),
+        "+OK +OK +QUEUED"
+    );
+    client.send("EXEC");
+    nodes.turn_alone(0);
+    nodes.change(shard, Step::Fence);
+    nodes.change(shard, Step::Promote(member(2, 1)));
+    nodes.publish();
+    nodes.come_to_rest();
+    assert_eq!(client.hear(), "*-1");
+}
+
+/// Three nodes of protocol 4, and a key with the value 1 whose primary is the second and whose replicas are the others.
+fn replicated() -> (Nodes, String, Shard) {
+    let mut nodes = Nodes::new(NODES);
+    nodes.table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol: 4, hash_seed: 0 }));
+    nodes.publish();
+    let key = nodes.key_at(1);
+    nodes.full_sync(&key, member(2, 1));
+    nodes.full_sync(&key, member(0, 1));
+    let mut client = nodes.client(1);
+    assert_eq!(nodes.ask(&mut client, &format!("WITH strong SET {key} 1")), "+OK");
+    let shard = Shard::of(ringlane_base::Slot::of(key.as_bytes()));
+    (nodes, key, shard)
 }
 
 impl Nodes {
