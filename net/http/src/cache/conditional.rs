@@ -221,8 +221,12 @@ impl Target {
         check.push(&[b"DIGEST", &self.key]);
         let mut connection = state.pool.open().await?;
         for _ in 0..ATTEMPTS_MAX {
-            let digest =
-                connection.exchange(&check, &state.memory).await?.success(check.commands())?;
+            let answers = connection.exchange(&check, &state.memory).await?;
+            if answers.is_cut_short() {
+                connection = state.pool.open().await?;
+                continue;
+            }
+            let digest = answers.success(check.commands())?;
             self.check(bytes(&digest), if_absent)?;
             if let Some(results) = operation.run_watched(state, &mut connection).await? {
                 return Ok(results);

@@ -339,7 +339,7 @@ impl Operation {
         }
     }
 
-    /// Runs it on a connection that watches its key. `None`: the key has changed, and nothing was done.
+    /// Runs it on a connection that watches its key. `None`: the key or its primary has changed, and nothing was done.
     pub async fn run_watched(
         &self,
         state: &State,
@@ -347,7 +347,7 @@ impl Operation {
     ) -> Result<Option<Vec<Value>>, Problem> {
         let commands = self.batch.commands();
         let answers = connection.exchange(&self.batch, &state.memory).await?;
-        if matches!(answers.get(commands - 1)?, Value::NullArray) {
+        if answers.is_cut_short() || matches!(answers.get(commands - 1)?, Value::NullArray) {
             return Ok(None);
         }
         results(&answers, 0..commands, &self.omitted).map(Some)

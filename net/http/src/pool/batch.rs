@@ -3,9 +3,9 @@
 use std::fmt;
 
 use axum::http::StatusCode;
-use ringlane_command::{Access, Flags, Run, ServeCommand, renames, table};
+use ringlane_command::{Access, CommandSpec, Flags, Run, ServeCommand, renames, table};
 use ringlane_resp::limits::ARGS_MAX;
-use ringlane_resp::write_command;
+use ringlane_resp::{Value, write_command};
 use ringlane_serve::Scope;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -37,6 +37,16 @@ pub struct Batch {
     needs_primary: bool,
     /// The client has chosen a command itself.
     has_asked: bool,
+}
+
+/// What is left of a batch whose connection has closed.
+pub struct Rest {
+    /// The commands that restore the session, and then those that are left.
+    pub batch: Batch,
+    /// The number of the former.
+    pub restoring: usize,
+    /// The number of answers that stay valid.
+    pub kept: usize,
 }
 
 impl Batch {
@@ -159,6 +169,60 @@ impl Batch {
         self.looks_back |= other.looks_back;
         self.in_transaction = other.in_transaction;
     }
+
+    /// Returns what a new connection has to run after so many answers. A transaction begins again. Returns None if the
+    /// state of the connection cannot be restored, or if a command that `may_have_run` must not run twice.
+    pub fn rest(&self, answered: usize, may_have_run: bool) -> Option<Rest> {
+        let commands = self.parse()?;
+        let mut batch = Self { has_asked: self.has_asked, ..Self::default() };
+        let mut multi = None;
+        for (index, words) in commands[..answered].iter().enumerate() {
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            let spec = table::resolve(&words).ok()?;
+            match spec.run {
+                Run::Serve(ServeCommand::Multi) => multi = multi.or(Some(index)),
+                Run::Serve(ServeCommand::Exec | ServeCommand::Discard) => multi = None,
+                _ if multi.is_none() && sets_session(spec) => batch.write(&words),
+                run if marks(run) => return None,
+                Run::Serve(_) | Run::Store(_) => {}
+            }
+        }
+        let (restoring, kept) = (batch.commands, multi.unwrap_or(answered));
+        for words in &commands[kept..] {
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            if may_have_run && !table::resolve(&words).is_ok_and(can_run_twice) {
+                return None;
+            }
+            batch.write(&words);
+        }
+        Some(Rest { batch, restoring, kept })
+    }
+
+    /// The words of each command.
+    fn parse(&self) -> Option<Vec<Vec<Vec<u8>>>> {
+        let (mut commands, mut bytes) = (Vec::new(), &self.bytes[..]);
+        while !bytes.is_empty() {
+            let Ok(Some((Value::Array(words), length))) = Value::parse(bytes) else { return None };
+            let word = |it| if let Value::Bulk(word) = it { Some(word) } else { None };
+            commands.push(words.into_iter().map(word).collect::<Option<_>>()?);
+            bytes = &bytes[length..];
+        }
+        Some(commands)
+    }
+}
+
+/// Whether a command only changes the session of its connection.
+fn sets_session(spec: &CommandSpec) -> bool {
+    use ServeCommand as On;
+    Scope::of(spec) == Scope::Node
+        && matches!(spec.run, Run::Serve(On::Client | On::Select | On::ReadOnly | On::ReadWrite))
+}
+
+fn can_run_twice(spec: &CommandSpec) -> bool {
+    let reads = spec.access == Access::Read && !spec.may_replicate();
+    (reads && !spec.flags.contains(Flags::BLOCKING))
+        || sets_session(spec)
+        || matches!(spec.run, Run::Serve(ServeCommand::Multi | ServeCommand::Exec))
 }
 
 /// Whether a command may leave something behind on its connection.
@@ -350,6 +414,37 @@ mod tests {
         ] {
             let words: Vec<&[u8]> = connection.split(' ').map(str::as_bytes).collect();
             assert_eq!(Batch::of(&words).leaves_no_trace(), !marks, "{connection}");
+        }
+    }
+
+    #[test]
+    fn the_rest_of_a_batch_restores_its_session_and_repeats_no_write() {
+        let batch_of = |commands: &str| {
+            let mut batch = Batch::default();
+            for command in commands.split(',') {
+                batch.push(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            }
+            batch
+        };
+        for (commands, answered, may_have_run, expected) in [
+            ("INCR a,INCR b", 1, false, Some(("INCR b", 0, 1))),
+            ("INCR a,INCR b", 1, true, None),
+            ("INCR a,MULTI,GET b,EXEC", 1, true, Some(("MULTI,GET b,EXEC", 0, 1))),
+            (
+                "SELECT 1,INCR a,MULTI,INCR b,EXEC",
+                4,
+                false,
+                Some(("SELECT 1,MULTI,INCR b,EXEC", 1, 2)),
+            ),
+            ("MULTI,INCR b,EXEC", 2, true, None),
+            ("WATCH a,MULTI,INCR b,EXEC", 1, false, None),
+            ("QUIT,INCR a", 1, false, None),
+        ] {
+            let rest = batch_of(commands).rest(answered, may_have_run);
+            let rest = rest.map(|it| (it.batch.bytes, it.restoring, it.kept));
+            let expected =
+                expected.map(|(left, restoring, kept)| (batch_of(left).bytes, restoring, kept));
+            assert_eq!(rest, expected, "{commands} after {answered}");
         }
     }
 

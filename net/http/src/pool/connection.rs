@@ -131,7 +131,7 @@ impl LaneConnection {
     }
 }
 
-/// Reads `count` replies, or fewer if the connection closes after the first.
+/// Reads `count` replies, or fewer if the connection closes.
 async fn read(
     reader: &mut ReadHalf<'_>,
     input: &mut Vec<u8>,
@@ -140,9 +140,14 @@ async fn read(
 ) -> Result<Answers, Problem> {
     let mut hold = Hold::nothing(memory);
     let (mut ends, mut begin) = (Vec::new(), 0);
-    let mut end = ReplyEnd::new();
+    let (mut end, mut is_cut_short) = (ReplyEnd::new(), false);
     while ends.len() < count {
         if let Some(length) = end.find(&input[begin..]).map_err(|_| broken())? {
+            // The mark stays in the input, so that it also ends later exchanges.
+            is_cut_short = input[begin..begin + length] == *SpeaksFor::END_MARK;
+            if is_cut_short {
+                break;
+            }
             begin += length;
             ends.push(begin);
             end = ReplyEnd::new();
@@ -151,11 +156,10 @@ async fn read(
         input.reserve(if input.is_empty() { FIRST_READ_BYTES } else { READ_BYTES });
         hold.grow_to(input.capacity())?;
         match reader.read_buf(input).await {
-            Ok(0) | Err(_) if ends.is_empty() => return Err(broken()),
             Ok(0) | Err(_) => break,
             Ok(_) => {}
         }
     }
     let rest = input.split_off(begin);
-    Ok(Answers::new(std::mem::replace(input, rest), ends, hold))
+    Ok(Answers::new(std::mem::replace(input, rest), ends, is_cut_short, hold))
 }

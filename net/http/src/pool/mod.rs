@@ -8,6 +8,7 @@ mod batch;
 mod connection;
 pub mod reads;
 
+use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,9 @@ use crate::state::time_limit;
 const IDLE_MAX: usize = 64;
 /// How long an idle connection is kept, unless `timeout` would make the lanes close it earlier.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// How often a request moves to a new connection because the cluster's primary has changed.
+const MOVES_MAX: usize = 4;
 
 /// The idle connections, with the most recently used last.
 pub struct Pool {
@@ -85,25 +89,66 @@ impl Pool {
             None if batch.needs_primary() => &self.idle,
             None => &self.idle_local,
         };
-        self.in_time(async {
+        let asking = async {
             let mut connection = if batch.needs_new_connection() {
                 self.open().await?
             } else {
                 self.take(idle).await?
             };
-            if let Some(preparation) = preparation {
-                connection
-                    .exchange(&preparation, &self.memory)
-                    .await?
-                    .success(preparation.commands())?;
+            let answers = self.exchange(&mut connection, preparation.as_deref(), batch).await?;
+            if answers.count() < batch.commands() {
+                return Box::pin(self.go_on(preparation.as_deref(), batch, answers)).await;
             }
-            let answers = connection.exchange(batch, &self.memory).await?;
             if batch.leaves_no_trace() {
                 self.keep(idle, connection);
             }
             Ok(answers)
+        };
+        self.in_time(async {
+            let result = asking.await;
+            let is_answered = result.as_ref().is_ok_and(|it| it.count() == batch.commands());
+            if !is_answered && self.lanes.are_in_cluster() && !self.lanes.serve_on() {
+                // The node is stopping. The client's connection closes, which sends it to another node.
+                pending::<()>().await;
+            }
+            result
         })
         .await
+    }
+
+    async fn exchange(
+        &self,
+        connection: &mut LaneConnection,
+        preparation: Option<&Batch>,
+        batch: &Batch,
+    ) -> Result<Answers, Problem> {
+        if let Some(preparation) = preparation {
+            let answers = connection.exchange(preparation, &self.memory).await?;
+            if answers.count() < preparation.commands() {
+                return Ok(Answers::new(Vec::new(), Vec::new(), true, answers.hold));
+            }
+            answers.success(preparation.commands())?;
+        }
+        connection.exchange(batch, &self.memory).await
+    }
+
+    /// Runs the rest of a batch on a new connection, as far as that is safe. In the layout `single`, connections close
+    /// when the primary changes.
+    async fn go_on(
+        &self,
+        preparation: Option<&Batch>,
+        batch: &Batch,
+        mut answers: Answers,
+    ) -> Result<Answers, Problem> {
+        for _ in 0..MOVES_MAX {
+            if answers.count() == batch.commands() || !self.lanes.are_in_cluster() {
+                break;
+            }
+            let Some(rest) = batch.rest(answers.count(), !answers.is_cut_short()) else { break };
+            let more = self.exchange(&mut self.open().await?, preparation, &rest.batch).await?;
+            answers.splice(rest.kept, &more, rest.restoring)?;
+        }
+        if answers.count() == 0 { Err(connection::broken()) } else { Ok(answers) }
     }
 
     /// Serves a request that has chosen its kind of reads, and adds a token to the response.
