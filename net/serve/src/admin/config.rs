@@ -155,8 +155,7 @@ fn share_keyspace_events(state: &mut LaneState, id: ConnectionId, value: &[u8]) 
     for lane in lanes {
         state.outbox.post(lane, LaneMessage::KeyspaceEvents(value.into()));
         // This waits for no replica, so its response only confirms that the value has arrived.
-        let wanted =
-            Await { gather, shards: Vec::new(), replicas: 0, timeout_ms: None, journals: None };
+        let wanted = Await { gather, ..Await::default() };
         state.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
     }
     Step::Done

@@ -819,7 +819,13 @@ impl LaneState {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }
-                    run_part(store, spec, args, routed, &options, host, out)
+                    // A command that holds its slots was held to the memory limit as a whole, and must not fail halfway.
+                    let holds = matches!(return_to, ReturnTo::Slice { holds: true, .. });
+                    let passed = store.passes_limit();
+                    store.set_passes_limit(passed || holds);
+                    let ran = run_part(store, spec, args, routed, &options, host, out);
+                    store.set_passes_limit(passed);
+                    ran
                 });
                 self.tracking.end_part();
                 ran

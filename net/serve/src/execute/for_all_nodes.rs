@@ -34,8 +34,7 @@ impl LaneState {
         let gather = self.gathers.insert(gather);
         for lane in told {
             // This waits for no replica, so its response only confirms that all earlier messages have arrived.
-            let wanted =
-                Await { gather, shards: Vec::new(), replicas: 0, timeout_ms: None, journals: None };
+            let wanted = Await { gather, ..Await::default() };
             self.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
         }
     }

@@ -9,7 +9,7 @@ use ringlane_command::compressed::decompresses_much;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::script::Scripts;
 use ringlane_command::{
-    Args, CommandError, CommandSpec, Context, Lookups, Merge, RoutedKey, Run, Waiting, merge,
+    Args, CommandError, CommandSpec, Context, Keys, Lookups, Merge, RoutedKey, Run, Waiting, merge,
 };
 use ringlane_script::{LaneScripts, check_formed_keys};
 use ringlane_store::Store;
@@ -145,7 +145,9 @@ pub fn run_part(
     if options.user.is_some() {
         return call_restricted(store, spec, args, routed, options, Some(host), out);
     }
-    call(store, (Merge::Single, spec), args, routed, options, None, out)
+    let has_several_keys = spec.keys == Keys::All && args.len() > 2;
+    let merge = if has_several_keys { spec.merge } else { Merge::Single };
+    call(store, (merge, spec), args, routed, options, None, out)
 }
 
 /// Runs a command that names keys by patterns. None: it has to know what those keys hold first, and

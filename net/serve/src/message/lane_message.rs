@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use ringlane_base::{LaneId, Shard};
+use ringlane_cluster_core::Epoch;
 use ringlane_command::slow::SlowCommand;
 
 use crate::io::ring::ConnectionId;
@@ -81,7 +82,7 @@ pub struct Settle {
 }
 
 /// A request to wait until this many other replicas have all changes made so far to these shards, or until the timeout.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Await {
     pub gather: u32,
     pub shards: Vec<Shard>,
@@ -91,6 +92,8 @@ pub struct Await {
     /// Set for WAITAOF, to whether the primary's own journal is needed. The answer is then twice the number of replicas,
     /// plus 1 if that journal is synced.
     pub journals: Option<bool>,
+    /// The sum of the shards' epochs in the sender's table. Under other epochs the answer is 0. Only under protocol 4.
+    pub epochs: Option<Epoch>,
 }
 
 /// One message between two lanes. Small: what is large is boxed.

@@ -191,9 +191,15 @@ impl Request {
         Self { return_to, routed: None, ..self }
     }
 
-    /// The slot of its key, if the command has one key.
+    /// Whether the request is a part of a larger command, with keys of one slot.
+    pub fn is_part_in_slot(&self) -> bool {
+        self.routed.is_some() && matches!(self.return_to, ReturnTo::Part { .. })
+    }
+
+    /// The slot of its keys, if it is known without reading them that they have only one.
     pub fn only_slot(&self) -> Option<Slot> {
-        self.routed.filter(|_| self.spec.keys == Keys::First).map(|routed| routed.slot)
+        let has_one = self.spec.keys == Keys::First || self.is_part_in_slot();
+        self.routed.filter(|_| has_one).map(|routed| routed.slot)
     }
 }
 

@@ -48,7 +48,7 @@ impl<Mark> ReplicaWaits<Mark> {
         mark: impl FnMut(Shard) -> Option<Mark>,
         now: Millis,
     ) -> Option<Output> {
-        let Await { gather, shards, replicas, timeout_ms, journals } = wanted;
+        let Await { gather, shards, replicas, timeout_ms, journals, .. } = wanted;
         let Some(written) = shards.into_iter().map(mark).collect() else {
             return Some(answer(self.lane, from, gather, 0));
         };
@@ -207,7 +207,7 @@ mod tests {
             shards: Shard::all().take(2).collect(),
             replicas: 2,
             timeout_ms,
-            journals: None,
+            ..Await::default()
         }
     }
 

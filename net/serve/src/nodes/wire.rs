@@ -211,6 +211,9 @@ impl Wire<'_> for Word {
     }
 }
 
+/// Stands in the place of the optional last byte of an `Await` that has epochs.
+const WITH_EPOCHS: u8 = 2;
+
 impl Wire<'_> for Await {
     fn write(&self, out: &mut Vec<u8>) {
         self.gather.write(out);
@@ -218,19 +221,28 @@ impl Wire<'_> for Await {
         self.replicas.write(out);
         self.timeout_ms.write(out);
         // Protocol 2 ends here.
-        if let Some(needs_local) = self.journals {
+        if let Some(epochs) = self.epochs {
+            WITH_EPOCHS.write(out);
+            (self.journals, epochs).write(out);
+        } else if let Some(needs_local) = self.journals {
             needs_local.write(out);
         }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Self {
+        let mut wanted = Self {
             gather: Wire::read(from)?,
             shards: from.list(SHARD_COUNT)?,
             replicas: Wire::read(from)?,
             timeout_ms: Wire::read(from)?,
-            journals: if from.is_empty() { None } else { Some(Wire::read(from)?) },
-        })
+            ..Self::default()
+        };
+        if from.passes(WITH_EPOCHS) {
+            (wanted.journals, wanted.epochs) = (Wire::read(from)?, Some(Wire::read(from)?));
+        } else if !from.is_empty() {
+            wanted.journals = Some(Wire::read(from)?);
+        }
+        Ok(wanted)
     }
 }
 
@@ -725,7 +737,10 @@ mod tests {
         let watch = WatchId { client: 6, round: 7 };
         let word = |text: &str| Word(text.as_bytes().to_vec());
         let shards = [Shard::new(1), Shard::new(1023)].into_iter().flatten().collect();
-        let wanted = Await { gather: 8, shards, replicas: 2, timeout_ms: Some(9), journals: None };
+        let wanted =
+            Await { gather: 8, shards, replicas: 2, timeout_ms: Some(9), ..Await::default() };
+        let epochs = Some(ringlane_cluster_core::Epoch(5));
+        let with_epochs = Await { journals: Some(true), epochs, ..Await::default() };
         let returned = Returned { version: 4, is_late: true };
         let settle = Settle { version: 1, shards: Shard::new(2).into_iter().collect() };
         let keys = Words(vec![word("a")]);
@@ -758,6 +773,7 @@ mod tests {
             (PeerMessage::Ping, "0b"),
             (PeerMessage::Pong, "0c"),
             (PeerMessage::Await(wanted), "0d0800000002000100ff0302000000010900000000000000"),
+            (PeerMessage::Await(with_epochs), "0d00000000000000000000000201010500000000000000"),
             (PeerMessage::Awaited { gather: 1, replicas: 2 }, "0e0100000002000000"),
             (PeerMessage::News(word("n")), "0f010000006e"),
             (PeerMessage::Enough { gather: 1 }, "1001000000"),

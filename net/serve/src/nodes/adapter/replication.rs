@@ -253,7 +253,7 @@ impl LaneState {
             nodes.wait_deadlines.end_at(gather, nodes.now.plus(timeout_ms));
         }
         for (lane, shards) in lanes {
-            let wanted = Await { gather, shards, replicas, timeout_ms, journals };
+            let wanted = Await { gather, shards, replicas, timeout_ms, journals, epochs: None };
             if lane == self.lane {
                 self.on_await(lane, wanted);
             } else if lane == LaneId::NOBODY {
