@@ -80,7 +80,8 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         }
         return Ok(class::change(state, id, class_changes::Change::NameRegion(name.to_owned())));
     }
-    let events = value_of(Id::NotifyKeyspaceEvents).filter(|_| state.stream.is_on());
+    let events =
+        value_of(Id::NotifyKeyspaceEvents).filter(|_| state.nodes.is_some() && !state.is_spread);
     let password = value_of(Id::Requirepass).filter(|_| state.settings.live().shares_default_user);
     let reads_files = pairs.iter().any(|(name, _)| state.settings.reads_files(name));
     if reads_files || password.is_some() {
