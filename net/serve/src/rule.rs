@@ -15,6 +15,8 @@ pub enum Rule {
     EncodePostponedCommand,
     /// A request waits behind the earlier ones of its connection that wait for cold values.
     QueueBehindFetch,
+    /// A bulk command whose keys are in one slot runs as a transaction instead of key by key.
+    OneSlotRunsWhole,
     /// All messages of PUBLISH pass through one lane.
     PublishThroughOneLane,
     /// A connection is read even while its client does not read the replies.

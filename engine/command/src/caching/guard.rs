@@ -1,6 +1,6 @@
 //! Refuses the writes that the class of a key does not allow, before their handlers run.
 
-use ringlane_base::Database;
+use ringlane_base::{Database, Shard, Slot};
 use ringlane_store::{
     ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store, WriteMode,
 };
@@ -104,6 +104,7 @@ fn check_key(
     if needs_memory
         && !spec.flags.contains(Flags::UNCLASSED)
         && store.write_policy().full_classes.has(index)
+        && !may_be_halfway(store, spec, key)
     {
         let limit = match (has_outbox, class.is_kept && class.share_percent > 0) {
             (true, true) => "its share of maxmemory, or outbox-max",
@@ -117,6 +118,13 @@ fn check_key(
         )));
     }
     Ok(())
+}
+
+/// Whether this may be a later slice of a command on several keys, which was admitted as a whole and holds its slots.
+fn may_be_halfway(store: &Store, spec: &CommandSpec, key: &[u8]) -> bool {
+    (spec.overwrites_pairs() || spec.merge.is_by_key())
+        && store.passes_limit()
+        && store.has_pinned_slot(Shard::of(Slot::of(key)))
 }
 
 /// Checks a write whose condition has been met.

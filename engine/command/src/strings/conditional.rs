@@ -8,7 +8,7 @@ use crate::caching::arguments::{check_upgraded, stamp};
 use crate::keys::delete;
 use crate::options::{self, Condition, SetOptions};
 use crate::parse;
-use crate::strings::{new_value, put, with_bytes};
+use crate::strings::{put_pairs, with_bytes};
 use crate::{Args, CommandError, Context};
 
 /// The hexadecimal digits of a 64-bit digest.
@@ -138,10 +138,7 @@ pub fn msetex(context: &mut Context<'_>) -> Result<(), CommandError> {
             return Ok(());
         }
     }
-    for index in (2..end).step_by(2) {
-        let key = context.key(index);
-        put(context, &key, new_value(context.args, index + 1), expiry)?;
-    }
+    put_pairs(context, 2..end, expiry)?;
     context.reply.integer(1);
     Ok(())
 }

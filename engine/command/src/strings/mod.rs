@@ -368,11 +368,29 @@ fn set_pairs(context: &mut Context<'_>) -> Result<(), CommandError> {
     for index in (1..context.args.len()).step_by(2) {
         context.new_key(index)?;
     }
-    for index in (1..context.args.len()).step_by(2) {
-        let key = context.key(index);
-        put(context, &key, new_value(context.args, index + 1), Expiry::Never)?;
-    }
-    Ok(())
+    put_pairs(context, 1..context.args.len(), Expiry::Never)
+}
+
+/// Sets the keys among these arguments to the values behind them. Only the first can be refused for lack of memory,
+/// because the command must not end halfway.
+fn put_pairs(
+    context: &mut Context<'_>,
+    arguments: std::ops::Range<usize>,
+    expiry: Expiry,
+) -> Result<(), CommandError> {
+    let (first, passed) = (arguments.start, context.store.passes_limit());
+    let result = arguments.step_by(2).try_for_each(|index| {
+        let (key, value) = (context.key(index), new_value(context.args, index + 1));
+        match put(context, &key, value, expiry) {
+            Err(CommandError::OutOfMemory) if index > first => {
+                context.store.set_passes_limit(true);
+                put(context, &key, value, expiry)
+            }
+            result => result,
+        }
+    });
+    context.store.set_passes_limit(passed);
+    result
 }
 
 /// `APPEND key value`

@@ -1,18 +1,20 @@
 //! This module runs bulk commands, such as `MGET`, `DEL` or `MSET` with thousands of keys. Each slice handles a few
-//! hundred keys, and other connections are served between slices. Commands that read or remove keys therefore see no
-//! single snapshot. Commands that overwrite pairs stay atomic, because they hold the slots of all their keys from the
-//! first slice to the last. In `spread` each pair is written on its own instead, because slots are never locked across
-//! nodes. The module knows commands only by their table rows.
+//! hundred keys, and other connections are served between slices. A command whose keys are in one slot is atomic
+//! (`one_slot`). Over several slots, commands that read or remove keys see no single snapshot. Commands that overwrite
+//! pairs stay atomic, because they hold the slots of all their keys from the first slice to the last. In `spread` each
+//! pair is written on its own instead, because slots are never locked across nodes. The module knows commands only by
+//! their table rows.
 
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
-use ringlane_command::caching::origin_error;
+use ringlane_command::caching::check_write;
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, Flags, Merge, RoutedKey};
-use ringlane_store::{KEY_BYTES_MAX, WriteMode};
+use ringlane_store::KEY_BYTES_MAX;
 
 use crate::access::check;
+use crate::caching::policy::is_scattered;
 use crate::clients::waits::WaitsFor;
 use crate::cold::replies::{STREAMED_BYTES_MIN, slice_keys_max};
 use crate::execute::batch::OwnedCommand;
@@ -24,15 +26,17 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
-use crate::message::lane_message::LaneMessage;
+use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
-use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, step_of};
+use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
+use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::locks::WIDE_SLOTS_MIN;
 use crate::multi::order::slots_by_lane;
 use crate::multi::slot_acquire::{Next, SlotAcquire};
+use crate::rule::{self, Rule};
 use crate::threshold::Threshold;
 
 /// Keys of the first slice; later ones are as many as take about `SLICE_US`.
@@ -78,16 +82,20 @@ impl LaneState {
         let keys = (command.args.len() - 1) / step_of(spec);
         let mut reply = ReplyBuffer::default();
         let merged = Merged::begin(spec.merge, keys, options.version, &mut reply);
-        let mut bulk = Box::new(BulkCommand {
+        let bulk = Box::new(BulkCommand {
             connection,
             sequence,
             spec,
             options,
             port_kind,
             command,
-            stage: Stage::Running,
+            stage: user.map_or_else(
+                || Stage::Survey(Box::default()),
+                |user| Stage::Check(Box::new(BulkCheck::new(user))),
+            ),
             next: 0,
-            writes_through: false,
+            survey: Survey::default(),
+            has_been_sent: false,
             slice_keys: SLICE_KEYS_FIRST.get(),
             groups: Vec::new(),
             slot_acquire: SlotAcquire::new(0, false),
@@ -99,10 +107,6 @@ impl LaneState {
             is_streamed: false,
             ticks: 0,
         });
-        bulk.stage = user.map_or_else(
-            || bulk.first_stage(),
-            |user| Stage::Check(Box::new(BulkCheck::new(user))),
-        );
         let index = self.bulk_commands.under_way.insert(bulk);
         self.bulk_commands.due.push_back(index);
     }
@@ -124,18 +128,26 @@ impl LaneState {
                 bulk.stage =
                     match check.slice(bulk.spec, &bulk.command, bulk.options.database, until) {
                         None => Stage::Check(check),
-                        Some(Ok(())) => bulk.first_stage(),
+                        Some(Ok(())) => Stage::Survey(Box::default()),
                         Some(Err(denial)) => {
                             let error =
                                 check::deny(self, bulk.connection, denial, LogContext::TopLevel);
                             return self.refuse_bulk(index, bulk, &error);
                         }
                     };
-                self.bulk_commands.under_way.put(index, bulk);
-                return self.bulk_commands.due.push_back(index);
+                return self.bulk_commands.go_on(index, bulk);
             }
             Stage::Survey(set) => return self.survey(index, bulk, set),
-            Stage::Locking => unreachable!("it waits for grants"),
+            Stage::Waiting => unreachable!("it waits for other lanes"),
+            Stage::Packing(parts) => return pack(self, index, bulk, parts),
+            Stage::Merging(parts) => {
+                if bulk.merge(&parts) {
+                    return self.end_bulk(index, bulk);
+                }
+                bulk.stage = Stage::Merging(parts);
+                return self.bulk_commands.go_on(index, bulk);
+            }
+            Stage::Answered => return self.end_bulk(index, bulk),
             Stage::Running => {}
             Stage::Releasing(group, from, ticket) => {
                 return self.release_some(index, bulk, (group, from), ticket);
@@ -164,60 +176,54 @@ impl LaneState {
         }
     }
 
-    /// Finds the slots of some keys, and refuses keys that the port, the store or an origin would not accept.
+    /// Finds the slots of some keys, and refuses keys that the port, the store or a class would not accept. After the
+    /// last key, it decides how the command runs.
     fn survey(&mut self, index: u32, mut bulk: Box<BulkCommand>, mut set: Box<SlotSet>) {
-        let end = (bulk.next + SURVEY_KEYS.get()).min(bulk.keys());
-        let mut bytes = 0;
-        let first = Slot::of(bulk.key(0));
-        while bulk.next < end && bytes < SLICE_BYTES_MAX.get() {
-            let key = bulk.key(bulk.next);
-            let slot = Slot::of(key);
-            bytes += key.len();
-            set.add(slot);
-            let classes = self.store.classes();
-            let mode = classes.write_mode(bulk.options.database, key);
-            let error = if bulk.port_kind == PortKind::Lane && slot != first {
-                self.stats.cross_slots += 1;
-                Some(CommandError::Fixed(CROSS_SLOT))
-            } else if key.len() > KEY_BYTES_MAX {
-                Some(CommandError::KeyTooLong)
-            } else if mode != WriteMode::No
-                && bulk.spec.flags.contains(Flags::REACHES_ORIGIN)
-                && let Some((_, class)) = classes.find(key)
-            {
-                self.store.write_policy().check_url(class, key).err().map(|it| origin_error(&it))
-            } else {
-                None
-            };
-            if let Some(error) = error {
-                return self.refuse_bulk(index, bulk, &error);
+        match survey_keys(self, &mut bulk, &mut set) {
+            Ok(true) => bulk.next = 0,
+            Ok(false) => {
+                bulk.stage = Stage::Survey(set);
+                return self.bulk_commands.go_on(index, bulk);
             }
-            bulk.writes_through |= mode == WriteMode::Through;
-            bulk.next += 1;
+            Err(error) => return self.refuse_bulk(index, bulk, &error),
         }
-        if bulk.next == bulk.keys()
-            && bulk.port_kind == PortKind::Lane
+        let first = Slot::of(bulk.key(0));
+        if bulk.port_kind == PortKind::Lane
             && !self.owns(first)
             && let Some(error) = self.moved(bulk.connection, first)
         {
             return self.refuse_bulk(index, bulk, &error);
         }
-        if bulk.next < bulk.keys() {
-            bulk.stage = Stage::Survey(set);
+        let Survey { has_several_slots, needs_origin, bytes } = bulk.survey;
+        let overwrites = bulk.spec.overwrites_pairs();
+        let is_atomic = if has_several_slots {
+            overwrites && !self.is_spread
         } else {
-            bulk.next = 0;
-            if bulk.spec.overwrites_pairs() && !self.is_spread && !bulk.writes_through {
-                bulk.groups = slots_by_lane(&self.owners, set.iter());
-                let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
-                bulk.slot_acquire =
-                    SlotAcquire::new(bulk.groups.len(), slots >= WIDE_SLOTS_MIN.get());
-                bulk.stage = Stage::Locking;
-                self.bulk_commands.under_way.put(index, bulk);
-                return self.lock_for_bulk(index);
-            }
+            // Before protocol 4, other nodes take parts with several keys only of commands that overwrite pairs.
+            let has_old_nodes =
+                self.is_spread && self.nodes.as_ref().is_some_and(|it| !it.speaks(4));
+            (overwrites || !has_old_nodes) && rule::holds(Rule::OneSlotRunsWhole)
+        };
+        if !is_atomic || needs_origin || bulk.options.at_replica.is_some() {
+            return self.bulk_commands.go_on(index, bulk);
         }
+        // None of its keys can be evicted before it has ended.
+        if bulk.spec.flags.contains(Flags::DENYOOM)
+            && self.live.maxmemory.is_some_and(|limit| bytes as u64 > limit)
+        {
+            self.store.note_refused();
+            return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
+        }
+        if !has_several_slots {
+            bulk.stage = Stage::Packing(Box::default());
+            return self.bulk_commands.go_on(index, bulk);
+        }
+        bulk.groups = slots_by_lane(&self.owners, set.iter());
+        let slots: usize = bulk.groups.iter().map(|(_, slots)| slots.len()).sum();
+        bulk.slot_acquire = SlotAcquire::new(bulk.groups.len(), slots >= WIDE_SLOTS_MIN.get());
+        bulk.stage = Stage::Waiting;
         self.bulk_commands.under_way.put(index, bulk);
-        self.bulk_commands.due.push_back(index);
+        self.lock_for_bulk(index);
     }
 
     fn refuse_bulk(&mut self, index: u32, mut bulk: Box<BulkCommand>, error: &CommandError) {
@@ -396,8 +402,7 @@ impl LaneState {
         } else {
             Stage::Releasing(group, to, ticket)
         };
-        self.bulk_commands.under_way.put(index, bulk);
-        self.bulk_commands.due.push_back(index);
+        self.bulk_commands.go_on(index, bulk);
     }
 
     /// Answers the command, and lets its connection go on.
@@ -418,5 +423,65 @@ impl LaneState {
             Self::mark_dirty(&mut self.dirty, connection);
         }
         self.lift_barrier(bulk.connection);
+    }
+}
+
+/// Surveys the next keys. Returns whether enough is known about all of them.
+fn survey_keys(
+    state: &mut LaneState,
+    bulk: &mut BulkCommand,
+    set: &mut SlotSet,
+) -> Result<bool, CommandError> {
+    let (spec, database) = (bulk.spec, bulk.options.database);
+    let (end, first) = ((bulk.next + SURVEY_KEYS.get()).min(bulk.keys()), Slot::of(bulk.key(0)));
+    let mut key_bytes = 0;
+    while bulk.next < end && key_bytes < SLICE_BYTES_MAX.get() {
+        let words = bulk.words_of(bulk.next);
+        let (args, slot) = (Args::new(&words, &[]), Slot::of(words[1]));
+        if bulk.port_kind == PortKind::Lane && slot != first {
+            state.stats.cross_slots += 1;
+            return Err(CommandError::Fixed(CROSS_SLOT));
+        }
+        if words[1].len() > KEY_BYTES_MAX && bulk.needs_full_survey() {
+            return Err(CommandError::KeyTooLong);
+        }
+        check_write(&state.store, spec, args, database)?;
+        let needs_origin = is_scattered(state.store.classes(), spec, args, database);
+        let bytes: usize = words[1..].iter().map(|word| word.len()).sum();
+        key_bytes += words[1].len();
+        drop(words);
+        set.add(slot);
+        bulk.survey.needs_origin |= needs_origin;
+        bulk.survey.has_several_slots |= slot != first;
+        bulk.survey.bytes += bytes;
+        bulk.next += 1;
+        if slot != first && !bulk.needs_full_survey() {
+            return Ok(true);
+        }
+    }
+    Ok(bulk.next == bulk.keys())
+}
+
+/// Makes the next parts of a command whose keys are in one slot. After the last, it sends them to the slot's owner.
+fn pack(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>, mut parts: Box<Parcel>) {
+    if !bulk.pack(&mut parts, &state.store) {
+        bulk.stage = Stage::Packing(parts);
+        return state.bulk_commands.go_on(index, bulk);
+    }
+    let slot = Slot::of(bulk.key(0));
+    state.note_written(bulk.connection, bulk.spec, std::iter::once(slot));
+    let mut coordinator = Coordinator::new(bulk.connection, bulk.sequence, Box::default());
+    coordinator.bulk = Some(index);
+    let coordinator = state.coordinators.under_way.insert(coordinator);
+    bulk.stage = Stage::Waiting;
+    state.bulk_commands.under_way.put(index, bulk);
+    let transaction = Box::new(RemoteTransaction::new(coordinator, None, parts));
+    let lane = state.owners.lane_of(slot);
+    if lane == state.lane {
+        state.on_remote_transaction(lane, transaction);
+    } else if state.is_spread {
+        state.send_remote_transaction(lane, transaction);
+    } else {
+        state.outbox.post(lane, LaneMessage::RemoteTransaction(transaction));
     }
 }

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
-use ringlane_command::{CommandSpec, Keys, Merge};
+use ringlane_command::{CommandError, CommandSpec, Keys, Merge};
 use ringlane_resp::Arg;
+use smallvec::SmallVec;
 
 use crate::execute::batch::OwnedCommand;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
@@ -14,6 +15,7 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::message::exec_options::ExecOptions;
 use crate::message::merge::Merged;
+use crate::message::parcel::Parcel;
 use crate::message::slots::SlotSet;
 use crate::message::under_way::UnderWay;
 use crate::multi::bulk_check::BulkCheck;
@@ -32,12 +34,28 @@ pub(super) enum Stage {
     Check(Box<BulkCheck>),
     /// The slots of its keys are being found.
     Survey(Box<SlotSet>),
-    /// Lane after lane is asked for the slots.
-    Locking,
+    /// Its keys are in one slot, and it is being cut into the parts of a transaction.
+    Packing(Box<Parcel>),
+    /// That transaction has run, and the replies to its parts are being merged.
+    Merging(Box<Parcel>),
+    /// The reply is complete.
+    Answered,
+    /// Lane after lane is asked for the slots, or the owner of the only slot has the transaction.
+    Waiting,
     /// The command runs, key by key.
     Running,
     /// The slots are being freed: the position of the lane, and of the next slot. Each release carries the ticket.
     Releasing(usize, usize, Option<Ticket>),
+}
+
+/// What is known about the keys so far.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) has_several_slots: bool,
+    /// Some key may wait for an origin, so no slots are locked.
+    pub(super) needs_origin: bool,
+    /// The length of the keys and values.
+    pub(super) bytes: usize,
 }
 
 /// One bulk command.
@@ -49,8 +67,9 @@ pub(super) struct BulkCommand {
     pub(super) port_kind: PortKind,
     pub(super) command: OwnedCommand,
     pub(super) stage: Stage,
-    /// Some key waits for an origin, so no slots are locked.
-    pub(super) writes_through: bool,
+    pub(super) survey: Survey,
+    /// It has been sent as a transaction before.
+    pub(super) has_been_sent: bool,
     /// The next key, counted from 0.
     pub(super) next: usize,
     pub(super) slice_keys: usize,
@@ -75,13 +94,15 @@ impl BulkCommand {
         step_of(self.spec)
     }
 
-    /// The stage with which a permitted command begins.
-    pub(super) fn first_stage(&self) -> Stage {
-        if self.port_kind == PortKind::Lane || self.spec.overwrites_pairs() {
-            Stage::Survey(Box::default())
-        } else {
-            Stage::Running
-        }
+    /// Whether all keys have to be checked before any is used, even if they are in several slots.
+    pub(super) fn needs_full_survey(&self) -> bool {
+        self.port_kind == PortKind::Lane || self.spec.overwrites_pairs()
+    }
+
+    /// The command for one of its keys alone.
+    pub(super) fn words_of(&self, number: usize) -> SmallVec<[&[u8]; 3]> {
+        let first = 1 + number * self.step();
+        (0..1).chain(first..first + self.step()).map(|at| self.command.arg(at)).collect()
     }
 
     pub(super) fn keys(&self) -> usize {
@@ -110,11 +131,13 @@ impl BulkCommand {
 
     /// The keys of the next slice, by number.
     pub(super) fn slice(&self) -> std::ops::Range<usize> {
+        self.slice_of(self.slice_keys, SLICE_BYTES_MAX.get())
+    }
+
+    /// The next keys, up to so many, or until their arguments have so many bytes.
+    pub(super) fn slice_of(&self, keys_max: usize, bytes_max: usize) -> std::ops::Range<usize> {
         let (step, mut bytes, mut end) = (self.step(), 0, self.next);
-        while end < self.keys()
-            && end - self.next < self.slice_keys
-            && bytes < SLICE_BYTES_MAX.get()
-        {
+        while end < self.keys() && end - self.next < keys_max && bytes < bytes_max {
             let first = 1 + end * step;
             bytes += (first..first + step).map(|at| self.command.arg(at).len()).sum::<usize>();
             end += 1;
@@ -174,6 +197,18 @@ impl BulkCommands {
                 .extract_if(.., |(_, connection)| has_read(*connection))
                 .map(|(index, _)| index),
         );
+    }
+
+    /// Takes the outcome of the transaction that a command has sent to the owner of its slot.
+    pub(super) fn on_outcome(&mut self, index: u32, outcome: Result<Box<Parcel>, &CommandError>) {
+        self.under_way.get(index).take_outcome(outcome);
+        self.due.push_back(index);
+    }
+
+    /// Puts back a command whose next slice is due.
+    pub(super) fn go_on(&mut self, index: u32, bulk: Box<BulkCommand>) {
+        self.under_way.put(index, bulk);
+        self.due.push_back(index);
     }
 
     /// How many bulk commands are under way.

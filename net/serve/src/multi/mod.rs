@@ -1,13 +1,14 @@
 //! This module runs commands over several slots or lanes. A command locks slots (`locks`) lane by lane (`order`,
 //! `slot_acquire`). If its keys belong to several lanes, one lane coordinates it and runs it on a scratch store
 //! (`coordinator`). The module also implements transactions (`transaction`, `queue`), SCAN over all lanes (`scan`), and
-//! bulk commands, which have very many keys (`bulk`).
+//! bulk commands, which have very many keys (`bulk`, `one_slot`).
 
 pub mod bulk;
 mod bulk_check;
 pub mod bulk_commands;
 pub mod coordinator;
 pub mod locks;
+pub mod one_slot;
 pub mod order;
 pub mod queue;
 pub mod recheck;

@@ -28,6 +28,7 @@ use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
 use crate::message::waits::{UNCONFIRMED, WatchId, WatchRequest};
 use crate::multi::coordinator::coordinators::{Coordinator, Heavy};
 use crate::multi::locks::Waiter;
+use crate::multi::one_slot::{check_classes, exceeds_reply_limit};
 use crate::multi::queue::{Lanes, Transaction};
 use crate::nodes::wire;
 use crate::nodes::work::Work;
@@ -355,7 +356,20 @@ impl LaneState {
             return self.return_remote_transaction(from, remote_transaction);
         }
         if self.is_spread && self.lacks_memory_for(&remote_transaction.commands) {
-            return self.refuse_remote_transaction(from, remote_transaction);
+            self.store.note_refused();
+            return self.refuse_remote_transaction(
+                from,
+                remote_transaction,
+                &CommandError::OutOfMemory,
+            );
+        }
+        let commands = &remote_transaction.commands;
+        if let Some(first) = commands.requests.first().filter(|it| it.is_part_in_slot())
+            && let Some(error) = self
+                .cannot_acknowledge(first)
+                .or_else(|| check_classes(commands, &self.store).err())
+        {
+            return self.refuse_remote_transaction(from, remote_transaction, &error);
         }
         self.run_remote_transaction(from, remote_transaction, &watched);
     }
@@ -373,20 +387,16 @@ impl LaneState {
         })
     }
 
-    /// Answers every command of a transaction with OOM. None of them runs.
+    /// Answers every command of a transaction with an error. None of them runs.
     fn refuse_remote_transaction(
         &mut self,
         from: LaneId,
         mut remote_transaction: Box<RemoteTransaction>,
+        error: &CommandError,
     ) {
-        self.store.note_refused();
         let on_data: Vec<Request> = wire::on_data(&remote_transaction.commands).copied().collect();
         for request in on_data {
-            remote_transaction.commands.refuse(
-                request.return_to,
-                request.version,
-                &CommandError::OutOfMemory,
-            );
+            remote_transaction.commands.refuse(request.return_to, request.version, error);
         }
         self.send_remote_transaction_back(from, remote_transaction);
     }
@@ -431,6 +441,7 @@ impl LaneState {
             let args = Args::new(&slices, &commands.blobs);
             let start = replies.mark();
             if ticks.wrapping_sub(begun) > self.slice_ticks()
+                || exceeds_reply_limit(request, replies.len(), &self.store)
                 || (self.store.has_cold_file()
                     && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
                 || self.run_request(from, request, args, &mut replies, &mut ticks)
@@ -481,6 +492,9 @@ impl LaneState {
             return self.fail_remote_transaction(&remote_transaction, &UNCONFIRMED);
         }
         let mut coordinator = self.coordinators.under_way.remove(remote_transaction.coordinator);
+        if let Some(index) = coordinator.bulk {
+            return self.bulk_commands.on_outcome(index, Ok(remote_transaction.commands));
+        }
         coordinator.commands = remote_transaction.commands;
         coordinator.touched = remote_transaction.touched;
         coordinator.replies = std::mem::take(&mut coordinator.commands.replies);
@@ -496,6 +510,9 @@ impl LaneState {
         error: &CommandError,
     ) {
         let coordinator = self.coordinators.under_way.remove(remote_transaction.coordinator);
+        if let Some(index) = coordinator.bulk {
+            return self.bulk_commands.on_outcome(index, Err(error));
+        }
         let (connection, sequence) = (coordinator.connection, coordinator.sequence);
         let Some(client) = self.connections.get(connection) else { return };
         let mut out = ReplyBuffer::default();

@@ -22,6 +22,7 @@ use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::{Named, Request};
 use crate::message::returns::{Done, Whose};
 use crate::message::slots::Release;
+use crate::multi::one_slot::exceeds_reply_limit;
 use crate::offload::helpers::{Order, Surroundings};
 use crate::offload::offloads::{Offload, Ordered, Origin};
 use crate::offload::scripts::ScriptOffload;
@@ -158,7 +159,10 @@ impl LaneState {
                 ticks = clock::ticks();
                 continue;
             }
-            let availability = if self.store.has_cold_values() {
+            let availability = if exceeds_reply_limit(&request, offload.replies.len(), &self.store)
+            {
+                Availability::TooLarge
+            } else if self.store.has_cold_values() {
                 offload.fetch_next(&mut self.store, self.handler_limits)
             } else {
                 Availability::Readable
@@ -168,7 +172,10 @@ impl LaneState {
                 Run::Store(_) if availability == Availability::OnDisk => return Slice::Fetches,
                 Run::Store(_) if availability == Availability::TooLarge => {
                     RespReply::new(replies, request.version).error_line(&TOO_MUCH_COLD_DATA);
-                    self.stats.failed(request.spec.id, &replies.bytes[start.bytes_before()..]);
+                    // A bulk command goes on key by key instead.
+                    if !request.is_part_in_slot() {
+                        self.stats.failed(request.spec.id, &replies.bytes[start.bytes_before()..]);
+                    }
                     Some(Outcome::Failed)
                 }
                 Run::Serve(_) => None, // It runs when the others have been answered.

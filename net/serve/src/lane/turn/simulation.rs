@@ -186,6 +186,20 @@ fn it_finds_a_pipeline_that_hangs() {
     assert_found(Rule::ReadBesideUnreadReplies, "waits for ever");
 }
 
+/// Some of the seeds have a replica, and some cold values.
+#[test]
+fn long_commands_within_one_slot_are_atomic_only_as_transactions() {
+    let seeds = || seeds_of(0).map(|seed| seed | workload::ONE_SLOT_SEED);
+    for seed in seeds().map(|seed| if seed % 3 == 0 { seed | COLD_SEED } else { seed }) {
+        run_server(seed, None, seed % 4 == 0)
+            .unwrap_or_else(|fault| panic!("RINGLANE_SEED={seed}: {fault}"));
+    }
+    let is_found = seeds().any(|seed| {
+        run(seed, Some(Rule::OneSlotRunsWhole)).is_err_and(|it| it.contains(history::NO_ORDER))
+    });
+    assert!(is_found || seeds().count() == 1);
+}
+
 /// Every other seed favours reads.
 fn cold_seeds() -> impl Iterator<Item = u64> {
     seeds_of(0).map(|seed| seed | COLD_SEED | (seed % 2 * workload::FIRST_READING_SEED))

@@ -94,6 +94,8 @@ pub struct Coordinator {
     pub wait: Option<Box<Wait>>,
     /// Set for a transaction of very many keys.
     pub heavy: Option<Box<Heavy>>,
+    /// The number of the bulk command whose parts the transaction consists of.
+    pub bulk: Option<u32>,
     /// Set if the scripts may touch keys that they do not name.
     pub(super) undeclared_keys: Option<Box<UndeclaredKeys>>,
 }
@@ -139,6 +141,7 @@ impl Coordinator {
             behind: false,
             wait: None,
             heavy: None,
+            bulk: None,
             undeclared_keys: None,
         }
     }

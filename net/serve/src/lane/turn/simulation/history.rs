@@ -3,8 +3,8 @@
 //!
 //! - a request that was answered before another was sent comes first,
 //! - the requests of one connection for one key keep their order, and
-//! - each request is one step. MGET, DEL, EXISTS and WATCH over several slots or of very many keys
-//!   are one step for each key, as `docs/limits.md` says.
+//! - each request is one step. MGET, DEL, EXISTS and WATCH over several slots are one step for each key, as
+//!   `docs/limits.md` says.
 //!
 //! A request whose client disconnected before the reply may or may not have run. The search is that
 //! of Wing and Gong, with a record of the states that it has visited.
@@ -17,7 +17,6 @@ use ringlane_base::Slot;
 use ringlane_resp::Value;
 
 use super::model::{Call, Model, Request, Word, Words, key_positions};
-use crate::multi::bulk_commands::KEYS_AT_ONCE_MAX;
 
 pub const NO_ORDER: &str = "no order of these requests explains their replies";
 /// States after which the search gives up.
@@ -193,8 +192,7 @@ fn steps_of(at: usize, event: &Event) -> Vec<Step> {
 
 fn is_one_step_a_key(words: &Words) -> bool {
     let slots: BTreeSet<Slot> = words[1..].iter().map(|key| Slot::of(key.as_bytes())).collect();
-    matches!(&*words[0], "MGET" | "DEL" | "EXISTS" | "WATCH")
-        && (slots.len() > 1 || words.len() - 1 > KEYS_AT_ONCE_MAX.get())
+    matches!(&*words[0], "MGET" | "DEL" | "EXISTS" | "WATCH") && slots.len() > 1
 }
 
 fn step(event: usize, request: Request, expected: Expected) -> Step {

@@ -6,7 +6,7 @@ use ringlane_cluster_core::Step;
 use ringlane_cluster_core::interface::Carries;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{Args, table};
-use ringlane_resp::{Value, Version};
+use ringlane_resp::Value;
 
 use super::model::{Call, Request};
 use crate::execute::run::run_here;
@@ -49,19 +49,7 @@ pub fn read(node: &mut Node, request: &Request) -> Option<Value> {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         let lane = node.lanes[0].state.owners.lane_of(Slot::of(words[1]));
         let (state, mut out) = (&mut node.lanes[lane.index()].state, ReplyBuffer::default());
-        let (database, traces, level, mark, limits) = Default::default();
-        let options = ExecOptions {
-            waiting: ringlane_command::Waiting::Never,
-            database,
-            version: Version::Resp2,
-            traces,
-            level,
-            at_replica: None,
-            user: None,
-            sender: None,
-            mark,
-            limits,
-        };
+        let options = ExecOptions::default();
         let spec = table::resolve(&words).ok()?;
         run_here(&mut state.store, spec, Args::new(&words, &[]), None, &options, None, &mut out);
         Some(Value::parse(&out.bytes).ok()??.0)

@@ -2,16 +2,21 @@
 //! certain kinds of requests, since a fault often needs many requests of one kind.
 
 use fastrand::Rng;
+use ringlane_base::Slot;
 
 use super::model::{Call, Request, Word, Words};
 
 /// The seeds with this bit use `Workload::favour_reads`.
 pub const FIRST_READING_SEED: u64 = 1 << 32;
+/// The seeds with this bit use `Workload::favour_one_slot`.
+pub const ONE_SLOT_SEED: u64 = 1 << 34;
 
 pub const CHANNELS: [&str; 3] = ["foo", "bar", "baz"];
 /// Requests of one client in a round, and keys of a request: `history` takes 128 steps.
 const REQUESTS_MAX: usize = 8;
 const KEYS_MAX: usize = 3;
+/// Keys of a request within one slot, which is one step. They are enough for several parts.
+const ONE_SLOT_KEYS_MAX: usize = 7;
 /// More than a socket of the simulation holds.
 const FILLER_BYTES: usize = 12_000;
 
@@ -69,6 +74,7 @@ pub struct Workload {
     kinds: Vec<Kind>,
     /// Each value has a number of its own, and they rise.
     values: usize,
+    has_long_commands: bool,
 }
 
 pub fn words(line: &str) -> Words {
@@ -86,7 +92,7 @@ impl Workload {
         let names = key("names".to_owned());
         let chosen = WEIGHTS.iter().filter(|(kind, _)| *kind == Kind::Push || random.bool());
         let kinds = chosen.flat_map(|(kind, weight)| vec![*kind; *weight]).collect();
-        Self { random, strings, lists, names, kinds, values: 0 }
+        Self { random, strings, lists, names, kinds, values: 0, has_long_commands: false }
     }
 
     /// Makes half of the requests GETs in some seeds, so that lanes lend each other copies.
@@ -94,6 +100,16 @@ impl Workload {
         if seed & FIRST_READING_SEED != 0 {
             self.kinds.extend([Kind::StringKey; 8]);
             self.kinds.resize(2 * self.kinds.len(), Kind::Get);
+        }
+        self
+    }
+
+    /// Makes half of the requests commands on several keys in some seeds, and those within one slot long.
+    pub fn favour_one_slot(mut self, seed: u64) -> Self {
+        if seed & ONE_SLOT_SEED != 0 {
+            let count = self.kinds.len();
+            self.kinds.extend([Kind::ManyKeys, Kind::SetMany].into_iter().cycle().take(count));
+            self.has_long_commands = true;
         }
         self
     }
@@ -194,14 +210,25 @@ impl Workload {
 
     fn some_strings(&mut self) -> Words {
         let count = self.random.usize(2..=KEYS_MAX);
-        (0..count).map(|_| two_of(&mut self.random, &self.strings).0).collect()
+        let keys = (0..count).map(|_| two_of(&mut self.random, &self.strings).0).collect();
+        self.lengthen(keys)
     }
 
     fn with_any_keys(&mut self, name: &str) -> Words {
         let (all, count) =
             ([&self.strings[..], &self.lists].concat(), self.random.usize(1..=KEYS_MAX));
-        let keys = (0..count).map(|_| two_of(&mut self.random, &all).0);
-        [Word::from(name)].into_iter().chain(keys).collect()
+        let keys = (0..count).map(|_| two_of(&mut self.random, &all).0).collect();
+        [Word::from(name)].into_iter().chain(self.lengthen(keys)).collect()
+    }
+
+    /// Repeats keys that are in one slot, so that their command runs in several parts.
+    fn lengthen(&mut self, keys: Words) -> Words {
+        let slot = Slot::of(keys[0].as_bytes());
+        if !self.has_long_commands || keys.iter().any(|key| Slot::of(key.as_bytes()) != slot) {
+            return keys;
+        }
+        let count = self.random.usize(keys.len()..=ONE_SLOT_KEYS_MAX);
+        keys.iter().cycle().take(count).cloned().collect()
     }
 }
 

@@ -126,7 +126,7 @@ impl World {
             worker,
             replica_round: is_replicated.then(|| random.usize(..2)),
             replica_states: Vec::new(),
-            workload: Workload::new(random.fork()).favour_reads(seed),
+            workload: Workload::new(random.fork()).favour_reads(seed).favour_one_slot(seed),
             random,
             cluster,
             orders,

@@ -1,0 +1,125 @@
+//! This module makes a bulk command atomic whose keys are all in one slot. The command is cut into parts of a few keys,
+//! which go to the slot's owner as one transaction, on whichever node that is. The owner runs it as it runs any long
+//! transaction: in slices, while it holds the slot, and as one change for the replicas and the journal.
+
+use ringlane_command::caching::check_write;
+use ringlane_command::{Args, CommandError, Merge, RoutedKey};
+use ringlane_store::Store;
+
+use crate::io::reply::RespReply;
+use crate::message::exec_options::Slices;
+use crate::message::merge::Merged;
+use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage};
+use crate::threshold::Threshold;
+
+/// The keys of a part, unless it is the last, and the bytes of arguments after which it takes no further key.
+const PART_KEYS: Threshold = Threshold::new(16, 3);
+const PART_BYTES: usize = 32 << 10;
+/// The reply to a part with one key would not be an array.
+const PART_KEYS_MIN: usize = 2;
+/// The parts that one slice makes, or whose replies it merges.
+const PARTS_A_SLICE: Threshold = Threshold::new(64, 2);
+
+/// The reply to an atomic MGET is in memory as a whole, and crosses a link in one frame. A longer one is read key by key.
+/// The second limit is for values that are cold or compressed, which the reply cannot share with the store.
+const REPLY_BYTES_MAX: usize = 256 << 20;
+const DECODED_REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// Whether a part has to be refused, because the replies to the parts before it are this long.
+#[inline]
+pub fn exceeds_reply_limit(request: &Request, reply_bytes: usize, store: &Store) -> bool {
+    reply_bytes > DECODED_REPLY_BYTES_MAX
+        && request.spec.merge == Merge::Ordered
+        && request.is_part_in_slot()
+        && (store.encodes_values() || reply_bytes > REPLY_BYTES_MAX)
+}
+
+/// Checks all parts against the classes that are full, because no part may be refused once the first has run.
+pub(super) fn check_classes(parts: &Parcel, store: &Store) -> Result<(), CommandError> {
+    if store.write_policy().full_classes.is_empty() {
+        return Ok(());
+    }
+    parts.requests.iter().try_for_each(|request| {
+        let mut words = Slices::new();
+        parts.slices(request, &mut words);
+        check_write(store, request.spec, Args::new(&words, &[]), request.database)
+    })
+}
+
+impl BulkCommand {
+    /// Adds the next parts. Returns whether they have all keys.
+    pub(super) fn pack(&mut self, parts: &mut Parcel, store: &Store) -> bool {
+        let bytes_before = parts.request_bytes();
+        for _ in 0..PARTS_A_SLICE.get() {
+            if self.next == self.keys()
+                || parts.request_bytes() - bytes_before > SLICE_BYTES_MAX.get()
+            {
+                break;
+            }
+            let end = self.end_of_part();
+            let (mut words, mut blobs) = (Vec::new(), Vec::new());
+            (self.next..end).for_each(|number| self.add_words(number, &mut words, &mut blobs));
+            let key = store.key(self.options.database, words[0]);
+            let routed = Some(RoutedKey::new(1, key.slot, key.hash));
+            let return_to = ReturnTo::Part { gather: 0, part: 0 };
+            let request = Request::new(return_to, self.spec, routed, self.options);
+            parts.push(request.sent_by(self.connection), &words, &blobs);
+            self.next = end;
+        }
+        self.next == self.keys()
+    }
+
+    fn end_of_part(&self) -> usize {
+        let end = self.slice_of(PART_KEYS.get(), PART_BYTES).end.max(self.next + PART_KEYS_MIN);
+        if end + PART_KEYS_MIN > self.keys() { self.keys() } else { end }
+    }
+
+    /// Takes the parts with their replies, or the error that stands for all of them.
+    pub(super) fn take_outcome(&mut self, outcome: Result<Box<Parcel>, &CommandError>) {
+        let is_read = !self.spec.may_replicate();
+        let may_repeat = is_read && !std::mem::replace(&mut self.has_been_sent, true);
+        self.next = 0;
+        self.stage = match outcome {
+            // The reply is too long to be held at once, so the keys are read one by one.
+            Ok(parts) if is_read && has_refusal_for_memory(&parts) => Stage::Running,
+            Ok(parts) => {
+                let is_array = self.spec.merge == Merge::Ordered;
+                let merge = if is_array { Merge::SpreadJoin } else { self.spec.merge };
+                self.reply.clear();
+                self.merged =
+                    Merged::begin(merge, self.keys(), self.options.version, &mut self.reply);
+                Stage::Merging(parts)
+            }
+            Err(error) if may_repeat && error.to_string().starts_with("UNKNOWN ") => {
+                Stage::Packing(Box::default())
+            }
+            Err(error) => {
+                self.reply.clear();
+                RespReply::new(&mut self.reply, self.options.version).error_line(error);
+                Stage::Answered
+            }
+        };
+    }
+
+    /// Merges the next replies. Returns whether the command's reply is complete.
+    pub(super) fn merge(&mut self, parts: &Parcel) -> bool {
+        let bytes_before = self.reply.bytes.len();
+        for (_, stretch) in parts.answers[self.next..].iter().take(PARTS_A_SLICE.get()) {
+            self.merged.add(&parts.replies, *stretch, &mut self.reply);
+            self.next += 1;
+            if self.reply.bytes.len() > bytes_before + SLICE_BYTES_MAX.get() {
+                break;
+            }
+        }
+        let is_complete = self.next == parts.answers.len() || self.merged.is_refused();
+        if is_complete {
+            self.merged.finish(&mut self.reply);
+        }
+        is_complete
+    }
+}
+
+fn has_refusal_for_memory(parts: &Parcel) -> bool {
+    parts.answers.iter().any(|(_, stretch)| parts.replies.plain(*stretch).starts_with(b"-OOM "))
+}
