@@ -397,9 +397,9 @@ impl Replicas {
         self.shadow.is_moving(shard)
     }
 
-    /// Whether a join, a seal or a report waits for the journal to be synced.
+    /// Whether a join, a seal, a report or WAITAOF waits for the journal to be synced.
     pub fn wants_sync(&self) -> bool {
-        self.lane.wants_sync()
+        self.lane.wants_sync() || self.links.is_sync_awaited()
     }
 
     pub fn stats(&self) -> Stats {

@@ -27,6 +27,9 @@ const ASK_BYTES: u64 = LINK_BYTES_MAX as u64 / 4;
 const ACK_DELAY_MS: u64 = 20;
 const _: () = assert!(ACK_DELAY_MS + TURN_MS_MAX < RESEND_MS);
 
+/// A request for a sync holds for the turn in which it is made and for the next, which passes on the changes before it.
+const SYNC_TURNS: u8 = 2;
+
 /// A batch of this size takes no more messages.
 const BATCH_BYTES: usize = 64 << 10;
 
@@ -47,8 +50,11 @@ pub struct Links {
     owes_acks: bool,
     /// The links whose delayed messages leave with this turn.
     urgent: Vec<Member>,
+    /// For how many more turns a sync of this node's journal is awaited.
+    sync_turns: u8,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "independent parts of the next flush")]
 #[derive(Default)]
 struct Link {
     /// The bytes sent on this link.
@@ -74,6 +80,8 @@ struct Link {
     must_hurry: bool,
     /// The next flush includes the acknowledgements.
     must_acknowledge: bool,
+    /// The next flush asks the peer to sync its journal.
+    must_request_sync: bool,
 }
 
 impl Link {
@@ -145,6 +153,9 @@ impl Link {
         if std::mem::take(&mut self.must_hurry) {
             self.has_unhurried = false;
             self.delay(&SteadyMessage::Hurry {});
+        }
+        if std::mem::take(&mut self.must_request_sync) {
+            self.delay(&SteadyMessage::SyncJournal {});
         }
         self.release(to, steady, outputs);
         if self.sent - self.asked > ASK_BYTES {
@@ -317,6 +328,23 @@ impl Links {
         }
     }
 
+    /// Notes that this lane waits for a peer to sync the appends so far.
+    pub fn request_sync(&mut self, to: Member) {
+        if let Some(link) = self.peers.get_mut(&to).filter(|it| !it.must_request_sync) {
+            link.must_request_sync = true;
+            self.urgent.push(to);
+        }
+    }
+
+    /// Notes that this lane or a peer waits for a sync of this node's journal.
+    pub fn note_sync_awaited(&mut self) {
+        self.sync_turns = SYNC_TURNS;
+    }
+
+    pub fn is_sync_awaited(&self) -> bool {
+        self.sync_turns > 0
+    }
+
     /// Sends what is urgent, and everything if that was last done a delay ago. A lone write therefore leaves at once.
     pub fn send_delayed(
         &mut self,
@@ -324,6 +352,7 @@ impl Links {
         (steady, now): (Millis, Millis),
         outputs: &mut Outputs,
     ) {
+        self.sync_turns = self.sync_turns.saturating_sub(1);
         let ack_delay_ms = if self.delay_ms == 0 { 0 } else { ACK_DELAY_MS };
         if self.owes_acks && now.0.abs_diff(self.acknowledged_at.0) >= ack_delay_ms {
             (self.owes_acks, self.acknowledged_at, self.has_delayed) = (false, now, true);

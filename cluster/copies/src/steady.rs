@@ -50,6 +50,16 @@ impl Replicas {
         }
     }
 
+    /// Has this node sync its journal now instead of at its next interval and, with `with_replicas`, the shard's other
+    /// members too. That needs protocol 4.
+    pub fn request_sync(&mut self, shard: Shard, with_replicas: bool) {
+        self.links.note_sync_awaited();
+        let replica = self.lane.replica(shard).filter(|_| with_replicas);
+        for assignment in replica.iter().flat_map(|it| &it.row().assignments) {
+            self.links.request_sync(assignment.member);
+        }
+    }
+
     /// Handles the steady messages at the front of a batch. The local steady clock is `ahead_ms` ahead of the sender's.
     pub(crate) fn hear_steady(
         &mut self,
@@ -85,6 +95,7 @@ impl Replicas {
                     }
                     SteadyMessage::Ack { ack } => self.lane.take_ack(from, &ack, now),
                     SteadyMessage::Hurry {} => is_urgent = true,
+                    SteadyMessage::SyncJournal {} => self.links.note_sync_awaited(),
                 }
             }
             self.apply_run(&mut run, store, now);

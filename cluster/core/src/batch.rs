@@ -92,10 +92,12 @@ choices! {
         7 Ack { ack: Ack }
         /// The sender waits for the acknowledgement of its appends.
         8 Hurry {}
+        /// The sender waits until the journal is synced. Only under protocol 4.
+        9 SyncJournal {}
     }
 }
 
-const STEADY_TAGS: std::ops::RangeInclusive<u8> = 6..=8;
+const STEADY_TAGS: std::ops::RangeInclusive<u8> = 6..=9;
 
 impl Wire<'_> for Part {
     fn write(&self, out: &mut Vec<u8>) {

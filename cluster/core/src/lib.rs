@@ -12,6 +12,7 @@
 //! | `address.rs` | a node's host and ports |
 //! | `zones.rs` | availability zones, and what the loss of one would cost |
 //! | `classes.rs`, `users.rs`, `throttle.rs` | changes of the cache classes and the ACL users |
+//! | `losses.rs` | which changes of primaries may have lost writes |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `capacity/` | how many nodes a load needs, and the gauge `cluster_nodes_wanted` |
@@ -55,6 +56,7 @@ pub mod layout;
 pub mod layout_driver;
 mod leader;
 pub mod lease;
+pub mod losses;
 pub mod referral;
 pub mod replication;
 pub mod ring;

@@ -10,6 +10,7 @@ pub use crate::address::{Address, FailoverPorts, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
+use crate::losses::{Loss, Losses};
 use crate::row::{Refusal, Row, RowContext, Step};
 use crate::rules::{Rule, holds};
 use crate::settings::{Copies, FailureTimeout, PROTOCOL_OLDEST, Setting, Settings, SettingsChange};
@@ -93,6 +94,7 @@ pub struct Topology {
     classes: Option<ClassesChange>,
     users: ClusterUsers,
     requires_tls: bool,
+    losses: Losses,
 }
 
 impl Default for Topology {
@@ -113,6 +115,7 @@ impl Topology {
             classes: None,
             users: ClusterUsers::default(),
             requires_tls: false,
+            losses: Losses::default(),
         }
     }
 
@@ -177,6 +180,11 @@ impl Topology {
 
     pub fn users(&self) -> &ClusterUsers {
         &self.users
+    }
+
+    /// It counts nothing before protocol 4.
+    pub fn losses(&self) -> &Losses {
+        &self.losses
     }
 
     /// Whether all plain connections between nodes are closed and refused.
@@ -434,15 +442,20 @@ impl Topology {
         if !fits {
             return Err(Refusal::Stale);
         }
-        let epoch = row.epoch;
+        let (epoch, loss) = (row.epoch, Loss::of(change.step, row));
         row.step(change.step, &context, &|member| is_gone(nodes, member))?;
         // No assignment outlives the data that it was made for, so that old data is never journaled as new.
         if matches!(change.step, Step::Begin(_) | Step::Abandon(_)) && self.settings.is_some() {
             row.assignments.retain(|assignment| assignment.in_sync);
             row.preferred = None;
         }
+        let has_new_epoch = row.epoch != epoch;
+        if let Some(loss) = loss.filter(|_| self.speaks(4)) {
+            let shards = Shard::all().skip(change.shard.index()).take(self.shards_per_row());
+            self.losses.note(loss, shards);
+        }
         // A new primary has not checked that its data suits the next layout.
-        if row.epoch != epoch && self.layout.next().is_some() {
+        if has_new_epoch && self.layout.next().is_some() {
             self.apply_layout(LayoutChange {
                 version: self.layout.version(),
                 step: LayoutStep::Abort,
@@ -503,6 +516,7 @@ impl Topology {
         }
         if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
             self.nodes.values().for_each(|facts| facts.address.failover_ports.write(&mut out));
+            self.losses.write(&mut out);
         }
         out
     }
@@ -546,15 +560,17 @@ impl Topology {
                 facts.address.zone = Wire::read(&mut from)?;
             }
         }
+        let mut losses = Losses::default();
         if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
             for (_, facts) in &mut nodes {
                 facts.address.failover_ports = Wire::read(&mut from)?;
             }
+            losses = Wire::read(&mut from)?;
         }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
-        let table = Self { nodes, rows, settings, layout, classes, users, requires_tls };
+        let table = Self { nodes, rows, settings, layout, classes, users, requires_tls, losses };
         let is_valid = table.nodes.len() == count && table.format_version() == format_version;
         is_valid.then_some(table).ok_or(Malformed::Meaningless)
     }

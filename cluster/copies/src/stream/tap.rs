@@ -143,11 +143,12 @@ impl Tap {
     }
 
     fn tend_checkpoints(&mut self, synced: Number, context: &mut Context<'_>) {
+        let wants_sync = context.replicas.wants_sync();
         let (durability, Replicas { lane, records, .. }) =
             (self.orders.durability, &mut *context.replicas);
         let is_due = durability == Durability::Always
             || context.now.0 >= self.next_checkpoint_ms
-            || lane.wants_sync();
+            || wants_sync;
         if durability == Durability::Memory {
             self.checkpoints.clear();
         } else if is_due

@@ -142,6 +142,14 @@ fn steady_messages_keep_their_bytes() {
     assert!(std::iter::from_fn(|| batch.take_steady()).eq(messages.map(Ok)));
 }
 
+#[test]
+fn a_request_for_a_sync_is_one_byte() {
+    let mut bytes = batch::begin(Millis(0));
+    SteadyMessage::SyncJournal {}.write(&mut bytes);
+    assert_eq!(hex(&bytes[9..]), "09");
+    assert_eq!(Batch::open(&bytes).unwrap().take_steady(), Some(Ok(SteadyMessage::SyncJournal {})));
+}
+
 /// A primary lane and a replica lane of one shard.
 fn lanes() -> [(Replicas, Store); 2] {
     let mut table = Topology::default();

@@ -6,4 +6,5 @@ mod classes;
 mod durable;
 mod gauge;
 mod layout;
+mod losses;
 mod topology;

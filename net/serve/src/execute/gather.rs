@@ -104,25 +104,6 @@ impl LaneState {
                 let answers = Answers { connection, args: &args, by_lane: answers };
                 finish(self, answers, &mut RespReply::new(&mut out, gather.version));
             }
-            Kind::Replicas(least) => {
-                if least > 0
-                    && self
-                        .nodes
-                        .as_ref()
-                        .is_some_and(|it| least as usize + 1 >= it.copies().count())
-                    && let Recipient::Place { connection, .. } = gather.to
-                    && let Some(connection) = self.connections.get(connection)
-                {
-                    connection.session.written.note_replicated();
-                }
-                RespReply::new(&mut out, gather.version).integer(i64::from(least));
-            }
-            Kind::Journals(least) => {
-                let mut reply = RespReply::new(&mut out, gather.version);
-                reply.array(2);
-                reply.integer((least & 1).into());
-                reply.integer((least / 2).into());
-            }
             Kind::Told(mut reply) => out.append_all(&mut reply),
             Kind::Watched(watch) => {
                 RespReply::new(&mut out, gather.version).simple("OK");

@@ -1,69 +1,113 @@
-//! This file tracks a connection's writes in a cluster, so that WAIT knows which primaries to ask.
+//! This file tracks the shards that a connection has written to in the layout `spread`, so that WAIT knows which
+//! primaries to ask, and whether a failover may have lost a write.
 
-use ringlane_base::{Shard, ShardSet};
+use ringlane_base::{Millis, Shard, ShardSet};
 
-/// The shards with writes of one connection that are not known to be on all replicas.
+/// The writes of one connection.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
-    shards: Option<Box<ShardSet>>,
-    /// The shards whose writes are on all replicas, but perhaps not on their disks.
-    replicated: Option<Box<ShardSet>>,
-    loss: Loss,
+    shards: Option<Box<Shards>>,
+    doubt: Doubt,
 }
 
-/// Whether a failover may have lost some of the writes.
+/// A shard is in several of these sets if it was written to several times.
+#[derive(Clone, Debug, Default)]
+struct Shards {
+    /// These writes may not even have run yet.
+    recent: ShardSet,
+    /// These writes had been answered at `answered_at`.
+    answered: ShardSet,
+    answered_at: Millis,
+    /// All replicas are known to have had these writes.
+    replicated: ShardSet,
+}
+
+/// Whether some of the writes may have been lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Loss {
+enum Doubt {
     #[default]
     None,
-    Possible,
-    /// WAIT has reported the loss, and does so again until the client's next write.
+    Unreported,
+    /// WAIT has reported it, and does so again until the client's next write.
     Reported,
+}
+
+/// The writes that may have been lost between two tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AtRisk {
+    /// Of these shards, the writes that were not known to be replicated.
+    pub unconfirmed: ShardSet,
+    /// Of these shards, all writes.
+    pub all: ShardSet,
+    /// Writes of the layout `single`, which are not tracked.
+    pub has_untracked: bool,
+}
+
+impl AtRisk {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl Written {
     #[inline]
     pub fn insert(&mut self, shard: Shard) {
-        self.shards.get_or_insert_default().insert(shard);
-        if self.loss == Loss::Reported {
-            self.loss = Loss::None;
+        self.shards.get_or_insert_default().recent.insert(shard);
+        if self.doubt == Doubt::Reported {
+            self.doubt = Doubt::None;
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = Shard> + '_ {
-        self.shards.iter().flat_map(|shards| shards.iter())
+    /// The shards with writes that are not known to be replicated.
+    pub fn unconfirmed(&self) -> ShardSet {
+        self.shards.as_ref().map(|it| it.recent | it.answered).unwrap_or_default()
     }
 
-    /// Counts the replicated writes as pending again, for WAITAOF.
-    pub fn recall_replicated(&mut self) {
-        if let Some(mut replicated) = self.replicated.take() {
-            self.shards.get_or_insert_default().append(&mut replicated);
-        }
+    pub fn all(&self) -> ShardSet {
+        self.unconfirmed() | self.shards.as_ref().map(|it| it.replicated).unwrap_or_default()
     }
 
-    /// Notes that these shards have new primaries, which cannot tell whether they have the earlier writes.
-    pub fn note_new_primaries(&mut self, changed: &ShardSet) {
-        let Some(shards) = &self.shards else { return };
-        // This goes through the smaller of the two sets.
-        let mut pairs = shards.iter().zip(changed.iter());
-        if pairs.any(|(own, other)| changed.has(own) || shards.has(other)) {
-            self.loss = Loss::Possible;
+    pub fn note_new_primaries(&mut self, at_risk: &AtRisk) {
+        let lost = (self.unconfirmed() & at_risk.unconfirmed) | (self.all() & at_risk.all);
+        if !lost.is_empty() || at_risk.has_untracked {
+            self.doubt = Doubt::Unreported;
         }
     }
 
     /// Whether WAIT has to answer 0 because writes may have been lost.
     pub fn report_loss(&mut self) -> bool {
-        if self.loss != Loss::None {
-            *self = Self { shards: None, replicated: None, loss: Loss::Reported };
+        if self.doubt != Doubt::None {
+            *self = Self { shards: None, doubt: Doubt::Reported };
         }
-        self.loss == Loss::Reported
+        self.doubt == Doubt::Reported
     }
 
-    /// Forgets the writes so far, because all replicas have them.
+    /// Notes that all replicas have the writes so far.
     pub fn note_replicated(&mut self) {
-        self.loss = Loss::None;
+        let replicated = self.all();
         if let Some(shards) = &mut self.shards {
-            self.replicated.get_or_insert_default().append(shards);
+            **shards = Shards { replicated, ..Shards::default() };
+        }
+    }
+
+    /// Notes that all writes so far have been answered.
+    pub fn note_answered(&mut self, now: Millis) {
+        if let Some(shards) = self.shards.as_mut().filter(|it| !it.recent.is_empty()) {
+            shards.answered.append(&mut shards.recent);
+            shards.answered_at = now;
+        }
+    }
+
+    /// The shards that `note_confirmed` can concern.
+    pub fn answered(&self) -> ShardSet {
+        self.shards.as_ref().map(|it| it.answered).unwrap_or_default()
+    }
+
+    /// Notes that all replicas of these shards have what had been written to them before this time.
+    pub fn note_confirmed(&mut self, confirmed: ShardSet, before: Millis) {
+        if let Some(shards) = self.shards.as_mut().filter(|it| it.answered_at < before) {
+            shards.replicated = shards.replicated | (shards.answered & confirmed);
+            shards.answered = shards.answered - confirmed;
         }
     }
 }
@@ -72,25 +116,47 @@ impl Written {
 mod tests {
     use super::*;
 
+    fn shard(number: u16) -> Shard {
+        Shard::new(number).unwrap()
+    }
+
+    fn set(numbers: &[u16]) -> ShardSet {
+        numbers.iter().copied().map(shard).collect()
+    }
+
+    fn failover(numbers: &[u16]) -> AtRisk {
+        AtRisk { unconfirmed: set(numbers), ..AtRisk::default() }
+    }
+
     #[test]
     fn a_possible_loss_is_reported_until_the_next_write_after_the_report() {
-        let shard = |number| Shard::new(number).unwrap();
-        let set = |numbers: &[u16]| {
-            let mut set = ShardSet::default();
-            set.extend(numbers.iter().copied().map(shard));
-            set
-        };
         let mut written = Written::default();
         written.insert(shard(9));
-        written.note_new_primaries(&set(&[1, 2]));
+        written.note_new_primaries(&failover(&[1, 2]));
         assert!(!written.report_loss());
-        written.note_new_primaries(&set(&[1, 2, 9]));
+        written.note_new_primaries(&failover(&[1, 2, 9]));
         written.insert(shard(3));
         assert!(written.report_loss() && written.report_loss());
         written.insert(shard(9));
         assert!(!written.report_loss());
         written.note_replicated();
-        written.note_new_primaries(&set(&[9]));
+        written.note_new_primaries(&failover(&[9]));
         assert!(!written.report_loss());
+        written.note_new_primaries(&AtRisk { all: set(&[9]), ..AtRisk::default() });
+        assert!(written.report_loss(), "no replica has survived");
+    }
+
+    #[test]
+    fn a_confirmation_covers_only_the_writes_that_were_answered_before_it() {
+        let mut written = Written::default();
+        written.insert(shard(1));
+        written.insert(shard(2));
+        written.note_answered(Millis(10));
+        written.insert(shard(2));
+        written.insert(shard(3));
+        written.note_confirmed(ShardSet::ALL, Millis(10));
+        assert_eq!(written.unconfirmed(), set(&[1, 2, 3]));
+        written.note_confirmed(ShardSet::ALL, Millis(11));
+        assert_eq!((written.unconfirmed(), written.all()), (set(&[2, 3]), set(&[1, 2, 3])));
     }
 }

@@ -27,11 +27,8 @@ pub enum Kind<L> {
     Answers { answers: Vec<Vec<Answer>>, finish: Finish<L>, args: Vec<Vec<u8>> },
     /// Slices of a SCAN, which goes from lane to lane.
     Scan(Box<Scan>),
-    /// The lowest number of replicas, over the shards that a client has written to, that have its writes.
-    Replicas(u32),
-    /// The same for WAITAOF, in the form that `Await::journals` describes.
-    Journals(u32),
-    /// Confirmations of other lanes or nodes that they know what the command with this answer has changed.
+    /// Confirmations of other lanes or nodes that they know what the command with this answer has changed, or their
+    /// answers to WAIT, which are combined elsewhere.
     Told(ReplyBuffer),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
@@ -58,11 +55,6 @@ impl From<&CommandSpec> for Merger {
             Self::Row(spec.merge)
         }
     }
-}
-
-/// Combines two answers to WAITAOF.
-pub fn least_journals(a: u32, b: u32) -> u32 {
-    (a.min(b) & !1) | (a & b & 1)
 }
 
 /// Where the whole answer goes.
@@ -113,29 +105,15 @@ impl<L> Gather<L> {
                     return;
                 }
             }
-            Kind::Answers { .. }
-            | Kind::Replicas(_)
-            | Kind::Journals(_)
-            | Kind::Told(_)
-            | Kind::Watched(_) => {
+            Kind::Answers { .. } | Kind::Told(_) | Kind::Watched(_) => {
                 unreachable!("a reply came for a question")
             }
         }
         self.remaining -= 1;
     }
 
-    /// Takes a lane's count of the replicas that have the writes.
-    pub fn add_replicas(&mut self, replicas: u32) {
-        if let Kind::Replicas(least) = &mut self.kind {
-            *least = replicas.min(*least);
-        } else if let Kind::Journals(least) = &mut self.kind {
-            *least = least_journals(*least, replicas);
-        }
-        self.remaining -= 1;
-    }
-
-    /// A lane confirms that it watches its keys.
-    pub fn add_watched(&mut self) {
+    /// Takes an answer that adds nothing to the reply.
+    pub fn add_confirmation(&mut self) {
         self.remaining -= 1;
     }
 

@@ -666,7 +666,7 @@ impl LaneState {
 
     /// A lane has set the marks that it was asked for.
     pub fn on_watched(&mut self, gather: u32) {
-        self.gathers.get(gather).add_watched();
+        self.gathers.get(gather).add_confirmation();
         self.finish_gather(gather);
     }
 

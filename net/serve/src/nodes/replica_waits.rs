@@ -1,22 +1,81 @@
-//! This file implements WAIT, with which a client asks how many replicas have its writes. The primary of each shard
-//! that the client has written to answers for that shard. The client's lane answers 0 if a primary stays silent.
+//! This module implements WAIT and WAITAOF, with which a client asks how many replicas have its writes. The primary of
+//! each shard that the client has written to answers for that shard, and this file is its part.
+//!
+//! | file | the part of the client's lane |
+//! |---|---|
+//! | `at_risk.rs` | which writes a new table puts in doubt |
+//! | `clients.rs` | combines the answers, and asks again when a primary changes |
+//! | `confirmations.rs` | finds out unasked that old writes are replicated |
 
-use std::collections::BTreeMap;
+pub mod at_risk;
+pub mod clients;
+pub mod confirmations;
 
-use ringlane_base::{LaneId, Millis, Owners, Shard};
-use ringlane_cluster_copies::PendingAck;
+use ringlane_base::{LaneId, Millis, Owners, Shard, ShardSet};
 use ringlane_cluster_copies::stream::Number;
+use ringlane_cluster_copies::{PendingAck, Replicas};
+use ringlane_cluster_core::Epoch;
 
-use crate::message::gather::least_journals;
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
+pub use clients::ClientWaits as WaitDeadlines;
 
-/// How long the primaries have to report their counts after a WAIT has ended. An idle primary notices the timeout only
-/// at its next tick, and its answer has to travel.
-const GRACE_MS: u64 = 100;
+/// How often and at which interval WAITAOF asks for a sync, because a request may overtake a long write. After that,
+/// the periodic sync is as early.
+const SYNC_REQUESTS_MAX: u8 = 20;
+const SYNC_AGAIN_MS: u64 = 50;
 
-/// The WAIT commands that this lane answers as a primary. `Mark` identifies the writes to one shard.
-pub struct ReplicaWaits<Mark = PendingAck> {
+/// What a client waits for. See `Await` for the fields, and for the form of a count.
+#[derive(Clone, Copy, Debug)]
+pub struct Goal {
+    pub replicas: u32,
+    pub journals: Option<bool>,
+}
+
+impl Goal {
+    /// The count for so many replicas, and for whether the primary's journal is synced.
+    pub fn count(self, replicas: u32, is_synced: bool) -> u32 {
+        if self.journals.is_some() { 2 * replicas + u32::from(is_synced) } else { replicas }
+    }
+
+    /// Combines the counts of two shards.
+    pub fn least(self, a: u32, b: u32) -> u32 {
+        if self.journals.is_some() { (a.min(b) & !1) | (a & b & 1) } else { a.min(b) }
+    }
+
+    pub fn is_met_by(self, count: u32) -> bool {
+        match self.journals {
+            None => count >= self.replicas,
+            Some(needs_local) => count / 2 >= self.replicas && (!needs_local || count & 1 == 1),
+        }
+    }
+}
+
+/// The writes to one shard so far.
+pub struct ShardMark {
+    shard: Shard,
+    epoch: Epoch,
+    ack: PendingAck,
+}
+
+impl ShardMark {
+    pub fn new(shard: Shard, ack: PendingAck, replicas: &Replicas) -> Option<Self> {
+        Some(Self { shard, epoch: replicas.replica(shard)?.primary_epoch()?, ack })
+    }
+
+    /// Counts who has the writes. Returns None once the epoch has ended, because a later one may reuse their numbers.
+    pub fn count(&self, goal: Goal, replicas: &Replicas) -> Option<u32> {
+        replicas.replica(self.shard)?.primary_epoch().filter(|epoch| *epoch == self.epoch)?;
+        let (is_synced, others) = match goal.journals {
+            Some(_) => replicas.journals_caught_up(&self.ack),
+            None => (false, replicas.replicas_caught_up(&self.ack)),
+        };
+        Some(goal.count(others as u32, is_synced))
+    }
+}
+
+/// The waits that this lane answers as a primary. `Mark` identifies the writes to one shard.
+pub struct ReplicaWaits<Mark = ShardMark> {
     lane: LaneId,
     waits: Vec<Wait<Mark>>,
     /// In the layout `single`, the waits whose writes may still be on their way to the replication log.
@@ -27,11 +86,12 @@ struct Wait<Mark> {
     /// The lane of the client.
     from: LaneId,
     gather: u32,
-    /// One mark for each shard.
-    written: Vec<Mark>,
-    replicas: u32,
+    shards: Vec<Shard>,
+    marks: Vec<Mark>,
+    goal: Goal,
     until: Option<Millis>,
-    journals: Option<bool>,
+    sync_requests_left: u8,
+    next_sync_request: Millis,
 }
 
 impl<Mark> ReplicaWaits<Mark> {
@@ -49,11 +109,19 @@ impl<Mark> ReplicaWaits<Mark> {
         now: Millis,
     ) -> Option<Output> {
         let Await { gather, shards, replicas, timeout_ms, journals, .. } = wanted;
-        let Some(written) = shards.into_iter().map(mark).collect() else {
+        let Some(marks) = shards.iter().copied().map(mark).collect() else {
             return Some(answer(self.lane, from, gather, 0));
         };
-        let until = timeout_ms.map(|timeout| now.plus(timeout));
-        self.waits.push(Wait { from, gather, written, replicas, until, journals });
+        self.waits.push(Wait {
+            from,
+            gather,
+            shards,
+            marks,
+            goal: Goal { replicas, journals },
+            until: timeout_ms.map(|timeout| now.plus(timeout)),
+            sync_requests_left: if journals.is_some() { SYNC_REQUESTS_MAX } else { 0 },
+            next_sync_request: now,
+        });
         None
     }
 
@@ -62,23 +130,14 @@ impl<Mark> ReplicaWaits<Mark> {
         self.deferred.push((number, from, wanted));
     }
 
-    /// Begins the deferred waits whose changes are logged.
+    /// Removes and returns the deferred waits that are due, each with the lane of its client.
     #[inline]
-    pub fn begin_logged(
+    pub fn take_deferred(
         &mut self,
-        is_logged: impl Fn(Number) -> bool,
-        mut mark: impl FnMut(Shard) -> Option<Mark>,
-        now: Millis,
-    ) -> Vec<Output> {
-        if self.deferred.is_empty() {
-            return Vec::new();
-        }
-        let logged: Vec<_> =
-            self.deferred.extract_if(.., |(number, ..)| is_logged(*number)).collect();
-        logged
-            .into_iter()
-            .filter_map(|(_, from, wanted)| self.begin(from, wanted, &mut mark, now))
-            .collect()
+        is_due: impl Fn(Number, &Await) -> bool,
+    ) -> Vec<(LaneId, Await)> {
+        let due = self.deferred.extract_if(.., |(number, _, wanted)| is_due(*number, wanted));
+        due.map(|(_, from, wanted)| (from, wanted)).collect()
     }
 
     /// Has the next `release` answer a wait, however few replicas have caught up.
@@ -95,88 +154,45 @@ impl<Mark> ReplicaWaits<Mark> {
         self.waits.retain(|wait| wait.from != from);
     }
 
-    /// The same as `release` for WAITAOF. `caught_up` says whether the primary has synced a mark, and how many replicas.
+    /// Answers the waits that have met their goals or timed out, and with 0 those for which `count` returns None.
     #[inline]
-    pub fn release_synced(
+    pub fn release(
         &mut self,
-        caught_up: impl Fn(&Mark) -> (bool, usize),
+        count: impl Fn(&Mark, Goal) -> Option<u32>,
         now: Millis,
     ) -> Vec<Output> {
         let mut outputs = Vec::new();
         self.waits.retain(|wait| {
-            let Some(needs_local) = wait.journals else { return true };
-            let counts = wait
-                .written
-                .iter()
-                .map(&caught_up)
-                .map(|(local, others)| 2 * others as u32 + u32::from(local));
-            let least = counts.reduce(least_journals).unwrap_or(0);
-            let lacks = least / 2 < wait.replicas || (needs_local && least & 1 == 0);
-            let goes_on = lacks && wait.until.is_none_or(|until| now < until);
+            let (goal, most) = (wait.goal, if wait.marks.is_empty() { 0 } else { u32::MAX });
+            let mut marks = wait.marks.iter();
+            let least = marks.try_fold(most, |least, it| Some(goal.least(least, count(it, goal)?)));
+            let goes_on = least.is_some_and(|least| !goal.is_met_by(least))
+                && wait.until.is_none_or(|until| now < until);
             if !goes_on {
-                outputs.push(answer(self.lane, wait.from, wait.gather, least));
+                outputs.push(answer(self.lane, wait.from, wait.gather, least.unwrap_or(0)));
             }
             goes_on
         });
         outputs
     }
 
-    /// Answers the waits that have enough replicas or have timed out. `caught_up` counts the replicas with a mark.
+    /// Calls `sync` for the shards whose members are to be asked now to sync their journals.
     #[inline]
-    pub fn release(&mut self, caught_up: impl Fn(&Mark) -> usize, now: Millis) -> Vec<Output> {
-        let mut outputs = Vec::new();
-        self.waits.retain(|wait| {
-            if wait.journals.is_some() {
-                return true;
+    pub fn request_syncs(&mut self, now: Millis, mut sync: impl FnMut(Shard)) {
+        for wait in &mut self.waits {
+            if wait.sync_requests_left > 0 && now >= wait.next_sync_request {
+                wait.sync_requests_left -= 1;
+                wait.next_sync_request = now.plus(SYNC_AGAIN_MS);
+                wait.shards.iter().copied().for_each(&mut sync);
             }
-            let least = wait.written.iter().map(&caught_up).min().unwrap_or(0) as u32;
-            let goes_on = least < wait.replicas && wait.until.is_none_or(|until| now < until);
-            if !goes_on {
-                outputs.push(answer(self.lane, wait.from, wait.gather, least));
-            }
-            goes_on
-        });
-        outputs
+        }
     }
 }
 
-/// The times at which this lane stops waiting for primaries to answer its clients' WAIT commands.
-#[derive(Default)]
-pub struct WaitDeadlines {
-    by_gather: BTreeMap<u32, Millis>,
-}
-
-impl WaitDeadlines {
-    /// Notes that a WAIT ends at this time, unless it already ends earlier.
-    pub fn end_at(&mut self, gather: u32, end: Millis) {
-        let deadline = end.plus(GRACE_MS);
-        self.by_gather.entry(gather).and_modify(|it| *it = deadline.min(*it)).or_insert(deadline);
-    }
-
-    /// Forgets a WAIT that all primaries have answered, because its number will be reused.
-    pub fn forget(&mut self, gather: u32) {
-        self.by_gather.remove(&gather);
-    }
-
-    /// Removes and returns the gathers whose deadlines have passed.
-    #[inline]
-    pub fn take_overdue(&mut self, now: Millis) -> Vec<u32> {
-        let mut overdue = Vec::new();
-        self.by_gather.retain(|gather, deadline| {
-            overdue.extend((now >= *deadline).then_some(*gather));
-            now < *deadline
-        });
-        overdue
-    }
-}
-
-/// Groups the shards that a client has written to by their owners.
-pub fn by_owner(
-    written: impl Iterator<Item = Shard>,
-    owners: &Owners,
-) -> Vec<(LaneId, Vec<Shard>)> {
+/// Groups shards by their owners.
+pub fn by_owner(shards: ShardSet, owners: &Owners) -> Vec<(LaneId, Vec<Shard>)> {
     let mut lanes: Vec<(LaneId, Vec<Shard>)> = Vec::new();
-    for shard in written {
+    for shard in shards.iter() {
         let lane = owners.lane_of_shard(shard);
         match lanes.iter_mut().find(|(owner, _)| *owner == lane) {
             Some((_, shards)) => shards.push(shard),
@@ -202,34 +218,17 @@ mod tests {
 
     /// Asks for two replicas of two shards.
     fn wanted(gather: u32, timeout_ms: Option<u64>) -> Await {
-        Await {
-            gather,
-            shards: Shard::all().take(2).collect(),
-            replicas: 2,
-            timeout_ms,
-            ..Await::default()
-        }
+        let shards = Shard::all().take(2).collect();
+        Await { gather, shards, replicas: 2, timeout_ms, ..Await::default() }
     }
 
     #[test]
     fn the_shard_with_the_fewest_replicas_decides() {
         let mut waits = ReplicaWaits::new(HERE);
         assert!(waits.begin(PEER, wanted(7, None), Some, Millis(0)).is_none());
-        assert!(waits.release(|shard| 1 + shard.index(), Millis(9999)).is_empty());
-        let outputs = waits.release(|shard| 2 + shard.index(), Millis(9999));
-        assert_eq!(describe(outputs), ["post to 1: wait 7 has 2"]);
-    }
-
-    #[test]
-    fn an_unanswered_wait_is_overdue_once_after_its_earliest_end() {
-        let mut deadlines = WaitDeadlines::default();
-        for (gather, end) in [(1, 50), (1, 900), (2, 900), (2, 50), (3, 50)] {
-            deadlines.end_at(gather, Millis(end));
-        }
-        deadlines.forget(3);
-        assert!(deadlines.take_overdue(Millis(49 + GRACE_MS)).is_empty());
-        assert_eq!(deadlines.take_overdue(Millis(50 + GRACE_MS)), [1, 2]);
-        assert!(deadlines.take_overdue(Millis(9999)).is_empty());
+        let from = |least: u32| move |it: &Shard, _: Goal| Some(least + u32::from(it.number()));
+        assert!(waits.release(from(1), Millis(9999)).is_empty());
+        assert_eq!(describe(waits.release(from(2), Millis(9999))), ["post to 1: wait 7 has 2"]);
     }
 
     #[test]
@@ -238,9 +237,29 @@ mod tests {
         waits.begin(HERE, wanted(1, Some(50)), Some, Millis(0));
         waits.begin(HERE, wanted(2, None), Some, Millis(0));
         waits.cut_short(HERE, 2);
-        assert_eq!(describe(waits.release(|_| 1, Millis(49))), ["wait 2 has 1"]);
-        assert_eq!(describe(waits.release(|_| 1, Millis(50))), ["wait 1 has 1"]);
+        assert_eq!(describe(waits.release(|_, _| Some(1), Millis(49))), ["wait 2 has 1"]);
+        assert_eq!(describe(waits.release(|_, _| Some(1), Millis(50))), ["wait 1 has 1"]);
+    }
+
+    #[test]
+    fn a_wait_ends_with_0_once_a_shard_has_another_primary() {
+        let mut waits = ReplicaWaits::new(HERE);
         let moved = waits.begin(HERE, wanted(3, None), |_| None, Millis(0));
         assert_eq!(describe(moved), ["wait 3 has 0"]);
+        waits.begin(HERE, wanted(4, None), Some, Millis(0));
+        let outputs = waits.release(|shard, _| (shard.number() == 0).then_some(2), Millis(0));
+        assert_eq!(describe(outputs), ["wait 4 has 0"]);
+    }
+
+    #[test]
+    fn only_waitaof_asks_for_syncs_and_not_for_ever() {
+        let mut waits = ReplicaWaits::new(HERE);
+        waits.begin(HERE, wanted(1, None), Some, Millis(0));
+        waits.begin(HERE, Await { journals: Some(true), ..wanted(2, None) }, Some, Millis(0));
+        let mut requests = 0;
+        for now in 0..9999 {
+            waits.request_syncs(Millis(now), |_| requests += 1);
+        }
+        assert_eq!(requests, 2 * SYNC_REQUESTS_MAX);
     }
 }

@@ -13,9 +13,11 @@ use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::{Epoch, Member, Standing, Topology};
 
-use crate::message::lane_message::{LaneMessage, Settle};
+use crate::io::written::AtRisk;
+use crate::message::lane_message::{Await, LaneMessage, Settle};
 use crate::message::outbox::Outbox;
 use crate::nodes::peers::{Peer, Peers};
+use crate::nodes::replica_waits::at_risk;
 
 /// The table that one lane has adopted, and what else decides the owners of shards.
 pub struct Table {
@@ -24,6 +26,7 @@ pub struct Table {
     published: Option<Arc<Published>>,
     /// The epoch of each shard in that table.
     epochs: Vec<Epoch>,
+    in_sync_replicas_min: u32,
     /// This lane's identity in that table.
     me: Option<Member>,
     has_lease: bool,
@@ -48,6 +51,7 @@ impl Table {
             lane,
             published: None,
             epochs: vec![Epoch(0); SHARD_COUNT],
+            in_sync_replicas_min: 0,
             me: None,
             has_lease: false,
             is_down: false,
@@ -56,16 +60,9 @@ impl Table {
         }
     }
 
-    /// The shards that have had a primary, and get a new one with this table.
-    pub fn shards_with_new_primary(&self, new: &Published) -> ShardSet {
-        let is_new = |shard: Shard, epoch| ![Epoch(0), epoch].contains(&self.epochs[shard.index()]);
-        // A change of the layout loses no write.
-        let is_same_layout = self.is_single() == new.table.is_single();
-        let changed =
-            new.table.rows().filter(|(shard, row)| is_same_layout && is_new(*shard, row.epoch));
-        let mut shards = ShardSet::default();
-        shards.extend(changed.map(|(shard, _)| shard));
-        shards
+    /// The writes that may have been lost on the way to this table.
+    pub fn shards_with_new_primary(&self, new: &Published) -> AtRisk {
+        self.published.as_ref().map(|old| at_risk::between(old, new)).unwrap_or_default()
     }
 
     /// Adopts a new table, numbers its lanes, and asks former primaries to return this lane's work. Returns whether
@@ -88,6 +85,8 @@ impl Table {
             let epoch = self.epochs[0];
             self.epochs.fill(epoch);
         }
+        let in_sync = adopted.table.rows().map(|(_, row)| row.in_sync().count());
+        self.in_sync_replicas_min = in_sync.min().unwrap_or(0).saturating_sub(1) as u32;
         let is_alive = |member: Member| {
             let facts = adopted.table.node(member.node);
             facts.is_some_and(|it| it.start == member.start && it.standing != Standing::Removed)
@@ -257,6 +256,16 @@ impl Table {
         self.epochs[shard.index()]
     }
 
+    /// No epoch ever falls, so two tables with the same sum agree on the epoch of each of these shards.
+    pub fn sum_of_epochs(&self, shards: &[Shard]) -> Epoch {
+        Epoch(shards.iter().fold(0, |sum, shard| sum.wrapping_add(self.shard_epoch(*shard).0)))
+    }
+
+    /// Whether the sender's table had the same epochs for the shards, as far as is known.
+    pub fn has_epochs_of(&self, wanted: &Await) -> bool {
+        wanted.epochs.is_none_or(|epochs| epochs == self.sum_of_epochs(&wanted.shards))
+    }
+
     /// Whether the table names this lane as the shard's primary. The lane may not be ready to take writes yet.
     pub fn names_me_primary(&self, shard: Shard) -> bool {
         self.topology().and_then(|it| it.row(shard)).is_some_and(|row| row.primary == self.me)
@@ -270,8 +279,7 @@ impl Table {
 
     /// Returns the smallest number of in-sync replicas that any shard has besides its primary.
     pub fn in_sync_replicas_min(&self) -> u32 {
-        let rows = self.topology().into_iter().flat_map(Topology::rows);
-        rows.map(|(_, row)| row.in_sync().count().saturating_sub(1) as u32).min().unwrap_or(0)
+        self.in_sync_replicas_min
     }
 
     pub fn has_lease(&self) -> bool {

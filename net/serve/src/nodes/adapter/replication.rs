@@ -1,26 +1,23 @@
-//! This file connects `Replication`, `PendingReplies` and `ReplicaWaits` to the lane.
+//! This file connects `Replication` and `PendingReplies` to the lane.
+
+mod waits;
 
 use std::borrow::Cow;
 
 use ringlane_base::LaneId;
 use ringlane_cluster_copies::Replicas;
-use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::wire::Malformed;
-use ringlane_command::{Args, CommandError, Flags, Reply};
+use ringlane_command::{Args, CommandError, Flags};
 
 use crate::caching::policy::writes_through;
 use crate::clients::waits::WaitsFor;
 use crate::io::clock;
-use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::Outcome;
-use crate::message::gather::{Gather, Kind, Recipient};
-use crate::message::lane_message::{Await, LaneMessage, RemoteTransaction};
-use crate::message::parcel::{Parcel, Request, RequiredAcks, ReturnTo};
+use crate::message::lane_message::RemoteTransaction;
+use crate::message::parcel::{Parcel, Request, RequiredAcks};
 use crate::nodes::compression::COMPRESSED_VERSION;
-use crate::nodes::replica_waits;
 use crate::nodes::replication::Parts;
 use crate::nodes::required_acks::{Finished, NO_REPLICAS};
 use crate::offload::offloads::Offload;
@@ -32,6 +29,7 @@ impl LaneState {
     pub fn flush_replication(&mut self) {
         if self.nodes.is_some() {
             self.end_replication_turn();
+            waits::end_turn(self);
             end_reads_turn(self);
         }
     }
@@ -45,41 +43,12 @@ impl LaneState {
         let parts =
             Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
         nodes.replication.turn(parts, now);
-        let mark = |shard| nodes.replication.pending_ack(shard, true, &mut self.store);
-        let outputs =
-            nodes.replica_waits.begin_logged(|number| self.stream.has_logged(number), mark, now);
         self.apply_replication();
-        self.apply_outputs(outputs);
 
         let Some(nodes) = &mut self.nodes else { return };
         let Some(replicas) = nodes.replication.replicas() else { return };
         let outputs = nodes.pending_replies.release(|ack| replicas.is_kept(ack), timeout, now);
         self.apply_outputs(outputs);
-
-        let Some(nodes) = &mut self.nodes else { return };
-        let Some(replicas) = nodes.replication.replicas() else { return };
-        let mut outputs =
-            nodes.replica_waits.release(|mark| replicas.replicas_caught_up(mark), now);
-        outputs.extend(
-            nodes.replica_waits.release_synced(|mark| replicas.journals_caught_up(mark), now),
-        );
-        self.apply_outputs(outputs);
-
-        let Some(nodes) = &mut self.nodes else { return };
-        for gather in nodes.wait_deadlines.take_overdue(now) {
-            // The client moves to a new gather. The old one keeps its number until the primary answers or is lost, so
-            // that a late answer cannot count for another command.
-            let old = self.gathers.get(gather);
-            let to = std::mem::replace(&mut old.to, Recipient::Nobody);
-            let kind = if matches!(old.kind, Kind::Journals(_)) {
-                Kind::Journals(0)
-            } else {
-                Kind::Replicas(0)
-            };
-            let new = Gather { to, version: old.version, remaining: 1, kind };
-            let new = self.gathers.insert(new);
-            self.on_awaited(new, 0);
-        }
     }
 
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
@@ -203,121 +172,6 @@ impl LaneState {
         } else {
             self.apply_output(finished.fail(from));
         }
-    }
-}
-
-/// WAIT.
-impl LaneState {
-    /// Answers a client once this many replicas have all its writes, or after the timeout. A timeout of 0 never ends.
-    /// See `Await` for `journals`.
-    pub fn wait_for_replicas(
-        &mut self,
-        id: ConnectionId,
-        replicas: u32,
-        journals: Option<bool>,
-        timeout_ms: u64,
-    ) {
-        let Some(session) = self.connections.get(id).map(|it| &mut it.session) else { return };
-        let answer = |local: i64, replicas: u32| {
-            move |reply: &mut RespReply<'_>| {
-                if journals.is_some() {
-                    reply.array(2);
-                    reply.integer(local);
-                }
-                reply.integer(replicas.into());
-            }
-        };
-        if self.is_spread && session.written.report_loss() {
-            return self.reply(id, answer(0, 0));
-        }
-        if journals.is_some() {
-            session.written.recall_replicated();
-        }
-        let version = session.version;
-        let lanes = if self.is_spread {
-            replica_waits::by_owner(session.written.iter(), &self.owners)
-        } else {
-            vec![(STREAM_LANE, vec![STREAM_ROW])]
-        };
-        if lanes.is_empty() {
-            let least = self.nodes.as_ref().map_or(0, |nodes| nodes.table.in_sync_replicas_min());
-            return self.reply(id, answer(1, least));
-        }
-        self.expect_to_wait(id, self.lane);
-        let to = self.reserve(id, true);
-        let kind =
-            if journals.is_some() { Kind::Journals(u32::MAX) } else { Kind::Replicas(u32::MAX) };
-        let gather = self.gathers.insert(Gather { to, version, remaining: lanes.len(), kind });
-        let timeout_ms = Some(timeout_ms).filter(|timeout| *timeout > 0);
-        if let (Some(nodes), Some(timeout_ms)) = (&mut self.nodes, timeout_ms) {
-            nodes.wait_deadlines.end_at(gather, nodes.now.plus(timeout_ms));
-        }
-        for (lane, shards) in lanes {
-            let wanted = Await { gather, shards, replicas, timeout_ms, journals, epochs: None };
-            if lane == self.lane {
-                self.on_await(lane, wanted);
-            } else if lane == LaneId::NOBODY {
-                self.on_awaited(gather, 0);
-            } else {
-                self.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
-            }
-        }
-    }
-
-    /// Starts this lane's part of a WAIT by a client of the lane `from`.
-    pub fn on_await(&mut self, from: LaneId, wanted: Await) {
-        let Some(nodes) = &mut self.nodes else { return };
-        if nodes.replicas().is_none() {
-            return self.apply_output(replica_waits::answer(self.lane, from, wanted.gather, 0));
-        }
-        if self.stream.is_on() && !wanted.shards.is_empty() {
-            return nodes.replica_waits.defer(
-                self.stream.last_number(&mut self.store),
-                from,
-                wanted,
-            );
-        }
-        let mark = |shard| nodes.replication.pending_ack(shard, true, &mut self.store);
-        let output = nodes.replica_waits.begin(from, wanted, mark, nodes.now);
-        self.apply_outputs(output);
-    }
-
-    /// Has all lanes answer a WAIT at once, because its client was unblocked or has left. Returns false if the command
-    /// at this place is not a WAIT.
-    pub fn end_wait(&mut self, place: ReturnTo) -> bool {
-        let is_its = |gather: &Gather<Self>| {
-            let Recipient::Place { connection, sequence, .. } = gather.to else { return false };
-            let is_wait = matches!(gather.kind, Kind::Replicas(_) | Kind::Journals(_));
-            is_wait && place == ReturnTo::Place { connection, sequence }
-        };
-        let Some(gather) = self.gathers.number_of(is_its) else { return false };
-        let Some(nodes) = &mut self.nodes else { return false };
-        let here = self.shared.lanes_except(self.lane);
-        for lane in here.chain(nodes.transport.peers().iter().map(|(number, _)| number)) {
-            self.outbox.post(lane, LaneMessage::Enough { gather });
-        }
-        nodes.replica_waits.cut_short(self.lane, gather);
-        nodes.wait_deadlines.end_at(gather, nodes.now);
-        true
-    }
-
-    /// Ends this lane's part of a WAIT by a client of the lane `from`.
-    pub fn on_enough(&mut self, from: LaneId, gather: u32) {
-        if let Some(nodes) = &mut self.nodes {
-            nodes.replica_waits.cut_short(from, gather);
-        }
-    }
-
-    /// Takes one lane's answer to a WAIT by a client of this lane.
-    pub fn on_awaited(&mut self, gather: u32, replicas: u32) {
-        let parts = self.gathers.get(gather);
-        parts.add_replicas(replicas);
-        if parts.remaining == 0
-            && let Some(nodes) = &mut self.nodes
-        {
-            nodes.wait_deadlines.forget(gather);
-        }
-        self.finish_gather(gather);
     }
 }
 

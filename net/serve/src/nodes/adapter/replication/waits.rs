@@ -1,0 +1,351 @@
+//! This file connects WAIT and WAITAOF (`replica_waits`) to the lane.
+
+use std::sync::Arc;
+
+use ringlane_base::{LaneId, Shard, ShardSet};
+use ringlane_cluster_core::Standing;
+use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
+use ringlane_command::Reply;
+use ringlane_resp::Version;
+
+use crate::io::reply::RespReply;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::io::ring::ConnectionId;
+use crate::io::written::Written;
+use crate::lane::state::LaneState;
+use crate::message::gather::{Gather, Kind, Recipient};
+use crate::message::lane_message::{Await, LaneMessage};
+use crate::message::parcel::ReturnTo;
+use crate::nodes::replica_waits::clients::{ClientWait, Next};
+use crate::nodes::replica_waits::confirmations::{ANSWER_MS, Due};
+use crate::nodes::replica_waits::{self, Goal, ShardMark};
+use crate::nodes::state::Nodes;
+
+/// How a client's command can be answered at the moment.
+enum Plan {
+    Answer(u32),
+    /// The owners of these shards have to be asked. The answer is at most `cap`.
+    Ask {
+        lanes: Vec<(LaneId, Vec<Shard>)>,
+        cap: u32,
+    },
+}
+
+impl LaneState {
+    /// Answers a client once this many replicas have all its writes, or after the timeout. A timeout of 0 never ends.
+    /// See `Await` for `journals`.
+    pub fn wait_for_replicas(
+        &mut self,
+        id: ConnectionId,
+        replicas: u32,
+        journals: Option<bool>,
+        timeout_ms: u64,
+    ) {
+        let Some(nodes) = &self.nodes else { return };
+        let goal = Goal { replicas: replicas_of_a_shard(nodes, replicas), journals };
+        let until = (timeout_ms > 0).then(|| nodes.now.plus(timeout_ms));
+        let is_of_spread = self.is_spread;
+        let Some(plan) = plan(self, id, goal, is_of_spread) else { return };
+        if let Plan::Answer(count) = plan {
+            return self.reply(id, |reply| write_count(reply, goal, count));
+        }
+        self.expect_to_wait(id, self.lane);
+        let sequence = self.connections.get(id).expect("it has a plan").replies.reserve_place();
+        follow(
+            self,
+            ClientWait { connection: id, sequence, goal, until, is_of_spread, stalled_since: None },
+            plan,
+        );
+    }
+
+    /// Starts this lane's part of a WAIT by a client of the lane `from`.
+    pub fn on_await(&mut self, from: LaneId, wanted: Await) {
+        if let Some(nodes) = &mut self.nodes
+            && self.stream.is_on()
+            && !wanted.shards.is_empty()
+        {
+            nodes.replica_waits.defer(self.stream.last_number(&mut self.store), from, wanted);
+        } else {
+            begin(self, from, wanted);
+        }
+    }
+
+    /// Has all lanes answer a WAIT at once, because its client was unblocked or has left. Returns false if the command
+    /// at this place is not a WAIT.
+    pub fn end_wait(&mut self, place: ReturnTo) -> bool {
+        let (Some(nodes), ReturnTo::Place { connection, sequence }) = (&mut self.nodes, place)
+        else {
+            return false;
+        };
+        let asked = nodes.wait_deadlines.cut_short((connection, sequence), nodes.now);
+        let Some((gather, lanes)) = asked else { return false };
+        cut_short(self, gather, lanes);
+        true
+    }
+
+    /// Ends this lane's part of a WAIT by a client of the lane `from`.
+    pub fn on_enough(&mut self, from: LaneId, gather: u32) {
+        if let Some(nodes) = &mut self.nodes {
+            nodes.replica_waits.cut_short(from, gather);
+        }
+    }
+
+    /// Takes one lane's answer to an `Await` of this lane.
+    pub fn on_awaited(&mut self, gather: u32, count: u32) {
+        let next = self.nodes.as_mut().and_then(|nodes| {
+            let is_confirmed = is_on_all_replicas(nodes, count);
+            nodes.wait_deadlines.confirmations.on_answer(gather, is_confirmed);
+            nodes.wait_deadlines.on_answer(gather, count, nodes.now)
+        });
+        self.gathers.get(gather).add_confirmation();
+        self.finish_gather(gather);
+        match next {
+            Some(Next::Ends { wait, least, cap }) => conclude(self, wait, least, cap),
+            Some(Next::Stalls { wait, lanes }) => {
+                cut_short(self, gather, lanes);
+                stall(self, wait);
+            }
+            None => {}
+        }
+    }
+}
+
+/// Runs after each turn of replication.
+#[inline]
+pub(super) fn end_turn(state: &mut LaneState) {
+    let Some(nodes) = &mut state.nodes else { return };
+    for wait in nodes.wait_deadlines.take_due(&state.owners, nodes.now) {
+        if let Some(plan) = plan(state, wait.connection, wait.goal, wait.is_of_spread) {
+            follow(state, wait, plan);
+        }
+    }
+    confirm_old_writes(state);
+    answer_as_primary(state);
+    let Some(nodes) = &mut state.nodes else { return };
+    let stalled_ms_max = nodes.wait_ms_max();
+    for wait in nodes.wait_deadlines.take_overdue(stalled_ms_max, nodes.now) {
+        answer(state, wait, 0);
+    }
+}
+
+#[inline]
+fn answer_as_primary(state: &mut LaneState) {
+    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    // The numbers of a stream mean nothing under another layout.
+    let is_due = |number, wanted: &Await| {
+        state.stream.has_logged(number) || !nodes.table.has_epochs_of(wanted)
+    };
+    for (from, wanted) in nodes.replica_waits.take_deferred(is_due) {
+        begin(state, from, wanted);
+    }
+    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let Some(replicas) = nodes.replication.replicas_mut() else { return };
+    let outputs = nodes.replica_waits.release(|mark, goal| mark.count(goal, replicas), nodes.now);
+    nodes.replica_waits.request_syncs(nodes.now, |shard| {
+        replicas.request_sync(shard, nodes.table.speaks(4));
+    });
+    state.apply_outputs(outputs);
+}
+
+fn begin(state: &mut LaneState, from: LaneId, wanted: Await) {
+    let Some(nodes) = state.nodes.as_deref_mut() else { return };
+    let output = if nodes.replicas().is_some() && nodes.table.has_epochs_of(&wanted) {
+        let mark = |shard| {
+            let ack = nodes.replication.pending_ack(shard, true, &mut state.store)?;
+            ShardMark::new(shard, ack, nodes.replication.replicas()?)
+        };
+        nodes.replica_waits.begin(from, wanted, mark, nodes.now)
+    } else {
+        Some(replica_waits::answer(state.lane, from, wanted.gather, 0))
+    };
+    state.apply_outputs(output);
+}
+
+/// Some clients ask for as many replicas as INFO lists. In `spread` these are the nodes with a replica of any shard of
+/// this node, which in a large cluster are more than one shard has.
+fn replicas_of_a_shard(nodes: &Nodes, wanted: u32) -> u32 {
+    let most = (nodes.copies().count() as u32 - 1).max(1);
+    let members = nodes.topology().into_iter().flat_map(|table| table.nodes());
+    let members = members.filter(|(_, facts)| facts.standing != Standing::Removed);
+    if wanted > most && !nodes.is_single() && (wanted as usize) < members.count() {
+        most
+    } else {
+        wanted
+    }
+}
+
+fn is_on_all_replicas(nodes: &Nodes, replicas: u32) -> bool {
+    replicas > 0 && replicas as usize + 1 >= nodes.copies().count()
+}
+
+/// Returns None if the client has left.
+fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal, is_of_spread: bool) -> Option<Plan> {
+    let table = &state.nodes.as_ref()?.table;
+    let in_sync = table.in_sync_replicas_min();
+    let written = &mut state.connections.get(id)?.session.written;
+    if written.report_loss() {
+        if !state.is_spread {
+            // No write is tracked, so none would end the report.
+            *written = Written::default();
+        }
+        return Some(Plan::Answer(0));
+    }
+    if !state.is_spread {
+        let primary = table.topology().and_then(|it| it.primary(STREAM_ROW));
+        if is_of_spread && primary.map(|it| it.node) != table.me().map(|it| it.node) {
+            // The layout has changed only after all in-sync replicas had saved every write.
+            return Some(Plan::Answer(goal.count(in_sync, true)));
+        }
+        return Some(Plan::Ask { lanes: vec![(STREAM_LANE, vec![STREAM_ROW])], cap: u32::MAX });
+    }
+    // Every in-sync replica has the writes that are known to be replicated, so their primaries need not be reachable.
+    let is_enough = goal.journals.is_none() && in_sync >= goal.replicas;
+    let shards = if is_enough { written.unconfirmed() } else { written.all() };
+    Some(if shards.is_empty() {
+        Plan::Answer(goal.count(in_sync, true))
+    } else {
+        let cap = if shards == written.all() { u32::MAX } else { in_sync };
+        Plan::Ask { lanes: replica_waits::by_owner(shards, &state.owners), cap }
+    })
+}
+
+fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
+    let (mut lanes, cap) = match plan {
+        Plan::Answer(count) => return answer(state, wait, count),
+        Plan::Ask { lanes, cap } => (lanes, cap),
+    };
+    if lanes.iter().any(|(lane, _)| *lane == LaneId::NOBODY) {
+        return if wait.goal.is_met_by(0) { answer(state, wait, 0) } else { stall(state, wait) };
+    }
+    // This lane may answer at once and so end the question, which the others must have got by then.
+    lanes.sort_by_key(|(lane, _)| *lane == state.lane);
+    let gather = begin_gather(state, lanes.len());
+    let Some(nodes) = &mut state.nodes else { return };
+    nodes.wait_deadlines.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
+    let timeout_ms = wait.until.map(|until| until.since(nodes.now));
+    for (lane, shards) in lanes {
+        ask(state, (lane, shards), gather, wait.goal, timeout_ms);
+    }
+}
+
+/// The gather keeps its number until all lanes have answered or are lost, so that no late answer counts for another.
+fn begin_gather(state: &mut LaneState, remaining: usize) -> u32 {
+    let kind = Kind::Told(ReplyBuffer::default());
+    state.gathers.insert(Gather { to: Recipient::Nobody, version: Version::Resp2, remaining, kind })
+}
+
+fn ask(
+    state: &mut LaneState,
+    (lane, shards): (LaneId, Vec<Shard>),
+    gather: u32,
+    Goal { replicas, journals }: Goal,
+    timeout_ms: Option<u64>,
+) {
+    let nodes = state.nodes.as_ref().filter(|nodes| nodes.speaks(4));
+    let epochs = nodes.map(|nodes| nodes.table.sum_of_epochs(&shards));
+    let wanted = Await { gather, shards, replicas, timeout_ms, journals, epochs };
+    if lane == state.lane {
+        state.on_await(lane, wanted);
+    } else {
+        state.outbox.post(lane, LaneMessage::Await(Box::new(wanted)));
+    }
+}
+
+/// Has these lanes answer at once.
+fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
+    let Some(nodes) = &mut state.nodes else { return };
+    for lane in lanes {
+        if lane == state.lane {
+            nodes.replica_waits.cut_short(lane, gather);
+        } else if lane.index() < state.shared.lanes() || nodes.transport.peers().get(lane).is_some()
+        {
+            state.outbox.post(lane, LaneMessage::Enough { gather });
+        }
+    }
+}
+
+fn stall(state: &mut LaneState, wait: ClientWait) {
+    if let Some(nodes) = &mut state.nodes {
+        let version = nodes.table.version();
+        nodes.wait_deadlines.stall(wait, Arc::clone(&state.owners), version, nodes.now);
+    }
+}
+
+/// Answers a command for which all primaries have counted.
+fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
+    let (Some(connection), Some(nodes)) = (state.connections.get(wait.connection), &state.nodes)
+    else {
+        return;
+    };
+    let written = &mut connection.session.written;
+    if state.is_spread && written.report_loss() {
+        return answer(state, wait, 0);
+    }
+    let replicas = if wait.goal.journals.is_some() { least / 2 } else { least };
+    if is_on_all_replicas(nodes, replicas) {
+        written.note_replicated();
+    }
+    answer(state, wait, least.min(cap));
+}
+
+fn answer(state: &mut LaneState, wait: ClientWait, count: u32) {
+    let ClientWait { connection, sequence, goal, .. } = wait;
+    let mut out = ReplyBuffer::default();
+    write_count(&mut RespReply::new(&mut out, Version::Resp2), goal, count);
+    state.fill(Recipient::Place { connection, sequence, barrier: true }, &out, out.whole());
+}
+
+fn write_count(reply: &mut RespReply<'_>, goal: Goal, count: u32) {
+    if goal.journals.is_some() {
+        reply.array(2);
+        reply.integer((count & 1).into());
+        reply.integer((count / 2).into());
+    } else {
+        reply.integer(count.into());
+    }
+}
+
+#[inline]
+fn confirm_old_writes(state: &mut LaneState) {
+    let Some(nodes) = state.nodes.as_deref_mut().filter(|it| state.is_spread && it.speaks(4))
+    else {
+        return;
+    };
+    let confirmations = &mut nodes.wait_deadlines.confirmations;
+    match confirmations.take_due(state.connections.places(), nodes.now) {
+        Some(Due::Sweep(places)) => {
+            for place in places {
+                let id = state.connections.at(place).map(|connection| connection.id);
+                let Some(connection) = id.and_then(|id| state.connections.get(id)) else {
+                    continue;
+                };
+                let is_idle =
+                    connection.replies.places_waiting() == 0 && connection.transaction.is_none();
+                confirmations.sweep(&mut connection.session.written, is_idle, nodes.now);
+            }
+        }
+        Some(Due::Ask(shards)) => ask_for_confirmations(state, shards),
+        None => {}
+    }
+}
+
+fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
+    let Some(table) = state.nodes.as_ref().and_then(|nodes| nodes.topology()) else { return };
+    let copies = table.copies().count();
+    // In any other row, the replicas that are counted might not be those that can take over.
+    let is_complete = |shard: &Shard| {
+        table
+            .row(*shard)
+            .is_some_and(|row| [row.assignments.len(), row.in_sync().count()] == [copies; 2])
+    };
+    let shards = shards.iter().filter(|shard| copies > 1 && is_complete(shard)).collect();
+    let goal = Goal { replicas: copies as u32 - 1, journals: None };
+    for (lane, shards) in replica_waits::by_owner(shards, &state.owners) {
+        if lane != LaneId::NOBODY {
+            let gather = begin_gather(state, 1);
+            let Some(nodes) = &mut state.nodes else { return };
+            nodes.wait_deadlines.confirmations.note_asked(gather, shards.iter().copied().collect());
+            ask(state, (lane, shards), gather, goal, Some(ANSWER_MS));
+        }
+    }
+}
