@@ -95,7 +95,6 @@ impl LaneState {
             ),
             next: 0,
             survey: Survey::default(),
-            has_been_sent: false,
             slice_keys: SLICE_KEYS_FIRST.get(),
             groups: Vec::new(),
             slot_acquire: SlotAcquire::new(0, false),

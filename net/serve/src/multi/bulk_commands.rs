@@ -68,8 +68,6 @@ pub(super) struct BulkCommand {
     pub(super) command: OwnedCommand,
     pub(super) stage: Stage,
     pub(super) survey: Survey,
-    /// It has been sent as a transaction before.
-    pub(super) has_been_sent: bool,
     /// The next key, counted from 0.
     pub(super) next: usize,
     pub(super) slice_keys: usize,

@@ -78,7 +78,6 @@ impl BulkCommand {
     /// Takes the parts with their replies, or the error that stands for all of them.
     pub(super) fn take_outcome(&mut self, outcome: Result<Box<Parcel>, &CommandError>) {
         let is_read = !self.spec.may_replicate();
-        let may_repeat = is_read && !std::mem::replace(&mut self.has_been_sent, true);
         self.next = 0;
         self.stage = match outcome {
             // The reply is too long to be held at once, so the keys are read one by one.
@@ -90,9 +89,6 @@ impl BulkCommand {
                 self.merged =
                     Merged::begin(merge, self.keys(), self.options.version, &mut self.reply);
                 Stage::Merging(parts)
-            }
-            Err(error) if may_repeat && error.to_string().starts_with("UNKNOWN ") => {
-                Stage::Packing(Box::default())
             }
             Err(error) => {
                 self.reply.clear();
