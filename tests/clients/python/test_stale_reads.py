@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import json
+import signal
 import socket
 import subprocess
 import tempfile
@@ -111,7 +112,7 @@ def ask_once(port, line):
         "spread",
         "replica",
         pytest.param("primary", marks=pytest.mark.long),
-        pytest.param("spread with users", marks=pytest.mark.long),
+        pytest.param("spread with users and frozen nodes", marks=pytest.mark.long),
     ],
 )
 def outage(request, tmp_path_factory):
@@ -130,7 +131,11 @@ def outage(request, tmp_path_factory):
             ask_once(port, "ACL SETUSER reader on >word ~key:* +@read +@connection")
         fill(port, origin, is_single)
         dead = [it for it in cluster.ports if it != port]
-        cluster.kill(*dead)
+        if "frozen" in request.param:
+            for it in dead:
+                cluster.servers[it].process.send_signal(signal.SIGSTOP)
+        else:
+            cluster.kill(*dead)
 
         web, is_over, statuses = Web(cluster.servers[port], bearer(PASSWORD)), threading.Event(), set()
 
@@ -146,6 +151,7 @@ def outage(request, tmp_path_factory):
                 until(is_down)
             finally:
                 is_over.set()
+        cluster.kill(*(it for it in dead if it in cluster.servers))
         yield types.SimpleNamespace(**locals())
 
 
