@@ -405,3 +405,22 @@ def test_a_shard_that_the_node_lacks_gives_an_error(tmp_path, layout):
             ):
                 with pytest.raises(ClusterDownError):
                     call(client, line)
+
+
+@pytest.mark.long
+def test_the_role_port_of_a_replica_reads_through_a_failover_but_not_through_an_outage(tmp_path):
+    with Cluster(tmp_path, layout="single") as cluster:
+        for port in cluster.ports:
+            cluster.start(port, role_port=port + ROLE)
+        status = cluster.wait_until_replicated(cluster.ports[0])
+        port, *others = sorted(cluster.ports, key=lambda port: shards_of(status, port)["leads"])
+        ask_once(port, "WITH strong SET key value")
+        with connect(port + ROLE) as client, connect(port + ROLE) as promised:
+            assert client.get("key") == b"value"
+            call(promised, "CLIENT READS replica MAXLAG 1")
+            cluster.kill(*others)
+            with pytest.raises(redis.ConnectionError):
+                until(lambda: client.get("key") != b"value")
+            assert total(port, "stale_reads") > 0
+            with pytest.raises(redis.ConnectionError):
+                promised.get("key")

@@ -157,6 +157,11 @@ impl Reader {
         self.accepts_stale() && !self.promises.earlier
     }
 
+    /// Whether a read has just waited for its replica in vain.
+    pub fn has_given_up(&self, now: Millis) -> bool {
+        now < self.no_waits_until
+    }
+
     /// Notes before a read whether earlier commands are unanswered. `route_read` includes this.
     #[inline]
     pub fn note_owed(&mut self, is_owed: bool) {

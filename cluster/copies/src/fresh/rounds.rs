@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ringlane_base::{LaneId, Millis, Shard};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::{LastGroup, LastGroups, ReplicationMessage};
+use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::replication::Replica;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_store::Store;
@@ -163,10 +164,13 @@ impl Replicas {
     }
 
     fn ask_primaries(&mut self, store: &Store, now: Millis, outputs: &mut Outputs) {
-        let Rounds { board, lane, asked, asks_until, .. } = &mut self.rounds;
+        let Rounds { board, lane, asked, asks_until, wants_survey, .. } = &mut self.rounds;
         let (wanted, is_read) = board.take_demand(*lane);
         if is_read {
             *asks_until = now.plus(KEEP_ASKING_MS);
+            // The role port needs to know this if the primary does not answer.
+            *wants_survey |= self.for_stream.is_some()
+                && !board.is_complete(Source { lane: *lane, row: STREAM_ROW });
         }
         if now >= *asks_until {
             return;

@@ -66,6 +66,20 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
         || is_possible.then(|| spec.keys_of(args)).into_iter().flatten().map(|at| args.from(at)[0]);
     let mut router = Router::new(&mut state.replica_reads, state.lane, &state.gate);
     let (route, age) = router.route(connection, spec, keys().map(Slot::of));
+    let session = &connection.session;
+    let is_bridged = route == Route::Primary
+        && session.is_of_replica()
+        && is_possible
+        && runs_at_replicas(spec)
+        && !may_write(spec)
+        && session.watched.is_empty()
+        && router.reads.bridges_failover(&session.reader);
+    let (route, age) = if is_bridged {
+        router.reads.note_stale_read();
+        (Route::Replica, FloorAge::STALE)
+    } else {
+        (route, age)
+    };
     match route {
         Route::Primary => return Placement::Usual,
         Route::Replica => {

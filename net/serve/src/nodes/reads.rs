@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlane_base::{Database, LaneId, Millis, Owners, SHARD_COUNT, Shard, Slot};
-use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Route, Source};
+use ringlane_cluster_copies::fresh::{Board, FloorAge, Moment, Reader, Reads, Route, Source};
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
 use ringlane_cluster_core::{Member, Standing, Topology};
 use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, Run};
@@ -168,6 +168,16 @@ impl ReplicaReads {
 
     pub fn note_stale_read(&mut self) {
         self.counts.stale += 1;
+    }
+
+    /// Whether a read at the role port of a replica is answered although the primary is silent, as Redis's replicas do.
+    /// Unless `cluster-allow-reads-when-down` takes over, that ends when the node has had no lease for long.
+    pub fn bridges_failover(&self, reader: &Reader) -> bool {
+        reader.reads() == Reads::Replica
+            && reader.has_given_up(self.now)
+            && reader.accepts_stale()
+            && !self.outage.has_lasted()
+            && self.complete_shards() == SHARD_COUNT
     }
 
     /// The lane that has all keys of a slot, however old they may be.

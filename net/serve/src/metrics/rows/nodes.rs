@@ -66,8 +66,8 @@ pub const NODES: &[Metric] = metrics! {
     "replica_read_timeouts" Counter Count Sum(|lane| lane.replica_reads.counts().timeouts),
         "Reads that waited for their replica in vain and went to the primary.";
     "stale_reads" Counter Count Sum(|lane| lane.replica_reads.counts().stale),
-        "Reads that this node's replicas have answered without a lease, under `cluster-allow-reads-when-down`. A \
-         transaction or a command on several keys may count more than once.";
+        "Reads that this node's replicas have answered without knowing how old they are: under \
+         `cluster-allow-reads-when-down`, or at the role port while the primary is silent. A transaction or a command on several keys may count more than once.";
     "copies_misfit" Counter Count Sum(|lane| of(lane, Nodes::replicas_misfit)),
         "Replicas that needed a new full sync because a replicated change could not be applied or a cold value was lost.";
 };

@@ -46,6 +46,8 @@ pub struct Conditions {
 pub struct Outage {
     lease: Lease,
     is_allowed: bool,
+    /// The node has had no lease for as long as commands wait.
+    has_lasted: bool,
     stage: Stage,
     survey_at: Millis,
     /// The connections with an unanswered read that takes several steps, between which no replica is checked.
@@ -58,6 +60,10 @@ impl Outage {
     #[inline]
     pub fn stage(&self) -> Stage {
         self.stage
+    }
+
+    pub fn has_lasted(&self) -> bool {
+        self.has_lasted
     }
 
     /// Whether `follow` has nothing to do while the node has a lease and the setting is off.
@@ -74,8 +80,9 @@ impl Outage {
             Lease::Held => Lease::Lost(now),
             lease @ (Lease::Never | Lease::Lost(_)) => lease,
         };
+        self.has_lasted = matches!(self.lease, Lease::Lost(since) if now.since(since) >= wait_ms);
         self.stage = match self.lease {
-            Lease::Lost(since) if is_allowed && now.since(since) >= wait_ms => Stage::Down,
+            Lease::Lost(_) if is_allowed && self.has_lasted => Stage::Down,
             Lease::Lost(_) if is_allowed => Stage::Lapsed,
             Lease::Never | Lease::Held | Lease::Lost(_) => Stage::Normal,
         };
