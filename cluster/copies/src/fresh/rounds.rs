@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ringlane_base::{LaneId, Millis, Shard};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::{LastGroup, LastGroups, ReplicationMessage};
+use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::replication::Replica;
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_store::Store;
@@ -39,6 +40,7 @@ pub struct Rounds {
     /// always a little behind would never become fresh.
     awaited: BTreeMap<Shard, [(Moment, LastGroup); 2]>,
     has_published: bool,
+    wants_survey: bool,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -50,9 +52,19 @@ struct Asked {
 
 impl Rounds {
     pub fn new(lane: LaneId) -> Self {
-        let (board, has_lease, questions, asked, asks_until, awaited, has_published) =
-            Default::default();
-        Self { board, lane, has_lease, questions, asked, asks_until, awaited, has_published }
+        let (board, questions, asked, asks_until, awaited) = Default::default();
+        let (has_lease, has_published, wants_survey) = Default::default();
+        Self {
+            board,
+            lane,
+            has_lease,
+            questions,
+            asked,
+            asks_until,
+            awaited,
+            has_published,
+            wants_survey,
+        }
     }
 
     /// Forgets everything that concerns the replicas of a previous layout or identity.
@@ -115,6 +127,11 @@ impl Replicas {
         self.rounds.has_lease = has_lease;
     }
 
+    /// Has the board show, from the end of this turn, which rows this lane has completely. That needs no primary.
+    pub fn survey(&mut self) {
+        self.rounds.wants_survey = true;
+    }
+
     /// Whether a replica has become fresher since the last call.
     pub fn take_freshened(&mut self) -> bool {
         take(&mut self.rounds.has_published)
@@ -147,10 +164,13 @@ impl Replicas {
     }
 
     fn ask_primaries(&mut self, store: &Store, now: Millis, outputs: &mut Outputs) {
-        let Rounds { board, lane, asked, asks_until, .. } = &mut self.rounds;
+        let Rounds { board, lane, asked, asks_until, wants_survey, .. } = &mut self.rounds;
         let (wanted, is_read) = board.take_demand(*lane);
         if is_read {
             *asks_until = now.plus(KEEP_ASKING_MS);
+            // The role port needs to know this if the primary does not answer.
+            *wants_survey |= self.for_stream.is_some()
+                && !board.is_complete(Source { lane: *lane, row: STREAM_ROW });
         }
         if now >= *asks_until {
             return;
@@ -184,9 +204,16 @@ impl Replicas {
         );
     }
 
-    /// Returns the rows that have received the group of an answer, each with the moment of the question.
+    /// Returns the rows that have received the group of an answer, each with the moment of the question. After
+    /// `survey`, it also returns those that are merely complete.
     pub(crate) fn take_reached(&mut self) -> Vec<(Shard, Moment)> {
         let mut reached = Vec::new();
+        if take(&mut self.rounds.wants_survey) {
+            let complete = self.lane.replicas().filter(|(row, replica)| {
+                (replica.is_complete() || replica.takes_writes()) && !self.shadow.is_moving(*row)
+            });
+            reached.extend(complete.map(|(row, _)| (row, Moment::COMPLETE)));
+        }
         self.rounds.awaited.retain(|row, [oldest, newest]| {
             let is_usable = |it: &&Replica<Group>| {
                 it.is_complete() && it.row().epoch == oldest.1.epoch && !self.shadow.is_moving(*row)
