@@ -20,7 +20,7 @@ struct Options {
 }
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 16] = [
+const TOOLS: [(&str, &str); 17] = [
     ("compare", "Speed compared with other servers"),
     ("compare-replicated", "Three nodes compared with Valkey"),
     ("compare-persistence", "Persistence compared with Valkey"),
@@ -33,6 +33,7 @@ const TOOLS: [(&str, &str); 16] = [
     ("hitratio", "Hit ratios"),
     ("replay", "A trace through real connections"),
     ("load", "Load"),
+    ("chaos-availability", "Availability"),
     ("chaos-outage", "A node is killed"),
     ("chaos-handover", "A node is restarted"),
     ("chaos-forward", "Forwarded requests"),

@@ -17,7 +17,7 @@ use ringlane_perf::{
 use serde::Serialize;
 
 use crate::{
-    faults::FaultInjector,
+    injector::FaultInjector,
     load::PATIENCE,
     nodes::{Cluster, PASSWORD, Setup},
 };

@@ -8,7 +8,7 @@ use std::{
 pub use ringlane_cluster_sim::Level;
 use ringlane_cluster_sim::linear::{self, Operation};
 
-use crate::locks::LockHistory;
+use crate::{failures::Failure, locks::LockHistory, outages::Wait};
 
 /// A key, of the level at which all its writes are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,22 +35,13 @@ pub struct Seen {
     pub operation: Operation,
 }
 
-/// From when a client wanted something done to when it was, over however many tries.
-#[derive(Clone, Copy, Debug)]
-pub struct Wait {
-    pub endpoint: usize,
-    pub began_at: u64,
-    pub ended_at: u64,
-}
-
 /// The history of one client.
 #[derive(Debug, Default)]
 pub struct History {
     pub seen: Vec<Seen>,
     /// Those that took long.
     pub waits: Vec<Wait>,
-    /// How often what went wrong, by the first word of the error.
-    pub errors: BTreeMap<(Level, String), u64>,
+    pub failures: Vec<Failure>,
     /// Answers that no server may give.
     pub nonsense: Vec<String>,
     pub locks: LockHistory,
@@ -62,9 +53,7 @@ impl History {
         self.waits.extend(other.waits);
         self.nonsense.extend(other.nonsense);
         self.locks.add(other.locks);
-        for (kind, count) in other.errors {
-            *self.errors.entry(kind).or_default() += count;
-        }
+        self.failures.extend(other.failures);
     }
 
     fn writes(&self, level: Level) -> impl Iterator<Item = &Seen> {

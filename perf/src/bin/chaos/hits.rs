@@ -19,7 +19,7 @@ use ringlane_perf::{
 use ringlane_store::{Expiry, Limits, NewValue, Policy, Store};
 
 use crate::{
-    faults::{FaultInjector, WHOLE_MAX},
+    injector::{FaultInjector, WHOLE_MAX},
     nodes::{Cluster, Setup},
 };
 

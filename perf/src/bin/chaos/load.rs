@@ -1,394 +1,213 @@
-//! This module runs clients at the main port of every node, each with its own connection and thread. A client retries
-//! until its operation succeeds, as an application would, and records what it saw.
+//! This module runs clients at the main port of every regular node, each with its own connection and thread.
 
 use std::{
-    collections::BTreeMap,
+    fmt,
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     thread::{self, JoinHandle},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context, Result, anyhow, bail};
-use ringlane_cluster_sim::linear::Operation;
-use ringlane_perf::{
-    client::{Client, ErrorReply, Reply},
-    cpu::try_realtime,
-    protocol::push_command,
-    signals,
-    zipf::Random,
-};
+use anyhow::{Result, anyhow};
+use ringlane_perf::{cpu::try_realtime, zipf::Random};
 
 use crate::{
-    history::{History, Key, LAST_LOOK, Level, Seen, Wait},
-    locks::LockClient,
-    nodes::PASSWORD,
+    cache,
+    connection::{Caller, Connection, Progress},
+    history::{History, Level},
+    locks,
+    recorder::Recorder,
 };
 
 /// A node answers within 5 s, whatever happens to the others.
 pub const PATIENCE: Duration = Duration::from_secs(6);
-const RETRY: Duration = Duration::from_millis(10);
-/// Shorter waits are not remembered.
-const WAIT_MIN: Duration = Duration::from_millis(5);
+/// A client counts as served after this many successes in a row. Together, those of a node use all its links.
+const SUCCESSES_MIN: u32 = 10;
+/// Each node gets one client of each kind.
+const KINDS: [Kind; 9] = [
+    Kind::Recorder(Level::Async),
+    Kind::Recorder(Level::Quorum),
+    Kind::Recorder(Level::Strong),
+    Kind::StrongEach,
+    Kind::Cache,
+    Kind::Reader("replica"),
+    Kind::Reader("causal"),
+    Kind::Locks,
+    Kind::Ping,
+];
 
-/// Strong clients share keys: a few that all want, and many.
-const HOT_KEYS: u64 = 12;
-const WIDE_KEYS: u64 = 8000;
-/// Other clients have keys of their own, and write them one after the other.
-const OWN_KEYS: u32 = 20_000;
-/// Commands of a client that are under way at once, on one key.
-const BURST_MAX: u64 = 3;
-const VALUE_BYTES_MAX: u64 = 600;
-/// Keys that are asked for at once at the end.
-const LAST_LOOK_KEYS: usize = 64;
-
-/// How a client selects its consistency level.
+/// What a client does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LevelChoice {
-    /// Once, for its connection.
-    Once,
-    /// `WITH level` before each command.
-    Each,
+pub enum Kind {
+    /// It keeps a history, and sets this level for its connection.
+    Recorder(Level),
+    /// It keeps a history, and sends `WITH strong` before each command.
+    StrongEach,
+    Cache,
+    /// It only reads, with this argument of `CLIENT READS`.
+    Reader(&'static str),
+    Locks,
+    /// It only sends PING, which every node answers itself.
+    Ping,
 }
 
-/// One client.
-#[derive(Clone, Copy, Debug)]
-pub struct Part {
-    pub endpoint: usize,
-    pub level: Level,
-    pub level_choice: LevelChoice,
-}
+impl Kind {
+    /// The command that follows AUTH on each connection.
+    pub fn greeting(self) -> Option<String> {
+        match self {
+            Self::Recorder(Level::Async)
+            | Self::StrongEach
+            | Self::Cache
+            | Self::Locks
+            | Self::Ping => None,
+            Self::Recorder(level) => Some(format!("CLIENT CONSISTENCY {}", level.name())),
+            Self::Reader(reads) => Some(format!("CLIENT READS {reads}")),
+        }
+    }
 
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub endpoints: Vec<SocketAddr>,
-    pub parts: Vec<Part>,
-    /// This many of the first endpoints also get a client that takes locks.
-    pub lock_clients: usize,
-    pub round: u32,
-    /// Between two bursts of a client.
-    pub pause: Duration,
-    /// Whether clients go before all else on this machine.
-    pub realtime: bool,
-    pub seed: u64,
-}
+    pub fn names_each_level(self) -> bool {
+        matches!(self, Self::StrongEach | Self::Cache)
+    }
 
-impl Plan {
-    /// Starts this many clients of each kind at each node.
-    pub fn parts(endpoints: usize, kinds: &[(Level, LevelChoice)]) -> Vec<Part> {
-        let at = |endpoint| {
-            kinds.iter().map(move |&(level, level_choice)| Part { endpoint, level, level_choice })
-        };
-        (0..endpoints).flat_map(at).collect()
+    /// Whether a node of the layout `single` may pass the connection on to the primary.
+    pub fn may_be_relayed(self) -> bool {
+        self != Self::Ping
+    }
+
+    /// Whether it repeats a request until it is served, and records its waits.
+    fn is_timed(self) -> bool {
+        !matches!(self, Self::Locks | Self::Ping)
+    }
+
+    /// The time between two of its requests.
+    fn pause(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Recorder(_) | Self::StrongEach => 5,
+            Self::Cache | Self::Reader(_) | Self::Locks | Self::Ping => 10,
+        })
     }
 }
 
-/// Values are numbers that no two writes share.
-static LAST_VALUE: AtomicU64 = AtomicU64::new(0);
+impl fmt::Display for Kind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Recorder(_) | Self::StrongEach => out.write_str("recording client"),
+            Self::Cache => out.write_str("cache client"),
+            Self::Reader(reads) => write!(out, "client with {reads} reads"),
+            Self::Locks => out.write_str("lock client"),
+            Self::Ping => out.write_str("client that is never relayed"),
+        }
+    }
+}
+
+/// How the clients of a job behave.
+#[derive(Clone, Copy, Debug)]
+pub struct Clients {
+    /// How long they wait for a reply before they reconnect.
+    pub patience: Duration,
+    /// Whether they go before all else on this machine.
+    pub realtime: bool,
+}
 
 /// When the run began, for all times that are told.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock(Instant);
+pub struct Clock(Instant, SystemTime);
 
 impl Clock {
     pub fn start() -> Self {
-        Self(Instant::now())
+        Self(Instant::now(), SystemTime::now())
     }
 
     /// Nanoseconds, from 1 on.
     pub fn now(self) -> u64 {
         self.0.elapsed().as_nanos() as u64 + 1
     }
+
+    /// A time of the run, and its time of day for a search in the nodes' logs.
+    pub fn describe(self, at: u64) -> String {
+        let at = Duration::from_nanos(at);
+        let unix = (self.1 + at).duration_since(UNIX_EPOCH).unwrap_or_default();
+        let (seconds, ms) = (unix.as_secs(), unix.subsec_millis());
+        let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+        format!("{:.2} s, {hour:02}:{minute:02}:{second:02}.{ms:03} UTC", at.as_secs_f64())
+    }
 }
 
 /// Clients that are at work.
 pub struct Load {
-    stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<History>>,
+    clients: Vec<(Caller, Arc<Progress>, JoinHandle<History>)>,
 }
 
 impl Load {
-    pub fn start(plan: &Plan, clock: Clock) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let start = |(number, part): (usize, &Part)| {
-            let mut worker = Worker {
-                number,
-                part: *part,
-                address: plan.endpoints[part.endpoint],
-                client: None,
-                clock,
-                round: plan.round,
-                next_own: 0,
-                random: Random::new(plan.seed.wrapping_add(number as u64)),
-                history: History::default(),
-            };
-            let (stop, pause, realtime) = (Arc::clone(&stop), plan.pause, plan.realtime);
-            thread::spawn(move || {
-                let _ = realtime && try_realtime();
-                while !stop.load(Ordering::Relaxed) && !signals::stopping() {
-                    worker.burst(&stop);
-                    thread::sleep(pause);
-                }
-                worker.history
-            })
+    pub fn start(
+        endpoints: &[SocketAddr],
+        clients: Clients,
+        round: u32,
+        clock: Clock,
+        seed: u64,
+    ) -> Self {
+        let places = (0..endpoints.len()).flat_map(|node| KINDS.map(|kind| (node, kind)));
+        let start = |(number, (node, kind)): (usize, (usize, Kind))| {
+            let (address, patience) = (endpoints[node], clients.patience);
+            let (caller, progress) =
+                (Caller { number, kind, node, address, patience }, Arc::default());
+            let connection = Connection::new(caller, clock, Arc::clone(&progress));
+            let random = Random::new(seed.wrapping_add(number as u64));
+            let thread = thread::spawn(move || {
+                let _ = clients.realtime && try_realtime();
+                work(connection, round, random)
+            });
+            (caller, progress, thread)
         };
-        let mut threads: Vec<_> = plan.parts.iter().enumerate().map(start).collect();
-        for address in plan.endpoints.iter().take(plan.lock_clients) {
-            let random = Random::new(plan.seed.wrapping_add(threads.len() as u64));
-            let (client, stop) = (LockClient::new(*address, clock, random), Arc::clone(&stop));
-            threads.push(thread::spawn(move || {
-                client.run(|| stop.load(Ordering::Relaxed) || signals::stopping())
-            }));
+        Self { clients: places.enumerate().map(start).collect() }
+    }
+
+    /// The number of clients at each node that record their waits.
+    pub fn timed_clients_per_node() -> usize {
+        KINDS.iter().filter(|kind| kind.is_timed()).count()
+    }
+
+    /// Makes every client count as unserved until it has succeeded again.
+    pub fn forget_successes(&self) {
+        for (_, progress, _) in &self.clients {
+            progress.successes.store(0, Ordering::Relaxed);
         }
-        Self { stop, threads }
+    }
+
+    /// A client of one of these nodes that is not being served, if there is one.
+    pub fn unserved(&self, nodes: &[usize]) -> Option<Caller> {
+        let mut clients = self.clients.iter().filter(|(caller, ..)| nodes.contains(&caller.node));
+        let unserved =
+            clients.find(|(_, it, _)| it.successes.load(Ordering::Relaxed) < SUCCESSES_MIN);
+        unserved.map(|(caller, ..)| *caller)
     }
 
     /// Waits for the last answers.
     pub fn stop(self) -> Result<History> {
-        self.stop.store(true, Ordering::Relaxed);
+        for (_, progress, _) in &self.clients {
+            progress.should_stop.store(true, Ordering::Relaxed);
+        }
         let mut all = History::default();
-        for thread in self.threads {
+        for (_, _, thread) in self.clients {
             all.add(thread.join().map_err(|_| anyhow!("a client panicked"))?);
         }
         Ok(all)
     }
 }
 
-struct Worker {
-    number: usize,
-    part: Part,
-    address: SocketAddr,
-    client: Option<Client>,
-    clock: Clock,
-    round: u32,
-    /// How many of its own keys it has written.
-    next_own: u32,
-    random: Random,
-    history: History,
-}
-
-impl Worker {
-    /// Some commands on one key, sent at once and again until all are answered.
-    fn burst(&mut self, stop: &AtomicBool) {
-        let key = self.draw_key();
-        let count = 1 + self.random.below(BURST_MAX);
-        let kinds: Vec<bool> = match key.level {
-            Level::Strong => (0..count).map(|_| self.random.below(2) == 0).collect(),
-            Level::Async | Level::Quorum => vec![true],
-        };
-        let began_at = self.clock.now();
-        while !self.attempt(key, &kinds) {
-            if stop.load(Ordering::Relaxed) || signals::stopping() {
-                return;
-            }
-            thread::sleep(RETRY);
+fn work(mut connection: Connection, round: u32, mut random: Random) -> History {
+    let kind = connection.caller.kind;
+    let level = if let Kind::Recorder(level) = kind { level } else { Level::Strong };
+    let mut recorder = Recorder::new(level, round, random.clone());
+    while !connection.should_stop() {
+        match kind {
+            Kind::Recorder(_) | Kind::StrongEach => recorder.burst(&mut connection),
+            Kind::Cache => cache::read_or_write(&mut connection, &mut random),
+            Kind::Reader(_) => cache::read(&mut connection, &mut random),
+            Kind::Locks => locks::take_and_release(&mut connection, &mut random),
+            Kind::Ping => cache::ping(&mut connection),
         }
-        let ended_at = self.clock.now();
-        if ended_at - began_at >= WAIT_MIN.as_nanos() as u64 {
-            self.history.waits.push(Wait { endpoint: self.part.endpoint, began_at, ended_at });
-        }
+        thread::sleep(kind.pause());
     }
-
-    fn draw_key(&mut self) -> Key {
-        let Part { level, .. } = self.part;
-        let number = match level {
-            Level::Strong if self.random.below(2) == 0 => self.random.below(HOT_KEYS) as u32,
-            Level::Strong => (HOT_KEYS + self.random.below(WIDE_KEYS)) as u32,
-            Level::Async | Level::Quorum => {
-                let own = self.next_own % OWN_KEYS;
-                self.next_own += 1;
-                self.number as u32 * OWN_KEYS + own
-            }
-        };
-        Key { level, round: self.round, number }
-    }
-
-    /// Returns whether all of it was done.
-    fn attempt(&mut self, key: Key, kinds: &[bool]) -> bool {
-        if self.client.is_none() {
-            match connect(self.address, self.part) {
-                Ok(client) => self.client = Some(client),
-                Err(error) => {
-                    self.fail("no connection", &error);
-                    return false;
-                }
-            }
-        }
-        let mut request = Vec::new();
-        let called_at = self.clock.now();
-        let mut operations: Vec<Operation> = Vec::new();
-        for &writes in kinds {
-            let value = writes.then(|| LAST_VALUE.fetch_add(1, Ordering::Relaxed) + 1);
-            operations.push(Operation { called_at, answered_at: None, value, writes });
-            self.push(key, value, &mut request);
-        }
-        let mut done = true;
-        let mut broken = self.client().send(&request).err();
-        for mut operation in operations {
-            if broken.is_none() {
-                match self.client().read() {
-                    Ok(reply) => {
-                        operation.answered_at = Some(self.clock.now());
-                        self.answered(key, operation, &reply);
-                        continue;
-                    }
-                    Err(error) => match error.downcast_ref::<ErrorReply>() {
-                        Some(reply) => {
-                            let kind = reply.kind().to_owned();
-                            self.count(&kind);
-                            done = false;
-                            if !may_have_run(&kind) {
-                                continue;
-                            }
-                        }
-                        None => broken = Some(error),
-                    },
-                }
-            }
-            // A read without an answer says nothing.
-            if operation.writes {
-                self.history.seen.push(Seen { client: self.number, key, operation });
-            }
-        }
-        if let Some(error) = broken {
-            self.client = None;
-            self.fail("connection lost", &error);
-            return false;
-        }
-        done
-    }
-
-    fn client(&mut self) -> &mut Client {
-        self.client.as_mut().expect("an attempt begins with a connection")
-    }
-
-    fn push(&mut self, key: Key, value: Option<u64>, request: &mut Vec<u8>) {
-        let name = key.to_string();
-        let text = value.map(|value| {
-            let rest = self.random.below(VALUE_BYTES_MAX) as usize;
-            format!("{name}={value}={}", "x".repeat(rest))
-        });
-        let mut words: Vec<&[u8]> = Vec::new();
-        if self.part.level_choice == LevelChoice::Each {
-            words.extend([b"WITH", key.level.name().as_bytes()]);
-        }
-        match &text {
-            Some(text) => words.extend([b"SET", name.as_bytes(), text.as_bytes()]),
-            None => words.extend([&b"GET"[..], name.as_bytes()]),
-        }
-        push_command(&words, request);
-    }
-
-    fn answered(&mut self, key: Key, mut operation: Operation, reply: &Reply) {
-        if operation.writes {
-            if *reply != Reply::Text(b"OK".to_vec()) {
-                self.history.nonsense.push(format!("SET {key} was answered {reply:?}"));
-            }
-        } else {
-            match value_in(key, reply) {
-                Ok(value) => operation.value = value,
-                Err(error) => return self.history.nonsense.push(error.to_string()),
-            }
-        }
-        self.history.seen.push(Seen { client: self.number, key, operation });
-    }
-
-    fn count(&mut self, kind: &str) {
-        *self.history.errors.entry((self.part.level, kind.to_owned())).or_default() += 1;
-    }
-
-    fn fail(&mut self, kind: &str, error: &anyhow::Error) {
-        let io = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
-        let is_late =
-            matches!(io, Some(std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut));
-        self.count(if is_late { "no answer" } else { kind });
-    }
-}
-
-/// Whether a command that failed with this error code may still have taken effect.
-fn may_have_run(kind: &str) -> bool {
-    !["NOREPLICAS", "CLUSTERDOWN", "LOADING"].contains(&kind)
-}
-
-pub fn authenticated(address: SocketAddr) -> Result<Client> {
-    let mut client = Client::connect(address, PATIENCE)?;
-    client.call(&[b"AUTH", PASSWORD.as_bytes()])?;
-    Ok(client)
-}
-
-fn connect(address: SocketAddr, part: Part) -> Result<Client> {
-    let mut client = authenticated(address)?;
-    if part.level_choice == LevelChoice::Once && part.level != Level::Async {
-        client.command(&format!("CLIENT CONSISTENCY {}", part.level.name()))?;
-    }
-    Ok(client)
-}
-
-/// The number that a key holds. A value that was never written to this key is an error.
-fn value_in(key: Key, reply: &Reply) -> Result<Option<u64>> {
-    let text = match reply {
-        Reply::Nil => return Ok(None),
-        Reply::Text(text) => String::from_utf8_lossy(text),
-        Reply::Integer(_) | Reply::Array(_) => bail!("GET {key} was answered {reply:?}"),
-    };
-    let number = text.strip_prefix(&format!("{key}=")).and_then(|rest| rest.split('=').next());
-    let number = number.and_then(|number| number.parse().ok());
-    let shown = || text.chars().take(60).collect::<String>();
-    Ok(Some(number.with_context(|| format!("{key} holds {}", shown()))?))
-}
-
-/// Reads these keys after the cluster has recovered, and records the reads in the history.
-pub fn final_read(
-    address: SocketAddr,
-    keys: impl Iterator<Item = Key>,
-    clock: Clock,
-    history: &mut History,
-) -> Result<BTreeMap<Key, Option<u64>>> {
-    let part = Part { endpoint: 0, level: Level::Strong, level_choice: LevelChoice::Once };
-    let mut client = connect(address, part)?;
-    let keys: Vec<Key> = keys.collect();
-    let mut held = BTreeMap::new();
-    for keys in keys.chunks(LAST_LOOK_KEYS) {
-        signals::check()?;
-        let mut request = Vec::new();
-        for key in keys {
-            push_command(&[b"GET", key.to_string().as_bytes()], &mut request);
-        }
-        let called_at = clock.now();
-        client.send(&request)?;
-        let replies: Vec<_> = keys.iter().map(|_| client.read()).collect();
-        for (&key, mut reply) in keys.iter().zip(replies) {
-            // After a join, a shard may get a new primary while a strong read waits for the replicas.
-            let error = reply.as_ref().err().and_then(|it| it.downcast_ref::<ErrorReply>());
-            if error.is_some_and(|it| it.0.starts_with("UNKNOWN")) {
-                reply = client.command(&format!("GET {key}"));
-            }
-            let value = value_in(key, &reply.context("reading what is left")?)?;
-            let answered_at = Some(clock.now());
-            let operation = Operation { called_at, answered_at, value, writes: false };
-            history.seen.push(Seen { client: LAST_LOOK, key, operation });
-            held.insert(key, value);
-        }
-    }
-    Ok(held)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_says_which_write_it_is_and_that_of_another_key_is_found() {
-        let key = Key { level: Level::Strong, round: 2, number: 7 };
-        let held = |text: &str| value_in(key, &Reply::Text(text.as_bytes().to_vec()));
-        assert_eq!(held("strong:2:7=19=xxx").unwrap(), Some(19));
-        assert_eq!(value_in(key, &Reply::Nil).unwrap(), None);
-        for wrong in ["strong:2:71=19=x", "strong:2:7=", "strong:1:7=19=", ""] {
-            assert!(held(wrong).is_err(), "{wrong}");
-        }
-        assert!(value_in(key, &Reply::Integer(1)).is_err());
-    }
+    connection.history
 }

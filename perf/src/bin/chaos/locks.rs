@@ -3,17 +3,15 @@
 //! Locks are quorum writes, and no fault of a run may lose those, so the check holds throughout. It uses only the tokens
 //! that clients received. It does not check mutual exclusion, because a holder may outlive its lock.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, thread, time::Duration};
+use std::{collections::BTreeMap, fmt};
 
-use anyhow::Result;
-use ringlane_perf::{
-    client::{Client, ErrorReply, Reply},
-    zipf::Random,
-};
+use ringlane_perf::{client::Reply, zipf::Random};
 
 use crate::{
-    history::History,
-    load::{Clock, authenticated},
+    cache,
+    connection::{Connection, command},
+    failures::Cause,
+    history::Level,
 };
 
 /// There are few enough locks for clients to meet, and enough for every node to be the primary of some.
@@ -22,7 +20,6 @@ const EXPIRY_MS_MAX: u64 = 200;
 const WAIT_MS: u64 = 50;
 /// One in this many locks is left to expire.
 const ABANDONED_ONE_IN: u64 = 4;
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// A LOCK that returned a token. Times are nanoseconds of the run.
 #[derive(Clone, Copy, Debug)]
@@ -68,10 +65,9 @@ impl LockHistory {
         self.is_unsupported
     }
 
-    fn note_error(&mut self, error: &anyhow::Error) {
-        let reply = error.downcast_ref::<ErrorReply>();
-        self.is_unsupported |= reply.is_some_and(|it| it.0.starts_with("ERR unknown command"));
-        self.last_error = Some(format!("{error:#}"));
+    fn note_error(&mut self, cause: &Cause) {
+        let error = self.last_error.insert(cause.to_string());
+        self.is_unsupported |= error.starts_with("ERR unknown command");
     }
 
     /// Describes a violation, if there is one. The tokens of a lock must differ, and each must be greater than all that
@@ -108,61 +104,35 @@ impl LockHistory {
     }
 }
 
-/// A client that takes and releases locks at one node.
-pub struct LockClient {
-    address: SocketAddr,
-    client: Option<Client>,
-    clock: Clock,
-    random: Random,
-    history: History,
-}
-
-impl LockClient {
-    pub fn new(address: SocketAddr, clock: Clock, random: Random) -> Self {
-        Self { address, client: None, clock, random, history: History::default() }
+/// Tries to take a lock, and usually releases it.
+pub fn take_and_release(connection: &mut Connection, random: &mut Random) {
+    if connection.history.locks.is_unsupported {
+        return cache::ping(connection);
     }
-
-    pub fn run(mut self, should_stop: impl Fn() -> bool) -> History {
-        while !should_stop() && !self.history.locks.is_unsupported {
-            if let Err(error) = self.attempt() {
-                self.history.locks.note_error(&error);
-                // A late reply must not be taken for that of the next request.
-                self.client.take_if(|_| !error.is::<ErrorReply>());
-            }
-            thread::sleep(PAUSE);
+    let (lock, expiry_ms) = (random.below(LOCKS), 1 + random.below(EXPIRY_MS_MAX));
+    let wait = if random.below(2) == 0 { format!(" WAIT {WAIT_MS}") } else { String::new() };
+    let called_at = connection.clock.now();
+    let reply =
+        connection.call(Level::Quorum, command(&format!("LOCK lock:{lock} {expiry_ms}{wait}")));
+    let (answered_at, history) = (connection.clock.now(), &mut connection.history);
+    let Some(reply) = reply else {
+        history.locks.note_error(&history.failures.last().expect("the call has failed").cause);
+        history.failures.pop_if(|_| history.locks.is_unsupported);
+        return;
+    };
+    let Some(token) = reply.text().and_then(|text| text.parse().ok()) else {
+        if reply != Reply::Nil {
+            history.nonsense.push(format!("LOCK lock:{lock} was answered {reply:?}"));
         }
-        self.history
-    }
-
-    fn attempt(&mut self) -> Result<()> {
-        let client = match &mut self.client {
-            Some(client) => client,
-            None => self.client.insert(authenticated(self.address)?),
-        };
-        let (lock, expiry_ms) = (self.random.below(LOCKS), 1 + self.random.below(EXPIRY_MS_MAX));
-        let wait =
-            if self.random.below(2) == 0 { format!(" WAIT {WAIT_MS}") } else { String::new() };
-        let called_at = self.clock.now();
-        let reply = client.command(&format!("LOCK lock:{lock} {expiry_ms}{wait}"))?;
-        let Some(token) = reply.text().and_then(|text| text.parse().ok()) else {
-            if reply != Reply::Nil {
-                self.history.nonsense.push(format!("LOCK lock:{lock} was answered {reply:?}"));
-            }
-            return Ok(());
-        };
-        self.history.locks.grants.push(Grant {
-            lock,
-            token,
-            called_at,
-            answered_at: self.clock.now(),
-        });
-        if self.random.below(ABANDONED_ONE_IN) > 0 {
-            let reply = client.command(&format!("UNLOCK lock:{lock} {token}"))?;
-            if !matches!(reply, Reply::Integer(0 | 1)) {
-                self.history.nonsense.push(format!("UNLOCK lock:{lock} was answered {reply:?}"));
-            }
-        }
-        Ok(())
+        return;
+    };
+    history.locks.grants.push(Grant { lock, token, called_at, answered_at });
+    if random.below(ABANDONED_ONE_IN) > 0
+        && let Some(reply) =
+            connection.call(Level::Quorum, command(&format!("UNLOCK lock:{lock} {token}")))
+        && !matches!(reply, Reply::Integer(0 | 1))
+    {
+        connection.history.nonsense.push(format!("UNLOCK lock:{lock} was answered {reply:?}"));
     }
 }
 
@@ -198,7 +168,7 @@ mod tests {
     fn a_round_without_tokens_passes_only_if_the_server_has_no_locks() {
         for (reply, passes) in [("ERR unknown command 'LOCK'", true), ("TRYAGAIN later", false)] {
             let mut history = LockHistory::default();
-            history.note_error(&anyhow::Error::new(ErrorReply(reply.to_owned())).context("LOCK"));
+            history.note_error(&Cause::Reply(reply.to_owned()));
             assert_eq!(history.fault().is_none(), passes, "{reply}");
         }
     }

@@ -6,13 +6,13 @@ use std::{
     fs::{self, File},
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
     os::unix::process::CommandExt,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ringlane_perf::{
     client::Client,
     cluster::Owners,
@@ -39,10 +39,12 @@ const PORTS: std::ops::Range<u16> = 11_000..21_000;
 const END_MAX: Duration = Duration::from_secs(65);
 const USUAL: [(&str, &str); 3] =
     [("lanes", "1"), ("maxmemory", "256mb"), ("shutdown-timeout", "60")];
-/// Some commands wait until shards have moved.
-const COMMAND_MAX: Duration = Duration::from_secs(60);
+/// Some commands wait until shards have moved. `status --wait` gives up a little earlier, and says why.
+const COMMAND_MAX: Duration = Duration::from_secs(65);
 const LOOK: Duration = Duration::from_millis(20);
 const LOG_LINES: usize = 15;
+/// What clients saw of one key may be thousands of lines.
+const REPORT_LINES: usize = 20;
 
 /// What all nodes are started with.
 #[derive(Clone, Debug)]
@@ -69,6 +71,7 @@ struct Node {
     address: SocketAddr,
     directory: PathBuf,
     child: Option<Child>,
+    started: Option<Instant>,
 }
 
 impl Cluster {
@@ -89,7 +92,7 @@ impl Cluster {
             };
             let directory = directory.path().join(format!("node{number}"));
             fs::create_dir(&directory)?;
-            nodes.push(Node { address, directory, child: None });
+            nodes.push(Node { address, directory, child: None, started: None });
         }
         Ok(Self { setup, nodes, network, directory })
     }
@@ -105,6 +108,13 @@ impl Cluster {
 
     pub fn running(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&number| self.nodes[number].child.is_some()).collect()
+    }
+
+    /// The running nodes, beginning with the one that has run longest.
+    pub fn by_age(&self) -> Vec<usize> {
+        let mut running = self.running();
+        running.sort_by_key(|&number| self.nodes[number].started);
+        running
     }
 
     /// CPU time of all nodes that run.
@@ -151,6 +161,7 @@ impl Cluster {
             command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?));
         }
         let mut spawn = || command.spawn().with_context(|| format!("starting node {number}"));
+        node.started = Some(Instant::now());
         node.child = Some(match self.setup.cores.get(number) {
             Some(Cores(cores)) => while_pinned(cores, spawn)?,
             None => spawn()?,
@@ -307,10 +318,18 @@ impl Cluster {
         lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
     }
 
-    /// Leaves the directories of the nodes, with their logs, when all has ended.
-    pub fn keep_directory(&mut self) -> &Path {
+    /// Keeps the nodes' directories and logs, with the full text of a violation. Returns an error with its first lines.
+    pub fn keep_evidence(&mut self, violation: anyhow::Error) -> anyhow::Error {
+        if signals::stopping() {
+            return violation;
+        }
         self.directory.disable_cleanup(true);
-        self.directory.path()
+        let (directory, text) = (self.directory.path(), format!("{violation:#}"));
+        if fs::write(directory.join("violation"), &text).is_err() {
+            return violation;
+        }
+        let shown: Vec<&str> = text.lines().take(REPORT_LINES).collect();
+        anyhow!("{}\nfull report and node logs: {}", shown.join("\n"), directory.display())
     }
 }
 

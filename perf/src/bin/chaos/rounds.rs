@@ -1,7 +1,14 @@
 //! This module runs rounds and collects their results. A round loads the cluster, injects one fault after another,
-//! waits for recovery, and checks that no replica is missing and no acknowledged write is lost.
+//! waits for recovery, and checks that no replica is missing, no acknowledged write is lost, and planned work has caused
+//! no error.
+//!
+//! Planned work begins and ends with a whole cluster that serves every client. It is therefore not blamed for the fault
+//! before it, and the fault after it hides nothing.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, bail, ensure};
 use ringlane_perf::{
@@ -10,99 +17,109 @@ use ringlane_perf::{
 };
 
 use crate::{
-    faults::{Event, Fault, FaultInjector},
-    history::{History, Level, Wait, line},
-    load::{self, LevelChoice, Load, Plan},
+    failures,
+    faults::{Event, Fault},
+    history::{History, Level, line},
+    injector::{FaultInjector, WHOLE_MAX},
+    load::{Clients, Clock, Load, PATIENCE},
+    outages::Outage,
+    recorder,
 };
 
-/// Between two faults.
+/// Between two unplanned faults.
 const CALM: Duration = Duration::from_millis(500);
+const LOOK: Duration = Duration::from_millis(20);
 /// Lost writes that are shown.
 const LOST_SHOWN: usize = 10;
 
-/// What clients do in a round.
-#[derive(Clone, Copy, Debug)]
-pub struct Clients {
-    /// Each node gets one client of each kind.
-    pub kinds: &'static [(Level, LevelChoice)],
-    /// Between what one of them does and the next.
-    pub pause: Duration,
-    /// Not queued behind the nodes: for figures.
-    pub realtime: bool,
-    /// Whether each node also gets a client that takes locks.
-    pub locks: bool,
+/// Whether an unplanned fault waits until clients have recovered from the one before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Spacing {
+    Overlapping,
+    Apart,
 }
 
 /// What the rounds so far have shown.
 #[derive(Default)]
 pub struct Findings {
     rounds: u32,
-    /// The longest waits for each time that a fault struck, in microseconds.
-    pub waits_us: BTreeMap<Fault, Vec<f64>>,
+    pub outages: Vec<(Event, Outage)>,
+    /// The failures that planned work must not have caused.
+    pub violations: Vec<String>,
     answered: BTreeMap<Level, usize>,
     lost: BTreeMap<Level, usize>,
-    errors: BTreeMap<(Level, String), u64>,
+    /// How often what went wrong, by the fault, the level, and the kind of failure.
+    errors: BTreeMap<(Fault, Level, String), u64>,
     whole_after: Duration,
     tokens: usize,
     lacks_locks: bool,
 }
 
 impl Findings {
-    /// Runs a round. The error says what is broken.
+    /// Runs a round. The error says what is broken. Violations alone are no error, so that a job can go on.
     pub fn round(
         &mut self,
         injector: &mut FaultInjector<'_>,
         clients: Clients,
         faults: &[Fault],
+        spacing: Spacing,
     ) -> Result<()> {
-        let endpoints = injector.cluster.endpoints();
-        let plan = Plan {
-            // The guest node is often not running.
-            parts: Plan::parts(injector.cluster.founders(), clients.kinds),
-            lock_clients: if clients.locks { injector.cluster.founders() } else { 0 },
-            endpoints,
-            round: self.rounds,
-            pause: clients.pause,
-            realtime: clients.realtime,
-            seed: injector.random.bits(),
-        };
+        let (regulars, clock) = (injector.regulars(), injector.clock);
+        let endpoints = &injector.cluster.endpoints()[..regulars];
+        let mut events = vec![injector.open(Fault::Idle)];
+        let load = Load::start(endpoints, clients, self.rounds, clock, injector.random.bits());
         self.rounds += 1;
-        let load = Load::start(&plan, injector.clock);
-        let mut events = Vec::new();
         let struck = faults.iter().try_for_each(|&fault| {
-            injector.sleep(CALM)?;
-            events.push(injector.strike(fault)?);
-            Ok(())
+            let last = events.last_mut().expect("a round begins with an event");
+            prepare(injector, &load, [last.fault, fault], spacing)?;
+            let event = injector.open(fault);
+            last.during.end = event.during.start;
+            events.push(event);
+            injector.strike(events.last_mut().expect("it was just added"))
         });
-        let whole = struck.and_then(|()| injector.wait_until_whole());
-        // A violation that clients saw is more informative than the error itself.
+        let whole = struck.and_then(|()| recover(injector, &load, true));
+        // What clients saw is reported even if the cluster has not recovered.
         let mut history = load.stop()?;
-        self.add(&events, &history);
+        events.last_mut().expect("a round begins with an event").during.end = clock.now();
+        for event in events {
+            self.add_event(event, &history, regulars, clock);
+        }
+        self.add_counts(&history);
         self.whole_after = self.whole_after.max(whole?);
         self.check(injector, &mut history)?;
-        if clients.locks
-            && let Some(fault) = history.locks.fault()
-        {
+        if let Some(fault) = history.locks.fault() {
             bail!(fault);
         }
-        injector.cluster.client(0, load::PATIENCE)?.command("FLUSHALL")?;
+        injector.cluster.client(injector.cluster.running()[0], PATIENCE)?.command("FLUSHALL")?;
         Ok(())
     }
 
-    fn add(&mut self, events: &[Event], history: &History) {
-        for (number, event) in events.iter().enumerate() {
-            let until = events.get(number + 1).map_or(u64::MAX, |next| next.began_at);
-            let wait = longest_wait(event, until, &history.waits);
-            self.waits_us.entry(event.fault).or_default().push(wait.as_micros() as f64);
+    /// Adds the violations to the result of a job.
+    pub fn verdict(&self, result: Result<()>) -> Result<()> {
+        if self.violations.is_empty() {
+            return result;
         }
+        let error = result.map_or_else(|error| format!("{error:#}\n"), |()| String::new());
+        bail!("{error}clients failed during planned work:\n{}", self.violations.join("\n"))
+    }
+
+    fn add_event(&mut self, event: Event, history: &History, regulars: usize, clock: Clock) {
+        self.violations.extend(failures::violations(&event, &history.failures, clock));
+        for failure in failures::during(&event, &history.failures) {
+            let kind = failure.cause.kind().to_owned();
+            *self.errors.entry((event.fault, failure.level, kind)).or_default() += 1;
+        }
+        let spared = (0..regulars).filter(|&node| event.spares(node)).count();
+        let outage = Outage::of(&event, &history.waits, spared * Load::timed_clients_per_node());
+        self.outages.push((event, outage));
+    }
+
+    fn add_counts(&mut self, history: &History) {
         for level in Level::ALL {
             *self.answered.entry(level).or_default() += history.answered(level);
         }
         self.tokens += history.locks.tokens();
         self.lacks_locks |= history.locks.is_unsupported();
-        for (kind, count) in &history.errors {
-            *self.errors.entry(kind.clone()).or_default() += count;
-        }
     }
 
     /// Checks the remaining data against the acknowledged writes.
@@ -111,8 +128,8 @@ impl Findings {
             bail!("{} wrong answers, first: {nonsense}", history.nonsense.len());
         }
         let keys = history.written();
-        let endpoint = injector.cluster.endpoints()[0];
-        let held = load::final_read(endpoint, keys.into_iter(), injector.clock, history)?;
+        let client = injector.cluster.client(injector.cluster.running()[0], PATIENCE)?;
+        let held = recorder::final_read(client, keys.into_iter(), injector.clock, history)?;
         let mut broken = Vec::new();
         for level in Level::ALL {
             let lost = history.lost(level, &held);
@@ -130,26 +147,36 @@ impl Findings {
         Ok(())
     }
 
-    pub fn lost(&self, level: Level) -> usize {
-        self.lost.get(&level).copied().unwrap_or(0)
+    pub fn by_fault(&self) -> BTreeMap<Fault, Vec<&Outage>> {
+        let mut outages: BTreeMap<Fault, Vec<&Outage>> = BTreeMap::new();
+        for (event, outage) in &self.outages {
+            outages.entry(event.fault).or_default().push(outage);
+        }
+        outages
     }
 
     pub fn describe(&self) -> String {
-        let mut outages = Table::new(["longest wait at other nodes", "times", "median", "most"]);
-        for (fault, waits) in &self.waits_us {
-            let most = waits.iter().copied().fold(0.0, f64::max);
-            let middle = median(waits).unwrap_or(0.0);
-            let times = waits.len().to_string();
-            outages.row([fault.name().to_owned(), times, human_us(middle), human_us(most)]);
+        let mut faults = Table::new([
+            "longest wait at other nodes",
+            "times",
+            "median",
+            "most",
+            "errors at all nodes",
+        ]);
+        for (fault, outages) in self.by_fault() {
+            let waits: Vec<f64> =
+                outages.iter().map(|it| it.longest().as_micros() as f64).collect();
+            let most = human_us(waits.iter().copied().fold(0.0, f64::max));
+            let middle = human_us(median(&waits).unwrap_or(0.0));
+            let errors = self.count_errors(|of, _| of == fault);
+            faults.row([fault.name().to_owned(), waits.len().to_string(), middle, most, errors]);
         }
         let mut writes = Table::new(["writes", "answered", "lost", "errors"]);
         for level in Level::ALL {
-            let answered = self.answered.get(&level).copied().unwrap_or(0);
-            let errors = self.errors.iter().filter(|((of, _), _)| *of == level);
-            let errors = errors.map(|((_, kind), count)| format!("{count} {kind}"));
-            let errors = errors.collect::<Vec<_>>().join(", ");
-            let lost = self.lost(level).to_string();
-            writes.row([level.name().to_owned(), answered.to_string(), lost, errors]);
+            let [answered, lost] =
+                [&self.answered, &self.lost].map(|it| it.get(&level).unwrap_or(&0).to_string());
+            let errors = self.count_errors(|_, of| of == level);
+            writes.row([level.name().to_owned(), answered, lost, errors]);
         }
         let locks = match self.tokens {
             0 if self.lacks_locks => {
@@ -160,34 +187,61 @@ impl Findings {
         };
         format!(
             "{}\n{}\n{locks}fully replicated at most {:.1?} after the last fault",
-            outages.markdown(),
+            faults.markdown(),
             writes.markdown(),
             self.whole_after
         )
     }
-}
 
-/// The longest wait of a client at an unaffected node, between one fault and the next.
-fn longest_wait(event: &Event, until: u64, waits: &[Wait]) -> Duration {
-    let touched = |wait: &&Wait| {
-        !event.victims.contains(&wait.endpoint)
-            && wait.began_at < until
-            && wait.ended_at > event.began_at
-    };
-    let longest = waits.iter().filter(touched).map(|wait| wait.ended_at - wait.began_at).max();
-    Duration::from_nanos(longest.unwrap_or(0))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_outage_is_the_longest_wait_at_an_unaffected_node() {
-        let event = Event { fault: Fault::Pause, victims: vec![1], began_at: 100 };
-        let wait = |endpoint, began_at, ended_at| Wait { endpoint, began_at, ended_at };
-        let waits = [wait(0, 50, 99), wait(1, 90, 990), wait(0, 90, 130), wait(2, 299, 700)];
-        assert_eq!(longest_wait(&event, 300, &waits).as_nanos(), 401);
-        assert_eq!(longest_wait(&event, 299, &waits).as_nanos(), 40);
+    /// Lists the selected errors by their kind.
+    fn count_errors(&self, selects: impl Fn(Fault, Level) -> bool) -> String {
+        let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+        for ((fault, level, kind), count) in &self.errors {
+            if selects(*fault, *level) {
+                *counts.entry(kind).or_default() += count;
+            }
+        }
+        counts.iter().map(|(kind, count)| format!("{count} {kind}")).collect::<Vec<_>>().join(", ")
     }
+}
+
+/// Waits until the next fault may follow the last.
+fn prepare(
+    injector: &mut FaultInjector<'_>,
+    load: &Load,
+    [last, next]: [Fault; 2],
+    spacing: Spacing,
+) -> Result<()> {
+    if last.is_planned() || next.is_planned() || spacing == Spacing::Apart {
+        // Filling changes no placement, and a round begins with a whole cluster.
+        let has_moved = !matches!(last, Fault::Idle | Fault::Fill);
+        let needs_stable = has_moved && (next.is_planned() || spacing == Spacing::Apart);
+        return recover(injector, load, needs_stable).map(drop);
+    }
+    injector.sleep(CALM)?;
+    if next.needs_whole_cluster() {
+        injector.wait_until_whole()?;
+    }
+    Ok(())
+}
+
+/// Waits until the cluster is whole, and then until it serves every client. Returns how long the first took.
+fn recover(injector: &mut FaultInjector<'_>, load: &Load, needs_stable: bool) -> Result<Duration> {
+    let whole_after = injector.wait_until_whole()?;
+    load.forget_successes();
+    if needs_stable {
+        injector.wait_until_stable()?;
+    }
+    let began = Instant::now();
+    while let Some(caller) = load.unserved(&injector.cluster.running()) {
+        ensure!(
+            began.elapsed() < WHOLE_MAX,
+            "a {} of node {} still fails {} s after the cluster was fully replicated",
+            caller.kind,
+            caller.node,
+            WHOLE_MAX.as_secs()
+        );
+        injector.sleep(LOOK)?;
+    }
+    Ok(whole_after)
 }

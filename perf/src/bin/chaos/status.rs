@@ -11,6 +11,7 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     shards: ShardsStatus,
     pub troubles: Vec<String>,
+    layout: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -59,11 +60,8 @@ impl Status {
         self.nodes.iter().find(|node| node.address == address && node.standing != "removed")
     }
 
-    /// The address of the Raft leader.
-    pub fn leader_address(&self) -> Option<&str> {
-        let leader = self.leader.as_deref()?;
-        let node = self.nodes.iter().find(|node| node.node == leader)?;
-        Some(&node.address)
+    pub fn is_single(&self) -> bool {
+        self.layout.as_deref() == Some("single")
     }
 
     /// A one-line summary.
@@ -108,7 +106,6 @@ mod tests {
         assert!(!status(true, 3).is_whole(&endpoints(&[1])), "a replica is missing");
         assert!(!status(false, 4).is_whole(&endpoints(&[1])), "a node is dead");
         assert!(!status(true, 4).is_whole(&endpoints(&[1, 2])), "a node has not joined");
-        assert_eq!(status(true, 4).leader_address(), Some("127.0.0.1:1"));
     }
 
     #[test]
