@@ -62,10 +62,7 @@ impl Scope {
             ),
         };
         let faults = match self {
-            Self::All => {
-                [vec![Fault::Restart; NODES], vec![Fault::Join, Fault::Drain], kills, pauses]
-                    .concat()
-            }
+            Self::All => [Fault::planned_work(NODES), kills, pauses].concat(),
             Self::Kills => kills,
             Self::Restarts => vec![Fault::Restart],
         };
@@ -168,7 +165,7 @@ pub fn run(setup: &Setup, scope: Scope, options: &Options) -> Result<()> {
     for figure in &figures {
         table.row(figure.row());
     }
-    let markdown = format!("{rounds} rounds\n\n{}", table.markdown());
+    let markdown = format!("rounds in each layout: {rounds}\n\n{}", table.markdown());
     println!("{markdown}");
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     match &options.json {

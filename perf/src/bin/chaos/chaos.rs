@@ -1,4 +1,4 @@
-//! This module is the default job. It puts a cluster under load through every kind of fault, in an order that the seed
+//! This module is the default job. It puts a cluster under load through faults and planned work, in an order that the seed
 //! determines. It checks nothing that depends on the machine's speed.
 
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ pub struct Options {
     seed: Option<u64>,
     #[command(flatten)]
     choices: Choices,
-    /// The faults of a round, in order and separated by commas [default: every kind, in an order that the seed chooses]
+    /// The faults of a round, in order and separated by commas [default: chosen by the seed]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
 }

@@ -69,12 +69,13 @@ pub struct Connection {
     pub history: History,
     progress: Arc<Progress>,
     client: Option<Client>,
-    opened_at: u64,
+    /// See `Failure::alive_at`.
+    alive_at: u64,
 }
 
 impl Connection {
     pub fn new(caller: Caller, clock: Clock, progress: Arc<Progress>) -> Self {
-        Self { caller, clock, history: History::default(), progress, client: None, opened_at: 0 }
+        Self { caller, clock, history: History::default(), progress, client: None, alive_at: 0 }
     }
 
     pub fn should_stop(&self) -> bool {
@@ -122,6 +123,7 @@ impl Connection {
             words.extend(command.iter().map(String::as_bytes));
             push_command(&words, &mut request);
         }
+        let sent_at = self.clock.now();
         let mut unsent = client.send(&request).err();
         let mut outcomes = Vec::new();
         for command in commands {
@@ -140,7 +142,7 @@ impl Connection {
                 }
             }
         }
-        self.client = Some(client);
+        (self.client, self.alive_at) = (Some(client), sent_at);
         if outcomes.iter().all(|outcome| matches!(outcome, Outcome::Answered { .. })) {
             self.progress.successes.fetch_add(1, Ordering::Relaxed);
         }
@@ -148,7 +150,7 @@ impl Connection {
     }
 
     fn open(&mut self, level: Level) -> Option<Client> {
-        self.opened_at = self.clock.now();
+        self.alive_at = self.clock.now();
         let Caller { address, patience, kind, .. } = self.caller;
         let mut client = self.check(level, "connect", Client::connect(address, patience))?;
         self.check(level, "AUTH", client.log_in(None, PASSWORD))?;
@@ -172,7 +174,7 @@ impl Connection {
         };
         self.history.failures.push(Failure {
             at: self.clock.now(),
-            opened_at: self.opened_at,
+            alive_at: self.alive_at,
             node: self.caller.node,
             kind: self.caller.kind,
             level,

@@ -4,7 +4,10 @@
 //! `single` those that used a primary which stops. A failure belongs to the event during which the client saw it;
 //! `rounds.rs` sees to it that no request outlasts the beginning or the end of planned work.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use crate::{
     faults::Event,
@@ -44,8 +47,8 @@ impl fmt::Display for Cause {
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub at: u64,
-    /// When the client began to connect.
-    pub opened_at: u64,
+    /// When the client sent the last request that this connection answered, or else began to connect.
+    pub alive_at: u64,
     pub node: usize,
     pub kind: Kind,
     pub level: Level,
@@ -64,24 +67,23 @@ pub fn during<'a>(event: &'a Event, failures: &'a [Failure]) -> impl Iterator<It
     })
 }
 
-/// Describes the failures that an event must not cause, in one line for each node, level, command and cause.
+/// Describes the failures that an event must not cause, in one line for each cause, node and level.
 pub fn violations(event: &Event, failures: &[Failure], clock: Clock) -> Vec<String> {
     let mut groups: BTreeMap<_, Vec<&Failure>> = BTreeMap::new();
     for failure in during(event, failures).filter(|failure| !is_permitted(event, failure)) {
-        let name = failure.command.split(' ').next();
-        groups
-            .entry((&failure.cause, failure.node, failure.level, name))
-            .or_default()
-            .push(failure);
+        groups.entry((&failure.cause, failure.node, failure.level)).or_default().push(failure);
     }
     let line = |group: Vec<&Failure>| {
         let first = group.iter().min_by_key(|failure| failure.at).expect("a group has a failure");
         let Failure { at, node, kind, level, command, cause, .. } = first;
+        let names: BTreeSet<&str> =
+            group.iter().filter_map(|it| it.command.split(' ').next()).collect();
         format!(
-            "{}: node {node}, {}, {kind}, `{command}`: {cause} ({} in all, first at {})",
+            "{}: node {node}, {}, {kind}, `{command}`: {cause} ({} in all, of {}; first at {})",
             event.describe(),
             level.name(),
             group.len(),
+            Vec::from_iter(names).join(", "),
             clock.describe(*at)
         )
     };
@@ -92,7 +94,8 @@ fn is_permitted(event: &Event, failure: &Failure) -> bool {
     if !event.fault.is_planned() {
         return true;
     }
-    let stopping = event.stopping.as_ref().filter(|stopping| failure.opened_at < stopping.end);
+    // A connection that still worked after the process had exited did not depend on it.
+    let stopping = event.stopping.as_ref().filter(|stopping| failure.alive_at < stopping.end);
     let (Cause::Closed, Some(stopping)) = (&failure.cause, stopping) else { return false };
     // A drained primary hands over before it gets SIGTERM.
     let primary_stops = event.primary.is_some_and(|primary| event.victims.contains(&primary));
@@ -120,22 +123,22 @@ mod tests {
 
     fn failure(node: usize, at: u64, cause: Cause) -> Failure {
         let command = "GET k".to_owned();
-        Failure { at, opened_at: 1, node, kind: Kind::Cache, level: Level::Quorum, command, cause }
+        Failure { at, alive_at: 1, node, kind: Kind::Cache, level: Level::Quorum, command, cause }
     }
 
     #[test]
     fn planned_work_closes_only_connections_to_a_stopping_node_or_a_former_primary() {
         let closed = |node, at| failure(node, at, Cause::Closed);
         let pinging = |node| Failure { kind: Kind::Ping, ..closed(node, 150) };
-        let reopened = |node| Failure { opened_at: 310, ..closed(node, 320) };
+        let survivor = |node| Failure { alive_at: 310, ..closed(node, 320) };
         for (name, primary, failure, is_violation) in [
             ("the stopping node", None, closed(1, 250), false),
             ("noticed after its exit", None, closed(1, 350), false),
             ("before SIGTERM", None, closed(1, 150), true),
-            ("its next process", None, reopened(1), true),
+            ("its next process", None, survivor(1), true),
             ("another node", None, closed(0, 250), true),
             ("relayed to the former primary", Some(1), closed(0, 150), false),
-            ("relayed to the new primary", Some(1), reopened(0), true),
+            ("relayed to the new primary", Some(1), survivor(0), true),
             ("relayed to a primary that stays", Some(2), closed(0, 250), true),
             ("never relayed", Some(1), pinging(0), true),
             ("at the former primary", Some(1), pinging(1), false),

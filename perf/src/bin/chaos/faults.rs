@@ -55,32 +55,30 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The faults of a round in a random order: each kind once, and a rolling restart of this many nodes.
+    /// The faults of a round in a random order. The planned work follows the fill, and restarts this many nodes.
     pub fn round(
         nodes: usize,
         has_network: bool,
         has_journal: bool,
         random: &mut Random,
     ) -> Vec<Self> {
-        const SCALING: [Fault; 3] = [Fault::Join, Fault::Drain, Fault::ScaleDown];
         let mut faults =
-            vec![Self::KillLeader, Self::Wipe, Self::Pause, Self::Throttle, Self::Restart];
-        faults.extend(SCALING);
+            vec![Self::KillLeader, Self::Wipe, Self::Pause, Self::Throttle, Self::ScaleDown];
         faults.extend(has_journal.then_some(Self::KillAll));
         if has_network {
-            faults.extend([Self::CutLink, Self::CutLinkOneWay, Self::CutNode, Self::CutNodeOneWay]);
+            let cuts = [[Self::CutLink, Self::CutNodeOneWay], [Self::CutLinkOneWay, Self::CutNode]];
+            faults.extend(cuts[random.below(2) as usize]);
         }
         for last in (1..faults.len()).rev() {
             faults.swap(last, random.below(last as u64 + 1) as usize);
         }
-        // A drain needs the node that has joined, and must come before that node is scaled away.
-        for (place, fault) in faults.iter_mut().filter(|it| SCALING.contains(it)).zip(SCALING) {
-            *place = fault;
-        }
-        let first_planned = faults.iter().position(|fault| fault.is_planned());
-        faults.insert(first_planned.expect("a round has a restart"), Self::Fill);
-        let repeated = |fault| vec![fault; if fault == Self::Restart { nodes } else { 1 }];
-        faults.into_iter().flat_map(repeated).collect()
+        let (before, after) = faults.split_at(random.below(faults.len() as u64 + 1) as usize);
+        [before, &[Self::Fill], &Self::planned_work(nodes), after].concat()
+    }
+
+    /// A rolling restart of this many nodes, a join and a drain.
+    pub fn planned_work(nodes: usize) -> Vec<Self> {
+        [vec![Self::Restart; nodes], vec![Self::Join, Self::Drain]].concat()
     }
 
     /// Whether nothing fails, so that clients must see no error.
@@ -166,19 +164,24 @@ impl Event {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn every_round_does_all_planned_work_on_a_full_cache() {
-        for seed in 0..100 {
-            let faults = Fault::round(5, true, seed % 2 == 0, &mut Random::new(seed));
-            let mut planned: Vec<Fault> =
-                faults.iter().copied().filter(|it| it.is_planned()).collect();
-            assert_eq!(planned.remove(0), Fault::Fill);
-            planned.retain(|fault| *fault != Fault::Restart);
-            assert_eq!(planned, [Fault::Join, Fault::Drain, Fault::ScaleDown]);
-            assert!(faults.windows(5).any(|faults| faults == [Fault::Restart; 5]));
+    fn rounds_reach_every_cut_and_each_does_the_planned_work_on_a_full_cache() {
+        use Fault::{Drain, Fill, Join, Restart};
+        let mut seen = BTreeSet::new();
+        for seed in 0..20 {
+            let faults = Fault::round(3, true, seed % 2 == 0, &mut Random::new(seed));
+            assert!(
+                faults.windows(6).any(|it| it == [Fill, Restart, Restart, Restart, Join, Drain])
+            );
             assert_eq!(faults.contains(&Fault::KillAll), seed % 2 == 0);
+            seen.extend(faults);
+        }
+        for cut in [Fault::CutLink, Fault::CutLinkOneWay, Fault::CutNode, Fault::CutNodeOneWay] {
+            assert!(seen.contains(&cut), "{cut:?}");
         }
     }
 }

@@ -57,7 +57,8 @@ impl Outage {
                 last_outages.insert(wait.client, since..wait.ended_at);
             }
             let most: &mut Duration = longest.entry(wait.level).or_default();
-            *most = Duration::from_nanos(wait.ended_at - since).max(*most);
+            // A wait that outlasts the event counts in full for the next one.
+            *most = Duration::from_nanos(wait.ended_at.min(end) - since).max(*most);
         }
         let mean_ns = unavailable_ns / clients.max(1) as u64;
         let share = mean_ns as f64 / (end - start).max(1) as f64;
@@ -101,6 +102,7 @@ mod tests {
         assert_eq!(outage(&[(0, [11_000, 11_000, 14_000])]), [3000, 1000], "slow");
         assert_eq!(outage(&[(0, [11_000, 13_800, 14_000])]), [3000, 1400], "failed");
         assert_eq!(outage(&[(0, [9000, 12_000, 12_000])]), [3000, 1000], "began earlier");
+        assert_eq!(outage(&[(0, [19_998, 19_998, 24_000])]), [2, 1], "met the next fault");
     }
 
     #[test]

@@ -213,9 +213,8 @@ fn prepare(
     spacing: Spacing,
 ) -> Result<()> {
     if last.is_planned() || next.is_planned() || spacing == Spacing::Apart {
-        // Filling changes no placement, and a round begins with a whole cluster.
-        let has_moved = !matches!(last, Fault::Idle | Fault::Fill);
-        let needs_stable = has_moved && (next.is_planned() || spacing == Spacing::Apart);
+        // Filling changes no placement.
+        let needs_stable = last != Fault::Fill && (next.is_planned() || spacing == Spacing::Apart);
         return recover(injector, load, needs_stable).map(drop);
     }
     injector.sleep(CALM)?;

@@ -8,6 +8,8 @@ use serde::Deserialize;
 pub struct Status {
     /// The Raft leader.
     pub leader: Option<String>,
+    /// The Raft leader has nothing left to change, and misses no voter.
+    is_settled: bool,
     pub nodes: Vec<NodeStatus>,
     shards: ShardsStatus,
     pub troubles: Vec<String>,
@@ -44,11 +46,12 @@ impl Status {
         serde_json::from_str(json).context("the status of a cluster")
     }
 
-    /// Whether exactly these nodes are up, every shard has a primary and all its replicas, and no shard is moving.
+    /// Whether exactly these nodes are up, every shard has a primary and all its replicas, and nothing is about to change.
     pub fn is_whole(&self, endpoints: &[String]) -> bool {
         let ShardsStatus { total, led, whole, moving } = self.shards;
         let serving = || self.nodes.iter().filter(|node| node.standing == "serves");
-        total > 0
+        self.is_settled
+            && total > 0
             && [led, whole] == [total; 2]
             && moving == 0
             && serving().all(|node| node.lives == Some(true))
@@ -94,7 +97,7 @@ mod tests {
     fn a_cluster_is_whole_when_no_node_and_no_replica_is_missing() {
         let status = |lives: bool, whole: usize| {
             let json = format!(
-                r#"{{"leader":"0a","weather":"fine","shards":{{"total":4,"led":4,"whole":{whole},"moving":0}},
+                r#"{{"leader":"0a","is-settled":true,"weather":"fine","shards":{{"total":4,"led":4,"whole":{whole},"moving":0}},
                 "nodes":[{{"node":"0a","address":"127.0.0.1:1","standing":"serves","lives":{lives}}}]}}"#
             );
             Status::parse(&json).unwrap()
@@ -106,6 +109,7 @@ mod tests {
         assert!(!status(true, 3).is_whole(&endpoints(&[1])), "a replica is missing");
         assert!(!status(false, 4).is_whole(&endpoints(&[1])), "a node is dead");
         assert!(!status(true, 4).is_whole(&endpoints(&[1, 2])), "a node has not joined");
+        assert!(!Status { is_settled: false, ..status(true, 4) }.is_whole(&endpoints(&[1])));
     }
 
     #[test]
