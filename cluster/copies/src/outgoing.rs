@@ -45,7 +45,7 @@ pub struct OutgoingSyncs {
     pub slice_bytes: usize,
     /// The syncs that have begun.
     begun: Vec<(SyncJob, SyncId)>,
-    /// The syncs that need their next slice, oldest request first.
+    /// The syncs that need their next slice, in the order in which they get it.
     wanted: VecDeque<Wanted>,
 }
 
@@ -58,7 +58,12 @@ impl Default for OutgoingSyncs {
 impl OutgoingSyncs {
     /// Queues the next slice of a sync. `discards` means that it is the first, and does not go into a shadow copy.
     pub fn want(&mut self, job: SyncJob, discards: bool) {
-        self.wanted.push_back(Wanted { job, discards });
+        if discards {
+            self.wanted.push_back(Wanted { job, discards });
+        } else {
+            // Replies wait for a shadow copy, so it must not queue behind all the syncs to a new node.
+            self.wanted.push_front(Wanted { job, discards });
+        }
     }
 
     pub fn is_idle(&self) -> bool {

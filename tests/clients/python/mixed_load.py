@@ -44,11 +44,14 @@ class Client(threading.Thread):
             except CLOSED as error:
                 # redis-py raises a connection error for LOADING too.
                 if isinstance(error, redis.BusyLoadingError) or not self.may_be_closed():
-                    self.load.faults.append(f"{self.name} was disconnected: {error!r}")
+                    self.note(error)
             except Exception as error:
-                self.load.faults.append(f"{self.name}: {error!r}")
+                self.note(error)
             self.close()
             time.sleep(0.02)
+
+    def note(self, error):
+        self.load.faults.append(f"{time.strftime('%X')} {self.name}: {type(error).__name__}: {error}")
 
     def may_be_closed(self):
         return self.port == self.load.stopping
@@ -79,7 +82,7 @@ class RespClient(Client):
         self.connection.send_packed_command(self.connection.pack_commands(commands))
         replies = [self.connection.read_response() for _ in commands]
         for reply in itertools.chain.from_iterable(it for it in replies if isinstance(it, list)):
-            assert not isinstance(reply, Exception), reply
+            assert not isinstance(reply, Exception), str(reply)
         return replies
 
 

@@ -603,18 +603,31 @@ impl<P: Payload> Lane<P> {
         }
     }
 
-    /// Trims the largest replication logs until their total fits the limit.
+    /// Trims the largest replication logs until their total fits the limit. Groups that replicas have yet to acknowledge
+    /// go last, unless they take much of the limit, because their loss causes a full sync.
     fn trim(&mut self) {
         let mut bytes = self.backlog.bytes() + self.log_bytes.iter().sum::<usize>();
+        let mut needed = ShardSet::default();
         while bytes > self.limits.log_bytes {
-            let largest = Shard::all().max_by_key(|shard| self.log_bytes[shard.index()]);
+            let largest = Shard::all().max_by_key(|shard| {
+                let bytes = self.log_bytes[shard.index()];
+                (bytes > 0 && !needed.has(*shard), bytes)
+            });
             let Some(shard) = largest else { return };
             let Some(replica) = self.replicas.get_mut(shard) else { return };
             let kept = &mut self.log_bytes[shard.index()];
             let before = *kept;
             // Only the excess goes, because one log may be the whole backlog, as it is in `single`.
-            replica.trim(before.saturating_sub(bytes - self.limits.log_bytes).max(before / 4));
+            let bytes_max = before.saturating_sub(bytes - self.limits.log_bytes).max(before / 4);
+            if needed.has(shard) || before > self.limits.log_bytes / BACKLOG_DIVISOR {
+                replica.trim(bytes_max);
+            } else {
+                replica.trim_acknowledged(bytes_max);
+            }
             *kept = replica.log_bytes();
+            if *kept > bytes_max {
+                needed.insert(shard);
+            }
             bytes = bytes - before + *kept;
         }
     }

@@ -201,7 +201,13 @@ impl<P: Payload> Log<P> {
 
     /// Forgets the oldest groups until the rest takes no more than this.
     pub fn trim(&mut self, bytes_max: usize) {
+        self.trim_up_to(u64::MAX, bytes_max);
+    }
+
+    /// The same, but it keeps the groups after this number.
+    pub fn trim_up_to(&mut self, number: u64, bytes_max: usize) {
         while self.bytes > bytes_max
+            && self.groups.front().is_some_and(|group| group.place.number <= number)
             && let Some(group) = self.groups.pop_front()
         {
             self.bytes -= group.payload.bytes();

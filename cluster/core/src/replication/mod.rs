@@ -447,6 +447,14 @@ impl<P: Payload> Replica<P> {
         }
     }
 
+    /// The same, but a primary keeps the groups that its reachable replicas have not acknowledged.
+    pub fn trim_acknowledged(&mut self, bytes_max: usize) {
+        match (&self.primary, &mut self.held) {
+            (Some(primary), Some(log)) => log.trim_up_to(primary.needless_up_to(), bytes_max),
+            _ => self.trim(bytes_max),
+        }
+    }
+
     fn read(&mut self, row: &Row, context: RowContext, out: &mut Outputs<P>) {
         self.context = context;
         if row.version <= self.row.version {

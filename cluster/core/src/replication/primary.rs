@@ -36,6 +36,10 @@ const PUT_OFF_MS: u64 = 1000;
 /// The maximum number of frames sent to a replica in one turn. The rest follows when it has answered.
 const FRAMES_PER_TURN: usize = 4;
 
+/// How long an acknowledgement may be late if the groups are no longer retained. They are probably still on their way,
+/// and the only other remedy is a full sync.
+const LATE_MS_MAX: u64 = 2000;
+
 /// How soon a slice is requested again if all its keys were checked out.
 const READ_AGAIN_MS: u64 = 20;
 
@@ -256,6 +260,12 @@ impl<P: Payload> Primary<P> {
             Progress::Syncing(transfer) => (transfer.slices > 0).then_some(other.sent),
             Progress::Unknown | Progress::NeedsSync => None,
         }
+    }
+
+    /// The last group that all members which are being sent groups have acknowledged.
+    pub fn needless_up_to(&self) -> u64 {
+        let receivers = self.others.iter().filter(|it| self.sent_to(it.member).is_some());
+        receivers.map(|it| it.got).min().unwrap_or(u64::MAX)
     }
 
     /// The other members, each with the number up to which it has everything.
@@ -819,8 +829,14 @@ impl<P: Payload> Other<P> {
     }
 
     /// Prepares to resend what it has not acknowledged in time. Returns whether there is any.
-    fn rewind_if_late(&mut self, now: Millis) -> bool {
-        let late = self.owes() && self.since.is_none_or(|since| now.since(since) >= RESEND_MS);
+    fn rewind_if_late(&mut self, shard: &Shared<'_, P>, now: Millis) -> bool {
+        let has_waited = |ms| self.since.is_none_or(|since| now.since(since) >= ms);
+        let can_resend = || {
+            matches!(self.progress, Progress::Unknown)
+                || shard.log.after(self.got, self.sent, shard.backlog).is_some()
+        };
+        let late =
+            self.owes() && has_waited(RESEND_MS) && (has_waited(LATE_MS_MAX) || can_resend());
         if late {
             self.sent = self.got;
         }
@@ -846,7 +862,7 @@ impl<P: Payload> Other<P> {
             self.since = Some(now); // What it has not answered is still on its way.
             return;
         }
-        let late = self.rewind_if_late(now);
+        let late = self.rewind_if_late(shard, now);
         let mut until = shard.log.last().number;
         let mut ask = beat > self.beat_sent || (late && beat > self.beat);
         let mut slices = None;
