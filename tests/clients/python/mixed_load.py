@@ -120,7 +120,8 @@ class Surveyor(RespClient):
 
     def run_round(self):
         self.ask(self.COMMANDS[self.rounds % len(self.COMMANDS)])
-        time.sleep(10 * PAUSE_SECONDS)
+        # An invalidation writes to every shard.
+        time.sleep(40 * PAUSE_SECONDS)
 
 
 class ReplicaReader(RespClient):

@@ -36,6 +36,10 @@ const PUT_OFF_MS: u64 = 1000;
 /// The maximum number of frames sent to a replica in one turn. The rest follows when it has answered.
 const FRAMES_PER_TURN: usize = 4;
 
+/// The time before a resend doubles up to this, and halves when the replica makes progress. Otherwise the duplicates for
+/// a thousand shards would keep a slow replica from ever catching up.
+const RESEND_MS_MAX: u64 = 16 * RESEND_MS;
+
 /// How long an acknowledgement may be late if the groups are no longer retained. They are probably still on their way,
 /// and the only other remedy is a full sync.
 const LATE_MS_MAX: u64 = 2000;
@@ -109,6 +113,8 @@ struct Other<P> {
     sent: u64,
     /// When it last reported progress, or was sent something while no reply was outstanding.
     since: Option<Millis>,
+    /// See `RESEND_MS_MAX`.
+    resend_ms: u64,
     /// The newest beat that it has confirmed, and the newest that it was sent.
     beat: Beat,
     beat_sent: Beat,
@@ -228,6 +234,7 @@ impl<P: Payload> Primary<P> {
                     disk: RemoteDisk::default(),
                     sent: 0,
                     since: None,
+                    resend_ms: RESEND_MS,
                     beat: Beat::default(),
                     beat_sent: Beat::default(),
                     works: true,
@@ -402,7 +409,8 @@ impl<P: Payload> Primary<P> {
     ) {
         let other = self.others.iter_mut().find(|o| o.member == from && o.assignment == assignment);
         let Some(other) = other else { return };
-        let before = (other.beat, other.got);
+        let (before, was_unknown) =
+            ((other.beat, other.got), matches!(other.progress, Progress::Unknown));
         other.beat = other.beat.max(have.beat);
         // A report about an earlier full sync is obsolete.
         if have.sync != other.sync {
@@ -442,8 +450,8 @@ impl<P: Payload> Primary<P> {
         if matches!(other.progress, Progress::Streaming) {
             other.disk.note(disk, have.last.number);
         }
-        if before != (other.beat, other.got) {
-            other.since = Some(now);
+        if was_unknown || before != (other.beat, other.got) {
+            other.note_progress(now);
         }
     }
 
@@ -800,6 +808,10 @@ impl<P: Payload> Other<P> {
         !self.in_sync || row.seal == Seal::Wanted
     }
 
+    fn note_progress(&mut self, now: Millis) {
+        (self.since, self.resend_ms) = (Some(now), RESEND_MS.max(self.resend_ms / 2));
+    }
+
     fn needs_sync(&mut self) {
         (self.progress, self.got) = (Progress::NeedsSync, 0);
         self.disk = RemoteDisk::default();
@@ -836,9 +848,12 @@ impl<P: Payload> Other<P> {
                 || shard.log.after(self.got, self.sent, shard.backlog).is_some()
         };
         let late =
-            self.owes() && has_waited(RESEND_MS) && (has_waited(LATE_MS_MAX) || can_resend());
+            self.owes() && has_waited(self.resend_ms) && (has_waited(LATE_MS_MAX) || can_resend());
         if late {
             self.sent = self.got;
+            if self.since.is_some() {
+                self.resend_ms = RESEND_MS_MAX.min(2 * self.resend_ms);
+            }
         }
         if late || !self.owes() {
             self.since = Some(now);
