@@ -18,6 +18,10 @@ use crate::nodes::link::{Due, Frames, Link, Links, Next};
 /// How many frames are read from one link before the others have their turn.
 const FRAMES_MAX: usize = 64;
 
+/// So many bytes are read from a replication link even if the turn's time is up. A peer sends a small frame in each of its
+/// turns, and a lane with slower turns would otherwise fall further and further behind.
+const REPLICATION_BYTES_MIN: usize = 2 << 10;
+
 /// What the ring still owes for the output of links.
 #[derive(Default)]
 pub(super) struct LinkSends {
@@ -148,6 +152,7 @@ impl Lane {
         carries: Carries,
         frames: &mut Frames,
     ) -> Result<(), Malformed> {
+        let mut owed_bytes = if carries == Carries::Shards { REPLICATION_BYTES_MIN } else { 0 };
         for _ in 0..FRAMES_MAX {
             let must_wait = match carries {
                 Carries::Requests => {
@@ -164,6 +169,7 @@ impl Lane {
                 break;
             }
             let Some(frame) = frames.next()? else { break };
+            owed_bytes = owed_bytes.saturating_sub(frame.len());
             match carries {
                 Carries::Requests => {
                     if let Some(message) = self.state.on_frame(peer, frame)? {
@@ -172,7 +178,9 @@ impl Lane {
                 }
                 Carries::Shards => self.state.on_shard_frame(peer, frame)?,
             }
-            if self.state.has_cut_parcel(peer) || self.clock.wall_us() > self.budget_us {
+            if owed_bytes == 0
+                && (self.state.has_cut_parcel(peer) || self.clock.wall_us() > self.budget_us)
+            {
                 break;
             }
         }
