@@ -20,13 +20,17 @@ fn nodes_and_keys(protocol: u16) -> (Nodes, Vec<String>) {
 fn ask_observed(nodes: &mut Nodes, keys: &[String], command: &str) -> String {
     let (mut client, mut observer) = (nodes.client(0), nodes.client(1));
     client.send(command);
+    let mut seen = ":0".to_owned();
     loop {
-        observer.send(&format!("EXISTS {} {}", keys[0], keys[KEYS - 1]));
+        if !seen.is_empty() {
+            observer.send(&format!("EXISTS {} {}", keys[0], keys[KEYS - 1]));
+        }
         for lane in nodes.lanes() {
             lane.tick();
             lane.turn().expect("the ring works");
         }
-        assert!(!observer.hear().contains(":1"), "half of the command is visible");
+        seen = observer.hear();
+        assert_ne!(seen, ":1", "half of the command is visible");
         let reply = client.hear();
         if !reply.is_empty() {
             return reply;

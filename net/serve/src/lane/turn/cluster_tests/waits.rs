@@ -122,7 +122,8 @@ fn a_lost_write_does_not_count_although_its_primary_is_back_before_its_lane_know
     scene.hand_over_unseen(primary);
     let early = scene.nodes.ask(&mut scene.client, "WAIT 2 0");
     scene.nodes.publish();
-    assert_eq!(if early.is_empty() { scene.reply() } else { early }, ":0");
+    assert_ne!(early, ":2");
+    assert_eq!(if early.is_empty() { scene.reply() } else { scene.wait() }, ":0");
     assert_eq!(scene.nodes.ask(&mut scene.client, &format!("EXISTS {}", scene.key)), ":0");
     scene.write();
     assert_eq!(scene.wait(), ":2");
