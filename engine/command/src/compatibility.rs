@@ -550,7 +550,7 @@ pub(crate) fn why_absent(name: &str) -> Option<&'static str> {
 
 const SINGLE: &str = "With the default `advertise`, the main port refuses it, so that clients which probe for a cluster find a \
      standalone server. Lane ports answer it.";
-const NO_SNAPSHOT: &str = "It is not atomic with keys in several slots, or with more than 256 keys, except inside MULTI \
+const NO_SNAPSHOT: &str = "It is not atomic with keys in several slots, except inside MULTI \
      or a script ([limits.md](limits.md#atomicity)).";
 const SCRIPTS: &str = "While a script runs, other clients are served or wait for its slots, instead of getting BUSY. A script that \
      has not written is aborted after `script-time-limit`. TIME advances and keys expire while it runs. PUBLISH \
@@ -680,7 +680,7 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "mset",
         "In a transaction, a key without a value is refused when the command is queued, not when it runs. In the \
-         layout `spread` it is not atomic across slots, or with more than 256 keys ([cluster.md](cluster.md#atomicity)).",
+         layout `spread` it is not atomic across slots ([cluster.md](cluster.md#atomicity)).",
     ),
     (
         "msetnx",
@@ -733,12 +733,12 @@ const DIFFERENT: &[(&str, &str)] = &[
     (
         "wait",
         "In a cluster, it waits for the replicas of every shard that the connection has written, and returns the \
-         lowest count, or 0 if one of these shards has changed its primary since the write. \
+         lowest count, or 0 if a failover may have lost one of the writes. \
          A standalone server has no replicas and returns 0 at once.",
     ),
     (
         "waitaof",
-        "It has a standalone server sync at once, and does not wait for replicas there. In a cluster, the local journal \
+        "It has the journals synced at once. A standalone server does not wait for replicas. In a cluster, the local journal \
          is that of each written key's primary.",
     ),
     ("bgrewriteaof", "It rewrites the journal, and is refused without `appendonly yes`."),
