@@ -1,5 +1,7 @@
 """Tests WAIT and WAITAOF through handovers and failovers, with the commands that Redisson sends for a lock."""
 
+import os
+import signal
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -98,6 +100,25 @@ def test_writes_count_through_handovers_and_a_change_of_the_layout(tmp_path):
         for port in cluster.ports:
             locker = Locker(port, with_journals=True)
             assert [locker.lock(key) for key in keys[:3]] == [2] * 3
+
+
+@pytest.mark.long
+def test_a_lock_counts_the_replica_in_sync_although_its_primary_is_late_at_the_timeout(tmp_path):
+    with Cluster(tmp_path, lanes=1, failure_timeout=20_000) as cluster, ThreadPoolExecutor() as pool:
+        front, primary, absent = start(cluster)
+        cluster.stop(absent)
+        (key,) = cluster.keys_of(primary, 1)
+        locker = Locker(front, with_journals=False)
+        locker.replicas = 1
+        assert locker.lock(key) == 1
+        locker.replicas = 2
+        count = pool.submit(locker.lock, key, 5000)
+        # Nothing shows when the replica has been counted.
+        time.sleep(3)
+        process = cluster.servers[primary].process
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        assert count.result() == 1
 
 
 @pytest.mark.long

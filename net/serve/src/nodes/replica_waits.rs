@@ -11,7 +11,7 @@ pub mod at_risk;
 pub mod clients;
 pub mod confirmations;
 
-use ringlane_base::{LaneId, Millis, Owners, Shard, ShardSet};
+use ringlane_base::{LaneId, Millis, Shard, ShardSet};
 use ringlane_cluster_copies::stream::Number;
 use ringlane_cluster_copies::{PendingAck, Replicas};
 use ringlane_cluster_core::Epoch;
@@ -189,11 +189,14 @@ impl<Mark> ReplicaWaits<Mark> {
     }
 }
 
-/// Groups shards by their owners.
-pub fn by_owner(shards: ShardSet, owners: &Owners) -> Vec<(LaneId, Vec<Shard>)> {
+/// Groups shards by the lanes of their primaries.
+pub fn by_primary(
+    shards: ShardSet,
+    lane_of: impl Fn(Shard) -> LaneId,
+) -> Vec<(LaneId, Vec<Shard>)> {
     let mut lanes: Vec<(LaneId, Vec<Shard>)> = Vec::new();
     for shard in shards.iter() {
-        let lane = owners.lane_of_shard(shard);
+        let lane = lane_of(shard);
         match lanes.iter_mut().find(|(owner, _)| *owner == lane) {
             Some((_, shards)) => shards.push(shard),
             None => lanes.push((lane, vec![shard])),

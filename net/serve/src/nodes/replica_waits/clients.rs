@@ -31,6 +31,8 @@ pub struct ClientWait {
     pub sequence: u32,
     pub goal: Goal,
     pub until: Option<Millis>,
+    /// The count that an earlier question has brought, which is the answer unless a later one brings more.
+    pub count_so_far: u32,
     /// It has begun in the layout `spread`.
     pub is_of_spread: bool,
     /// The version of the table under which it has last stalled, and when it first did so under that one.
@@ -104,7 +106,7 @@ impl ClientWaits {
         self.stalled.drain(..due).map(|it| it.wait).collect()
     }
 
-    /// Removes and returns the commands that have to be answered with 0: those whose time is over, and those that have
+    /// Removes and returns the commands that can wait no longer: those whose time is over, and those that have
     /// stalled under one table for `stalled_ms_max`.
     #[inline]
     pub fn take_overdue(&mut self, stalled_ms_max: u64, now: Millis) -> Vec<ClientWait> {
@@ -151,6 +153,7 @@ mod tests {
             sequence: 0,
             goal: Goal { replicas: 2, journals: None },
             until: until.map(Millis),
+            count_so_far: 0,
             is_of_spread: true,
             stalled_since: None,
         }

@@ -105,6 +105,17 @@ fn a_wait_follows_its_shard_through_a_handover() {
 }
 
 #[test]
+fn a_wait_that_ends_while_no_primary_can_count_reports_the_replicas_so_far() {
+    let mut scene = Scene::new(4);
+    let (id, mut other) = (scene.nodes.ask(&mut scene.client, "CLIENT ID"), scene.nodes.client(0));
+    scene.write();
+    assert_eq!(scene.nodes.ask(&mut scene.client, "WAIT 2 0"), "");
+    scene.hand_over_unseen(member(2, 0));
+    scene.nodes.ask(&mut other, &format!("CLIENT UNBLOCK {}", &id[1..]));
+    assert_eq!(scene.reply(), ":1");
+}
+
+#[test]
 fn a_lost_write_does_not_count_although_its_primary_is_back_before_its_lane_knows() {
     let mut scene = Scene::with_two_replicas(4);
     let (shard, primary) = (scene.shard, scene.nodes.owner(&scene.key));

@@ -53,7 +53,15 @@ impl LaneState {
         let sequence = self.connections.get(id).expect("it has a plan").replies.reserve_place();
         follow(
             self,
-            ClientWait { connection: id, sequence, goal, until, is_of_spread, stalled_since: None },
+            ClientWait {
+                connection: id,
+                sequence,
+                goal,
+                until,
+                count_so_far: 0,
+                is_of_spread,
+                stalled_since: None,
+            },
             plan,
         );
     }
@@ -115,16 +123,14 @@ impl LaneState {
 pub(super) fn end_turn(state: &mut LaneState) {
     let Some(nodes) = &mut state.nodes else { return };
     for wait in nodes.wait_deadlines.take_due(&state.owners, nodes.now) {
-        if let Some(plan) = plan(state, wait.connection, wait.goal, wait.is_of_spread) {
-            follow(state, wait, plan);
-        }
+        ask_again(state, wait);
     }
     confirm_old_writes(state);
     answer_as_primary(state);
     let Some(nodes) = &mut state.nodes else { return };
     let stalled_ms_max = nodes.wait_ms_max();
     for wait in nodes.wait_deadlines.take_overdue(stalled_ms_max, nodes.now) {
-        answer(state, wait, 0);
+        conclude(state, wait, 0, 0);
     }
 }
 
@@ -205,7 +211,19 @@ fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal, is_of_spread: bool)
         Plan::Answer(goal.count(in_sync, true))
     } else {
         let cap = if shards == written.all() { u32::MAX } else { in_sync };
-        Plan::Ask { lanes: replica_waits::by_owner(shards, &state.owners), cap }
+        Plan::Ask { lanes: by_primary(state, shards), cap }
+    })
+}
+
+/// A primary that is handing over owns its shard no longer, but can still count its replicas.
+fn by_primary(state: &LaneState, shards: ShardSet) -> Vec<(LaneId, Vec<Shard>)> {
+    let in_table = |shard| {
+        let nodes = state.nodes.as_ref()?;
+        Some(nodes.number_of(nodes.topology()?.primary(shard)?))
+    };
+    replica_waits::by_primary(shards, |shard| {
+        let owner = state.owners.lane_of_shard(shard);
+        if owner == LaneId::NOBODY { in_table(shard).unwrap_or(owner) } else { owner }
     })
 }
 
@@ -223,8 +241,14 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
     let Some(nodes) = &mut state.nodes else { return };
     nodes.wait_deadlines.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
     let timeout_ms = wait.until.map(|until| until.since(nodes.now));
+    let mut goal = wait.goal;
+    if wait.count_so_far == 0 {
+        // A wait for more replicas than are in sync will probably time out. It learns their count first, because no
+        // primary may be able to tell it at that moment.
+        goal.replicas = goal.replicas.min(nodes.table.in_sync_replicas_min().max(1));
+    }
     for (lane, shards) in lanes {
-        ask(state, (lane, shards), gather, wait.goal, timeout_ms);
+        ask(state, (lane, shards), gather, goal, timeout_ms);
     }
 }
 
@@ -271,7 +295,7 @@ fn stall(state: &mut LaneState, wait: ClientWait) {
     }
 }
 
-/// Answers a command for which all primaries have counted.
+/// Answers a command whose question has ended, unless that was only about the replicas in sync.
 fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
     let (Some(connection), Some(nodes)) = (state.connections.get(wait.connection), &state.nodes)
     else {
@@ -285,7 +309,19 @@ fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
     if is_on_all_replicas(nodes, replicas) {
         written.note_replicated();
     }
-    answer(state, wait, least.min(cap));
+    let count = least.min(cap).max(wait.count_so_far);
+    let has_time = wait.until.is_none_or(|until| nodes.now < until);
+    if wait.count_so_far == 0 && count > 0 && has_time && !wait.goal.is_met_by(count) {
+        ask_again(state, ClientWait { count_so_far: count, ..wait });
+    } else {
+        answer(state, wait, count);
+    }
+}
+
+fn ask_again(state: &mut LaneState, wait: ClientWait) {
+    if let Some(plan) = plan(state, wait.connection, wait.goal, wait.is_of_spread) {
+        follow(state, wait, plan);
+    }
 }
 
 fn answer(state: &mut LaneState, wait: ClientWait, count: u32) {
@@ -340,7 +376,7 @@ fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
     };
     let shards = shards.iter().filter(|shard| copies > 1 && is_complete(shard)).collect();
     let goal = Goal { replicas: copies as u32 - 1, journals: None };
-    for (lane, shards) in replica_waits::by_owner(shards, &state.owners) {
+    for (lane, shards) in by_primary(state, shards) {
         if lane != LaneId::NOBODY {
             let gather = begin_gather(state, 1);
             let Some(nodes) = &mut state.nodes else { return };
