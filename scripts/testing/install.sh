@@ -14,7 +14,8 @@ need_space() {
         fail "error: too little disk: the tests need $needed_gb GB for $target; it holds $held MB and $free MB are free"
 }
 
-# from_conda PACKAGE=VERSION PROGRAM: puts a program from conda-forge on the PATH. Fails without micromamba.
+# from_conda PACKAGE=VERSION PROGRAM [ARGUMENT]: puts a program from conda-forge on the PATH, if it runs with the
+# argument, which is --version by default. Fails without micromamba.
 # Each package gets an environment of its own, because Valkey and Redis exclude each other.
 from_conda() {
     local environment=$tools/conda/${1/=/-} program=$2
@@ -27,7 +28,7 @@ from_conda() {
         touch "$environment/installed"
     fi
     mkdir -p "$tools/bin"
-    "$environment/bin/$program" --version >/dev/null 2>&1 && ln -sf "$environment/bin/$program" "$tools/bin/"
+    "$environment/bin/$program" "${3:---version}" >/dev/null 2>&1 && ln -sf "$environment/bin/$program" "$tools/bin/"
 }
 
 # unpack_debian PACKAGE...: unpacks packages into $tools/debian, because installing them would start a service.
@@ -46,6 +47,58 @@ from_debian() { unpack_debian "$1" && ln -sf "$tools/debian/usr/bin/$2" "$tools/
 # Debian's Redis and its redis.conf, from which the tests move keys. The package redis-tools has the program.
 install_debian_redis() {
     [ -e "$tools/debian/etc/redis/redis.conf" ] || unpack_debian redis-server redis-tools
+}
+
+# Prints the address from which this machine gets Debian's packages, or nothing on another system.
+debian_source() {
+    # shellcheck disable=SC2016 # apt expands this.
+    apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' 2>/dev/null | head -n 1
+}
+
+# with_sid DIRECTORY: fetches the lists of Debian sid into the directory, and sets `sid` to the options that make apt use
+# them. apt checks the lists against Debian's keys, and each package against the lists. The system's own stay as they are.
+with_sid() {
+    mkdir -p "$1"/{lists/partial,sources.list.d} || return 1
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(debian_source) sid main" >"$1/sources.list"
+    cat >"$1/apt.conf" <<END
+Dir::Etc::SourceList "$1/sources.list";
+Dir::Etc::SourceParts "$1/sources.list.d";
+Dir::State::Lists "$1/lists";
+Dir::State::Status "/dev/null";
+Dir::Cache "$1";
+APT::Default-Release "";
+#clear APT::Update;
+END
+    sid=(--config-file "$1/apt.conf")
+    apt-get "${sid[@]}" update -qq --error-on=any
+}
+
+# unpack_go_library PACKAGE DIRECTORY: unpacks the version of a Go library that sid has today, with two levels of its
+# dependencies. The deeper levels are 200 MB that only its tools and plug-ins import.
+unpack_go_library() (
+    local scratch sid packages=("$1") file
+    scratch=$(mktemp -d) && cd "$scratch" || return 1
+    trap 'rm -rf "$scratch"' EXIT
+    # apt downloads as a user of its own.
+    chmod 755 "$scratch"
+    with_sid "$scratch" || return 1
+    for _ in 1 2; do
+        mapfile -t packages < <(apt-cache "${sid[@]}" depends --important "${packages[@]}" |
+            sed -nE 's/^( +Depends: )?(golang-.*-dev)$/\2/p' | sort -u)
+    done
+    apt-get "${sid[@]}" download -qq "${packages[@]}" && rm -rf "$2" || return 1
+    for file in *.deb; do dpkg-deb --extract "$file" "$2" || return 1; done
+    dpkg-deb --field "$1"_*.deb Version >"$2/installed"
+)
+
+has_go() { from_conda go-nocgo=1.26.3 go version || command -v go >/dev/null; }
+
+# Unpacks go-redis, and makes Go build against it without modules or a network.
+install_go_redis() {
+    export GO111MODULE=off GOTOOLCHAIN=local CGO_ENABLED=0 GOPATH=$tools/go-redis/usr/share/gocode GOCACHE=$target/go
+    [ -s "$tools/go-redis/installed" ] || unpack_go_library golang-github-redis-go-redis-dev "$tools/go-redis" || return 1
+    # Without modules, Go takes the major version in an import path for a directory.
+    [ -e "$GOPATH/src/github.com/redis/go-redis/v9" ] || ln -s . "$GOPATH/src/github.com/redis/go-redis/v9"
 }
 
 # from_pypi NAME REQUIREMENT...: keeps the virtual environment $tools/NAME at these requirements.

@@ -29,6 +29,8 @@ export async function start (settings = {}) {
     port: Number(port),
     lanePorts: lanes.split(',').map(Number),
     url: `http://127.0.0.1:${http}`,
+    freeze: () => child.kill('SIGSTOP'),
+    thaw: () => child.kill('SIGCONT'),
     async kill () {
       const exited = once(child, 'exit')
       child.kill('SIGKILL')

@@ -1,12 +1,17 @@
 import os
-import sys
 
 import redis
 import rq
+from repeating import serve
 
 queue = rq.Queue(connection=redis.Redis.from_url(os.environ["REDIS_URL"]))
-for line in sys.stdin:
-    job = queue.enqueue("operator.mul", 2, int(line))
+
+
+def double(number):
+    job = queue.enqueue("operator.mul", 2, number)
     while not (result := job.latest_result(timeout=1)):
         pass
-    print(result.return_value, flush=True)
+    return result.return_value
+
+
+serve(double, (redis.ConnectionError, redis.TimeoutError))

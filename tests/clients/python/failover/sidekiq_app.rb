@@ -1,7 +1,5 @@
 require "sidekiq"
 
-Sidekiq.configure_client { |config| config.redis = {network_timeout: 180} }
-
 class Double
   include Sidekiq::Worker
 
@@ -17,5 +15,9 @@ unless Sidekiq.server?
     Double.perform_async(line.to_i)
     sleep 0.05 until (result = Sidekiq.redis { |redis| redis.get("result:#{line.to_i}") })
     puts result
+  rescue Redis::BaseConnectionError => error
+    warn "sidekiq_app.rb repeats a call after #{error.inspect}"
+    sleep 0.1
+    retry
   end
 end
