@@ -79,8 +79,6 @@ unpack_go_library() (
     local scratch sid packages=("$1") file
     scratch=$(mktemp -d) && cd "$scratch" || return 1
     trap 'rm -rf "$scratch"' EXIT
-    # apt downloads as a user of its own.
-    chmod 755 "$scratch"
     with_sid "$scratch" || return 1
     for _ in 1 2; do
         mapfile -t packages < <(apt-cache "${sid[@]}" depends --important "${packages[@]}" |

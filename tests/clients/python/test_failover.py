@@ -1,8 +1,8 @@
 """Unmodified frameworks with their default settings keep working through a failover and an outage of the layout `single`.
 
 Each application in `failover/` doubles the numbers on its input by means of its framework. They all share one cluster.
-No application or worker is restarted, and no worker handles errors. rq, Django and Sidekiq pass a closed connection or
-a timeout on to the application with any server, so these applications repeat such a call. An error reply ends them.
+No application or worker is restarted, and no worker handles errors. All frameworks but BullMQ pass a lost connection or
+a timeout on to the application, also with Redis, so the applications repeat such a call. An error reply ends them.
 """
 
 import contextlib

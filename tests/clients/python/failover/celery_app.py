@@ -1,7 +1,7 @@
 import os
-import sys
 
 import celery
+from repeating import serve
 
 application = celery.Celery("work", broker=os.environ["REDIS_URL"], backend=os.environ["REDIS_URL"])
 
@@ -12,5 +12,4 @@ def double(number):
 
 
 if __name__ == "__main__":
-    for line in sys.stdin:
-        print(double.delay(int(line)).get(), flush=True)
+    serve(lambda number: double.delay(number).get(), celery.exceptions.OperationalError)
