@@ -51,8 +51,11 @@ install_debian_redis() {
 
 # Prints the address from which this machine gets Debian's packages, or nothing on another system.
 debian_source() {
-    # shellcheck disable=SC2016 # apt expands this.
-    apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' 2>/dev/null | head -n 1
+    local release
+    # shellcheck source=/dev/null
+    release=$(. /etc/os-release && [ "$ID" = debian ] && echo "$VERSION_CODENAME") || return 0
+    # A new machine has no lists of packages yet, so this goes by the sources alone.
+    apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" 'Component: main' | sed -n 1p
 }
 
 # with_sid DIRECTORY: fetches the lists of Debian sid into the directory, and sets `sid` to the options that make apt use
