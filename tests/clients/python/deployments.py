@@ -42,6 +42,7 @@ class Ringlane:
     def start(self, host):
         role_port = {"role_port": host + ROLE} if self.is_single else {}
         self.cluster.start(host, sentinel_port=host + SENTINEL, **role_port)
+        assert all(map(is_listening, role_port.values()))
 
     def processes(self, host):
         return [self.cluster.servers[host].process]

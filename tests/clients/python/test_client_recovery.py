@@ -53,18 +53,18 @@ def start_programs(stack, deployment, modes, order=1):
     }
 
 
-def wait_until_steady(programs, seconds):
+def wait_until_steady(programs, seconds, gives_up=lambda unsteady: False):
     """Returns the programs that have not become steady in that time."""
     end = time.monotonic() + seconds
     while True:
         unsteady = [it for it in programs if it.is_supported and not it.is_steady(STEADY_SECONDS)]
-        if time.monotonic() > end or all(it.has_ended() for it in unsteady):
+        if time.monotonic() > end or all(it.has_ended() for it in unsteady) or gives_up(unsteady):
             return unsteady
         time.sleep(0.25)
 
 
 def wait_until_started(programs):
-    unsteady = wait_until_steady(programs, PATIENCE_SECONDS)
+    unsteady = wait_until_steady(programs, PATIENCE_SECONDS, lambda some: any(map(Program.has_ended, some)))
     assert not unsteady, "\n".join(it.describe() for it in unsteady)
 
 
