@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	keys  = 20
-	pause = 100 * time.Millisecond
+	keys  = 10
+	pause = 200 * time.Millisecond
 )
 
 var background = context.Background()

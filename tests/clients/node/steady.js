@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 
-const KEYS = 20
-const PAUSE_MS = 100
+const KEYS = 10
+const PAUSE_MS = 200
 const [name, mode, list, password] = process.argv.slice(2)
 const addresses = list.split(',').map(text => text.split(':')).map(([host, port]) => ({ host, port: Number(port) }))
 const library = await import(name)

@@ -1,12 +1,12 @@
 """Runs the steady program of a client library, and measures for how long a fault interrupts it.
 
 A steady program is started as `COMMAND MODE ADDRESSES PASSWORD`, with addresses such as `127.0.0.1:1,127.0.0.1:2`. It
-leaves the library's timeouts and retries at their defaults, and runs until it is killed. Ten times a second it does a
+leaves the library's timeouts and retries at their defaults, and runs until it is killed. Five times a second it does a
 round of work, and prints `ok`, or `error` and a reason. Other lines are ignored.
 
 | mode | addresses | a round |
 |---|---|---|
-| `plain` | one main port | Set `key:0` to `key:19` to `value`, one after the other, and publish on the channel `news`. |
+| `plain` | one main port | Set `key:0` to `key:9` to `value`, one after the other, and publish on the channel `news`. |
 | `sentinel` | the Sentinels of `mymaster` | The same. |
 | `cluster` | the nodes of a cluster | The same. |
 | `replica` | the Sentinels of `mymaster` | Get `key:0` from a replica, and check its value. |

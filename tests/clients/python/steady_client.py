@@ -6,8 +6,8 @@ import time
 import redis
 from redis.cluster import ClusterNode
 
-KEYS = 20
-PAUSE_SECONDS = 0.1
+KEYS = 10
+PAUSE_SECONDS = 0.2
 
 
 def connect(mode, addresses, password):

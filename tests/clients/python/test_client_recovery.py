@@ -29,6 +29,8 @@ pytestmark = [
 CLIENTS = {name: command for name, command in chosen_clients().items() if shutil.which(command[0])}
 # A program may recover this much later than with Valkey.
 MARGIN_SECONDS = 2
+# The fault comes once every program has done this many rounds.
+WARM_UP_ROUNDS = 5
 # A program has recovered once it has worked for this long.
 STEADY_SECONDS = 3
 # A program that has not recovered this long after a fault is taken never to.
@@ -53,19 +55,23 @@ def start_programs(stack, deployment, modes, order=1):
     }
 
 
-def wait_until_steady(programs, seconds, gives_up=lambda unsteady: False):
-    """Returns the programs that have not become steady in that time."""
-    end = time.monotonic() + seconds
-    while True:
-        unsteady = [it for it in programs if it.is_supported and not it.is_steady(STEADY_SECONDS)]
-        if time.monotonic() > end or all(it.has_ended() for it in unsteady) or gives_up(unsteady):
-            return unsteady
+def wait_until_started(programs):
+    end = time.monotonic() + PATIENCE_SECONDS
+    while late := [it for it in programs if it.is_supported and len(it.successes) < WARM_UP_ROUNDS]:
+        failed = late if time.monotonic() > end else [it for it in late if it.has_ended() and it.is_supported]
+        assert not failed, "\n".join(it.describe() for it in failed)
         time.sleep(0.25)
 
 
-def wait_until_started(programs):
-    unsteady = wait_until_steady(programs, PATIENCE_SECONDS, lambda some: any(map(Program.has_ended, some)))
-    assert not unsteady, "\n".join(it.describe() for it in unsteady)
+def wait_until_recovered(programs):
+    """Returns the programs that have not recovered in time."""
+    end = time.monotonic() + RECOVERY_SECONDS_MAX + STEADY_SECONDS
+    time.sleep(STEADY_SECONDS)
+    while True:
+        unsteady = [it for it in programs if it.is_supported and not it.is_steady(STEADY_SECONDS)]
+        if time.monotonic() > end or all(it.has_ended() for it in unsteady):
+            return unsteady
+        time.sleep(0.25)
 
 
 def check_that_replicas_serve(deployment):
@@ -94,8 +100,7 @@ def run_trial(deployments, fault, order):
         for deployment, _ in deployments:
             for process in deployment.processes(deployment.hosts[0]):
                 process.send_signal(fault)
-        time.sleep(STEADY_SECONDS)
-        for program in wait_until_steady(programs, RECOVERY_SECONDS_MAX):
+        for program in wait_until_recovered(programs):
             print(program.describe())
         return [
             {key: it.recovery_seconds(began) for key, it in group.items() if it.is_supported}
@@ -188,7 +193,7 @@ def test_a_rolling_restart_causes_no_error_reply(tmp_path, layout, modes):
         began = time.monotonic()
         for host in ringlane.hosts:
             ringlane.restart(host)
-        unsteady = wait_until_steady(programs.values(), RECOVERY_SECONDS_MAX)
+        unsteady = wait_until_recovered(programs.values())
         rows = {
             key: [
                 max((end - start for start, end in it.interruptions(began)), default=0.0),

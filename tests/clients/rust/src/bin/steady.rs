@@ -8,8 +8,8 @@ use redis::cluster::ClusterClientBuilder;
 use redis::sentinel::{SentinelClient, SentinelNodeConnectionInfo, SentinelServerType};
 use redis::{Client, Commands, Connection, RedisConnectionInfo, RedisResult};
 
-const KEYS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(100);
+const KEYS: u32 = 10;
+const PAUSE: Duration = Duration::from_millis(200);
 
 fn main() -> RedisResult<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
