@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use crate::access::{check, login, waiting};
 use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::role_port;
 use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
 use crate::execute::alone::run_alone;
@@ -30,6 +31,7 @@ use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
+use crate::execute::stale_reads::{self, Judgement};
 use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::relayed_session::restore_sender;
@@ -100,6 +102,15 @@ impl LaneState {
         match command.action {
             Action::Command { spec, target, routed } => {
                 let call = Call { connection: command.connection, spec, target, routed, args };
+                match stale_reads::judge(self, &call) {
+                    Judgement::Usual => {}
+                    Judgement::Run(target) => {
+                        self.run_command(course, index, &Call { target, ..call });
+                        return replica_reads::finish(self, call.connection);
+                    }
+                    Judgement::Refused => return,
+                }
+                let Some(connection) = self.connections.get(command.connection) else { return };
                 if !replica_reads::concerns(&connection.session, &self.gate, self.nodes.is_some()) {
                     return self.run_command(course, index, &call);
                 }
@@ -129,7 +140,7 @@ impl LaneState {
         {
             return self.cut_before(command, course.batch, course.ring);
         }
-        if self.gate.role() != Role::Unrestricted && !self.disk.is_loading() {
+        if self.gate.role() != Role::Unrestricted && !self.disk.answers_loading() {
             match admit(self, call, false) {
                 Admission::Run => {}
                 Admission::Keep => return self.cut_before(command, course.batch, course.ring),
@@ -288,8 +299,9 @@ impl LaneState {
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
         let mut options = options_of(&connection.session, mark, self.handler_limits);
+        stale_reads::restrict(&mut options, in_transaction);
         let is_lane_port = connection.session.port_kind == PortKind::Lane;
-        if (is_restricted || !connection.session.is_unrestricted)
+        if (is_restricted || options.is_read_only || !connection.session.is_unrestricted)
             && let Err(error) = authorize(self, call, &mut options)
         {
             self.turn_down(id, spec, error);
@@ -436,6 +448,9 @@ impl LaneState {
 
     /// Runs a command over several lanes, as its row's `merge` says.
     fn execute_on_several(&mut self, call: &Call<'_>, options: ExecOptions) {
+        if stale_reads::walk(self, call, options) {
+            return;
+        }
         let Call { connection: id, spec, args, .. } = *call;
         let connection = self.connections.get(id).expect("looked up by the caller");
         let lane_port = connection.session.port_kind == PortKind::Lane;
@@ -798,6 +813,7 @@ impl LaneState {
         let visit = Visit::of(from, request, args, self.handler_limits);
         // Key watchers are held while a transaction runs.
         let waiting = if self.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
+        let waiting = stale_reads::waiting(&visit.options, waiting);
         let options = ExecOptions { waiting, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {
@@ -933,6 +949,7 @@ pub(super) fn options_of(
         sender: session.user.as_ref().map(|user| user.id()),
         limits,
         waiting: Waiting::Later,
+        is_read_only: session.is_of_replica(),
     }
 }
 
@@ -947,7 +964,8 @@ fn authorize(
     let connection = state.connections.get(call.connection).expect("looked up by the caller");
     options.user =
         connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
-    forbidden(connection, call.spec).map_or(Ok(()), Err)
+    let refusal = role_port::refusal(&connection.session, call.spec);
+    refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
 }
 
 /// Whether a request runs alone, because its reply may come late.
