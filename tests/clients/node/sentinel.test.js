@@ -75,7 +75,10 @@ async function expectFailover (t, libraries, order, primary, fault) {
   const direct = new Redis({ port: primary.port })
   assert.equal(await direct.wait(2, 0).finally(() => direct.disconnect()), 2)
 
+  // These commands meet the fault before their clients know of it, and must not wait for good.
+  const inFlight = Promise.allSettled(users.map(({ client }) => client.get('written')))
   await fault()
+  await inFlight
   await Promise.all(users.map(async ({ client, heard, port }, number) => {
     // A message that is published before the subscriber has moved is lost, as with Redis.
     const message = `from client ${number}`
