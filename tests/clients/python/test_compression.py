@@ -174,6 +174,13 @@ def test_a_read_of_many_long_values_is_offloaded(client, port):
     assert info(port, "commands_run_aside") == before + 2
     client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in data))
     assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values())
+    # The lanes look up and decompress the keys of a pattern in slices. Only a long reply is left for a helper thread.
+    assert info(port, "commands_run_aside") == before + 2
+    slices = info(port, "work_several_lanes")["slices"]
+    client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in list(data) * 31))
+    assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values()) * 32
+    assert info(port, "work_several_lanes")["slices"] > slices
+    assert info(port, "commands_run_aside") == before + 3
 
 
 def test_changed_values_get_a_new_dictionary_and_outlive_their_class(instance):

@@ -53,6 +53,8 @@ pub struct Coordinator {
     /// Set if the slots of keys that patterns form have been found, or if all slots are locked for
     /// them.
     pub(super) widened: Option<Box<Widened>>,
+    /// The position of the last command that went to the helpers. One that looks keys up may go there several times.
+    pub(super) offloaded: Option<usize>,
     /// One group a lane, ascending. Empty if the whole transaction runs on another lane.
     pub(super) groups: Vec<Group>,
     /// Which groups are locked, and which is next.
@@ -119,6 +121,7 @@ impl Coordinator {
             checked_in: None,
             lane_alone: false,
             widened: None,
+            offloaded: None,
             groups: Vec::new(),
             slot_acquire: SlotAcquire::new(0, false),
             to_fetch: VecDeque::new(),

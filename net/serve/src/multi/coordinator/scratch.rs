@@ -299,7 +299,7 @@ impl LaneState {
         let lookups = scratch.lookups.take();
         let order = Ordered { whose, request, position, may_wait, called: false, keys, lookups };
         let mut order = order.with_values(self.lane, commands, surroundings, &mut scratch.store);
-        order.again |= coordinator.widened.is_some();
+        order.again = coordinator.offloaded.replace(position) == Some(position);
         self.order(order);
     }
 
