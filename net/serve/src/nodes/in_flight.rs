@@ -446,8 +446,7 @@ mod tests {
     fn after_a_loss_reads_are_retried_unless_their_client_wrote_later() {
         let requests =
             parcel(&[(1, "GET k"), (2, "TTL k"), (1, "INCR k"), (1, "TYPE k"), (3, "BLPOP l 0")]);
-        let wait =
-            Await { gather: 4, shards: Vec::new(), replicas: 1, timeout_ms: None, journals: None };
+        let wait = Await { gather: 4, replicas: 1, ..Await::default() };
         let mut in_flight = after_sending([
             LaneMessage::Requests(requests),
             transaction(9),

@@ -36,7 +36,7 @@
 //! | `replication.rs` | drives the lane's replicas |
 //! | `required_acks.rs` | replies that wait for acknowledgements from replicas |
 //! | `unconfirmed.rs` | the same for the output of connections in the layout `single` |
-//! | `replica_waits.rs` | WAIT |
+//! | `replica_waits.rs` | WAIT and WAITAOF |
 //! | `scripts.rs` | keeps scripts and functions the same on all nodes |
 //! | `users.rs` | holds requests until this node's users are as new as their sender's |
 //! | `revoked.rs` | the review of unanswered requests when the users change |

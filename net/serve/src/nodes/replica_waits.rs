@@ -18,7 +18,6 @@ use ringlane_cluster_core::Epoch;
 
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::nodes::outputs::Output;
-pub use clients::ClientWaits as WaitDeadlines;
 
 /// How often and at which interval WAITAOF asks for a sync, because a request may overtake a long write. After that,
 /// the periodic sync is as early.

@@ -16,7 +16,8 @@ use crate::message::shared::Shared;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
 use crate::nodes::link::{Due, Link, Links};
-use crate::nodes::replica_waits::{ReplicaWaits, WaitDeadlines};
+use crate::nodes::replica_waits::ReplicaWaits;
+use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
 use crate::nodes::required_acks::PendingReplies;
 use crate::nodes::revoked::SentReview;
@@ -40,7 +41,7 @@ pub struct Nodes {
     pub(super) pending_replies: PendingReplies,
     pub(super) unconfirmed: UnconfirmedOutput,
     pub(super) replica_waits: ReplicaWaits,
-    pub(super) wait_deadlines: WaitDeadlines,
+    pub(super) client_waits: ClientWaits,
     pub(super) script_sync: ScriptSync,
     pub(super) newer_users: NewerUsers,
     pub(super) sent_review: SentReview,
@@ -75,7 +76,7 @@ impl Nodes {
             pending_replies: PendingReplies::default(),
             unconfirmed: UnconfirmedOutput::default(),
             replica_waits: ReplicaWaits::new(lane),
-            wait_deadlines: WaitDeadlines::default(),
+            client_waits: ClientWaits::default(),
             script_sync: ScriptSync::default(),
             newer_users: NewerUsers::default(),
             sent_review: SentReview::default(),

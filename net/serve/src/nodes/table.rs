@@ -61,7 +61,7 @@ impl Table {
     }
 
     /// The writes that may have been lost on the way to this table.
-    pub fn shards_with_new_primary(&self, new: &Published) -> AtRisk {
+    pub fn writes_at_risk(&self, new: &Published) -> AtRisk {
         self.published.as_ref().map(|old| at_risk::between(old, new)).unwrap_or_default()
     }
 

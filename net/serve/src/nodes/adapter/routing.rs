@@ -96,10 +96,10 @@ impl LaneState {
         self.refresh_settings();
         let Some(nodes) = &mut self.nodes else { return };
         warn_of_inactive_classes(&new, &self.live.classes);
-        let changed = nodes.table.shards_with_new_primary(&new);
-        if !changed.is_empty() {
+        let at_risk = nodes.table.writes_at_risk(&new);
+        if !at_risk.is_empty() {
             for connection in self.connections.iter_mut() {
-                connection.session.written.note_new_primaries(&changed);
+                connection.session.written.note_new_primaries(&at_risk);
             }
         }
         let layout_of = |table: &Topology| (table.is_single(), table.layout().since());

@@ -85,7 +85,7 @@ impl LaneState {
         else {
             return false;
         };
-        let asked = nodes.wait_deadlines.cut_short((connection, sequence), nodes.now);
+        let asked = nodes.client_waits.cut_short((connection, sequence), nodes.now);
         let Some((gather, lanes)) = asked else { return false };
         cut_short(self, gather, lanes);
         true
@@ -102,8 +102,8 @@ impl LaneState {
     pub fn on_awaited(&mut self, gather: u32, count: u32) {
         let next = self.nodes.as_mut().and_then(|nodes| {
             let is_confirmed = is_on_all_replicas(nodes, count);
-            nodes.wait_deadlines.confirmations.on_answer(gather, is_confirmed);
-            nodes.wait_deadlines.on_answer(gather, count, nodes.now)
+            nodes.client_waits.confirmations.on_answer(gather, is_confirmed);
+            nodes.client_waits.on_answer(gather, count, nodes.now)
         });
         self.gathers.get(gather).add_confirmation();
         self.finish_gather(gather);
@@ -122,14 +122,14 @@ impl LaneState {
 #[inline]
 pub(super) fn end_turn(state: &mut LaneState) {
     let Some(nodes) = &mut state.nodes else { return };
-    for wait in nodes.wait_deadlines.take_due(&state.owners, nodes.now) {
+    for wait in nodes.client_waits.take_due(&state.owners, nodes.now) {
         ask_again(state, wait);
     }
     confirm_old_writes(state);
     answer_as_primary(state);
     let Some(nodes) = &mut state.nodes else { return };
     let stalled_ms_max = nodes.wait_ms_max();
-    for wait in nodes.wait_deadlines.take_overdue(stalled_ms_max, nodes.now) {
+    for wait in nodes.client_waits.take_overdue(stalled_ms_max, nodes.now) {
         conclude(state, wait, 0, 0);
     }
 }
@@ -239,7 +239,7 @@ fn follow(state: &mut LaneState, wait: ClientWait, plan: Plan) {
     lanes.sort_by_key(|(lane, _)| *lane == state.lane);
     let gather = begin_gather(state, lanes.len());
     let Some(nodes) = &mut state.nodes else { return };
-    nodes.wait_deadlines.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
+    nodes.client_waits.note_asked(gather, wait, lanes.iter().map(|it| it.0).collect(), cap);
     let timeout_ms = wait.until.map(|until| until.since(nodes.now));
     let mut goal = wait.goal;
     if wait.count_so_far == 0 {
@@ -291,7 +291,7 @@ fn cut_short(state: &mut LaneState, gather: u32, lanes: Vec<LaneId>) {
 fn stall(state: &mut LaneState, wait: ClientWait) {
     if let Some(nodes) = &mut state.nodes {
         let version = nodes.table.version();
-        nodes.wait_deadlines.stall(wait, Arc::clone(&state.owners), version, nodes.now);
+        nodes.client_waits.stall(wait, Arc::clone(&state.owners), version, nodes.now);
     }
 }
 
@@ -347,7 +347,7 @@ fn confirm_old_writes(state: &mut LaneState) {
     else {
         return;
     };
-    let confirmations = &mut nodes.wait_deadlines.confirmations;
+    let confirmations = &mut nodes.client_waits.confirmations;
     match confirmations.take_due(state.connections.places(), nodes.now) {
         Some(Due::Sweep(places)) => {
             for place in places {
@@ -380,7 +380,7 @@ fn ask_for_confirmations(state: &mut LaneState, shards: ShardSet) {
         if lane != LaneId::NOBODY {
             let gather = begin_gather(state, 1);
             let Some(nodes) = &mut state.nodes else { return };
-            nodes.wait_deadlines.confirmations.note_asked(gather, shards.iter().copied().collect());
+            nodes.client_waits.confirmations.note_asked(gather, shards.iter().copied().collect());
             ask(state, (lane, shards), gather, goal, Some(ANSWER_MS));
         }
     }
