@@ -18,6 +18,7 @@ import pytest
 
 from cluster import PATIENCE_SECONDS
 from deployments import SENTINEL, Ringlane, ValkeyCluster, ValkeyWithSentinel, ask
+from nodes import connect
 from steady import Program, chosen_clients
 
 pytestmark = [
@@ -48,6 +49,10 @@ def addresses(deployment, mode, order):
 
 
 def start_programs(stack, deployment, modes, order=1):
+    if "replica" in modes:
+        # A reader may start before any writer.
+        with connect(deployment.hosts[0]) as client:
+            assert client.set("key:0", "value") and client.wait(2, 0) == 2
     return {
         (name, mode): stack.enter_context(Program(command, mode, addresses(deployment, mode, order)))
         for name, command in CLIENTS.items()
@@ -82,7 +87,7 @@ def check_that_replicas_serve(deployment):
 
     before = gets(deployment.hosts[0])
     time.sleep(1)
-    assert gets(deployment.hosts[0]) == before
+    assert gets(deployment.hosts[0]) == before, f"a reader uses the primary of {type(deployment).__name__}"
 
 
 def run_trial(deployments, fault, order):
