@@ -146,6 +146,8 @@ def compare(title, make_deployments, fault, order):
         }
         show(f"{title}, after {len(trials)} of at most {TRIALS_MAX} trials", ["Ringlane", "Valkey"], rows)
         late = {key: row for key, row in rows.items() if row[0] > row[1] + MARGIN_SECONDS}
+        # The node of a plain client keeps running, so that client needs no timeout to recover.
+        late |= {key: row for key, row in rows.items() if key[1] == "plain" and row[0] == math.inf}
         if not late:
             return
     assert trials, "Valkey did not fail over"
