@@ -54,12 +54,41 @@ stage_simulation() {
 }
 
 stage_long_chaos() {
-    stage_chaos --minutes "$chaos_minutes" --nodes 3 && stage_chaos --minutes "$chaos_minutes" --nodes 5
+    local code=0
+    stage_chaos --minutes "$chaos_minutes" --nodes 3 --layout spread --journal --io epoll || code=1
+    stage_chaos --minutes "$chaos_minutes" --nodes 5 --layout spread --no-journal --io auto || code=1
+    stage_chaos --minutes "$chaos_minutes" --nodes 3 --layout single --journal --io auto || code=1
+    stage_chaos --minutes "$chaos_minutes" --nodes 5 --layout single --no-journal --io epoll || code=1
+    return $code
+}
+
+# Checks how soon clients are served again after a failure. Nothing else may run meanwhile.
+stage_availability() {
+    stage_chaos availability --rounds "${TEST_AVAILABILITY_ROUNDS:-1}"
 }
 
 # Kills the primary of the layout `single` again and again, under transfers between its lanes.
 stage_failovers() {
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python test_single_stream.py -k no_sum_is_off
+}
+
+# Lints and builds the steady program of go-redis.
+build_go_redis() {
+    has_go || { skip "go-redis needs Go, or micromamba, which fetches it" && return; }
+    [ -n "$(debian_source)" ] || { skip "go-redis comes from Debian sid, and this machine has no Debian source" && return; }
+    install_go_redis && (
+        cd tests/clients/go && "$(go env GOROOT)/bin/gofmt" <steady.go | diff steady.go - && go vet . &&
+            go build -o "$target/clients/go-redis-steady" .
+    ) && pass "go-redis $(cat "$tools/go-redis/installed") builds, and its program passes gofmt and go vet"
+}
+
+# Real clients with their default timeouts recover from kills, freezes and rolling restarts, as they do with Valkey.
+stage_clients() {
+    local code=0
+    build_go_redis || code=1
+    CARGO_TARGET_DIR=$target/clients cargo build --locked --bin steady --manifest-path tests/clients/rust/Cargo.toml &&
+        from_npm tests/clients/node && with_python_clients tests/clients/python -s test_client_recovery.py || code=1
+    return $code
 }
 
 # Kills a standalone server with a journal again and again, under load and during rewrites.
@@ -70,7 +99,7 @@ stage_restarts() {
     install_redis_py_suite && from_npm tests/clients/node || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
-        with_python_clients tests/clients/python -m long --ignore=test_{cluster_recovery,moving_in,scaling,zones,copies}.py \
+        with_python_clients tests/clients/python -m long --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
             --ignore-glob='test_regions*'
 }
 

@@ -76,7 +76,7 @@ pub fn describe(args: &[Vec<u8>], out: &mut Writer<'_>) {
         (b"count", []) => out.integer(ROWS.len() as i64),
         (b"list", []) => {
             out.array(ROWS.len());
-            ROWS.iter().for_each(|row| out.bulk(row.name.as_bytes()));
+            for row in ROWS { out.bulk(row.name.as_bytes()); }
         }
         (b"info", _) => {
             out.array(rows.len());

@@ -67,7 +67,9 @@ pub fn sentinel(args: &[Vec<u8>], names: &[String], view: &View, out: &mut Write
         (Query::Address, ..) => out.null_array(),
         (Query::Primaries, _, Some(primary)) => {
             out.array(names.len());
-            names.iter().for_each(|name| Fields::of_primary(name, primary, view).write(out));
+            for name in names {
+                Fields::of_primary(name, primary, view).write(out);
+            }
         }
         (Query::Primaries, _, None) => out.array(0),
         (Query::Primary, Some(name), Some(it)) => Fields::of_primary(name, it, view).write(out),

@@ -120,7 +120,9 @@ impl<'a> Session<'a> {
         let Some(old) = self.told.replace(Arc::clone(view)) else { return };
         let out = &mut Writer::new(output, self.version);
         for name in self.names {
-            events::between(&old, view, name).iter().for_each(|event| self.publish(event, out));
+            for event in events::between(&old, view, name) {
+                self.publish(&event, out);
+            }
         }
         // This node will not hear of a failover, and some clients ask another one only if their subscription ends.
         self.has_ended |= view.contact == Contact::CutOff && old.contact != Contact::CutOff;

@@ -479,3 +479,15 @@ def test_a_worker_of_rq_outlives_an_outage(tmp_path, offset):
                 run_job()
             finally:
                 worker.kill()
+
+
+@pytest.mark.long
+def test_a_client_that_reconnects_to_a_stopping_primary_gets_no_error(tmp_path):
+    with Cluster(tmp_path, layout="single") as cluster:
+        old, *_ = start(cluster)
+        process, replies = cluster.servers[old].process, set()
+        process.terminate()
+        while process.poll() is None:
+            with contextlib.suppress(ConnectionError):
+                replies.add(Raw(old + ROLE)("SET", "a", 1))
+        assert replies <= {"OK"}

@@ -257,6 +257,11 @@ def test_every_map_is_whole_through_restarts_failovers_and_changes_of_the_layout
                 port = busiest_port(cluster.wait_until_replicated(cluster.ports[0]))
                 cluster.kill(port)
                 until(lambda: sorted(it["leads"] for it in cluster.status()["nodes"])[0] == 0)
+                if layout == "single":
+                    # Lettuce would not follow MOVED to a node that returns, unless it is listed meanwhile.
+                    survivor = next(iter(cluster.servers.values())).lane_ports[0]
+                    with Session(survivor, PASSWORD) as session:
+                        until(lambda: session("CLUSTER NODES").count("master,fail") == 2)  # noqa: B023
                 cluster.start(port)
                 cluster.wait_until_replicated(port)
                 change_layout(cluster, layout)

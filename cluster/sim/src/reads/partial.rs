@@ -18,7 +18,9 @@ pub fn run(seed: u64) -> Result<usize, String> {
     let mut world = World::new(seed);
     let rows: BTreeMap<_, _> = (0..KEYS.len()).map(|key| (world.source(0, key).row, key)).collect();
     let change_rows = |world: &mut World, node, step: fn(_) -> Step| {
-        rows.values().for_each(|key| world.change(*key, step(world.member(node, *key))));
+        for key in rows.values() {
+            world.change(*key, step(world.member(node, *key)));
+        }
     };
     let mut check = Check::default();
     change_rows(&mut world, 0, Step::Begin);

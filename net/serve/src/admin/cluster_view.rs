@@ -71,8 +71,15 @@ impl View {
         self.primaries.all.iter().chain((!is_primary).then_some(&self.me))
     }
 
+    /// The others that CLUSTER NODES lists, each with whether it is up.
+    fn without_slots(&self) -> impl Iterator<Item = &(Primary, bool)> {
+        self.primaries.without_slots.iter().filter(|(it, _)| it.id != self.me.id)
+    }
+
     pub fn knows(&self, id: &[u8]) -> bool {
-        self.all().any(|primary| primary.id.as_bytes() == id)
+        self.all()
+            .chain(self.without_slots().map(|(it, _)| it))
+            .any(|primary| primary.id.as_bytes() == id)
     }
 
     fn host_of<'a>(&'a self, primary: &'a Primary) -> &'a str {
@@ -97,6 +104,12 @@ impl View {
             }
             text.push('\n');
         }
+        for (primary @ Primary { id, port, .. }, is_up) in self.without_slots() {
+            let host = self.host_of(primary);
+            let (fail, link) = if *is_up { ("", "connected") } else { (",fail", "disconnected") };
+            writeln!(text, "{id} {host}:{port}@0 master{fail} - 0 {now_ms} 0 {link}")
+                .expect("writing to a string");
+        }
         text
     }
 
@@ -104,7 +117,8 @@ impl View {
     /// stopped serving because it cannot reach a majority of the voters. A node without a current table knows no slots.
     pub fn info_text(&self, serves: bool) -> String {
         let Primaries { all, epoch, slots_with_primary, .. } = &*self.primaries;
-        let (assigned, known) = (if all.is_empty() { 0 } else { SLOT_COUNT }, self.all().count());
+        let assigned = if all.is_empty() { 0 } else { SLOT_COUNT };
+        let known = self.all().count() + self.without_slots().count();
         let slots_with_primary = if serves { *slots_with_primary } else { 0 };
         let slots_without_primary = assigned - slots_with_primary;
         let state = if slots_with_primary == SLOT_COUNT { "ok" } else { "fail" };

@@ -171,15 +171,15 @@ impl RoleReport {
     }
 
     /// Writes the fields from `role` to the list of replicas.
-    fn write_replication(&self, line: &mut impl FnMut(&str, &dyn Display)) {
+    fn write_replication(&self, field: &mut impl FnMut(&str, &dyn Display)) {
         let (host, port, link) = match &self.side {
             Side::Replica { host, port, link } => (host, port, *link),
             Side::Primary(replicas) => {
-                line("role", &"master");
-                line("connected_slaves", &replicas.len());
+                field("role", &"master");
+                field("connected_slaves", &replicas.len());
                 for (number, Listed { host, port, offset }) in replicas.iter().enumerate() {
                     let value = format!("ip={host},port={port},state=online,offset={offset},lag=0");
-                    line(&format!("slave{number}"), &value);
+                    field(&format!("slave{number}"), &value);
                 }
                 return;
             }
@@ -188,23 +188,23 @@ impl RoleReport {
             Link::Up { silent_seconds } => silent_seconds as i64,
             Link::Down | Link::Syncing => -1,
         };
-        line("role", &"slave");
-        line("master_host", host);
-        line("master_port", port);
-        line("master_link_status", &if link.is_up() { "up" } else { "down" });
-        line("master_last_io_seconds_ago", &silent_seconds);
-        line("master_sync_in_progress", &u8::from(link == Link::Syncing));
-        line("slave_read_repl_offset", &self.offset.unwrap_or(0));
-        line("slave_repl_offset", &self.offset.unwrap_or(0));
+        field("role", &"slave");
+        field("master_host", host);
+        field("master_port", port);
+        field("master_link_status", &if link.is_up() { "up" } else { "down" });
+        field("master_last_io_seconds_ago", &silent_seconds);
+        field("master_sync_in_progress", &u8::from(link == Link::Syncing));
+        field("slave_read_repl_offset", &self.offset.unwrap_or(0));
+        field("slave_repl_offset", &self.offset.unwrap_or(0));
         if !link.is_up() {
             // This is what Redis shows if it does not know the time.
-            line("master_link_down_since_seconds", &-1);
+            field("master_link_down_since_seconds", &-1);
         }
         // All replicas are equal candidates for a failover, and 100 is the default in Redis.
-        line("slave_priority", &100);
-        line("slave_read_only", &1);
-        line("replica_announced", &1);
-        line("connected_slaves", &0);
+        field("slave_priority", &100);
+        field("slave_read_only", &1);
+        field("replica_announced", &1);
+        field("connected_slaves", &0);
     }
 }
 

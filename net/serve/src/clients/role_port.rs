@@ -14,6 +14,13 @@ const NO_WAIT_AOF: CommandError = CommandError::Fixed(
     "ERR WAITAOF cannot be used with replica instances. Send it to the primary.",
 );
 
+/// Does the same as `follow` for a new connection. A stopping node admits none after its handover, because the clients
+/// of the former primary reconnect at once, and would get READONLY instead of looking for the new one.
+pub fn admit(session: &mut Session, title: Title, is_stopping: bool) -> bool {
+    let is_here = session.port_role.is_some() && !session.is_relayed;
+    follow(session, title) && !(is_here && is_stopping && title != Title::Primary)
+}
+
 /// Gives a session the role of its node. Returns false if that role has changed, so that the connection has to close.
 /// A node that is detached may get its role back, so its connections stay for the time being.
 pub fn follow(session: &mut Session, title: Title) -> bool {

@@ -56,6 +56,7 @@ use crate::io::session::{PortKind, PortRole, Session};
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
+use crate::message::cluster_state::SharedClusterState;
 use crate::message::inbox::Message;
 use crate::message::lane_message::{Envelope, LaneMessage, Migrant};
 use crate::message::outbox::Peer;
@@ -475,7 +476,9 @@ impl Lane {
     /// Serves a connection from now on.
     fn adopt(&mut self, socket: Socket, mut session: Session) {
         // The role may have changed while the connection was on its way from another lane.
-        let has_same_role = role_port::follow(&mut session, self.state.gate.title());
+        let is_stopping =
+            self.state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::resigns);
+        let has_same_role = role_port::admit(&mut session, self.state.gate.title(), is_stopping);
         let descriptor: RawFd = socket.as_raw_fd();
         let id = self.state.connections.insert(Some(socket), session);
         let line = &self.state.shared.lines[self.state.lane.index()];

@@ -79,6 +79,9 @@ impl Primary {
 #[derive(Debug, Default)]
 pub struct Primaries {
     pub all: Vec<Primary>,
+    /// In `spread`, the lanes or nodes that have no slots at present, each with whether its node has an in-sync replica.
+    /// Lettuce follows MOVED only to addresses that it knows, and by default never asks for the nodes again.
+    pub without_slots: Vec<(Primary, bool)>,
     /// The main ports of the nodes that have in-sync replicas, each with the shards of those.
     pub replicas: Vec<(Primary, ShardSet)>,
     /// The newest epoch that a slot has had.
@@ -126,6 +129,9 @@ impl Primaries {
             let epoch = owner.map_or(0, |_| row.epoch.0);
             primary.epoch = primary.epoch.max(epoch);
             primary.add(shard);
+        }
+        if !table.is_single() {
+            primaries.without_slots = without_slots(table, &found, unit, is_tls);
         }
         primaries.all = found.into_values().collect();
         if unit == Unit::Lane && naming == Naming::Primaries && table.speaks(3) {
@@ -176,6 +182,29 @@ impl Primaries {
         runs.sort_unstable_by_key(|(run, _)| run.start);
         runs
     }
+}
+
+/// The lanes or nodes that are not among the primaries, apart from those of drained and removed nodes.
+fn without_slots(
+    table: &Topology,
+    primaries: &BTreeMap<(NodeId, LaneId), Primary>,
+    unit: Unit,
+    is_tls: bool,
+) -> Vec<(Primary, bool)> {
+    let mut all = Vec::new();
+    for (node, facts) in table.nodes().filter(|(_, facts)| facts.standing == Standing::Serves) {
+        let lanes = (0..if unit == Unit::Lane { facts.lanes } else { 1 }).map(LaneId);
+        let mut lanes = lanes.filter(|lane| !primaries.contains_key(&(node, *lane))).peekable();
+        let is_holder = lanes.peek().is_some() && holds_replica(table, node);
+        let member = |lane| Member { node, start: facts.start, lane };
+        all.extend(lanes.map(|lane| (Primary::new(member(lane), facts, unit, is_tls), is_holder)));
+    }
+    all
+}
+
+/// Whether a node has an in-sync replica. A failover takes them away from a node that is down.
+fn holds_replica(table: &Topology, node: NodeId) -> bool {
+    table.rows().any(|(_, row)| row.in_sync().any(|it| it.node == node && !table.is_gone(it)))
 }
 
 /// The lane of this node that has an in-sync replica of a shard.
@@ -348,13 +377,9 @@ impl Directory {
         primaries.filter(|primary| nodes.contains(&primary.node)).count()
     }
 
-    /// Counts those of these nodes that hold an in-sync replica. A failover takes them away from a node that is down.
+    /// Counts those of these nodes that hold an in-sync replica.
     pub fn holders_among(&self, nodes: &[NodeId]) -> usize {
-        let table = &self.published.table;
-        let holds = |node: &&NodeId| {
-            table.rows().any(|(_, row)| row.in_sync().any(|member| member.node == **node))
-        };
-        nodes.iter().filter(holds).count()
+        nodes.iter().filter(|node| holds_replica(&self.published.table, **node)).count()
     }
 
     fn replica_nodes(&self) -> Vec<ReplicaNode> {

@@ -6,10 +6,12 @@ mod cold;
 mod each_command;
 mod everywhere;
 mod links;
+mod one_slot;
 mod order;
 mod scripts;
 mod tracking;
 mod users;
+mod waits;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

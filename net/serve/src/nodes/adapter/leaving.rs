@@ -3,6 +3,7 @@
 
 use crate::lane::state::LaneState;
 use crate::lanes::Lanes;
+use crate::message::cluster_state::SharedClusterState;
 use crate::nodes::state::Nodes;
 
 impl Lanes {
@@ -30,7 +31,8 @@ impl Lanes {
 
 /// Does a lane's part, once it has seen the end of the lease and has answered everything that it has run.
 pub fn tick(state: &mut LaneState) {
-    let is_leaving = state.shared.cluster_state.as_ref().is_some_and(|it| it.is_leaving());
+    let is_leaving =
+        state.shared.cluster_state.as_ref().is_some_and(SharedClusterState::is_leaving);
     if !is_leaving || may_owe_replies(state) {
         return;
     }

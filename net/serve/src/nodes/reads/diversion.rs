@@ -36,17 +36,17 @@ pub fn follow_lease(state: &mut LaneState) {
             reads.board.set_stale_shards(if is_allowed { reads.complete_shards() } else { 0 });
         }
     }
-    let stage = reads.outage.stage();
-    if stage == before {
+    let after = reads.outage.stage();
+    if after == before {
         return;
     }
-    nodes.table.set_down(stage == Stage::Down);
-    nodes.held.set_impatient(stage == Stage::Down);
-    if stage == Stage::Normal {
+    nodes.table.set_down(after == Stage::Down);
+    nodes.held.set_impatient(after == Stage::Down);
+    if after == Stage::Normal {
         // No invalidation will come for what clients have read from replicas.
         state.tracking.flush_lane(state.lane);
     }
-    if is_first_lane && stage == Stage::Down {
+    if is_first_lane && after == Stage::Down {
         tracing::warn!(
             "This node still has no lease. It refuses writes, and answers reads of {} of {SHARD_COUNT} shards \
              from its own replicas, which may be stale.",

@@ -56,7 +56,10 @@ fn an_mset_that_lacks_replicas_writes_nothing() {
     let mut client = nodes.client(0);
     assert_eq!(nodes.ask(&mut client, "CLIENT CONSISTENCY quorum"), "+OK");
     let reply = nodes.ask(&mut client, &format!("MSET {} v", keys.join(" v ")));
-    assert!(reply.starts_with("-NOREPLICAS") && reply.matches("NOREPLICAS").count() == 1, "{reply}");
+    assert!(
+        reply.starts_with("-NOREPLICAS") && reply.matches("NOREPLICAS").count() == 1,
+        "{reply}"
+    );
     assert_eq!(nodes.ask(&mut client, "CLIENT CONSISTENCY async\nDBSIZE"), "+OK :0");
 }
 

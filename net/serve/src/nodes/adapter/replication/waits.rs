@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Shard, ShardSet};
-use ringlane_cluster_core::Standing;
 use ringlane_cluster_core::layout::{STREAM_LANE, STREAM_ROW};
+use ringlane_cluster_core::{Standing, Topology};
 use ringlane_command::Reply;
 use ringlane_resp::Version;
 
@@ -171,7 +171,7 @@ fn begin(state: &mut LaneState, from: LaneId, wanted: Await) {
 /// this node, which in a large cluster are more than one shard has.
 fn replicas_of_a_shard(nodes: &Nodes, wanted: u32) -> u32 {
     let most = (nodes.copies().count() as u32 - 1).max(1);
-    let members = nodes.topology().into_iter().flat_map(|table| table.nodes());
+    let members = nodes.topology().into_iter().flat_map(Topology::nodes);
     let members = members.filter(|(_, facts)| facts.standing != Standing::Removed);
     if wanted > most && !nodes.is_single() && (wanted as usize) < members.count() {
         most
