@@ -120,6 +120,7 @@ def test_a_command_that_waits_for_a_locked_slot_is_checked_again():
         site.admin.all("SET {a}text value", "RPUSH {a}list 1", "SET {a}kept value")
         commands = ["GET {a}text", "GETDEL {a}text", "BLPOP {a}list 0", ["MGET", "{a}text", *keys(9)]]
         commands += [["SUNION", "{a}set", *keys(9)], ["BLPOP", "{a}list", *keys(9), "0"]]
+        commands += [["MGET", *["{a}text"] * 300]]
         with locked(site, "{a}"):
             kept, *clients = send_each(site, ["GET {a}kept", *commands * 3])
             site.change("resetkeys ~own:* ~{a}kept")

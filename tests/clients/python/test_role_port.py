@@ -258,11 +258,13 @@ def test_no_option_of_a_connection_lets_it_write_at_a_replica(cluster):
             ("WITH", "async", "SET", "a", 2),
             ("INVALIDATE", "TAGS", "t"),
             ("CLASS", "SET", "c", "c:"),
+            ("REGION", "REMOVE", "eu"),
         ]:
             assert client(*words) == READONLY
         client.send(*[("INCR", "a")] * 200)
         assert {client.read() for _ in range(200)} == {READONLY}
         assert client.roles() == REPLICA
+    assert "relayed" in client("CLIENT", "PAUSE", 60_000)
 
     assert Raw(port)("ACL", "SETUSER", "reader", "on", ">word", "~a", "+@all") == "OK"
     client = Raw(port + ROLE, password=None)

@@ -239,6 +239,7 @@ def test_other_commands_are_refused_without_a_wait(outage, client):
         ("WITH quorum GET key:0", "only async reads"),
         ("GET strong:{}", "only async reads"),
         ("WATCH key:0", "needs a primary"),
+        ("SCRIPT FLUSH", "needs a primary"),
         ("TOUCH key:0", "needs a primary"),
         ("LEASE.GET key:0 100", "needs a primary"),
         ("RANDOMKEY", "needs a primary"),
@@ -249,6 +250,13 @@ def test_other_commands_are_refused_without_a_wait(outage, client):
     with pytest.raises(redis.RedisError, match="only answers reads"):
         client.pipeline().get(KEYS[0]).set(KEYS[0], "changed").execute()
     assert client.get(KEYS[0]) == VALUES[0]
+
+
+def test_a_refusal_does_not_overtake_a_paused_read(outage, client):
+    client.client_pause(200)
+    pipeline = client.pipeline(transaction=False).get(KEYS[0]).set(KEYS[0], "changed")
+    value, refusal = pipeline.execute(raise_on_error=False)
+    assert (value, type(refusal)) == (VALUES[0], ClusterDownError)
 
 
 def test_explicit_promises_are_kept(outage, client):

@@ -379,6 +379,11 @@ fn put_pairs(
     expiry: Expiry,
 ) -> Result<(), CommandError> {
     let (first, passed) = (arguments.start, context.store.passes_limit());
+    if !passed
+        && context.store.can_never_hold(arguments.clone().map(|at| context.args[at].len()).sum())
+    {
+        return Err(CommandError::OutOfMemory);
+    }
     let result = arguments.step_by(2).try_for_each(|index| {
         let (key, value) = (context.key(index), new_value(context.args, index + 1));
         match put(context, &key, value, expiry) {

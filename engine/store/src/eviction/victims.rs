@@ -198,6 +198,11 @@ impl Store {
         Ok(())
     }
 
+    /// Whether so many bytes would not fit even if all keys were evicted.
+    pub fn can_never_hold(&self, bytes: usize) -> bool {
+        self.limits.bytes_max.is_some_and(|max| bytes > self.alone_max(max))
+    }
+
     #[cold]
     fn make_bytes(&mut self, cell: usize, outside: usize, max: usize) -> Result<(), OutOfMemory> {
         if self.loading.overflows() && !self.has_spillable() {

@@ -188,6 +188,10 @@ impl Batch {
             }
         }
         let (restoring, kept) = (batch.commands, multi.unwrap_or(answered));
+        // WAIT on a new connection knows nothing of the earlier writes.
+        if self.looks_back && kept > restoring {
+            return None;
+        }
         for words in &commands[kept..] {
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             if may_have_run && !table::resolve(&words).is_ok_and(can_run_twice) {
@@ -439,6 +443,7 @@ mod tests {
             ("MULTI,INCR b,EXEC", 2, true, None),
             ("WATCH a,MULTI,INCR b,EXEC", 1, false, None),
             ("QUIT,INCR a", 1, false, None),
+            ("INCR a,WAIT 1 0", 1, false, None),
         ] {
             let rest = batch_of(commands).rest(answered, may_have_run);
             let rest = rest.map(|it| (it.batch.bytes, it.restoring, it.kept));

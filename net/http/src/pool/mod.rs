@@ -145,7 +145,14 @@ impl Pool {
                 break;
             }
             let Some(rest) = batch.rest(answers.count(), !answers.is_cut_short()) else { break };
-            let more = self.exchange(&mut self.open().await?, preparation, &rest.batch).await?;
+            // If MULTI was refused, the commands behind it have run.
+            if rest.kept < answers.count() && matches!(answers.get(rest.kept)?, Value::Error(_)) {
+                break;
+            }
+            let more =
+                async { self.exchange(&mut self.open().await?, preparation, &rest.batch).await };
+            // The cause must not hide that a part of the batch has run.
+            let more = more.await.map_err(|_| connection::broken())?;
             answers.splice(rest.kept, &more, rest.restoring)?;
         }
         if answers.count() == 0 { Err(connection::broken()) } else { Ok(answers) }

@@ -13,6 +13,9 @@ const NO_WAIT: CommandError =
 const NO_WAIT_AOF: CommandError = CommandError::Fixed(
     "ERR WAITAOF cannot be used with replica instances. Send it to the primary.",
 );
+const NO_PAUSE: CommandError = CommandError::Fixed(
+    "ERR This connection is relayed, so it would pause the primary. Send CLIENT PAUSE on a new connection.",
+);
 
 /// Does the same as `follow` for a new connection. A stopping node admits none after its handover, because the clients
 /// of the former primary reconnect at once, and would get READONLY instead of looking for the new one.
@@ -62,6 +65,10 @@ pub fn refusal(session: &Session, spec: &CommandSpec) -> Option<CommandError> {
     match spec.run {
         Run::Serve(ServeCommand::Wait) => Some(NO_WAIT),
         Run::Serve(ServeCommand::WaitAof) => Some(NO_WAIT_AOF),
+        Run::Serve(ServeCommand::Region) => Some(READ_ONLY_REPLICA),
+        Run::Serve(ServeCommand::Client) if session.is_relayed && spec.short_name() == "pause" => {
+            Some(NO_PAUSE)
+        }
         Run::Serve(_) | Run::Store(_) => {
             let writes = DataUse::of(spec) == DataUse::Writes && !spec.runs_script();
             writes.then_some(READ_ONLY_REPLICA)

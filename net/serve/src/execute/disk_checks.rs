@@ -1,11 +1,11 @@
 //! This module refuses or holds back commands while the server loads, follows a Redis primary, or cannot keep up its files.
 
-use ringlane_command::{CommandError, Flags, Run, ServeCommand};
+use ringlane_command::{CommandError, Flags, Merge, Run, ServeCommand};
 use ringlane_script::writes_nothing;
 
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::Call;
-use crate::io::session::DataUse;
+use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
 
 /// Clients recognise this error by its whole text.
@@ -28,14 +28,18 @@ pub(super) fn waits_for_disk(state: &mut LaneState, call: &Call<'_>) -> bool {
 /// Refuses a command, or notes what its reply has to wait for.
 #[inline(never)]
 pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
-    let LaneState { connections, disk, shared, store, .. } = state;
+    let LaneState { connections, disk, shared, store, nodes, .. } = state;
     let connection = connections.get(call.connection).expect("looked up by the caller");
     let (data_use, is_import) = (connection.data_use(call.spec), connection.session.is_own_import);
     let must_have_loaded = if disk.answers_loading() {
         !call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes
     } else {
-        // Other nodes run the commands of a cluster node, except those on its own files.
+        // Other nodes run the commands of a cluster node, except those on its own files. Without other replicas,
+        // a flush of one lane would miss the keys that it is loading.
+        let flushes_lane = connection.session.port_kind == PortKind::Lane
+            && (call.spec.merge, data_use) == (Merge::SpreadOk, DataUse::Writes);
         call.spec.flags.contains(Flags::NO_ASYNC_LOADING)
+            || (flushes_lane && nodes.as_ref().is_some_and(|it| it.copies().count() == 1))
     };
     if disk.is_loading() && !is_import && must_have_loaded {
         return Err(LOADING);

@@ -15,6 +15,7 @@ use ringlane_command::{
 use crate::access::check;
 use crate::caching::policy::class_level;
 use crate::clients::gate::closes_when_down;
+use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
@@ -131,6 +132,10 @@ fn close_spoiled(state: &mut LaneState) {
 fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Judgement {
     let Call { connection: id, spec, .. } = *call;
     let Some(connection) = state.connections.get(id) else { return Judgement::Usual };
+    // A refusal must not overtake the commands that CLIENT PAUSE holds back. This one is judged again after them.
+    if connection.waits_for.contains(WaitsFor::PAUSE) {
+        return Judgement::Usual;
+    }
     let closes = closes_when_down(connection, &state.live, state.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
     // A relay does not pass on what its client has been promised. A node without data closes its connections.
@@ -179,7 +184,8 @@ fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal>
         connection.transaction.is_none() && connection.session.port_kind == PortKind::Main;
     match spec.run {
         Run::Store(_) if spec.access == Access::Neither && spec.keys == Keys::None => {
-            if spec.flags.contains(Flags::JOB) { Err(Refusal::NeedsPrimary) } else { Ok(Use::Node) }
+            let changes_cluster = spec.flags.contains(Flags::JOB) || spec.name == "script|flush";
+            if changes_cluster { Err(Refusal::NeedsPrimary) } else { Ok(Use::Node) }
         }
         Run::Store(_) => check_read(state, (spec, args), level, may_walk).map(|()| Use::Replicas),
         Run::Serve(On::Exec) => check_transaction(state, id).map(|()| Use::Replicas),

@@ -110,6 +110,11 @@ impl Written {
             shards.answered = shards.answered - confirmed;
         }
     }
+
+    /// Whether a failover may have lost a write, and no WAIT has said so yet.
+    pub fn has_unreported_loss(&self) -> bool {
+        self.doubt == Doubt::Unreported
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 
-use crate::access::{check, login};
+use crate::access::{check, login, waiting};
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
@@ -368,6 +368,10 @@ impl LaneState {
             && let Some(error) = self
                 .cannot_acknowledge(first)
                 .or_else(|| check_classes(commands, &self.store).err())
+                .or_else(|| {
+                    let mut parts = commands.requests.iter().filter(|_| commands.has_waited);
+                    parts.find_map(|it| waiting::check(self, from, commands, it).err())
+                })
         {
             return self.refuse_remote_transaction(from, remote_transaction, &error);
         }

@@ -249,7 +249,8 @@ impl HeldWork {
 
     /// Records that the client of some work from another lane has left.
     pub fn mark_abandoned(&mut self, from: LaneId, is_its: impl Fn(&Work) -> bool) {
-        for held in self.queue.iter_mut().filter(|held| held.from == from && is_its(&held.work)) {
+        let all = self.returned.iter_mut().chain(&mut self.queue);
+        for held in all.filter(|held| held.from == from && is_its(&held.work)) {
             held.is_abandoned = true;
         }
     }

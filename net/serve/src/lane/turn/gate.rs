@@ -52,9 +52,9 @@ impl Lane {
                     && !it.is_bound()
                     && it.blocked.is_none()
                     && it.session.watched.is_empty();
-                (it.depends_on_primary() && !is_reader)
-                    || it.upstream.is_some()
-                    || it.session.port_role == Some(PortRole::Primary)
+                let is_at_primary =
+                    it.depends_on_primary() || it.session.port_role == Some(PortRole::Primary);
+                (is_at_primary && !is_reader) || it.upstream.is_some()
             });
         }
         self.update_title();

@@ -239,8 +239,10 @@ impl LaneState {
     /// Runs a request, or queues it if one of its slots is closed. `ticket` is set if it has waited.
     pub fn park_or_run(&mut self, mut waiter: Waiter, ticket: Option<Ticket>) {
         if let Some(slot) = self.closed_slot_of(&waiter) {
-            if let Waiter::Request(_, parcel) = &mut waiter {
-                parcel.has_waited = true;
+            match &mut waiter {
+                Waiter::Request(_, parcel) => parcel.has_waited = true,
+                Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
+                Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock { .. } => {}
             }
             return self.locks.park(slot, waiter, ticket);
         }

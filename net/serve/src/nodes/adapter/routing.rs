@@ -521,7 +521,10 @@ fn warn_of_inactive_classes(published: &Published, configured: &Classes) {
 /// Closes the connections whose state does not fit a new layout.
 fn close_for_layout(state: &mut LaneState) {
     let ending = state.connections.iter().filter(|it| {
-        it.depends_on_layout() || it.session.database.0 >= state.handler_limits.databases
+        it.depends_on_layout()
+            || it.session.database.0 >= state.handler_limits.databases
+            // A relay would not tell the primary of it.
+            || (!state.is_spread && it.session.written.has_unreported_loss())
     });
     let ending: Vec<ConnectionId> = ending.map(|connection| connection.id).collect();
     for id in ending {

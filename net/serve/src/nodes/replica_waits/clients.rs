@@ -33,8 +33,6 @@ pub struct ClientWait {
     pub until: Option<Millis>,
     /// The count that an earlier question has brought, which is the answer unless a later one brings more.
     pub count_so_far: u32,
-    /// It has begun in the layout `spread`.
-    pub is_of_spread: bool,
     /// The version of the table under which it has last stalled, and when it first did so under that one.
     pub stalled_since: Option<(u64, Millis)>,
 }
@@ -154,7 +152,6 @@ mod tests {
             goal: Goal { replicas: 2, journals: None },
             until: until.map(Millis),
             count_so_far: 0,
-            is_of_spread: true,
             stalled_since: None,
         }
     }

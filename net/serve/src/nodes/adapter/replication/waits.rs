@@ -44,8 +44,7 @@ impl LaneState {
         let Some(nodes) = &self.nodes else { return };
         let goal = Goal { replicas: replicas_of_a_shard(nodes, replicas), journals };
         let until = (timeout_ms > 0).then(|| nodes.now.plus(timeout_ms));
-        let is_of_spread = self.is_spread;
-        let Some(plan) = plan(self, id, goal, is_of_spread) else { return };
+        let Some(plan) = plan(self, id, goal) else { return };
         if let Plan::Answer(count) = plan {
             return self.reply(id, |reply| write_count(reply, goal, count));
         }
@@ -59,7 +58,6 @@ impl LaneState {
                 goal,
                 until,
                 count_so_far: 0,
-                is_of_spread,
                 stalled_since: None,
             },
             plan,
@@ -185,7 +183,7 @@ fn is_on_all_replicas(nodes: &Nodes, replicas: u32) -> bool {
 }
 
 /// Returns None if the client has left.
-fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal, is_of_spread: bool) -> Option<Plan> {
+fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal) -> Option<Plan> {
     let table = &state.nodes.as_ref()?.table;
     let in_sync = table.in_sync_replicas_min();
     let written = &mut state.connections.get(id)?.session.written;
@@ -197,11 +195,6 @@ fn plan(state: &mut LaneState, id: ConnectionId, goal: Goal, is_of_spread: bool)
         return Some(Plan::Answer(0));
     }
     if !state.is_spread {
-        let primary = table.topology().and_then(|it| it.primary(STREAM_ROW));
-        if is_of_spread && primary.map(|it| it.node) != table.me().map(|it| it.node) {
-            // The layout has changed only after all in-sync replicas had saved every write.
-            return Some(Plan::Answer(goal.count(in_sync, true)));
-        }
         return Some(Plan::Ask { lanes: vec![(STREAM_LANE, vec![STREAM_ROW])], cap: u32::MAX });
     }
     // Every in-sync replica has the writes that are known to be replicated, so their primaries need not be reachable.
@@ -319,7 +312,7 @@ fn conclude(state: &mut LaneState, wait: ClientWait, least: u32, cap: u32) {
 }
 
 fn ask_again(state: &mut LaneState, wait: ClientWait) {
-    if let Some(plan) = plan(state, wait.connection, wait.goal, wait.is_of_spread) {
+    if let Some(plan) = plan(state, wait.connection, wait.goal) {
         follow(state, wait, plan);
     }
 }
