@@ -847,8 +847,9 @@ impl<P: Payload> Other<P> {
             matches!(self.progress, Progress::Unknown)
                 || shard.log.after(self.got, self.sent, shard.backlog).is_some()
         };
-        let late =
-            self.owes() && has_waited(self.resend_ms) && (has_waited(LATE_MS_MAX) || can_resend());
+        // A joining replica that waited would fall further behind, and no reply waits for its full sync.
+        let is_patient = || self.in_sync && !has_waited(LATE_MS_MAX) && !can_resend();
+        let late = self.owes() && has_waited(self.resend_ms) && !is_patient();
         if late {
             self.sent = self.got;
             if self.since.is_some() {
