@@ -311,8 +311,11 @@ impl Control {
             ControlInput::Committed(index, entry) => {
                 if index > self.read {
                     self.read = index;
+                    let restarted = self.table.restarted_by(entry);
                     self.table.apply(entry);
-                    self.leadership.iter_mut().for_each(Leader::note_entry);
+                    if let Some(leadership) = &mut self.leadership {
+                        leadership.note_entry(restarted);
+                    }
                 }
             }
             ControlInput::Empty(index) => self.read = self.read.max(index),

@@ -126,8 +126,11 @@ impl Leader {
         self.has_all_voters || !holds(Rule::SettleWithAllVoters)
     }
 
-    pub fn note_entry(&mut self) {
+    /// `restarted` is the node whose new start the entry records.
+    pub fn note_entry(&mut self, restarted: Option<NodeId>) {
         (self.idle_with, self.awaited_since) = (None, None);
+        // A new Raft leader has not seen it down, but may still get reports about its previous start.
+        self.usages.excuse(restarted.into_iter(), self.grants.ran_ms());
     }
 
     pub fn note_request(&mut self, change: RowChange) {
@@ -457,7 +460,7 @@ mod tests {
             "{entries:?}"
         );
         ask(&mut leader, 3);
-        leader.note_entry();
+        leader.note_entry(None);
         assert!(leader.asked_for(Millis(AWAITED_MS_MAX)).is_some());
     }
 }

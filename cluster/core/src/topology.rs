@@ -344,6 +344,12 @@ impl Topology {
         self.rows.iter().filter(|row| holds(row)).all(is_safe)
     }
 
+    /// The node of which this entry records a new start, if the table has an earlier one.
+    pub fn restarted_by(&self, entry: &Entry) -> Option<NodeId> {
+        let Entry::Node { node, facts } = entry else { return None };
+        self.node(*node).filter(|known| known.start < facts.start).map(|_| *node)
+    }
+
     /// Changes the table as the entry says. What is refused changes nothing, and is returned.
     pub fn apply(&mut self, entry: &Entry) -> Vec<(Option<Shard>, Refusal)> {
         match entry {

@@ -61,7 +61,7 @@ const OF_OPERATIONS: [Rule; 9] = [
 fn each_rule_that_is_left_out_is_missed() {
     let caught = |rule| {
         let (run, seeds): (fn(_, _, _) -> _, _) =
-            if OF_OPERATIONS.contains(&rule) { (operate, OPERATIONS) } else { (run, SEEDS) };
+            if OF_OPERATIONS.contains(&rule) { (operate, OPERATIONS) } else { (run, 3 * SEEDS) };
         // A failed assertion also counts as detecting it.
         let keeps = |seed| catch_unwind(|| run(seed, Some(rule), false)).is_ok_and(|it| it.is_ok());
         !(0..seeds).all(keeps)

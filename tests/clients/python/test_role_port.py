@@ -492,4 +492,5 @@ def test_a_client_that_reconnects_to_a_stopping_primary_gets_no_error(tmp_path):
         while process.poll() is None:
             with contextlib.suppress(ConnectionError):
                 replies.add(Raw(old + ROLE)("SET", "a", 1))
+        cluster.stop(old)
         assert replies <= {"OK"}

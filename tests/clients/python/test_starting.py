@@ -261,7 +261,8 @@ def test_every_map_is_whole_through_restarts_failovers_and_changes_of_the_layout
                     # Lettuce would not follow MOVED to a node that returns, unless it is listed meanwhile.
                     survivor = next(iter(cluster.servers.values())).lane_ports[0]
                     with Session(survivor, PASSWORD) as session:
-                        until(lambda: session("CLUSTER NODES").count("master,fail") == 2)
+                        listed = 1 if advertise == "node" else 2
+                        until(lambda: session("CLUSTER NODES").count("master,fail") == listed)  # noqa: B023
                 cluster.start(port)
                 cluster.wait_until_replicated(port)
                 change_layout(cluster, layout)

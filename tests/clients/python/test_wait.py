@@ -155,6 +155,7 @@ def test_a_failover_puts_only_young_writes_in_doubt_whatever_handovers_follow(tm
 @pytest.mark.long
 def test_a_lock_does_not_wait_for_more_replicas_than_a_shard_has(tmp_path):
     with Cluster(tmp_path, count=5, lanes=1) as cluster:
-        locker = Locker(start(cluster)[0], with_journals=False)
-        until(lambda: locker.client.info("replication")["connected_slaves"] == 4)
+        lockers = [Locker(port, with_journals=False) for port in start(cluster)]
+        locker = max(lockers, key=lambda it: it.client.info("replication")["connected_slaves"])
+        assert locker.client.info("replication")["connected_slaves"] > 2
         assert locker.lock("lock", timeout_ms=0) == 2

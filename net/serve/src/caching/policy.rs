@@ -110,7 +110,7 @@ fn shards_of(spec: &CommandSpec, args: Args<'_>) -> impl Iterator<Item = Shard> 
 /// Whether a write must wait for the replies that its connection `is_owed`, because an earlier read could see it. A read
 /// that may wait for an origin is noted.
 #[inline]
-pub fn overtakes_load(
+pub fn overtakes_read(
     classes: &Classes,
     spec: &CommandSpec,
     args: Args<'_>,

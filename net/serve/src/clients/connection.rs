@@ -93,7 +93,7 @@ pub struct Connection {
     /// While replies are owed, a bit for each slot, modulo 64, that their commands may use. No hot copy answers for these.
     pub busy_slots: u64,
     /// The reads that later writes wait for.
-    pub loading_slots: LateReads,
+    pub late_reads: LateReads,
     /// Set while a command that may wait for keys is under way: the number of its reply's place,
     /// and the lane where it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
@@ -142,7 +142,7 @@ impl Connection {
             window: Window::UNLIMITED,
             forwarded: 0,
             busy_slots: 0,
-            loading_slots: LateReads::default(),
+            late_reads: LateReads::default(),
             blocked: None,
             leaving_for: None,
             above_soft_since_ms: None,

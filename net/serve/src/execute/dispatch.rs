@@ -13,7 +13,7 @@ use ringlane_store::{Asked, ClassUses, KEY_BYTES_MAX};
 use smallvec::SmallVec;
 
 use crate::access::{check, login, waiting};
-use crate::caching::policy::{is_scattered, overtakes_load, writes_through};
+use crate::caching::policy::{is_scattered, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::role_port;
 use crate::clients::waits::WaitsFor;
@@ -150,9 +150,9 @@ impl LaneState {
         let connection = self.connections.get(id).expect("looked up by the caller");
         let queued = connection.transaction.is_some() && spec.is_queued();
         let owed = connection.replies.places_waiting() > 0;
-        let loading = (&mut connection.loading_slots, owed);
+        let loading = (&mut connection.late_reads, owed);
         if !queued
-            && (overtakes_load(self.store.classes(), spec, args, loading)
+            && (overtakes_read(self.store.classes(), spec, args, loading)
                 || owed && self.may_overtake(spec, target, args))
         {
             self.wait_for_answers(id);

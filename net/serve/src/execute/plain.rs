@@ -11,7 +11,7 @@ use ringlane_store::{Asked, BLOB_BYTES_MIN, ClassUses, Classes, KEYS_AHEAD, Key,
 
 use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
-use crate::caching::policy::{bit_of, class_level, overtakes_load, writes_through};
+use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::cold::fetches::Fetches;
 use crate::cold::queues::QueueId;
@@ -532,7 +532,7 @@ fn has_checks(classes: &Classes, connection: &Connection) -> bool {
 #[inline]
 fn has_policies(classes: &Classes, connection: &Connection) -> bool {
     classes.uses(ClassUses::CONSISTENCY | ClassUses::FILLS)
-        || connection.loading_slots.has_unconfirmed()
+        || connection.late_reads.has_unconfirmed()
 }
 
 /// Whether a command must be refused, or the class of its key needs more than the fast path does.
@@ -550,7 +550,7 @@ fn needs_dispatch(
     has_policies(classes, connection)
         && (class_level(classes, spec, args) != Level::Async
             || writes_through(classes, spec, args, connection.session.database)
-            || overtakes_load(classes, spec, args, (&mut connection.loading_slots, is_owed)))
+            || overtakes_read(classes, spec, args, (&mut connection.late_reads, is_owed)))
 }
 
 #[inline]

@@ -52,7 +52,7 @@ pub(super) fn apply_policies(
     }
     if state.is_spread {
         if !spec.may_replicate() && !in_transaction {
-            connection.loading_slots.note_unconfirmed(spec, args);
+            connection.late_reads.note_unconfirmed(spec, args);
         }
     } else {
         // In the layout `single`, the connection's output waits instead of the request.

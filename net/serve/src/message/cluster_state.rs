@@ -180,7 +180,7 @@ impl SharedClusterState {
     }
 
     /// Ends the lease, and makes the lanes tell their peers. Returns whether all of those know.
-    pub fn leave(&self) -> bool {
+    pub fn try_to_leave(&self) -> bool {
         self.is_leaving.store(true, Ordering::Release);
         self.lanes.iter().all(|lane| lane.has_left.load(Ordering::Acquire))
     }

@@ -138,6 +138,8 @@ fn every_lane_with_primary_shards_is_listed_as_a_primary() {
         format!("{} cache1:{}@0 master - 0 1 connected 8192-12287", id(1, 1, 1), port + 1),
         format!("{} cache2:7379@0 master - 0 1 disconnected 4096-8191", id(2, 1, 0)),
         format!("{} cache2:7380@0 master - 0 1 disconnected 12288-16383", id(2, 1, 1)),
+        format!("{} cache3:7379@0 master,fail - 0 0 disconnected", id(3, 1, 0)),
+        format!("{} cache3:7380@0 master,fail - 0 0 disconnected", id(3, 1, 1)),
     ];
     for (mut client, me) in
         [(cluster.server.client(), 0), (cluster.lane(0), 0), (cluster.lane(1), 1)]
@@ -172,7 +174,7 @@ fn every_lane_with_primary_shards_is_listed_as_a_primary() {
     expect_lines(
         &mut cluster.lane(1),
         "CLUSTER INFO",
-        &["cluster_slots_ok:16384", "cluster_known_nodes:4", "cluster_size:4"],
+        &["cluster_slots_ok:16384", "cluster_known_nodes:6", "cluster_size:4"],
     );
 }
 
@@ -184,6 +186,7 @@ fn a_node_may_be_one_primary() {
     let lines = [
         format!("{one} cache1:{port}@0 myself,master - 0 1 connected 0-4095 8192-12287"),
         format!("{two} cache2:6379@0 master - 0 1 disconnected 4096-8191 12288-16383"),
+        format!("{} cache3:6379@0 master,fail - 0 0 disconnected", id(3, 1, u64::MAX)),
     ];
     for mut client in [cluster.server.client(), cluster.lane(1)] {
         assert_eq!(nodes(&mut client), lines);
@@ -205,11 +208,7 @@ fn a_lane_port_redirects_to_the_host_that_its_node_announces() {
 fn a_node_names_itself_for_slots_without_a_primary() {
     let mut cluster = Cluster::without_table(&[]);
     let mut client = cluster.lane(1);
-    let port = cluster.server.lane_ports[1];
-    let lines = nodes(&mut client);
-    assert!(lines.len() == 1, "{lines:?}");
-    assert!(lines[0].ends_with(&format!(" 127.0.0.1:{port}@0 myself,master - 0 0 connected")));
-    assert_eq!(client.say("CLUSTER SLOTS"), "*0\r\n");
+    assert!(client.say("CLUSTER SLOTS").starts_with("-CLUSTERDOWN "));
     expect_lines(&mut client, "CLUSTER INFO", &["cluster_slots_assigned:0", "cluster_size:0"]);
     assert!(client.say("CLUSTER INFO").contains("\r\ncluster_state:fail\r\n"));
 
@@ -227,7 +226,10 @@ fn a_node_names_itself_for_slots_without_a_primary() {
     let lines = nodes(&mut client);
     assert_eq!(lines[0], before[0].replace(" 1 connected 0-4095", " 2 connected 0-8191"));
     assert_eq!(lines[1], before[1].replace(" 8192-12287", " 8192-16383"));
-    assert_eq!(lines.len(), 2);
+    assert!(
+        lines[2..].iter().all(|it| it.ends_with("master,fail - 0 0 disconnected")),
+        "{lines:?}"
+    );
     assert!(client.say("CLUSTER SLOTS").starts_with("*2\r\n"));
     expect_lines(
         &mut client,
@@ -240,12 +242,12 @@ fn a_node_names_itself_for_slots_without_a_primary() {
             "cluster_my_epoch:1",
         ],
     );
-    // This node restarts too, and gets a new id.
+    // This node restarts too, and keeps its id.
     cluster.start(1, 2);
     cluster.publish();
-    assert_eq!(body(&client.say("CLUSTER MYID")), id(1, 2, 1));
+    assert_eq!(body(&client.say("CLUSTER MYID")), id(1, 1, 1));
     let port = cluster.server.lane_ports[1];
-    let line = format!("{} cache1:{port}@0 myself,master - 0 0 connected 8192-16383", id(1, 2, 1));
+    let line = format!("{} cache1:{port}@0 myself,master - 0 0 connected 8192-16383", id(1, 1, 1));
     assert_eq!(nodes(&mut client)[1], line);
     assert!(client.say("CLUSTER INFO").contains("\r\ncluster_slots_ok:0\r\n"));
 }

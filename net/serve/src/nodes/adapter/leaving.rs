@@ -23,7 +23,7 @@ impl Lanes {
                 && !table.is_single()
                 && primaries.all(|it| it.node != published.me.node)
         });
-        let is_done = !can_leave || cluster_state.leave();
+        let is_done = !can_leave || cluster_state.try_to_leave();
         self.shared().ring_doorbells();
         is_done
     }

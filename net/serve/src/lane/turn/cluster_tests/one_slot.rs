@@ -21,13 +21,16 @@ fn ask_observed(nodes: &mut Nodes, keys: &[String], command: &str) -> String {
     let (mut client, mut observer) = (nodes.client(0), nodes.client(1));
     client.send(command);
     let mut seen = ":0".to_owned();
-    loop {
+    for _ in 0..TURNS_MAX {
         if !seen.is_empty() {
             observer.send(&format!("EXISTS {} {}", keys[0], keys[KEYS - 1]));
         }
         for lane in nodes.lanes() {
             lane.tick();
             lane.turn().expect("the ring works");
+            if lane.is_upkeep_due() {
+                lane.upkeep();
+            }
         }
         seen = observer.hear();
         assert_ne!(seen, ":1", "half of the command is visible");
@@ -36,6 +39,7 @@ fn ask_observed(nodes: &mut Nodes, keys: &[String], command: &str) -> String {
             return reply;
         }
     }
+    panic!("the command is not answered");
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn writes_in_flight_to_a_node_that_has_left_run_once_at_the_new_primary() {
     nodes.change(shard, Step::Promote(member(2, 1)));
     nodes.version += 1;
     (1..NODES).for_each(|node| nodes.show(node));
-    while !nodes.nodes[1].cluster_state().leave() {
+    while !nodes.nodes[1].cluster_state().try_to_leave() {
         nodes.come_to_rest();
     }
     let (mut client, mut other) = (nodes.client(0), nodes.client(0));
