@@ -99,6 +99,14 @@ groups:
         annotations:
           summary: "Some nodes have no in-sync replica, and are probably down."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneLinks
+        expr: ringlane_cluster_links_broken >= 1
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "This node cannot reach another one that runs; the cluster's status names both."
+          description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneZones
         expr: ringlane_cluster_shards_in_one_zone >= 1
         for: 300s

@@ -176,7 +176,7 @@ def test_a_read_of_many_long_values_is_offloaded(client, port):
     assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values())
     # The lanes look up and decompress the keys of a pattern in slices. Only a long reply is left for a helper thread.
     assert info(port, "commands_run_aside") == before + 2
-    slices = info(port, "work_several_lanes")["slices"]
+    slices = client.info("work").get("work_several_lanes", {"slices": 0})["slices"]
     client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in list(data) * 31))
     assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values()) * 32
     assert info(port, "work_several_lanes")["slices"] > slices

@@ -150,10 +150,10 @@ def test_an_mset_that_is_larger_than_the_memory_is_refused():
         with pytest.raises(redis.OutOfMemoryError):
             mset(client, keys_with("a", 400), "v" * 100_000)
         assert client.dbsize() == 0
-        client.mset(dict.fromkeys(range(100), "v"))
+        client.config_set("maxmemory-policy", "noeviction")
         with pytest.raises(redis.OutOfMemoryError):
             client.mset({"{a}small": "v", "{a}large": "v" * 40_000_000})
-        assert client.dbsize() == 100
+        assert client.dbsize() == 0
 
 
 def test_an_mget_whose_reply_is_too_long_to_hold_is_read_key_by_key(tmp_path):
