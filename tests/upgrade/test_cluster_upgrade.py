@@ -304,7 +304,9 @@ def test_the_role_ports_are_named_once_the_last_node_is_upgraded(released, clust
         status = cluster.wait_until_replicated(port)
         if port != last:
             assert status["protocol"] == before["protocol"]
-            assert f"127.0.0.1:{last}" in status["old-nodes"]
+            # A Raft leader of the released version takes its own protocol for the newest.
+            upgraded = [node_ids(status)[f"127.0.0.1:{it}"] for it in early[: early.index(port) + 1]]
+            assert status["leader"] not in upgraded or f"127.0.0.1:{last}" in status["old-nodes"]
             until(lambda: named_primary() in cluster.ports)
             # What the released protocol has keeps working meanwhile.
             with sentinel.master_for("mymaster", password=PASSWORD) as client:
@@ -329,4 +331,4 @@ def test_the_role_ports_are_named_once_the_last_node_is_upgraded(released, clust
     shutil.rmtree(directory)
     cluster.start(last, released)
     until(lambda: "runs an older version of Ringlane" in cluster.logs())
-    until(lambda: "update the older one" in cluster.servers[last].logged())
+    until(lambda: "upgrade the older one" in cluster.servers[last].logged())

@@ -54,6 +54,26 @@ def check_readers(writer_port, reader_port, tag):
         assert client.delete(*keys, *keys) == KEY_COUNT
 
 
+def check_replica_reader(writer_port, reader_port, tag):
+    """A replica answers an MGET of up to 256 keys itself."""
+    keys, is_done = keys_with(tag, 200), threading.Event()
+
+    def write():
+        with connect(writer_port) as client:
+            for number in itertools.takewhile(lambda _: not is_done.is_set(), itertools.count()):
+                mset(client, keys, number)
+
+    with connect(reader_port) as client, ThreadPoolExecutor() as pool:
+        client.readonly()
+        writes = pool.submit(write)
+        try:
+            assert {len(set(client.mget(keys))) for _ in range(1000)} == {1}
+        finally:
+            is_done.set()
+        writes.result()
+        assert any(lane["replica_reads"] for lane in client.info("nodes").values())
+
+
 @contextlib.contextmanager
 def writing(port, keys):
     """Runs the block in the middle of a series of MSETs, which ends with the server."""
@@ -97,6 +117,7 @@ def test_no_client_and_no_replica_sees_half_of_an_mset(tmp_path):
         front, owner, other = cluster.ports
         tag = cluster.keys_of(owner, 1)[0].decode()
         check_readers(front, other, tag)
+        check_replica_reader(owner, other, tag)
         keys = keys_with(tag, 20_000)
         with connect(front) as client:
             client.execute_command("CLIENT", "CONSISTENCY", "strong")

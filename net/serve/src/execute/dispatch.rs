@@ -993,7 +993,7 @@ fn joins_run(action: &Action) -> bool {
 
 /// True if the command's keys are of several slots.
 #[inline]
-fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
+pub(super) fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
     if matches!(spec.keys, Keys::First) {
         return false;
     }

@@ -13,6 +13,7 @@ use crate::clients::gate::Gate;
 use crate::clients::waits::WaitsFor;
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
+use crate::execute::dispatch::has_several_slots;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
@@ -89,7 +90,10 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
                 }
             }
             connection.session.at_replica = Some(age);
-            return match routed.filter(|_| !spec.merge.is_by_key()) {
+            // The keys of one slot are read in one step, so that no write falls between them.
+            return match routed
+                .filter(|_| !spec.merge.is_by_key() || !has_several_slots(spec, args))
+            {
                 Some(key) => router.at_holder(key.slot, age),
                 None => Placement::Replica(Target::Several, age),
             };
