@@ -38,6 +38,11 @@ fn operations_lose_nothing_and_end_fully_replicated() {
 }
 
 #[test]
+fn steady_reads_do_not_hide_that_a_replica_has_lost_groups() {
+    assert_eq!(run(1_798_000_000_515, None, false).err(), None);
+}
+
+#[test]
 fn random_eviction_does_not_prefer_new_keys() {
     for seed in [154, 1_798_347_647_074] {
         assert_eq!(operate(seed, None, false).err(), None, "seed {seed}");

@@ -450,7 +450,9 @@ impl<P: Payload> Primary<P> {
         if matches!(other.progress, Progress::Streaming) {
             other.disk.note(disk, have.last.number);
         }
-        if was_unknown || before != (other.beat, other.got) {
+        // Steady reads must not hide that groups were lost.
+        let lacks_groups = matches!(other.progress, Progress::Streaming) && other.got < other.sent;
+        if was_unknown || before.1 != other.got || (before.0 != other.beat && !lacks_groups) {
             other.note_progress(now);
         }
     }
