@@ -25,9 +25,9 @@ use crate::io::session::PortKind;
 use crate::lane::thread::{self, Failure, LaneThread, Plan};
 use crate::lanes::Lanes;
 use crate::memory::{controller, trainer};
+use crate::message::block::Block;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::disk::Stage;
-use crate::message::lane_message::Envelope;
 use crate::message::mailbox;
 use crate::message::origins::OriginQueue;
 use crate::message::outbox::{MAILBOX_MESSAGES_MAX, Peer};
@@ -570,9 +570,9 @@ fn new_shared(
 /// A mailbox for every ordered pair of lanes; each lane's ends, by peer.
 fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
     // Receiving ends by receiver, filled in the order of the senders.
-    let mut receivers: Vec<VecDeque<Option<mailbox::Receiver<Envelope>>>> =
+    let mut receivers: Vec<VecDeque<Option<mailbox::Receiver<Block>>>> =
         (0..lanes).map(|_| VecDeque::new()).collect();
-    let mut senders: Vec<Vec<Option<mailbox::Sender<Envelope>>>> = Vec::new();
+    let mut senders: Vec<Vec<Option<mailbox::Sender<Block>>>> = Vec::new();
     for from in 0..lanes {
         let mut ends = Vec::new();
         for (to, inbox) in receivers.iter_mut().enumerate() {

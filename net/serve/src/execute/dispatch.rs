@@ -27,6 +27,7 @@ use crate::execute::counted::Counted;
 use crate::execute::disk_checks::{check_disk, waits_for_disk};
 use crate::execute::plain::Course;
 use crate::execute::policies::apply_policies;
+use crate::execute::records;
 use crate::execute::refusals::forbidden;
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
@@ -535,7 +536,6 @@ impl LaneState {
         }
         let to = self.reserve(id, false);
         let gather = self.begin_gather(to, Merge::SpreadOk, options.version, pairs.len());
-        let mut local = Box::<Parcel>::default();
         for (part, pair) in pairs.enumerate() {
             let key_of = self.store.key(options.database, pair[0]);
             let routed = RoutedKey::new(1, key_of.slot, key_of.hash);
@@ -543,15 +543,15 @@ impl LaneState {
             let request = Request::new(return_to, spec, Some(routed), options).sent_by(id);
             let lane = self.owners.lane_of(key_of.slot);
             if lane == self.lane {
-                local.push(request, pair, args.blobs());
+                self.outbox.request(lane, request, pair, args.blobs());
             } else {
                 self.request(lane, request, pair, args.blobs());
             }
         }
-        self.run_parcel(self.lane, local);
+        records::run_own(self);
     }
 
-    /// Sends one request a key, to the lane of each.
+    /// Sends each key to its lane. The keys of one lane share a header in its block, and each can wait by itself.
     fn scatter_keys(&mut self, call: &Call<'_>, options: ExecOptions) {
         let Call { connection: id, spec, args, .. } = *call;
         // `INVALIDATE KEYS` repeats its subcommand in each request.
@@ -560,7 +560,6 @@ impl LaneState {
         let keys = args.len() - first;
         let to = self.reserve(id, false);
         let gather = self.begin_gather(to, merge, options.version, keys);
-        let mut local = Box::<Parcel>::default();
         for (part, key) in args.from(first).iter().enumerate() {
             let words = &[&args[1], key][2 - first..];
             let key_of = self.store.key(options.database, key);
@@ -572,12 +571,12 @@ impl LaneState {
             request.at_replica = holder.and(options.at_replica);
             let lane = holder.unwrap_or_else(|| self.owners.lane_of(key_of.slot));
             if lane == self.lane {
-                local.push(request, words, &[]);
+                self.outbox.request(lane, request, words, &[]);
             } else {
                 self.request(lane, request, words, &[]);
             }
         }
-        self.run_parcel(self.lane, local);
+        records::run_own(self);
     }
 
     /// The lanes that a command on whole databases concerns: this one alone, or all.

@@ -36,7 +36,7 @@ impl LaneState {
         version: Version,
         parts: usize,
     ) -> u32 {
-        let (merge, replies) = (merge.into(), ReplyBuffer::default());
+        let (merge, replies) = (merge.into(), self.outbox.fresh_buffer());
         let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
@@ -94,6 +94,7 @@ impl LaneState {
                 } else {
                     merge_replies(merge, gather.version, (&replies, &parts), &mut out);
                 }
+                self.outbox.recycle_buffer(replies);
             }
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {

@@ -1,5 +1,5 @@
 //! This is the fast path for single-key commands (`Flags::PLAIN`) outside transactions and tracking, which are nearly
-//! all commands. They run on this lane or go into the parcel for their key's lane. The checks on a client are made once
+//! all commands. They run on this lane or go into the block for their key's lane. The checks on a client are made once
 //! for a run of its commands. `dispatch` would treat each of them the same way, and handles everything else in a batch.
 //! In a cluster, that lane may be on another node.
 
@@ -42,7 +42,7 @@ use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
 /// a tenth of a GET.
-const TIMED_TOGETHER_MAX: usize = 8;
+pub(super) const TIMED_TOGETHER_MAX: usize = 8;
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct Looked {
@@ -499,7 +499,7 @@ fn lenders(state: &LaneState) -> usize {
     }
 }
 
-/// Puts a command into the parcel for a lane, and reserves a place for its reply.
+/// Puts a command into the outbox for a lane, and reserves a place for its reply.
 #[inline(never)]
 fn forward(
     outbox: &mut Outbox,
@@ -513,14 +513,14 @@ fn forward(
         busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
-    let mut request = Request::new(return_to, spec, routed, *options).named(words[0]);
+    let mut request = Request::new(return_to, spec, routed, *options);
     if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
         request.epoch = nodes.epoch(slot);
         if spec.may_replicate() {
             connection.session.written.insert(Shard::of(slot));
         }
     }
-    outbox.request(lane, request, &words[1..], &[]);
+    outbox.forward(lane, request, words);
 }
 
 /// See `Client::has_checks`.

@@ -150,6 +150,24 @@ pub fn run_part(
     call(store, (merge, spec), args, routed, options, None, out)
 }
 
+/// Runs a command with several keys for one of them, which needs no rights and no interpreter.
+#[inline(always)]
+pub fn run_key(
+    store: &mut Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    key: RoutedKey,
+    options: &ExecOptions,
+    out: &mut ReplyBuffer,
+) -> Outcome {
+    let reads = store.reads();
+    let ran = call(store, (Merge::Single, spec), args, Some(key), options, None, out);
+    if ran == Outcome::Offload {
+        store.set_reads(reads); // It runs again.
+    }
+    ran
+}
+
 /// Runs a command that names keys by patterns. None: it has to know what those keys hold first, and
 /// nothing has happened.
 pub fn run_looking_up(

@@ -23,7 +23,7 @@ pub struct ReplyBuffer {
 }
 
 /// A position in a `ReplyBuffer`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mark {
     bytes: usize,
     blobs: usize,
@@ -47,6 +47,17 @@ impl Mark {
     pub fn after(self, bytes: usize) -> Self {
         Self { bytes: self.bytes + bytes, ..self }
     }
+
+    /// How many large values stand before it.
+    pub fn blobs_before(self) -> usize {
+        self.blobs
+    }
+
+    /// The position behind so many large values that stand here or earlier.
+    #[must_use]
+    pub fn after_blobs(self, blobs: usize) -> Self {
+        Self { blobs: self.blobs + blobs, ..self }
+    }
 }
 
 impl ReplyBuffer {
@@ -57,6 +68,12 @@ impl ReplyBuffer {
     /// All bytes to send, large values included.
     pub fn len(&self) -> usize {
         self.bytes.len() + self.blob_bytes
+    }
+
+    /// The memory that the buffer owns.
+    #[inline]
+    pub fn capacity_bytes(&self) -> usize {
+        self.bytes.capacity() + self.blobs.capacity() * size_of::<(usize, Bytes)>()
     }
 
     /// Bytes of the large values, which are shared.

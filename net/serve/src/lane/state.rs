@@ -187,6 +187,8 @@ pub(crate) struct LaneState {
     /// Parcels that were cut because they took their time: the lane that sent each, and the request
     /// that is next. One a lane at most.
     pub cut_parcels: Vec<(LaneId, Box<Parcel>, usize)>,
+    /// Reused for the keys that this lane owns of a command with several.
+    pub own_lookahead: crate::execute::lookahead::Lookahead,
     /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
     pub pause: Option<crate::execute::held::Pause>,
     pub unpaused: crate::execute::held::Unpaused,
@@ -346,6 +348,7 @@ impl LaneState {
             own_questions: VecDeque::new(),
             own_scans: VecDeque::new(),
             cut_parcels: Vec::new(),
+            own_lookahead: crate::execute::lookahead::Lookahead::default(),
             pause: None,
             unpaused: crate::execute::held::Unpaused::default(),
             cuts: Vec::new(),

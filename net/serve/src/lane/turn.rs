@@ -2,6 +2,7 @@
 //! parcels to other lanes and sends replies. It is the only place where a lane waits.
 
 mod activities;
+mod blocks;
 mod catch_up;
 #[cfg(test)]
 mod cluster_tests;
@@ -30,9 +31,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use activities::{BETWEEN_TURNS, EACH_TICK};
+use blocks::Inbound;
 use links::LinkSends;
 use push_barrier::PushBarrier;
 use relay::Relays;
+#[cfg(any(test, fuzzing))]
 use ringlane_base::LaneId;
 use ringlane_store::Budget;
 use sends::Tried;
@@ -80,8 +83,6 @@ const CORK_BYTES_MAX: Threshold = Threshold::new(16 << 10, 40);
 const LISTENERS_A_TURN_MAX: usize = 64;
 /// Entries that upkeep may touch in one slice, some 100 ns each.
 const UPKEEP_UNITS: u32 = 400;
-/// The most messages that a turn takes from one mailbox.
-const MESSAGES_PER_MAILBOX_MAX: Threshold = Threshold::new(64, 3);
 
 const READ_INBOX: u32 = 1;
 
@@ -97,6 +98,7 @@ pub struct Lane {
     ring: Ring,
     listeners: Listeners,
     peers: Vec<Option<Peer>>,
+    inbound: Inbound,
     doorbell: Arc<OwnedFd>,
     /// Messages from threads other than lanes.
     inbox: flume::Receiver<Message>,
@@ -157,6 +159,7 @@ impl Lane {
             state,
             ring,
             listeners,
+            inbound: Inbound::new(peers.len()),
             peers,
             doorbell: Arc::clone(&doorbell),
             inbox: own.inbox.open(),
@@ -297,6 +300,7 @@ impl Lane {
         let line = &self.state.shared.lines[self.state.lane.index()];
         line.doze.prepare_sleep();
         if (self.has_messages() && !self.state.pacer.must_wait())
+            || self.can_send()
             || self.has_stream_messages()
             || crate::disk::adapter::has_news(&self.state)
             || crate::cold::adapter::has_completions(&self.state)
@@ -328,11 +332,6 @@ impl Lane {
             || !self.state.cut_parcels.is_empty()
             || self.has_messages()
             || self.has_frames()
-    }
-
-    /// Whether another lane has posted a message that has not been read yet.
-    fn has_messages(&self) -> bool {
-        self.peers.iter().flatten().any(|peer| !peer.receiver.is_empty())
     }
 
     /// Runs batches and reads messages until none are left or the turn's time is up.
@@ -558,35 +557,14 @@ impl Lane {
         }
     }
 
-    /// Reads messages from other lanes, at least one from each, until the turn's time is up.
+    /// Reads what other nodes and other lanes have sent.
     fn read_messages(&mut self) {
         if self.state.nodes.is_some() {
             self.read_links(true);
         }
-        for peer in 0..self.peers.len() {
-            let from = LaneId(peer as u16);
-            for _ in 0..MESSAGES_PER_MAILBOX_MAX.get() {
-                if !self.state.cut_parcels.is_empty() && !self.state.finish_cut_parcel(from) {
-                    break;
-                }
-                let Some(envelope) = self.peers[peer].as_mut().and_then(|peer| peer.receiver.pop())
-                else {
-                    break;
-                };
-                self.on_message(envelope);
-                if self.state.has_cut_parcel(from) || self.clock.wall_us() > self.budget_us {
-                    break;
-                }
-            }
+        if self.peers.len() > 1 {
+            self.read_blocks();
         }
-    }
-
-    fn on_message(&mut self, envelope: Envelope) {
-        self.state.stats.parcels_received += 1;
-        if let LaneMessage::Requests(parcel) = &envelope.message {
-            self.state.stats.requests_received += parcel.requests.len() as u64;
-        }
-        self.handle_message(envelope);
     }
 
     /// Handles a message from a lane of this node or of another node.
@@ -656,27 +634,6 @@ impl Lane {
                 acknowledgement::on_await(&mut self.state, envelope.from, gather, version);
             }
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
-        }
-    }
-
-    /// Posts this turn's parcels and wakes the lanes that sleep.
-    fn send_parcels(&mut self) {
-        if self.state.outbox.take_tells() {
-            self.publish_watermarks();
-        }
-        if self.state.outbox.is_empty() {
-            return;
-        }
-        for (index, peer) in self.peers.iter_mut().enumerate() {
-            let Some(peer) = peer else { continue };
-            if self.state.outbox.deliver(LaneId(index as u16), &mut peer.sender) {
-                let line = &self.state.shared.lines[index];
-                if line.doze.sender_should_wake()
-                    && let Some(waker) = line.waker.get()
-                {
-                    self.ring.wake_lane(waker);
-                }
-            }
         }
     }
 

@@ -42,7 +42,10 @@ impl LaneState {
         let buffers = if keys_alone {
             0
         } else {
-            clients.owned + self.intake.forwarded() + self.regions.queued_bytes()
+            clients.owned
+                + self.intake.forwarded()
+                + self.regions.queued_bytes()
+                + self.outbox.pooled_bytes()
         };
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
         let used = self.store.memory().total();

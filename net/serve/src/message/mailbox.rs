@@ -93,6 +93,14 @@ impl<T> Drop for Shared<T> {
 #[derive(Clone, Copy, Debug)]
 pub struct Watermark(usize);
 
+impl Watermark {
+    /// The position so many messages later.
+    #[must_use]
+    pub fn after(self, messages: usize) -> Self {
+        Self(self.0.wrapping_add(messages))
+    }
+}
+
 /// The side that pushes; on the sending lane.
 pub struct Sender<T> {
     shared: Arc<Shared<T>>,
@@ -107,6 +115,8 @@ pub struct Receiver<T> {
     head: usize,
     /// `tail` as last seen: never more than the truth.
     tail_seen: usize,
+    /// `head` at the last `take_was_full`.
+    head_checked: usize,
 }
 
 /// An empty mailbox for at most `capacity` messages, which must be a power of two.
@@ -119,7 +129,7 @@ pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
         slots: (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect(),
     });
     let sender = Sender { shared: Arc::clone(&shared), tail: 0, head_seen: 0 };
-    (sender, Receiver { shared, head: 0, tail_seen: 0 })
+    (sender, Receiver { shared, head: 0, tail_seen: 0, head_checked: 0 })
 }
 
 impl<T> Sender<T> {
@@ -141,6 +151,14 @@ impl<T> Sender<T> {
         // Release: the message is visible to a thread that sees the new tail.
         self.shared.tail.0.store(self.tail, Ordering::Release);
         Ok(())
+    }
+
+    /// Whether `push` would succeed. A sender that finds no room after `Doze::prepare_sleep` may sleep, because the
+    /// receiver will learn of it from `take_was_full`.
+    #[inline]
+    pub fn has_room(&self) -> bool {
+        let has_room = |head: usize| self.tail.wrapping_sub(head) < self.shared.slots.len();
+        has_room(self.head_seen) || has_room(self.shared.head.0.load(Ordering::Relaxed))
     }
 
     /// Announces that this many messages will be pushed, however long the mailbox stays full.
@@ -171,6 +189,20 @@ impl<T> Receiver<T> {
         Some(message)
     }
 
+    /// Whether a message has been taken since the last `take_was_full`.
+    #[inline]
+    pub fn has_freed_space(&self) -> bool {
+        self.head != self.head_checked
+    }
+
+    /// Whether the sender may have found the mailbox full since the last call, and must be woken if it sleeps. Call this
+    /// after taking messages and after `fence_before_waking`.
+    #[inline]
+    pub fn take_was_full(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.head_checked, self.head);
+        self.shared.tail.0.load(Ordering::Relaxed).wrapping_sub(before) >= self.shared.slots.len()
+    }
+
     /// The sender's latest watermark.
     pub fn watermark(&self) -> Watermark {
         Watermark(self.shared.watermark.0.load(Ordering::Acquire))
@@ -187,6 +219,12 @@ impl<T> Receiver<T> {
     pub fn is_empty(&self) -> bool {
         self.head == self.tail_seen && self.shared.tail.0.load(Ordering::Acquire) == self.head
     }
+}
+
+/// Call this between pushing or taking messages and `Doze::take_sleeper`. One call serves any number of mailboxes.
+#[inline]
+pub fn fence_before_waking() {
+    fence(Ordering::SeqCst);
 }
 
 /// Whether a lane sleeps or is about to. Each lane has one, which all its senders share.
@@ -227,10 +265,16 @@ impl Doze {
         self.asleep.0.store(false, Ordering::Relaxed);
     }
 
-    /// After a push, or a batch of them: whether this sender is the one that must wake the receiver.
+    /// `fence_before_waking` and `take_sleeper`, for a thread that has given work to one lane.
     #[inline]
     pub fn sender_should_wake(&self) -> bool {
-        fence(Ordering::SeqCst);
+        fence_before_waking();
+        self.take_sleeper()
+    }
+
+    /// After `fence_before_waking`: whether the caller is the one that must wake the lane.
+    #[inline]
+    pub fn take_sleeper(&self) -> bool {
         // Nearly always it is awake; a plain load leaves its cache line shared.
         self.asleep.0.load(Ordering::Relaxed) && self.asleep.0.swap(false, Ordering::Relaxed)
     }
@@ -465,6 +509,38 @@ mod loom_tests {
                 thread::yield_now();
             }
             assert!(!knows || taken == Some(7));
+            thread.join().unwrap();
+        });
+    }
+
+    /// If the wake-up could be lost, loom would report a deadlock.
+    #[test]
+    fn a_sender_that_sleeps_at_a_full_mailbox_is_woken() {
+        loom::model(|| {
+            let (mut sender, mut receiver) = channel(2);
+            let doze = Arc::new(Doze::new());
+            let bell = Arc::new(Bell { rung: Mutex::new(false), changed: Condvar::new() });
+            let (its_doze, its_bell) = (Arc::clone(&doze), Arc::clone(&bell));
+            let thread = thread::spawn(move || {
+                for number in 0..3 {
+                    while sender.push(number).is_err() {
+                        its_doze.prepare_sleep();
+                        if !sender.has_room() {
+                            its_bell.wait();
+                        }
+                        its_doze.awake();
+                    }
+                }
+            });
+            for _ in 0..3 {
+                while receiver.pop().is_none() {
+                    thread::yield_now();
+                }
+                fence_before_waking();
+                if receiver.take_was_full() && doze.take_sleeper() {
+                    bell.ring();
+                }
+            }
             thread.join().unwrap();
         });
     }

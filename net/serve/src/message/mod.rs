@@ -1,10 +1,11 @@
-//! This module holds the communication between lanes: bounded mailboxes (`mailbox`), the messages in them
-//! (`lane_message`, `parcel`, `notes`), and replies that are merged from several lanes (`gather`, `merge`). It also
+//! This module holds the communication between lanes: bounded mailboxes (`mailbox`), the blocks in them
+//! (`block`) with their messages (`lane_message`, `parcel`, `notes`), and replies that are merged from several lanes (`gather`, `merge`). It also
 //! holds the small amount of state that all lanes share (`shared`).
 
 pub mod alerts;
 pub mod ask;
 pub mod backlog;
+pub mod block;
 pub mod client_filter;
 pub mod cluster_state;
 pub mod cluster_users;
@@ -23,6 +24,7 @@ pub mod origins;
 pub mod outbox;
 pub mod parcel;
 pub mod permit;
+pub mod pool;
 pub mod redirect;
 pub mod region_reply;
 pub mod region_sessions;

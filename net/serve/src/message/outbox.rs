@@ -1,49 +1,87 @@
-//! The outbox collects this lane's messages to other lanes: usually one parcel per turn and lane, and the rarer
-//! messages.
+//! The outbox collects this lane's messages to other lanes. A lane of this node gets one block in a turn. The messages for
+//! a lane of another node wait here until the end of the turn, when its link takes them.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringlane_base::LaneId;
 
-use crate::message::lane_message::{Envelope, LaneMessage};
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::message::block::{self, Block, OpenBlock};
+use crate::message::lane_message::LaneMessage;
 use crate::message::mailbox::{Receiver, Sender};
 use crate::message::notes::{NOTES_PER_MESSAGE_MAX, Note};
 use crate::message::parcel::{Parcel, Request};
+use crate::message::pool::Pool;
 use crate::message::relays::Relays;
 use crate::threshold::Threshold;
 
-/// The capacity of a mailbox between two lanes. Further messages wait in the sender's outbox.
-pub const MAILBOX_MESSAGES_MAX: usize = 256;
+/// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender goes on filling its next block.
+pub const MAILBOX_MESSAGES_MAX: usize = 8;
 /// Requests in one parcel; the next opens another. As many as a batch: a lane looks at the time
 /// between two parcels.
 pub const PARCEL_REQUESTS_MAX: usize = 128;
 /// Bytes of requests in one parcel.
 pub const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60);
-/// Empty parcels kept for reuse.
-const SPARE_PARCELS_MAX: usize = 64;
+/// The size with which a new buffer begins.
+const FIRST_BUFFER_BYTES: usize = 1024;
 
 /// The ends of this lane's mailboxes, one pair for each other lane.
 pub struct Peer {
-    pub sender: Sender<Envelope>,
-    pub receiver: Receiver<Envelope>,
+    pub sender: Sender<Block>,
+    pub receiver: Receiver<Block>,
 }
 
-/// Messages that wait to go to one lane.
+/// What waits to go to one lane, in the order of the fields.
 #[derive(Default)]
 struct Pending {
-    requests: Box<Parcel>,
-    answers: Box<Parcel>,
-    /// Messages in order. They go before the parcels that are still being filled.
-    messages: VecDeque<LaneMessage>,
+    full: VecDeque<Block>,
+    open: OpenBlock,
+    /// The parcel that is being filled with requests that are not records.
+    parcel: Option<Box<Parcel>>,
+    /// The lane's position in its list of `Outbox::recipients`. It is None exactly if nothing waits.
+    listed_at: Option<u16>,
+}
+
+impl Pending {
+    /// Returns the block that takes the next record or message, behind everything that waits.
+    #[inline(always)]
+    fn block(&mut self) -> &mut OpenBlock {
+        if let Some(parcel) = self.parcel.take() {
+            self.open.add_message(LaneMessage::Requests(parcel));
+        }
+        if self.open.is_full() {
+            self.close_full_block();
+        }
+        &mut self.open
+    }
+
+    #[cold]
+    fn close_full_block(&mut self) {
+        self.full.push_back(self.open.close());
+    }
+
+    fn blocks(&self) -> usize {
+        self.full.len() + usize::from(!self.open.is_empty() || self.parcel.is_some())
+    }
+
+    #[inline]
+    fn take_block(&mut self) -> Option<Block> {
+        self.block();
+        self.full.pop_front().or_else(|| (!self.open.is_empty()).then(|| self.open.close()))
+    }
 }
 
 /// The outgoing messages of a lane.
 pub struct Outbox {
     me: LaneId,
+    /// The number of this node's lanes. The lanes of other nodes are numbered after them.
+    lanes: usize,
     pending: Vec<Pending>,
-    #[allow(clippy::vec_box, reason = "messages carry these boxes, which are reused")]
-    spare: Vec<Box<Parcel>>,
+    /// The lanes for which something waits: those of this node, and those of other nodes.
+    recipients: [Vec<LaneId>; 2],
+    buffers: Pool<ReplyBuffer>,
+    parcels: Pool<Box<Parcel>>,
     /// Messages that cause pushes have been posted since the last watermark.
     tells: bool,
     parcels_sent: u64,
@@ -56,8 +94,11 @@ impl Outbox {
     pub fn new(me: LaneId, lanes: usize) -> Self {
         Self {
             me,
+            lanes,
             pending: (0..lanes).map(|_| Pending::default()).collect(),
-            spare: Vec::new(),
+            recipients: Default::default(),
+            buffers: Pool::default(),
+            parcels: Pool::default(),
             tells: false,
             parcels_sent: 0,
             requests_sent: 0,
@@ -74,18 +115,44 @@ impl Outbox {
 
     /// Whether anything waits for a lane.
     pub fn has_messages(&self, to: LaneId) -> bool {
-        let pending = &self.pending[to.index()];
-        !(pending.messages.is_empty() && pending.requests.is_empty() && pending.answers.is_empty())
+        self.pending[to.index()].listed_at.is_some()
     }
 
-    /// Takes out everything that waits for a lane, in order.
+    /// Whether anything waits to go to some lane.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.recipients.iter().all(Vec::is_empty)
+    }
+
+    /// The lanes of this node for which something waits.
+    #[inline]
+    pub fn local_recipients(&self) -> &[LaneId] {
+        &self.recipients[0]
+    }
+
+    /// The lanes of other nodes for which something waits.
+    #[inline]
+    pub fn remote_recipients(&self) -> &[LaneId] {
+        &self.recipients[1]
+    }
+
+    /// Takes out everything that waits for a lane of another node, in order.
     pub fn take_messages(&mut self, to: LaneId) -> VecDeque<LaneMessage> {
-        let Some(pending) = self.pending.get_mut(to.index()) else { return VecDeque::new() };
-        seal(pending, &mut self.spare);
-        std::mem::take(&mut pending.messages)
+        let mut messages = VecDeque::new();
+        while let Some(block) = self.pending.get_mut(to.index()).and_then(Pending::take_block) {
+            let (records, mut more) = block.into_parts();
+            debug_assert!(records.is_empty(), "records stay within their node");
+            if messages.is_empty() {
+                messages = more;
+            } else {
+                messages.append(&mut more);
+            }
+        }
+        self.unlist(to);
+        messages
     }
 
-    /// Parcels that went to other lanes, since the start or the last `reset_counts`.
+    /// Blocks that went to other lanes, since the start or the last `reset_counts`.
     pub fn parcels_sent(&self) -> u64 {
         self.parcels_sent
     }
@@ -95,7 +162,7 @@ impl Outbox {
         self.requests_sent
     }
 
-    /// How often another lane's mailbox was too full for a message from this lane.
+    /// How often another lane's mailbox was too full for a block from this lane.
     pub fn mailboxes_full(&self) -> u64 {
         self.mailboxes_full
     }
@@ -104,42 +171,81 @@ impl Outbox {
         (self.parcels_sent, self.requests_sent, self.mailboxes_full) = (0, 0, 0);
     }
 
-    /// Adds a request for another lane to this turn's parcel.
-    #[inline]
-    pub fn request(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
-        debug_assert_ne!(to, self.me, "a lane does not post to itself");
-        let pending = &mut self.pending[to.index()];
-        let full = pending.requests.requests.len() >= PARCEL_REQUESTS_MAX
-            || pending.requests.request_bytes() >= PARCEL_BYTES_MAX.get();
-        if full {
-            let fresh = self.spare.pop().unwrap_or_default();
-            let parcel = std::mem::replace(&mut pending.requests, fresh);
-            pending.messages.push_back(LaneMessage::Requests(parcel));
-        }
-        pending.requests.push(request, args, blobs);
-        self.requests_sent += 1;
+    /// The number of blocks that wait for space in a mailbox.
+    pub fn waiting(&self) -> usize {
+        self.local_recipients().iter().map(|to| self.pending[to.index()].blocks()).sum()
     }
 
-    /// A rarer message, in order after what was posted before it.
-    pub fn post(&mut self, to: LaneId, message: LaneMessage) {
+    /// Adds a request for a lane. Requests for this lane itself wait until `take_own`.
+    #[inline]
+    pub fn request(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
+        if !(blobs.is_empty() && self.add_record(to, &request, request.name, args)) {
+            self.add_to_parcel(to, request, args, blobs);
+        }
+    }
+
+    /// As `request`, for the words of a command that has no large argument, including its name.
+    #[inline(always)]
+    pub fn forward(&mut self, to: LaneId, request: Request, words: &[&[u8]]) {
+        if !self.add_record(to, &request, words[0], &words[1..]) {
+            self.add_to_parcel(to, request.named(words[0]), &words[1..], &[]);
+        }
+    }
+
+    #[inline(always)]
+    fn add_record(&mut self, to: LaneId, request: &Request, name: &[u8], args: &[&[u8]]) -> bool {
+        let is_record = to.index() < self.lanes && block::is_simple(request, args);
+        if is_record {
+            self.records_for(to).add_request(request, name, args);
+            self.requests_sent += u64::from(to != self.me);
+        }
+        is_record
+    }
+
+    #[inline]
+    fn add_to_parcel(&mut self, to: LaneId, request: Request, args: &[&[u8]], blobs: &[Bytes]) {
+        self.list(to);
         let pending = &mut self.pending[to.index()];
-        seal(pending, &mut self.spare);
-        pending.messages.push_back(message);
+        if pending.parcel.as_ref().is_some_and(|parcel| is_full(parcel)) {
+            pending.block();
+        }
+        let parcel = pending.parcel.get_or_insert_with(|| self.parcels.take().unwrap_or_default());
+        parcel.push(request, args, blobs);
+        self.requests_sent += u64::from(to != self.me);
+    }
+
+    /// The block that takes the next record for a lane of this node.
+    #[inline(always)]
+    pub fn records_for(&mut self, to: LaneId) -> &mut OpenBlock {
+        self.list(to);
+        let block = self.pending[to.index()].block();
+        if block.lacks_buffer() {
+            block.give_buffer(fresh_buffer(&mut self.buffers));
+        }
+        block
+    }
+
+    /// Takes the next block of requests and answers that this lane has addressed to itself.
+    #[inline]
+    pub fn take_own(&mut self) -> Option<Block> {
+        self.pending[self.me.index()].take_block()
+    }
+
+    /// Adds a message behind everything that waits for a lane.
+    #[inline]
+    pub fn post(&mut self, to: LaneId, message: LaneMessage) {
+        debug_assert_ne!(to, self.me, "a lane does not post to itself");
+        self.list(to);
+        self.pending[to.index()].block().add_message(message);
     }
 
     /// Posts a note. It joins the previous note's message, unless another message was posted in between.
     pub fn post_note(&mut self, to: LaneId, note: Note) {
         self.tells = true;
-        let pending = &mut self.pending[to.index()];
-        if pending.requests.is_empty()
-            && pending.answers.is_empty()
-            && let Some(LaneMessage::Notes(notes)) = pending.messages.back_mut()
-            && notes.len() < NOTES_PER_MESSAGE_MAX
-        {
-            notes.push(note);
-            return;
+        match self.last_notes(to) {
+            Some(notes) if notes.len() < NOTES_PER_MESSAGE_MAX => notes.push(note),
+            Some(_) | None => self.post(to, LaneMessage::Notes(vec![note])),
         }
-        self.post(to, LaneMessage::Notes(vec![note]));
     }
 
     /// Records that this turn's messages make that lane send pushes. Push barriers then wait until it has done so.
@@ -148,13 +254,17 @@ impl Outbox {
     }
 
     /// Whether the last note that waits for a lane tells its clients to forget everything.
-    pub fn ends_in_forgetting(&self, to: LaneId) -> bool {
-        let pending = &self.pending[to.index()];
-        let Some(LaneMessage::Notes(notes)) = pending.messages.back() else { return false };
+    pub fn ends_in_forgetting(&mut self, to: LaneId) -> bool {
+        let Some(notes) = self.last_notes(to) else { return false };
         let last = notes.iter().rev().find(|note| !matches!(note, Note::Relay(_)));
-        pending.requests.is_empty()
-            && pending.answers.is_empty()
-            && matches!(last, Some(Note::InvalidateAll(None)))
+        matches!(last, Some(Note::InvalidateAll(None)))
+    }
+
+    /// The notes at the end of what waits for a lane.
+    fn last_notes(&mut self, to: LaneId) -> Option<&mut Vec<Note>> {
+        let pending = &mut self.pending[to.index()];
+        let last = pending.open.last_message().filter(|_| pending.parcel.is_none());
+        if let Some(LaneMessage::Notes(notes)) = last { Some(notes) } else { None }
     }
 
     /// Records that messages or relays of this turn cause pushes, so that watermarks must be published before they
@@ -169,12 +279,12 @@ impl Outbox {
         std::mem::take(&mut self.tells)
     }
 
-    /// Publishes the watermark of the messages that wait for a lane.
-    pub fn watermark(&mut self, to: LaneId, sender: &mut Sender<Envelope>) {
-        let pending = &mut self.pending[to.index()];
-        seal(pending, &mut self.spare);
-        if !pending.messages.is_empty() {
-            sender.watermark(pending.messages.len());
+    /// Publishes the watermarks of the blocks that wait for the lanes of this node.
+    pub fn publish_watermarks(&self, peers: &mut [Option<Peer>]) {
+        for to in self.local_recipients() {
+            if let Some(peer) = &mut peers[to.index()] {
+                peer.sender.watermark(self.pending[to.index()].blocks());
+            }
         }
     }
 
@@ -185,56 +295,101 @@ impl Outbox {
 
     /// An empty parcel, reused if there is one.
     pub fn fresh(&mut self) -> Box<Parcel> {
-        self.spare.pop().unwrap_or_default()
+        self.parcels.take().unwrap_or_default()
     }
 
     /// Keeps a parcel, emptied, for reuse.
-    pub fn recycle(&mut self, mut parcel: Box<Parcel>) {
-        if self.spare.len() < SPARE_PARCELS_MAX {
-            parcel.clear();
-            self.spare.push(parcel);
+    pub fn recycle(&mut self, parcel: Box<Parcel>) {
+        self.parcels.give(parcel);
+    }
+
+    /// An empty buffer, reused if there is one.
+    pub fn fresh_buffer(&mut self) -> ReplyBuffer {
+        fresh_buffer(&mut self.buffers)
+    }
+
+    /// Keeps a buffer, emptied, for reuse.
+    #[inline]
+    pub fn recycle_buffer(&mut self, buffer: ReplyBuffer) {
+        if buffer.bytes.capacity() > 0 {
+            self.buffers.give(buffer);
         }
     }
 
-    /// Whether anything waits to go to some lane.
-    pub fn is_empty(&self) -> bool {
-        self.pending.iter().all(|pending| {
-            pending.messages.is_empty() && pending.requests.is_empty() && pending.answers.is_empty()
-        })
+    /// The memory of the parcels and buffers that are kept for reuse.
+    pub fn pooled_bytes(&self) -> usize {
+        self.buffers.bytes() + self.parcels.bytes()
     }
 
-    /// The number of messages that wait for space in a mailbox.
-    pub fn waiting(&self) -> usize {
-        self.pending.iter().map(|pending| pending.messages.len()).sum()
+    /// Frees parcels and buffers that have not been used since the last call.
+    pub fn trim_pools(&mut self) {
+        self.buffers.trim();
+        self.parcels.trim();
     }
 
-    /// Moves the messages that wait for a lane into its mailbox, as far as they fit. Returns true if any were moved.
-    pub fn deliver(&mut self, to: LaneId, sender: &mut Sender<Envelope>) -> bool {
-        let pending = &mut self.pending[to.index()];
-        seal(pending, &mut self.spare);
-        let mut sent = false;
-        while let Some(message) = pending.messages.pop_front() {
-            if let Err(envelope) = sender.push(Envelope { from: self.me, message }) {
-                pending.messages.push_front(envelope.message);
-                self.mailboxes_full += 1;
-                break;
+    /// Moves the blocks that wait for the lanes of this node into their mailboxes, as far as they fit. `sent_to` is called
+    /// for each lane that gets one.
+    pub fn deliver(&mut self, peers: &mut [Option<Peer>], mut sent_to: impl FnMut(LaneId)) {
+        for at in (0..self.local_recipients().len()).rev() {
+            let to = self.local_recipients()[at];
+            let sender = &mut peers[to.index()].as_mut().expect("it is another lane").sender;
+            let (pending, before) = (&mut self.pending[to.index()], self.parcels_sent);
+            while pending.blocks() > 0 && sender.has_room() {
+                let block = pending.take_block().expect("one waits");
+                assert!(sender.push(block).is_ok(), "there is room");
+                self.parcels_sent += 1;
             }
-            self.parcels_sent += 1;
-            sent = true;
+            if pending.blocks() == 0 {
+                self.unlist(to);
+            } else {
+                self.mailboxes_full += 1;
+            }
+            if self.parcels_sent > before {
+                sent_to(to);
+            }
         }
-        sent
+    }
+
+    /// Whether `deliver` or a link could take something now.
+    #[inline]
+    pub fn can_deliver(&self, peers: &[Option<Peer>]) -> bool {
+        let has_room =
+            |to: &LaneId| peers[to.index()].as_ref().is_some_and(|it| it.sender.has_room());
+        !self.remote_recipients().is_empty() || self.local_recipients().iter().any(has_room)
+    }
+
+    #[inline(always)]
+    fn list(&mut self, to: LaneId) {
+        let listed_at = &mut self.pending[to.index()].listed_at;
+        if listed_at.is_none() && to != self.me {
+            let recipients = &mut self.recipients[usize::from(to.index() >= self.lanes)];
+            *listed_at = Some(recipients.len() as u16);
+            recipients.push(to);
+        }
+    }
+
+    fn unlist(&mut self, to: LaneId) {
+        let pending = self.pending.get_mut(to.index());
+        let Some(at) = pending.and_then(|it| it.listed_at.take()) else { return };
+        let recipients = &mut self.recipients[usize::from(to.index() >= self.lanes)];
+        recipients.swap_remove(usize::from(at));
+        if let Some(moved) = recipients.get(usize::from(at)) {
+            self.pending[moved.index()].listed_at = Some(at);
+        }
     }
 }
 
-/// Closes the parcels that are being filled, so that later messages stay behind them.
-#[allow(clippy::vec_box, reason = "messages carry these boxes, which are reused")]
-fn seal(pending: &mut Pending, spare: &mut Vec<Box<Parcel>>) {
-    if !pending.requests.is_empty() {
-        let parcel = std::mem::replace(&mut pending.requests, spare.pop().unwrap_or_default());
-        pending.messages.push_back(LaneMessage::Requests(parcel));
-    }
-    if !pending.answers.is_empty() {
-        let parcel = std::mem::replace(&mut pending.answers, spare.pop().unwrap_or_default());
-        pending.messages.push_back(LaneMessage::Answers(parcel));
-    }
+/// Whether a parcel takes no further request.
+#[inline]
+pub fn is_full(parcel: &Parcel) -> bool {
+    parcel.requests.len() >= PARCEL_REQUESTS_MAX || parcel.request_bytes() >= PARCEL_BYTES_MAX.get()
+}
+
+#[inline(never)]
+fn fresh_buffer(pool: &mut Pool<ReplyBuffer>) -> ReplyBuffer {
+    pool.take().unwrap_or_else(|| {
+        let mut buffer = ReplyBuffer::default();
+        buffer.bytes.reserve(FIRST_BUFFER_BYTES);
+        buffer
+    })
 }

@@ -20,6 +20,7 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::message::exec_options::{ExecOptions, Mark, Slices};
+use crate::message::pool::Reusable;
 use crate::metrics::names;
 
 /// Buffers that came back larger than this are not kept for reuse.
@@ -119,6 +120,16 @@ impl Request {
     #[inline]
     pub fn user(&self) -> Option<UserId> {
         self.sender.filter(|_| self.carries_user)
+    }
+
+    /// Whether its client neither tracks keys, reads from replicas nor waits for them, and has had its rights checked.
+    #[inline(always)]
+    pub fn has_usual_options(&self) -> bool {
+        self.level == Level::Async
+            && self.at_replica.is_none()
+            && self.mark.is_none()
+            && !self.carries_user
+            && !self.is_read_only
     }
 
     pub fn set_user(&mut self, user: Option<UserId>) {
@@ -415,6 +426,22 @@ impl Parcel {
         if self.args.capacity() > KEEP_BYTES_MAX / size_of::<ArgumentAt>() {
             self.args = Vec::new();
         }
+    }
+}
+
+impl Reusable for Box<Parcel> {
+    fn empty(&mut self) {
+        self.clear();
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Parcel>()
+            + self.requests.capacity() * size_of::<Request>()
+            + self.bytes.capacity()
+            + self.args.capacity() * size_of::<ArgumentAt>()
+            + self.blobs.capacity() * size_of::<Bytes>()
+            + self.replies.capacity_bytes()
+            + self.answers.capacity() * size_of::<(ReturnTo, Stretch)>()
     }
 }
 

@@ -163,8 +163,7 @@ activities! {
         // Before other lanes learn what this turn did: they look at whether this lane is full.
         "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::look_at_memory;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
-        "letters" within MAILBOX_MESSAGES_MAX "messages per lane",
-            due |lane| !lane.state.outbox.is_empty(), slice Lane::send_parcels;
+        "letters" within MAILBOX_MESSAGES_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
         "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays;
         "replies" within LISTENERS_A_TURN_MAX "subscribed connections",
@@ -198,6 +197,7 @@ activities! {
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
         "client_memory" within CLIENTS_LOOKED_AT "connections",
             slice |lane| { lane.state.keep_clients_within_bound(); false };
+        "pools" within 1 "check", slice |lane| { lane.state.outbox.trim_pools(); false };
         "doors" within 1 "check", slice Lane::open_resting_listeners;
         "spreading" within HANDED_OVER_A_TICK "connections", slice Lane::spread_connections;
         "idle_clients" within IDLE_CHECKS_A_TICK "connections", slice Lane::check_idle_clients;

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use smallvec::SmallVec;
 
 use super::Lane;
+use super::blocks::Inbound;
 use super::sources::Arrival;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -92,6 +93,7 @@ impl PushBarrier {
 struct View<'a> {
     state: &'a LaneState,
     peers: &'a [Option<Peer>],
+    inbound: &'a Inbound,
 }
 
 impl UnderWay for View<'_> {
@@ -104,8 +106,11 @@ impl UnderWay for View<'_> {
     }
 
     fn have_taken(&self, watermarks: &[Watermark]) -> bool {
-        let mut kept = self.peers.iter().flatten().zip(watermarks);
-        kept.all(|(peer, watermark)| peer.receiver.has_taken(*watermark))
+        let peers = self.peers.iter().enumerate().filter_map(|(at, it)| Some((at, it.as_ref()?)));
+        // A block that has left its mailbox counts only when it has been read to its end.
+        peers.zip(watermarks).all(|((lane, peer), watermark)| {
+            peer.receiver.has_taken(watermark.after(self.inbound.count_of(lane)))
+        })
     }
 
     fn untold(&self) -> [End; 2] {
@@ -122,7 +127,7 @@ impl Lane {
     /// connection, and waits otherwise.
     #[cold]
     pub(super) fn check_push_barrier(&mut self, arrival: Arrival) {
-        let view = View { state: &self.state, peers: &self.peers };
+        let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
         let has_passed_barrier = Look::begin(&view).is_over(&view);
         let connection = self.state.connections.get(arrival.connection).expect("just seen");
         if has_passed_barrier && connection.input.arrivals_waiting == 0 {
@@ -136,7 +141,7 @@ impl Lane {
     /// Releases the input of connections that have received all earlier pushes.
     pub(super) fn catch_up(&mut self) {
         while !self.push_barrier.is_empty() {
-            let view = View { state: &self.state, peers: &self.peers };
+            let view = View { state: &self.state, peers: &self.peers, inbound: &self.inbound };
             let push_barrier = &mut self.push_barrier;
             let look = push_barrier.look.get_or_insert_with(|| {
                 std::mem::swap(&mut push_barrier.looked_for, &mut push_barrier.next);
@@ -161,11 +166,7 @@ impl Lane {
     /// of this turn leaves the lane.
     #[cold]
     pub(super) fn publish_watermarks(&mut self) {
-        for (index, peer) in self.peers.iter_mut().enumerate() {
-            if let Some(peer) = peer {
-                self.state.outbox.watermark(ringlane_base::LaneId(index as u16), &mut peer.sender);
-            }
-        }
+        self.state.outbox.publish_watermarks(&mut self.peers);
         self.state.shared.relays.end(&mut self.state.relayed);
     }
 }

@@ -16,6 +16,7 @@ use crate::io::reply_buffer::Stretch;
 use crate::io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use crate::lane::clients::STALL_MS_MAX;
 use crate::lanes::{Lanes, Pending};
+use crate::message::block::testing::{block_of, messages_of};
 use crate::message::exec_options::ExecOptions;
 use crate::message::inbox::{Caller, MESSAGES_MAX};
 use crate::message::mailbox;
@@ -34,6 +35,7 @@ struct Bench {
     lane: Lane,
     /// The other lane's ends of the mailboxes.
     other: Peer,
+    received: std::collections::VecDeque<LaneMessage>,
 }
 
 impl Bench {
@@ -55,7 +57,8 @@ impl Bench {
         let ring = Ring::new(harness::way()).expect("the kernel allows it");
         let mut lane = Lane::new(state, ring, listeners, peers).expect("descriptors are left");
         lane.start_ticks();
-        Self { lane, other: Peer { sender: to_lane, receiver: from_lane } }
+        let other = Peer { sender: to_lane, receiver: from_lane };
+        Self { lane, other, received: std::collections::VecDeque::new() }
     }
 
     /// Connects a client. Returns the connection, which this lane serves, and the client's end.
@@ -89,14 +92,19 @@ impl Bench {
 
     /// Sends this lane a message from the other.
     fn post(&mut self, message: LaneMessage) {
-        let envelope = Envelope { from: LaneId(1), message };
-        assert!(self.other.sender.push(envelope).is_ok(), "there is room");
+        assert!(self.other.sender.push(block_of(message)).is_ok(), "there is room");
+    }
+
+    /// The next message that this lane has sent to the other.
+    fn receive(&mut self) -> Option<LaneMessage> {
+        self.received.extend(self.other.receiver.pop().into_iter().flat_map(messages_of));
+        self.received.pop_front()
     }
 
     /// The next parcel for the other lane, after a turn or more.
     fn parcel_for_other(&mut self) -> Box<Parcel> {
         for _ in 0..TURNS_MAX {
-            match self.other.receiver.pop().map(|envelope| envelope.message) {
+            match self.receive() {
                 Some(LaneMessage::Requests(parcel) | LaneMessage::Answers(parcel)) => {
                     return parcel;
                 }
@@ -821,8 +829,8 @@ fn the_sender_is_notified_when_its_request_is_parked() {
     push_request(&bench, &mut parcel, &["GET", "{2}k"], 3);
     bench.post(LaneMessage::Requests(parcel));
     for _ in 0..TURNS_MAX {
-        if let Some(envelope) = bench.other.receiver.pop() {
-            let LaneMessage::Late(late) = envelope.message else { panic!("it is parked") };
+        if let Some(message) = bench.receive() {
+            let LaneMessage::Late(late) = message else { panic!("it is parked") };
             return assert_eq!(late, ReturnTo::Part { gather: 0, part: 3 });
         }
         bench.turn();

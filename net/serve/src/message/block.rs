@@ -1,0 +1,450 @@
+//! A block is what one lane sends to another lane of its node in a turn. Simple requests and their answers are records in
+//! one flat buffer, so that a hop touches few cache lines. All other messages travel beside the records, and the receiver
+//! gets everything in the order in which it was added. Blocks never leave the process, so the format has no version.
+//!
+//! ```text
+//! header    | tag 1 | flags 1 | database 1 | 0 1 | command 2 | messages before it 2 | connection or gather 8 |
+//!           and, before requests, | user 8 | epoch 8 |
+//! request   | tag 1 | 0 1 | slot 2 | place or part 4 | hash 8 | length 4 | for each word: length 2, bytes |
+//! answer    | tag 1 | large values 3 | place or part 4 | length 4 | the encoded reply |
+//! ```
+//! A header applies to all records up to the next header. The keys that an MGET has on one lane therefore share one, and so
+//! do the like commands of a pipeline.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU64;
+
+use ringlane_access::UserId;
+use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_cluster_core::Epoch;
+use ringlane_command::{CommandSpec, Flags, HandlerLimits, Keys, RoutedKey, Waiting, table};
+use ringlane_resp::Version;
+use ringlane_store::{Traces, prefetch_value};
+
+use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use crate::io::ring::ConnectionId;
+use crate::message::exec_options::{ExecOptions, Slices};
+use crate::message::lane_message::LaneMessage;
+use crate::message::parcel::{Request, ReturnTo};
+use crate::threshold::Threshold;
+
+/// A block with this many bytes of records takes no more.
+const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300);
+/// A block with this many other messages takes no more.
+const MESSAGES_MAX: Threshold = Threshold::new(256, 4);
+/// The bytes at the start of a block that are prefetched when it arrives. The processor finds the rest by itself.
+const PREFETCHED_BYTES_MAX: usize = 1024;
+
+const REQUESTS_HEADER: u8 = 0;
+const ANSWERS_HEADER: u8 = 1;
+const REQUEST: u8 = 2;
+const ANSWER: u8 = 3;
+
+const REQUEST_BYTES: usize = 20;
+const ANSWER_BYTES: usize = 12;
+
+const IS_PART: u64 = 1 << 8;
+const IS_RESP3: u64 = 1 << 9;
+const TRACES_USED: u64 = 1 << 10;
+const TRACES_UPDATED: u64 = 1 << 11;
+const TRACES_IMPORTS: u64 = 1 << 12;
+const DATABASE_SHIFT: u32 = 16;
+const COMMAND_SHIFT: u32 = 32;
+const MESSAGES_SHIFT: u32 = 48;
+
+/// Whether a request can be a record: it has one key, does not wait, and its client needs nothing special.
+#[inline(always)]
+pub fn is_simple(request: &Request, args: &[&[u8]]) -> bool {
+    let spec = request.spec;
+    let has_one_key = spec.flags.contains(Flags::PLAIN)
+        || (args.len() == 1 && spec.merge.is_by_key() && spec.keys == Keys::All);
+    has_one_key
+        && !spec.flags.intersects(Flags::JOB.union(Flags::LONG_POLL).union(Flags::INVALIDATES))
+        && usize::from(spec.id) < table::all().len()
+        && request.routed.is_some()
+        && request.has_usual_options()
+        && !matches!(request.return_to, ReturnTo::Slice { .. })
+        && args.iter().all(|arg| u16::try_from(arg.len()).is_ok())
+}
+
+/// What consecutive records have in common.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Header {
+    /// The tag, the flags, the database, the command and the number of messages before it.
+    fields: u64,
+    /// A connection, or a gather with the tag of its client.
+    recipient: u64,
+    user: u64,
+    epoch: u64,
+}
+
+impl Header {
+    #[inline(always)]
+    fn of_request(request: &Request) -> (Self, u32) {
+        let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
+        let (is_part, recipient, number) = match request.return_to {
+            ReturnTo::Place { connection: ConnectionId { index, generation }, sequence } => {
+                (false, u64::from(index) | u64::from(generation) << 32, sequence)
+            }
+            ReturnTo::Part { gather, part } => {
+                (true, u64::from(gather) | u64::from(request.client) << 32, part)
+            }
+            ReturnTo::Slice { .. } => unreachable!("a slice is not simple"),
+        };
+        let Traces { used, updated, imports } = request.traces;
+        let fields = u64::from(REQUESTS_HEADER)
+            | flag(is_part, IS_PART)
+            | flag(request.version == Version::Resp3, IS_RESP3)
+            | flag(used, TRACES_USED)
+            | flag(updated, TRACES_UPDATED)
+            | flag(imports, TRACES_IMPORTS)
+            | u64::from(request.database.0) << DATABASE_SHIFT
+            | u64::from(request.spec.id) << COMMAND_SHIFT;
+        let user = request.sender.map_or(0, |user| user.0.get());
+        (Self { fields, recipient, user, epoch: request.epoch.0 }, number)
+    }
+
+    #[inline(always)]
+    pub fn spec(&self) -> &'static CommandSpec {
+        &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)]
+    }
+
+    /// Whether the requests are parts of a command with several keys.
+    #[inline(always)]
+    pub fn is_part(&self) -> bool {
+        self.has(IS_PART)
+    }
+
+    #[inline(always)]
+    pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
+        ExecOptions {
+            database: Database((self.fields >> DATABASE_SHIFT) as u8),
+            version: if self.has(IS_RESP3) { Version::Resp3 } else { Version::Resp2 },
+            traces: Traces {
+                used: self.has(TRACES_USED),
+                updated: self.has(TRACES_UPDATED),
+                imports: self.has(TRACES_IMPORTS),
+            },
+            sender: NonZeroU64::new(self.user).map(UserId),
+            limits,
+            waiting: Waiting::Later,
+            ..ExecOptions::default()
+        }
+    }
+
+    /// The request that a record under this header stands for, without its words.
+    #[inline]
+    pub fn request(&self, record: &RequestRecord<'_>) -> Request {
+        let (return_to, options) =
+            (self.return_to(record.number), self.options(HandlerLimits::default()));
+        let mut request = Request::new(return_to, self.spec(), Some(record.key), options);
+        request.epoch = Epoch(self.epoch);
+        if self.is_part() {
+            request.client = (self.recipient >> 32) as u16;
+        }
+        request
+    }
+
+    #[inline(always)]
+    fn return_to(&self, number: u32) -> ReturnTo {
+        let (low, high) = (self.recipient as u32, (self.recipient >> 32) as u32);
+        if self.is_part() {
+            ReturnTo::Part { gather: low, part: number }
+        } else {
+            let connection = ConnectionId { index: low, generation: high };
+            ReturnTo::Place { connection, sequence: number }
+        }
+    }
+
+    #[inline(always)]
+    fn has(&self, flag: u64) -> bool {
+        self.fields & flag != 0
+    }
+}
+
+/// The record of a simple request.
+#[derive(Clone, Copy)]
+pub struct RequestRecord<'a> {
+    /// The place of its reply, or its number among the parts of a command.
+    number: u32,
+    pub key: RoutedKey,
+    words: &'a [u8],
+}
+
+impl<'a> RequestRecord<'a> {
+    /// Replaces the contents of `words` with the command's name and arguments.
+    #[inline(always)]
+    pub fn read_words(&self, words: &mut Slices<'a>) {
+        words.clear();
+        let mut rest = self.words;
+        while let Some((length, after)) = rest.split_first_chunk() {
+            let (word, after) = after.split_at(usize::from(u16::from_le_bytes(*length)));
+            words.push(word);
+            rest = after;
+        }
+    }
+}
+
+/// What comes next in a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    Request,
+    Answer,
+    Message,
+    End,
+}
+
+/// How far a block has been read.
+#[derive(Clone, Copy, Default)]
+pub struct Cursor {
+    at: Mark,
+    header: Header,
+    messages: u16,
+}
+
+impl Cursor {
+    /// The header of the record that `Block::next` has found.
+    #[inline(always)]
+    pub fn header(&self) -> &Header {
+        &self.header
+    }
+}
+
+/// A complete block, as a mailbox carries it.
+#[derive(Default)]
+pub struct Block {
+    records: ReplyBuffer,
+    messages: VecDeque<LaneMessage>,
+    requests: u32,
+}
+
+impl Block {
+    /// The number of its records that are requests.
+    pub fn requests(&self) -> u32 {
+        self.requests
+    }
+
+    /// Begins to load the block into the processor's cache.
+    #[inline]
+    pub fn prefetch(&self) {
+        let bytes = &self.records.bytes;
+        bytes[..bytes.len().min(PREFETCHED_BYTES_MAX)].iter().step_by(64).for_each(prefetch_value);
+        self.messages.front().into_iter().for_each(prefetch_value);
+    }
+
+    /// Appends the keys of the requests that are still to be read.
+    pub fn list_keys(&self, cursor: &Cursor, keys: &mut Vec<(Slot, KeyHash)>) {
+        let (bytes, mut at) = (&self.records.bytes, cursor.at.bytes_before());
+        while self.requests > 0 && at < bytes.len() {
+            at += match bytes[at] {
+                REQUESTS_HEADER => size_of::<Header>(),
+                ANSWERS_HEADER => size_of::<Header>() / 2,
+                REQUEST => {
+                    let record = self.request_at(at);
+                    keys.push((record.key.slot, record.key.hash));
+                    REQUEST_BYTES + record.words.len()
+                }
+                _ => ANSWER_BYTES + u32::from_le_bytes(self.field(at + 8)) as usize,
+            };
+        }
+    }
+
+    /// Reads past headers, and returns what comes next.
+    #[inline(always)]
+    pub fn next(&self, cursor: &mut Cursor) -> Next {
+        loop {
+            if cursor.messages < (cursor.header.fields >> MESSAGES_SHIFT) as u16 {
+                return Next::Message;
+            }
+            let at = cursor.at.bytes_before();
+            let words = match self.records.bytes.get(at) {
+                Some(&REQUEST) => return Next::Request,
+                Some(&ANSWER) => return Next::Answer,
+                Some(&REQUESTS_HEADER) => 4,
+                Some(_) => 2,
+                None if self.messages.is_empty() => return Next::End,
+                None => return Next::Message,
+            };
+            let word = |index: usize| {
+                if index < words { u64::from_le_bytes(self.field(at + 8 * index)) } else { 0 }
+            };
+            cursor.header =
+                Header { fields: word(0), recipient: word(1), user: word(2), epoch: word(3) };
+            cursor.at = cursor.at.after(8 * words);
+        }
+    }
+
+    /// The request that `next` has found. It stays unread until `pass_request`.
+    #[inline(always)]
+    pub fn request(&self, cursor: &Cursor) -> RequestRecord<'_> {
+        self.request_at(cursor.at.bytes_before())
+    }
+
+    #[inline(always)]
+    pub fn pass_request(cursor: &mut Cursor, record: &RequestRecord<'_>) {
+        cursor.at = cursor.at.after(REQUEST_BYTES + record.words.len());
+    }
+
+    /// Reads the answer that `next` has found. Its reply is a stretch of `replies`.
+    #[inline(always)]
+    pub fn read_answer(&self, cursor: &mut Cursor) -> (ReturnTo, Stretch) {
+        let fixed: [u8; ANSWER_BYTES] = self.field(cursor.at.bytes_before());
+        let field = |at: usize| u32::from_le_bytes(part(&fixed, at));
+        let from = cursor.at.after(ANSWER_BYTES);
+        cursor.at = from.after(field(8) as usize).after_blobs((field(0) >> 8) as usize);
+        (cursor.header.return_to(field(4)), Stretch { from, to: cursor.at })
+    }
+
+    #[inline(always)]
+    pub fn replies(&self) -> &ReplyBuffer {
+        &self.records
+    }
+
+    /// Takes the message that `next` has found.
+    #[inline]
+    pub fn take_message(&mut self, cursor: &mut Cursor) -> LaneMessage {
+        cursor.messages += 1;
+        self.messages.pop_front().expect("`next` has found it")
+    }
+
+    /// The buffer of its records, for reuse, and its unread messages.
+    pub fn into_parts(self) -> (ReplyBuffer, VecDeque<LaneMessage>) {
+        (self.records, self.messages)
+    }
+
+    #[inline(always)]
+    fn request_at(&self, at: usize) -> RequestRecord<'_> {
+        let fixed: [u8; REQUEST_BYTES] = self.field(at);
+        let slot = Slot::new(u16::from_le_bytes(part(&fixed, 2))).expect("a lane has written it");
+        let length = u32::from_le_bytes(part(&fixed, 16)) as usize;
+        RequestRecord {
+            number: u32::from_le_bytes(part(&fixed, 4)),
+            key: RoutedKey::new(1, slot, KeyHash(u64::from_le_bytes(part(&fixed, 8)))),
+            words: &self.records.bytes[at + REQUEST_BYTES..][..length],
+        }
+    }
+
+    #[inline(always)]
+    fn field<const N: usize>(&self, at: usize) -> [u8; N] {
+        part(&self.records.bytes, at)
+    }
+}
+
+#[inline(always)]
+fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    *bytes[at..].first_chunk().expect("records are complete")
+}
+
+/// A block that is being filled.
+#[derive(Default)]
+pub struct OpenBlock {
+    block: Block,
+    /// The last header, unless a message has been added since.
+    header: Option<Header>,
+}
+
+impl OpenBlock {
+    #[inline(always)]
+    pub fn is_empty(&self) -> bool {
+        self.block.records.bytes.is_empty() && self.block.messages.is_empty()
+    }
+
+    #[inline(always)]
+    pub fn is_full(&self) -> bool {
+        self.block.records.bytes.len() >= RECORD_BYTES_MAX.get()
+            || self.block.messages.len() >= MESSAGES_MAX.get()
+    }
+
+    /// Whether `give_buffer` should be called before a record is added.
+    #[inline(always)]
+    pub fn lacks_buffer(&self) -> bool {
+        self.block.records.bytes.capacity() == 0
+    }
+
+    pub fn give_buffer(&mut self, buffer: ReplyBuffer) {
+        self.block.records = buffer;
+    }
+
+    /// Returns the complete block, and begins an empty one.
+    #[inline]
+    pub fn close(&mut self) -> Block {
+        std::mem::take(self).block
+    }
+
+    /// The last message, unless a record follows it.
+    pub fn last_message(&mut self) -> Option<&mut LaneMessage> {
+        self.block.messages.back_mut().filter(|_| self.header.is_none())
+    }
+
+    #[inline]
+    pub fn add_message(&mut self, message: LaneMessage) {
+        self.header = None;
+        self.block.messages.push_back(message);
+    }
+
+    /// Adds a request that `is_simple`.
+    #[inline(always)]
+    pub fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
+        let (header, number) = Header::of_request(request);
+        self.add_header::<4>(header);
+        let RoutedKey { slot, hash, .. } = request.routed.expect("a simple request has a key");
+        let length = args.iter().fold(2 + name.len(), |sum, arg| sum + 2 + arg.len());
+        let mut fixed = [0; REQUEST_BYTES];
+        fixed[0] = REQUEST;
+        fixed[2..4].copy_from_slice(&slot.number().to_le_bytes());
+        fixed[4..8].copy_from_slice(&number.to_le_bytes());
+        fixed[8..16].copy_from_slice(&hash.0.to_le_bytes());
+        fixed[16..].copy_from_slice(&(length as u32).to_le_bytes());
+        let bytes = &mut self.block.records.bytes;
+        bytes.reserve(REQUEST_BYTES + length);
+        bytes.extend_from_slice(&fixed);
+        let mut add = |word: &[u8]| {
+            bytes.extend_from_slice(&(word.len() as u16).to_le_bytes());
+            bytes.extend_from_slice(word);
+        };
+        add(name);
+        args.iter().copied().for_each(add);
+        self.block.requests += 1;
+    }
+
+    /// Adds the answer to a request. `write` appends the reply, or returns false if there is none yet.
+    #[inline(always)]
+    pub fn add_answer(
+        &mut self,
+        (header, request): (&Header, &RequestRecord<'_>),
+        write: impl FnOnce(&mut ReplyBuffer) -> bool,
+    ) -> bool {
+        let fields = u64::from(ANSWERS_HEADER) | header.fields & IS_PART;
+        self.add_header::<2>(Header { fields, recipient: header.recipient, user: 0, epoch: 0 });
+        let records = &mut self.block.records;
+        let start = records.mark();
+        records.bytes.extend_from_slice(&[0; ANSWER_BYTES]);
+        if !write(records) {
+            records.truncate(start);
+            return false;
+        }
+        let (at, end) = (start.bytes_before(), records.mark());
+        let blobs = (end.blobs_before() - start.blobs_before()) as u32;
+        let length = (end.bytes_before() - at - ANSWER_BYTES) as u32;
+        let fixed = &mut records.bytes[at..at + ANSWER_BYTES];
+        fixed[..4].copy_from_slice(&(u32::from(ANSWER) | blobs << 8).to_le_bytes());
+        fixed[4..8].copy_from_slice(&request.number.to_le_bytes());
+        fixed[8..].copy_from_slice(&length.to_le_bytes());
+        true
+    }
+
+    /// Writes the first `WORDS` fields of a header, unless it equals the last one.
+    #[inline(always)]
+    fn add_header<const WORDS: usize>(&mut self, header: Header) {
+        if self.header == Some(header) {
+            return;
+        }
+        self.header = Some(header);
+        let fields = header.fields | (self.block.messages.len() as u64) << MESSAGES_SHIFT;
+        let words = [fields, header.recipient, header.user, header.epoch].map(u64::to_le_bytes);
+        self.block.records.bytes.extend_from_slice(words[..WORDS].as_flattened());
+    }
+}
+
+#[cfg(test)]
+pub mod testing;

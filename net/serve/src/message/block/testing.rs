@@ -1,0 +1,148 @@
+//! This file lets tests read a block as messages, and checks that a block returns what was put into it.
+
+use bytes::Bytes;
+
+use super::*;
+use crate::message::parcel::Parcel;
+
+/// The contents of a block in their order. Each record becomes a parcel of its own.
+pub fn messages_of(mut block: Block) -> VecDeque<LaneMessage> {
+    let (mut cursor, mut messages) = (Cursor::default(), VecDeque::new());
+    loop {
+        let mut parcel = Box::<Parcel>::default();
+        messages.push_back(match block.next(&mut cursor) {
+            Next::Request => {
+                let (record, mut words) = (block.request(&cursor), Slices::new());
+                record.read_words(&mut words);
+                parcel.push(cursor.header().request(&record).named(words[0]), &words[1..], &[]);
+                Block::pass_request(&mut cursor, &record);
+                LaneMessage::Requests(parcel)
+            }
+            Next::Answer => {
+                let (return_to, stretch) = block.read_answer(&mut cursor);
+                parcel.replies.append(block.replies(), stretch);
+                parcel.answers.push((return_to, parcel.replies.whole()));
+                LaneMessage::Answers(parcel)
+            }
+            Next::Message => block.take_message(&mut cursor),
+            Next::End => return messages,
+        });
+    }
+}
+
+/// A block with this message alone.
+pub fn block_of(message: LaneMessage) -> Block {
+    let mut open = OpenBlock::default();
+    open.add_message(message);
+    open.close()
+}
+
+fn describe(message: &LaneMessage) -> String {
+    match message {
+        LaneMessage::Requests(parcel) => {
+            let it = &parcel.requests[0];
+            let options = (it.database, it.version, it.traces, it.sender, it.epoch, it.client);
+            format!("{:?}", (it.return_to, it.spec.id, it.routed, options, parcel.first_slices(it)))
+        }
+        LaneMessage::Answers(it) => format!("{:?}", (it.answers[0].0, it.replies.to_bytes())),
+        LaneMessage::Settled(number) => number.to_string(),
+        _ => unreachable!("the test adds no other message"),
+    }
+}
+
+/// Mostly the same values, so that records often share a header.
+fn random_request(random: &mut fastrand::Rng) -> Request {
+    let mut rare = |most: u32| if random.u8(..12) == 0 { random.u32(..=most) } else { 0 };
+    let connection = ConnectionId { index: rare(u32::MAX), generation: rare(0xff_ffff) };
+    let traces = Traces { used: rare(1) == 0, updated: rare(1) > 0, imports: rare(1) > 0 };
+    let options = ExecOptions {
+        database: Database(rare(255) as u8),
+        version: [Version::Resp2, Version::Resp3][rare(1) as usize],
+        traces,
+        sender: NonZeroU64::new(u64::from(rare(u32::MAX)) << 30).map(UserId),
+        ..ExecOptions::default()
+    };
+    let spec = table::lookup([&b"get"[..], b"append"][rare(1) as usize]).expect("a command");
+    let (is_part, gather, epoch) = (rare(1) > 0, rare(u32::MAX), rare(u32::MAX));
+    let return_to = if is_part {
+        ReturnTo::Part { gather, part: random.u32(..) }
+    } else {
+        ReturnTo::Place { connection, sequence: random.u32(..) }
+    };
+    let slot = Slot::of(&random.u32(..).to_le_bytes());
+    let key = RoutedKey::new(1, slot, KeyHash(random.u64(..)));
+    let mut request = Request::new(return_to, spec, Some(key), options).sent_by(connection);
+    request.epoch = Epoch(u64::from(epoch) << 20);
+    request
+}
+
+/// Adds an answer to this request, and returns it as a message unless it was taken back.
+fn add_answer(
+    open: &mut OpenBlock,
+    request: &Request,
+    random: &mut fastrand::Rng,
+) -> Option<LaneMessage> {
+    let (header, number) = Header::of_request(request);
+    let record = RequestRecord { number, key: request.routed.expect("it has a key"), words: &[] };
+    let mut parcel = Box::<Parcel>::default();
+    for _ in 0..random.u8(..4) {
+        parcel.replies.bytes.extend((0..random.u8(..9)).map(|_| random.u8(..4)));
+        if random.bool() {
+            parcel.replies.push_blob(Bytes::from(vec![random.u8(..); 3]));
+        }
+    }
+    parcel.answers.push((request.return_to, parcel.replies.whole()));
+    let write = |out: &mut ReplyBuffer| {
+        out.append(&parcel.replies, parcel.replies.whole());
+        random.u8(..8) > 0
+    };
+    open.add_answer((&header, &record), write).then_some(LaneMessage::Answers(parcel))
+}
+
+#[test]
+fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
+    for seed in 0..300 {
+        let (mut random, mut open) = (fastrand::Rng::with_seed(seed), OpenBlock::default());
+        let (mut expected, mut keys) = (Vec::new(), Vec::new());
+        for number in 0..random.u64(..40) {
+            let request = random_request(&mut random);
+            match random.u8(..5) {
+                0 => {
+                    open.add_message(LaneMessage::Settled(number));
+                    expected.push(LaneMessage::Settled(number));
+                }
+                1 | 2 => expected.extend(add_answer(&mut open, &request, &mut random)),
+                _ => {
+                    let word = vec![random.u8(..4); [0, 1, 300][random.usize(..3)]];
+                    let args = &[&word[..]; 11][..random.usize(1..=11)];
+                    assert!(is_simple(&request, args));
+                    open.add_request(&request, request.name, args);
+                    keys.extend(request.routed.map(|key| (key.slot, key.hash)));
+                    let mut parcel = Box::<Parcel>::default();
+                    parcel.push(request, args, &[]);
+                    expected.push(LaneMessage::Requests(parcel));
+                }
+            }
+        }
+        let (block, mut listed) = (open.close(), Vec::new());
+        block.list_keys(&Cursor::default(), &mut listed);
+        assert_eq!((listed.len(), &listed), (block.requests() as usize, &keys), "seed {seed}");
+        let read: Vec<String> = messages_of(block).iter().map(describe).collect();
+        assert_eq!(read, expected.iter().map(describe).collect::<Vec<_>>(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_word_that_a_record_cannot_hold_makes_a_request_travel_in_a_parcel() {
+    let request = random_request(&mut fastrand::Rng::with_seed(1));
+    let long = vec![0; 1 << 16];
+    assert!(is_simple(&request, &[&long[1..]]) && !is_simple(&request, &[&long]));
+}
+
+#[test]
+fn the_number_of_a_command_is_its_position_in_the_table() {
+    let all = table::all();
+    for row in table::all_with_subcommands() {
+        assert!(all.get(usize::from(row.id)).is_none_or(|found| std::ptr::eq(found, row)));
+    }
+}
