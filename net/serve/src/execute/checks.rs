@@ -26,8 +26,6 @@ pub(super) struct ClientChecks {
     pub needs_acks: bool,
     /// `CLIENT REPLY` suppresses the next reply.
     pub is_muted: bool,
-    /// The role port of a replica relays the client, so its writes are refused although the gate is open.
-    pub is_read_only: bool,
 }
 
 impl ClientChecks {
@@ -40,7 +38,6 @@ impl ClientChecks {
             is_restricted: connection.is_restricted(),
             needs_acks: session.level != Level::Async,
             is_muted: session.reply_mode != ReplyMode::On,
-            is_read_only: session.relaying_replica.is_some(),
         }
     }
 

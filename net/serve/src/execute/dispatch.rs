@@ -9,8 +9,7 @@ use ringlane_command::{
     ServeCommand, Waiting,
 };
 use ringlane_resp::ProtocolError;
-use ringlane_store::{Asked, ClassUses, KEY_BYTES_MAX};
-use smallvec::SmallVec;
+use ringlane_store::{ClassUses, KEY_BYTES_MAX};
 
 use crate::access::{check, login, waiting};
 use crate::caching::policy::{is_scattered, overtakes_read, writes_through};
@@ -25,6 +24,7 @@ use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::cold;
 use crate::execute::counted::Counted;
 use crate::execute::disk_checks::{check_disk, waits_for_disk};
+use crate::execute::forwarded::{self, InParcel};
 use crate::execute::plain::Course;
 use crate::execute::policies::apply_policies;
 use crate::execute::records;
@@ -44,7 +44,6 @@ use crate::lane::state::LaneState;
 use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices, user_for};
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
@@ -658,10 +657,6 @@ impl LaneState {
 
     /// Runs the requests of a parcel on this lane's store and sends or delivers the answers.
     pub fn run_parcel(&mut self, from: LaneId, parcel: Box<Parcel>) {
-        let routed = parcel.requests.iter().filter_map(|request| request.routed);
-        let keys: SmallVec<[_; PARCEL_REQUESTS_MAX]> =
-            routed.map(|it| (it.slot, it.hash)).collect();
-        self.store.fetch_rest(&mut Asked::default(), &keys, |place| *place);
         self.run_requests(from, parcel, 0);
     }
 
@@ -671,68 +666,25 @@ impl LaneState {
         if std::mem::take(&mut parcel.has_waited) && waiting::refuse(self, from, &mut parcel) {
             return self.return_answers(from, parcel);
         }
-        let requests = std::mem::take(&mut parcel.requests);
-        let mut replies = std::mem::take(&mut parcel.replies);
-        let mut answers = std::mem::take(&mut parcel.answers);
-        let begun = clock::ticks();
-        let (mut ticks, mut left) = (begun, None);
+        let output = (std::mem::take(&mut parcel.replies), std::mem::take(&mut parcel.answers));
         let may_fetch = self.store.encodes_values() && !std::mem::take(&mut parcel.is_fetched);
-        for (position, request) in requests.iter().enumerate().skip(next) {
-            if position > next && from != self.lane && ticks.wrapping_sub(begun) > self.batch_ticks
+        let mut requests = InParcel::new(&parcel, next, output);
+        let begun = clock::ticks();
+        let mut ticks = begun;
+        while requests.next < parcel.requests.len()
+            && (from == self.lane || ticks.wrapping_sub(begun) <= self.batch_ticks)
+        {
+            if !(forwarded::is_open(self)
+                && forwarded::run_alike(self, from, &mut requests, &mut ticks))
             {
-                left = Some(position);
-                break;
+                requests.prefetch(&self.store);
+                run_or_defer(self, from, (&parcel, may_fetch), &mut requests, &mut ticks);
+                requests.next += 1;
             }
-            let mut slices = Slices::new();
-            parcel.slices(request, &mut slices);
-            let args = Args::new(&slices, &parcel.blobs);
-            if self.nodes.is_some() && !self.may_run_here(from, request, args.from(0)) {
-                let mut alone = Parcel::of_one(*request, args);
-                (alone.held_since, alone.left_ms) = (parcel.held_since, parcel.left_ms);
-                self.turn_away(from, Work::Request(alone));
-                continue;
-            }
-            if request.level != Level::Async
-                && !request.spec.flags.contains(Flags::INVALIDATES)
-                && let Some(error) = self.cannot_acknowledge(request)
-            {
-                let from = replies.mark();
-                RespReply::new(&mut replies, request.version).error_line(&error);
-                answers.push((request.return_to, Stretch { from, to: replies.mark() }));
-                continue;
-            }
-            let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
-            if self.locks.any() && !holds && self.touches_held_slot(request.spec, args) {
-                self.park_copy(from, request, args);
-                self.tell_late(from, request.return_to);
-                continue;
-            }
-            if may_fetch
-                && !holds
-                && cold::queue_request(self, (from, request, args), parcel.left_ms)
-            {
-                continue;
-            }
-            if leaves_parcel(self, request, args) {
-                run_alone(self, (from, request, args), parcel.left_ms);
-                ticks = clock::ticks();
-                continue;
-            }
-            let start = replies.mark();
-            if self.run_request(from, request, args, &mut replies, &mut ticks) == Outcome::Offload {
-                if request.spec.flags.contains(Flags::AWAITS_FILL) {
-                    run_alone(self, (from, request, args), parcel.left_ms);
-                } else {
-                    let alone = Parcel::of_one(*request, args);
-                    self.begin_offload(Offload::of_request(from, alone, None));
-                    self.tell_late(from, request.return_to);
-                }
-                continue;
-            }
-            answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
         }
-        (parcel.requests, parcel.replies, parcel.answers) = (requests, replies, answers);
-        if let Some(next) = left {
+        let InParcel { next, replies, answers, .. } = requests;
+        (parcel.replies, parcel.answers) = (replies, answers);
+        if next < parcel.requests.len() {
             self.stats.parcels_cut += 1;
             self.cut_parcels.push((from, parcel, next));
             return;
@@ -971,6 +923,51 @@ fn authorize(
         connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
     let refusal = role_port::refusal(&connection.session, call.spec);
     refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
+}
+
+/// Answers the next request of a parcel, unless it has to wait, run alone or go back. `may_fetch` says whether it may have
+/// to wait for cold values.
+fn run_or_defer(
+    state: &mut LaneState,
+    from: LaneId,
+    (parcel, may_fetch): (&Parcel, bool),
+    InParcel { next, replies, answers, .. }: &mut InParcel<'_>,
+    ticks: &mut u64,
+) {
+    let (request, mut slices) = (&parcel.requests[*next], Slices::new());
+    parcel.slices(request, &mut slices);
+    let (args, start) = (Args::new(&slices, &parcel.blobs), replies.mark());
+    if state.nodes.is_some() && !state.may_run_here(from, request, args.from(0)) {
+        let mut alone = Parcel::of_one(*request, args);
+        (alone.held_since, alone.left_ms) = (parcel.held_since, parcel.left_ms);
+        return state.turn_away(from, Work::Request(alone));
+    }
+    if request.level != Level::Async
+        && !request.spec.flags.contains(Flags::INVALIDATES)
+        && let Some(error) = state.cannot_acknowledge(request)
+    {
+        RespReply::new(replies, request.version).error_line(&error);
+        return answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
+    }
+    let holds = matches!(request.return_to, ReturnTo::Slice { holds: true, .. });
+    if state.locks.any() && !holds && state.touches_held_slot(request.spec, args) {
+        state.park_copy(from, request, args);
+        return state.tell_late(from, request.return_to);
+    }
+    if may_fetch && !holds && cold::queue_request(state, (from, request, args), parcel.left_ms) {
+        return;
+    }
+    if leaves_parcel(state, request, args) {
+        run_alone(state, (from, request, args), parcel.left_ms);
+        *ticks = clock::ticks();
+    } else if state.run_request(from, request, args, replies, ticks) != Outcome::Offload {
+        answers.push((request.return_to, Stretch { from: start, to: replies.mark() }));
+    } else if request.spec.flags.contains(Flags::AWAITS_FILL) {
+        run_alone(state, (from, request, args), parcel.left_ms);
+    } else {
+        state.begin_offload(Offload::of_request(from, Parcel::of_one(*request, args), None));
+        state.tell_late(from, request.return_to);
+    }
 }
 
 /// Whether a request runs alone, because its reply may come late.

@@ -72,7 +72,7 @@ impl LaneState {
             return;
         }
         let gather = self.gathers.remove(index);
-        let mut out = std::mem::take(&mut self.spare_reply);
+        let mut out = self.outbox.fresh_buffer();
         let from = out.mark();
         match gather.kind {
             Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
@@ -113,8 +113,7 @@ impl LaneState {
         }
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
-        out.clear();
-        self.spare_reply = out;
+        self.outbox.recycle_buffer(out);
     }
 
     /// Gives a whole answer to whatever waits for it.

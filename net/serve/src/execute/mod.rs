@@ -14,6 +14,7 @@ pub mod counted;
 mod disk_checks;
 pub mod dispatch;
 pub mod for_all_nodes;
+mod forwarded;
 pub mod gather;
 pub mod held;
 pub mod lookahead;

@@ -13,6 +13,7 @@ use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::queues::QueueId;
 use crate::cold::writers::Write;
@@ -513,7 +514,7 @@ fn forward(
         busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
-    let mut request = Request::new(return_to, spec, routed, *options);
+    let mut request = Request::unnamed(return_to, spec, routed, *options);
     if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
         request.epoch = nodes.epoch(slot);
         if spec.may_replicate() {
@@ -526,7 +527,9 @@ fn forward(
 /// See `Client::has_checks`.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
-    !connection.session.is_unrestricted || has_policies(classes, connection)
+    !connection.session.is_unrestricted
+        || connection.session.is_of_replica()
+        || has_policies(classes, connection)
 }
 
 #[inline]
@@ -543,7 +546,9 @@ fn needs_dispatch(
     words: &[&[u8]],
     connection: &mut Connection,
 ) -> bool {
-    if !check::permits(&connection.session, spec, words, classes) {
+    if !check::permits(&connection.session, spec, words, classes)
+        || role_port::refusal(&connection.session, spec).is_some()
+    {
         return true;
     }
     let (args, is_owed) = (Args::new(words, &[]), connection.replies.places_waiting() > 0);

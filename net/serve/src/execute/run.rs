@@ -156,12 +156,12 @@ pub fn run_key(
     store: &mut Store,
     spec: &CommandSpec,
     args: Args<'_>,
-    key: RoutedKey,
+    routed: Option<RoutedKey>,
     options: &ExecOptions,
     out: &mut ReplyBuffer,
 ) -> Outcome {
     let reads = store.reads();
-    let ran = call(store, (Merge::Single, spec), args, Some(key), options, None, out);
+    let ran = call(store, (Merge::Single, spec), args, routed, options, None, out);
     if ran == Outcome::Offload {
         store.set_reads(reads); // It runs again.
     }

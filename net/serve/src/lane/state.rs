@@ -202,8 +202,6 @@ pub(crate) struct LaneState {
     /// Relays that this lane has passed on since it last published its watermarks.
     pub relayed: Taken,
     pub random: fastrand::Rng,
-    /// Reused for replies on their way through this lane.
-    pub spare_reply: ReplyBuffer,
 }
 
 pub const SCRIPT_CLOCKS: Clocks = Clocks {
@@ -359,7 +357,6 @@ impl LaneState {
             tracking: Trackings::new(lane, lanes),
             relayed: Taken::default(),
             random: fastrand::Rng::new(),
-            spare_reply: ReplyBuffer::default(),
             shared,
         }
     }

@@ -17,7 +17,7 @@ use std::num::NonZeroU64;
 use ringlane_access::UserId;
 use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_cluster_core::Epoch;
-use ringlane_command::{CommandSpec, Flags, HandlerLimits, Keys, RoutedKey, Waiting, table};
+use ringlane_command::{Flags, Keys, RoutedKey, table};
 use ringlane_resp::Version;
 use ringlane_store::{Traces, prefetch_value};
 
@@ -52,24 +52,30 @@ const DATABASE_SHIFT: u32 = 16;
 const COMMAND_SHIFT: u32 = 32;
 const MESSAGES_SHIFT: u32 = 48;
 
-/// Whether a request can be a record: it has one key, does not wait, and its client needs nothing special.
+/// Whether a request with so many arguments has one key, does not wait, and has a client that needs nothing special.
 #[inline(always)]
-pub fn is_simple(request: &Request, args: &[&[u8]]) -> bool {
+pub fn is_simple(request: &Request, arguments: usize) -> bool {
     let spec = request.spec;
     let has_one_key = spec.flags.contains(Flags::PLAIN)
-        || (args.len() == 1 && spec.merge.is_by_key() && spec.keys == Keys::All);
+        || (arguments == 1 && spec.merge.is_by_key() && spec.keys == Keys::All);
     has_one_key
         && !spec.flags.intersects(Flags::JOB.union(Flags::LONG_POLL).union(Flags::INVALIDATES))
-        && usize::from(spec.id) < table::all().len()
         && request.routed.is_some()
         && request.has_usual_options()
         && !matches!(request.return_to, ReturnTo::Slice { .. })
+}
+
+/// Whether a request can travel as a record.
+#[inline(always)]
+pub fn fits_record(request: &Request, args: &[&[u8]]) -> bool {
+    is_simple(request, args.len())
+        && usize::from(request.spec.id) < table::all().len()
         && args.iter().all(|arg| u16::try_from(arg.len()).is_ok())
 }
 
 /// What consecutive records have in common.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Header {
+struct Header {
     /// The tag, the flags, the database, the command and the number of messages before it.
     fields: u64,
     /// A connection, or a gather with the tag of its client.
@@ -79,21 +85,26 @@ pub struct Header {
 }
 
 impl Header {
+    /// Returns the header with this tag for a recipient, and the number of the place or part.
+    #[inline(always)]
+    fn new(tag: u8, to: ReturnTo, client: u16) -> (Self, u32) {
+        let (flags, low, high, number) = match to {
+            ReturnTo::Place { connection: ConnectionId { index, generation }, sequence } => {
+                (0, index, generation, sequence)
+            }
+            ReturnTo::Part { gather, part } => (IS_PART, gather, u32::from(client), part),
+            ReturnTo::Slice { .. } => unreachable!("a slice is not simple"),
+        };
+        let recipient = u64::from(low) | u64::from(high) << 32;
+        (Self { fields: u64::from(tag) | flags, recipient, user: 0, epoch: 0 }, number)
+    }
+
     #[inline(always)]
     fn of_request(request: &Request) -> (Self, u32) {
         let flag = |is_set: bool, flag: u64| if is_set { flag } else { 0 };
-        let (is_part, recipient, number) = match request.return_to {
-            ReturnTo::Place { connection: ConnectionId { index, generation }, sequence } => {
-                (false, u64::from(index) | u64::from(generation) << 32, sequence)
-            }
-            ReturnTo::Part { gather, part } => {
-                (true, u64::from(gather) | u64::from(request.client) << 32, part)
-            }
-            ReturnTo::Slice { .. } => unreachable!("a slice is not simple"),
-        };
+        let (header, number) = Self::new(REQUESTS_HEADER, request.return_to, request.client);
         let Traces { used, updated, imports } = request.traces;
-        let fields = u64::from(REQUESTS_HEADER)
-            | flag(is_part, IS_PART)
+        let fields = header.fields
             | flag(request.version == Version::Resp3, IS_RESP3)
             | flag(used, TRACES_USED)
             | flag(updated, TRACES_UPDATED)
@@ -101,23 +112,14 @@ impl Header {
             | u64::from(request.database.0) << DATABASE_SHIFT
             | u64::from(request.spec.id) << COMMAND_SHIFT;
         let user = request.sender.map_or(0, |user| user.0.get());
-        (Self { fields, recipient, user, epoch: request.epoch.0 }, number)
+        (Self { fields, user, epoch: request.epoch.0, ..header }, number)
     }
 
+    /// The request that a record under this header stands for, without its words.
     #[inline(always)]
-    pub fn spec(&self) -> &'static CommandSpec {
-        &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)]
-    }
-
-    /// Whether the requests are parts of a command with several keys.
-    #[inline(always)]
-    pub fn is_part(&self) -> bool {
-        self.has(IS_PART)
-    }
-
-    #[inline(always)]
-    pub fn options(&self, limits: HandlerLimits) -> ExecOptions {
-        ExecOptions {
+    fn request(&self, record: &RequestRecord<'_>) -> Request {
+        let spec = &table::all()[usize::from((self.fields >> COMMAND_SHIFT) as u16)];
+        let options = ExecOptions {
             database: Database((self.fields >> DATABASE_SHIFT) as u8),
             version: if self.has(IS_RESP3) { Version::Resp3 } else { Version::Resp2 },
             traces: Traces {
@@ -126,20 +128,12 @@ impl Header {
                 imports: self.has(TRACES_IMPORTS),
             },
             sender: NonZeroU64::new(self.user).map(UserId),
-            limits,
-            waiting: Waiting::Later,
             ..ExecOptions::default()
-        }
-    }
-
-    /// The request that a record under this header stands for, without its words.
-    #[inline]
-    pub fn request(&self, record: &RequestRecord<'_>) -> Request {
-        let (return_to, options) =
-            (self.return_to(record.number), self.options(HandlerLimits::default()));
-        let mut request = Request::new(return_to, self.spec(), Some(record.key), options);
+        };
+        let mut request =
+            Request::unnamed(self.return_to(record.number), spec, Some(record.key), options);
         request.epoch = Epoch(self.epoch);
-        if self.is_part() {
+        if self.has(IS_PART) {
             request.client = (self.recipient >> 32) as u16;
         }
         request
@@ -148,7 +142,7 @@ impl Header {
     #[inline(always)]
     fn return_to(&self, number: u32) -> ReturnTo {
         let (low, high) = (self.recipient as u32, (self.recipient >> 32) as u32);
-        if self.is_part() {
+        if self.has(IS_PART) {
             ReturnTo::Part { gather: low, part: number }
         } else {
             let connection = ConnectionId { index: low, generation: high };
@@ -163,26 +157,11 @@ impl Header {
 }
 
 /// The record of a simple request.
-#[derive(Clone, Copy)]
-pub struct RequestRecord<'a> {
+struct RequestRecord<'a> {
     /// The place of its reply, or its number among the parts of a command.
     number: u32,
-    pub key: RoutedKey,
+    key: RoutedKey,
     words: &'a [u8],
-}
-
-impl<'a> RequestRecord<'a> {
-    /// Replaces the contents of `words` with the command's name and arguments.
-    #[inline(always)]
-    pub fn read_words(&self, words: &mut Slices<'a>) {
-        words.clear();
-        let mut rest = self.words;
-        while let Some((length, after)) = rest.split_first_chunk() {
-            let (word, after) = after.split_at(usize::from(u16::from_le_bytes(*length)));
-            words.push(word);
-            rest = after;
-        }
-    }
 }
 
 /// What comes next in a block.
@@ -200,14 +179,6 @@ pub struct Cursor {
     at: Mark,
     header: Header,
     messages: u16,
-}
-
-impl Cursor {
-    /// The header of the record that `Block::next` has found.
-    #[inline(always)]
-    pub fn header(&self) -> &Header {
-        &self.header
-    }
 }
 
 /// A complete block, as a mailbox carries it.
@@ -274,15 +245,25 @@ impl Block {
         }
     }
 
-    /// The request that `next` has found. It stays unread until `pass_request`.
+    /// Returns the request that `next` has found, without a name, and replaces the contents of `words` with its name and
+    /// arguments. It stays unread until `pass_request`.
     #[inline(always)]
-    pub fn request(&self, cursor: &Cursor) -> RequestRecord<'_> {
-        self.request_at(cursor.at.bytes_before())
+    pub fn request<'a>(&'a self, cursor: &Cursor, words: &mut Slices<'a>) -> Request {
+        let record = self.request_at(cursor.at.bytes_before());
+        let mut rest = record.words;
+        words.clear();
+        while let Some((length, after)) = rest.split_first_chunk() {
+            let (word, after) = after.split_at(usize::from(u16::from_le_bytes(*length)));
+            words.push(word);
+            rest = after;
+        }
+        cursor.header.request(&record)
     }
 
     #[inline(always)]
-    pub fn pass_request(cursor: &mut Cursor, record: &RequestRecord<'_>) {
-        cursor.at = cursor.at.after(REQUEST_BYTES + record.words.len());
+    pub fn pass_request(&self, cursor: &mut Cursor) {
+        let length = u32::from_le_bytes(self.field(cursor.at.bytes_before() + 16));
+        cursor.at = cursor.at.after(REQUEST_BYTES + length as usize);
     }
 
     /// Reads the answer that `next` has found. Its reply is a stretch of `replies`.
@@ -382,7 +363,7 @@ impl OpenBlock {
         self.block.messages.push_back(message);
     }
 
-    /// Adds a request that `is_simple`.
+    /// Adds a request that `fits_record`.
     #[inline(always)]
     pub fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
         let (header, number) = Header::of_request(request);
@@ -411,11 +392,11 @@ impl OpenBlock {
     #[inline(always)]
     pub fn add_answer(
         &mut self,
-        (header, request): (&Header, &RequestRecord<'_>),
+        to: ReturnTo,
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {
-        let fields = u64::from(ANSWERS_HEADER) | header.fields & IS_PART;
-        self.add_header::<2>(Header { fields, recipient: header.recipient, user: 0, epoch: 0 });
+        let (header, number) = Header::new(ANSWERS_HEADER, to, 0);
+        self.add_header::<2>(header);
         let records = &mut self.block.records;
         let start = records.mark();
         records.bytes.extend_from_slice(&[0; ANSWER_BYTES]);
@@ -428,7 +409,7 @@ impl OpenBlock {
         let length = (end.bytes_before() - at - ANSWER_BYTES) as u32;
         let fixed = &mut records.bytes[at..at + ANSWER_BYTES];
         fixed[..4].copy_from_slice(&(u32::from(ANSWER) | blobs << 8).to_le_bytes());
-        fixed[4..8].copy_from_slice(&request.number.to_le_bytes());
+        fixed[4..8].copy_from_slice(&number.to_le_bytes());
         fixed[8..].copy_from_slice(&length.to_le_bytes());
         true
     }

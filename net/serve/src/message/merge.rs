@@ -14,6 +14,9 @@ use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 pub const UNREADABLE_KEY: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and has no replica \
     that may answer for a key of the command.";
 
+/// `:`, a sign, 19 digits, CR.
+const LINE_BYTES_MAX: usize = 22;
+
 /// An answer in the making, at the end of a buffer.
 pub struct Merged {
     merging: Merging,
@@ -79,11 +82,11 @@ pub fn merge_replies(
     (replies, parts): (&ReplyBuffer, &[Stretch]),
     out: &mut ReplyBuffer,
 ) {
-    let elements = parts.iter().map(|part| {
-        let head = head_of(replies, *part);
-        merge.elements_of(head.map(|(head, _)| head))
-    });
-    let mut merged = Merged::begin(merge, elements.sum(), version, out);
+    let of_part = |part: &Stretch| merge.elements_of(head_of(replies, *part).map(|(head, _)| head));
+    let is_joined = merge == Merge::SpreadJoin;
+    let elements = if is_joined { parts.iter().map(of_part).sum() } else { parts.len() };
+    out.bytes.reserve(replies.bytes.len() + LINE_BYTES_MAX + 1);
+    let mut merged = Merged::begin(merge, elements, version, out);
     for part in parts {
         merged.add(replies, *part, out);
     }
@@ -100,6 +103,7 @@ pub fn greatest_integer(replies: &ReplyBuffer, parts: &[Stretch]) -> Option<i64>
 
 /// The head of an answer, and its length in bytes. None if there is no answer, or no number or
 /// array such as lanes send.
+#[inline]
 fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {
     let reply = replies.plain(part);
     let Some(first) = reply.first() else {
@@ -125,8 +129,6 @@ fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {
 
 /// The number of a `:n`, `*n` or `$n` line and the length of that line.
 pub fn header_number(reply: &[u8]) -> Option<(i64, usize)> {
-    /// `:`, a sign, 19 digits, CR.
-    const LINE_BYTES_MAX: usize = 22;
     let end = reply.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r')?;
     if reply.get(end + 1) != Some(&b'\n') {
         return None;

@@ -194,7 +194,7 @@ impl Outbox {
 
     #[inline(always)]
     fn add_record(&mut self, to: LaneId, request: &Request, name: &[u8], args: &[&[u8]]) -> bool {
-        let is_record = to.index() < self.lanes && block::is_simple(request, args);
+        let is_record = to.index() < self.lanes && block::fits_record(request, args);
         if is_record {
             self.records_for(to).add_request(request, name, args);
             self.requests_sent += u64::from(to != self.me);

@@ -94,12 +94,23 @@ impl Request {
         routed: Option<RoutedKey>,
         options: ExecOptions,
     ) -> Self {
+        Self { name: names::small(spec), ..Self::unnamed(return_to, spec, routed, options) }
+    }
+
+    /// As `new`, but it must be `named` before it is put into a parcel.
+    #[inline(always)]
+    pub fn unnamed(
+        return_to: ReturnTo,
+        spec: &'static CommandSpec,
+        routed: Option<RoutedKey>,
+        options: ExecOptions,
+    ) -> Self {
+        const NO_NAME: &[u8] = &[];
         let ExecOptions { database, version, traces, level, at_replica, mark, user, .. } = options;
-        let name = names::small(spec);
         Self {
             return_to,
             spec,
-            name,
+            name: &NO_NAME,
             args: (0, 0),
             routed,
             database,

@@ -12,10 +12,10 @@ pub fn messages_of(mut block: Block) -> VecDeque<LaneMessage> {
         let mut parcel = Box::<Parcel>::default();
         messages.push_back(match block.next(&mut cursor) {
             Next::Request => {
-                let (record, mut words) = (block.request(&cursor), Slices::new());
-                record.read_words(&mut words);
-                parcel.push(cursor.header().request(&record).named(words[0]), &words[1..], &[]);
-                Block::pass_request(&mut cursor, &record);
+                let mut words = Slices::new();
+                let request = block.request(&cursor, &mut words);
+                parcel.push(request.named(words[0]), &words[1..], &[]);
+                block.pass_request(&mut cursor);
                 LaneMessage::Requests(parcel)
             }
             Next::Answer => {
@@ -82,8 +82,6 @@ fn add_answer(
     request: &Request,
     random: &mut fastrand::Rng,
 ) -> Option<LaneMessage> {
-    let (header, number) = Header::of_request(request);
-    let record = RequestRecord { number, key: request.routed.expect("it has a key"), words: &[] };
     let mut parcel = Box::<Parcel>::default();
     for _ in 0..random.u8(..4) {
         parcel.replies.bytes.extend((0..random.u8(..9)).map(|_| random.u8(..4)));
@@ -96,7 +94,7 @@ fn add_answer(
         out.append(&parcel.replies, parcel.replies.whole());
         random.u8(..8) > 0
     };
-    open.add_answer((&header, &record), write).then_some(LaneMessage::Answers(parcel))
+    open.add_answer(request.return_to, write).then_some(LaneMessage::Answers(parcel))
 }
 
 #[test]
@@ -115,7 +113,7 @@ fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
                 _ => {
                     let word = vec![random.u8(..4); [0, 1, 300][random.usize(..3)]];
                     let args = &[&word[..]; 11][..random.usize(1..=11)];
-                    assert!(is_simple(&request, args));
+                    assert!(fits_record(&request, args));
                     open.add_request(&request, request.name, args);
                     keys.extend(request.routed.map(|key| (key.slot, key.hash)));
                     let mut parcel = Box::<Parcel>::default();
@@ -136,7 +134,7 @@ fn a_block_returns_everything_in_the_order_in_which_it_was_added() {
 fn a_word_that_a_record_cannot_hold_makes_a_request_travel_in_a_parcel() {
     let request = random_request(&mut fastrand::Rng::with_seed(1));
     let long = vec![0; 1 << 16];
-    assert!(is_simple(&request, &[&long[1..]]) && !is_simple(&request, &[&long]));
+    assert!(fits_record(&request, &[&long[1..]]) && !fits_record(&request, &[&long]));
 }
 
 #[test]

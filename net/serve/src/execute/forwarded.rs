@@ -1,0 +1,216 @@
+//! This is the fast path at the lane that owns the key of a forwarded request, as `plain` is at the lane of the client. It
+//! runs simple requests of one command that follow each other, and times them together. They may be records of a block, or
+//! stand in a parcel. `dispatch` would treat each of them the same way, and handles all other requests.
+
+use ringlane_base::LaneId;
+use ringlane_command::{Args, Flags, RoutedKey, Waiting};
+use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
+
+use crate::caching::policy::writes_through;
+use crate::execute::checks::LaneChecks;
+use crate::execute::plain::TIMED_TOGETHER_MAX;
+use crate::execute::run::{run_here, run_key};
+use crate::io::clock;
+use crate::io::reply_buffer::{ReplyBuffer, Stretch};
+use crate::lane::state::LaneState;
+use crate::message::block::is_simple;
+use crate::message::exec_options::{ExecOptions, Outcome, Slices};
+use crate::message::outbox::Outbox;
+use crate::message::parcel::{Parcel, Request, ReturnTo};
+
+/// The requests of one lane in their order, with the place for their answers.
+pub(super) trait Requests<'a> {
+    /// Returns the next request and reads its words, if it is simple. It stays the next one until it has been answered.
+    fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request>;
+
+    /// Answers the next request with the reply that `write` appends, unless that returns false.
+    fn answer(
+        &mut self,
+        outbox: &mut Outbox,
+        to: ReturnTo,
+        write: impl FnOnce(&mut ReplyBuffer) -> bool,
+    ) -> bool;
+}
+
+/// Whether nothing about the lane makes every request take the general path.
+#[inline]
+pub(super) fn is_open(state: &LaneState) -> bool {
+    // Timing in groups is too coarse for HOTKEYS and for a low threshold of the slow log.
+    state.watch_ticks > state.batch_ticks
+        && !state.store.encodes_values()
+        && !state.key_watchers.is_held()
+        && !LaneChecks::of(state).has_full_replica
+}
+
+/// Whether a simple request has to wait, be refused or be returned.
+#[inline(always)]
+pub(super) fn needs_more(
+    state: &mut LaneState,
+    from: LaneId,
+    request: &Request,
+    words: &[&[u8]],
+) -> bool {
+    let Request { spec, routed, database, .. } = *request;
+    (state.locks.any() && routed.is_none_or(|key| state.locks.is_closed(key.slot)))
+        || (spec.flags.contains(Flags::DENYOOM) && state.store.refuses_writes())
+        || writes_through(state.store.classes(), spec, Args::new(words, &[]), database)
+        || (state.nodes.is_some() && !state.may_run_here(from, request, words))
+}
+
+/// Runs the next request and those of the same command behind it. Returns false if the first needs the general path.
+/// `ticks` holds the start time and is set to the end time.
+#[inline(never)]
+pub(super) fn run_alike<'a>(
+    state: &mut LaneState,
+    from: LaneId,
+    requests: &mut impl Requests<'a>,
+    ticks: &mut u64,
+) -> bool {
+    // The words of the last request that has run are kept for the slow log.
+    let mut words = [Slices::new(), Slices::new()];
+    let (mut count, mut last) = (0, None::<Request>);
+    while count < TIMED_TOGETHER_MAX
+        && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
+        && last.as_ref().is_none_or(|last| is_alike(last, &request))
+        && !needs_more(state, from, &request, &words[count % 2])
+        && run_one(state, requests, &request, Args::new(&words[count % 2], &[]))
+    {
+        (count, last) = (count + 1, Some(request));
+        if state.key_watchers.is_touched(&state.store) {
+            break;
+        }
+    }
+    state.store.set_traces(Traces::default());
+    let Some(last) = &last else { return false };
+    // The parts of the client's own lane run within the time that is taken there.
+    if !(is_part(last) && from == state.lane) {
+        let begun = std::mem::replace(ticks, clock::ticks());
+        let taken = ticks.wrapping_sub(begun);
+        count_run(state, from, (last, &words[(count - 1) % 2]), (count as u64, taken));
+    }
+    state.hand_out_changes();
+    true
+}
+
+#[inline(always)]
+fn is_part(request: &Request) -> bool {
+    matches!(request.return_to, ReturnTo::Part { .. })
+}
+
+#[inline(always)]
+fn is_alike(one: &Request, other: &Request) -> bool {
+    std::ptr::eq(one.spec, other.spec) && is_part(one) == is_part(other)
+}
+
+/// Runs a request and writes its answer. Returns false if the handler has asked to run elsewhere or later.
+#[inline(always)]
+fn run_one<'a>(
+    state: &mut LaneState,
+    requests: &mut impl Requests<'a>,
+    request: &Request,
+    args: Args<'_>,
+) -> bool {
+    let LaneState { store, outbox, stats, handler_limits, .. } = state;
+    let Request { spec, routed, return_to, .. } = *request;
+    let options = ExecOptions { waiting: Waiting::Later, ..request.options(*handler_limits) };
+    store.set_traces(options.traces);
+    requests.answer(outbox, return_to, |out| {
+        let start = out.bytes.len();
+        let outcome = if is_part(request) {
+            run_key(store, spec, args, routed, &options, out)
+        } else {
+            run_here(store, spec, args, routed, &options, None, out)
+        };
+        if outcome == Outcome::Failed {
+            stats.failed(spec.id, &out.bytes[start..]);
+        }
+        outcome != Outcome::Offload
+    })
+}
+
+/// Counts requests of one command that took these ticks together. If that is slow, the time is charged to the last one.
+#[inline(always)]
+fn count_run(
+    state: &mut LaneState,
+    from: LaneId,
+    (last, words): (&Request, &[&[u8]]),
+    (count, ticks): (u64, u64),
+) {
+    if is_part(last) {
+        state.stats.add_time(last.spec, ticks);
+    } else if ticks < state.watch_ticks {
+        state.stats.count(last.spec, count, ticks, state.live.latency_tracking);
+    } else {
+        if count > 1 {
+            state.stats.count(last.spec, count - 1, 0, state.live.latency_tracking);
+        }
+        state.observe_request(from, last, (ticks, words), None);
+    }
+}
+
+/// The requests of a parcel, and its answers so far.
+pub(super) struct InParcel<'a> {
+    parcel: &'a Parcel,
+    /// The position of the next request.
+    pub(super) next: usize,
+    pub(super) replies: ReplyBuffer,
+    pub(super) answers: Vec<(ReturnTo, Stretch)>,
+    /// The requests whose keys are prefetched, with the key that stands in for those that have none.
+    ahead: Option<(&'a [Request], RoutedKey)>,
+    asked: Asked,
+}
+
+impl<'a> InParcel<'a> {
+    pub(super) fn new(
+        parcel: &'a Parcel,
+        next: usize,
+        (replies, answers): (ReplyBuffer, Vec<(ReturnTo, Stretch)>),
+    ) -> Self {
+        let rest = &parcel.requests[next..];
+        let key = rest.iter().find_map(|request| request.routed).filter(|_| rest.len() > 1);
+        let ahead = key.map(|key| (rest, key));
+        Self { parcel, next, replies, answers, ahead, asked: Asked::default() }
+    }
+
+    /// Prefetches the keys of the next request and of those that follow it closely.
+    #[inline(always)]
+    pub(super) fn prefetch(&mut self, store: &Store) {
+        let Some((requests, spare)) = self.ahead else { return };
+        let place = |request: &Request| {
+            let RoutedKey { slot, hash, .. } = request.routed.unwrap_or(spare);
+            (slot, hash)
+        };
+        let far = self.parcel.requests.as_ptr().wrapping_add(self.next + KEYS_AHEAD);
+        store.fetch_near(&mut self.asked, requests, place, |it| std::ptr::from_ref(it) < far);
+    }
+}
+
+impl<'a> Requests<'a> for InParcel<'a> {
+    #[inline(always)]
+    fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request> {
+        let request = self.parcel.requests.get(self.next)?;
+        if !self.parcel.blobs.is_empty() || !is_simple(request, request.arguments()) {
+            return None;
+        }
+        self.prefetch(store);
+        words.clear();
+        self.parcel.slices(request, words);
+        Some(*request)
+    }
+
+    #[inline(always)]
+    fn answer(
+        &mut self,
+        _: &mut Outbox,
+        to: ReturnTo,
+        write: impl FnOnce(&mut ReplyBuffer) -> bool,
+    ) -> bool {
+        let from = self.replies.mark();
+        let is_answered = write(&mut self.replies);
+        if is_answered {
+            self.answers.push((to, Stretch { from, to: self.replies.mark() }));
+            self.next += 1;
+        }
+        is_answered
+    }
+}
