@@ -568,7 +568,7 @@ fn new_shared(
 }
 
 /// A mailbox for every ordered pair of lanes; each lane's ends, by peer.
-fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
+pub(crate) fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
     // Receiving ends by receiver, filled in the order of the senders.
     let mut receivers: Vec<VecDeque<Option<mailbox::Receiver<Envelope>>>> =
         (0..lanes).map(|_| VecDeque::new()).collect();

@@ -1,10 +1,12 @@
 //! The ring is a lane's interface to the kernel: it takes requests and returns completions. It knows sockets and user
-//! data, but nothing about connections or commands. There are two backends: `ring/uring.rs`, and `ring/epoll.rs` for
-//! systems that forbid `io_uring`. The receive buffers are in `ring/buffers.rs`. These files hold the `unsafe` code of
-//! the network turn, and justify every address that is passed to the kernel.
+//! data, but nothing about connections or commands. A server has two backends: `ring/uring.rs`, and `ring/epoll.rs` for
+//! systems that forbid `io_uring`. In benchmarks, `ring/in_memory.rs` stands in for the kernel. The receive buffers are
+//! in `ring/buffers.rs`. These files hold the `unsafe` code of the network turn, and justify every address that is passed
+//! to the kernel.
 
 mod buffers;
 mod epoll;
+mod in_memory;
 mod uring;
 
 use std::io;
@@ -14,6 +16,9 @@ use std::sync::Arc;
 use buffers::Buffers;
 pub use buffers::{Brings, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use epoll::Epoll;
+use in_memory::InMemory;
+pub use in_memory::Outside;
+use ringlane_base::LaneId;
 pub use uring::Depth;
 use uring::Uring;
 
@@ -145,11 +150,14 @@ pub enum Waker {
     Uring(RawFd),
     /// An eventfd.
     Event(Arc<OwnedFd>),
+    /// The lane's number, for whoever drives lanes in memory.
+    InMemory(LaneId),
 }
 
 enum Kernel {
     Uring(Uring),
     Epoll(Epoll),
+    InMemory(InMemory),
 }
 
 /// Calls the active backend.
@@ -158,6 +166,7 @@ macro_rules! ask {
         match &mut $ring.kernel {
             Kernel::Uring($kernel) => $does,
             Kernel::Epoll($kernel) => $does,
+            Kernel::InMemory($kernel) => $does,
         }
     };
 }
@@ -184,6 +193,26 @@ impl Ring {
         Ok(Self { kernel, buffers })
     }
 
+    /// Creates a ring that moves bytes only when `submit_in_memory` and `complete_in_memory` are called.
+    ///
+    /// # Errors
+    /// The machine has no memory left.
+    pub fn in_memory(lane: LaneId) -> io::Result<Self> {
+        Ok(Self { kernel: Kernel::InMemory(InMemory::new(lane)), buffers: Buffers::new()? })
+    }
+
+    /// Passes on the sends and wake-ups that the lane has asked of a ring in memory.
+    pub fn submit_in_memory(&mut self, outside: &mut dyn Outside) {
+        let Kernel::InMemory(kernel) = &mut self.kernel else { unreachable!("it has sockets") };
+        kernel.submit(outside);
+    }
+
+    /// Receives what the clients of a ring in memory have sent. Returns whether the lane has any completion.
+    pub fn complete_in_memory(&mut self, outside: &mut dyn Outside) -> bool {
+        let Kernel::InMemory(kernel) = &mut self.kernel else { unreachable!("it has sockets") };
+        kernel.complete(outside, &self.buffers)
+    }
+
     /// Registers a socket under this id. Call `forget_socket` before it is closed or handed over.
     pub fn register_socket(&mut self, id: ConnectionId, socket: RawFd) {
         ask!(self, kernel => kernel.register_socket(id, socket));
@@ -204,7 +233,8 @@ impl Ring {
         match (&mut self.kernel, lane) {
             (Kernel::Uring(kernel), Waker::Uring(ring)) => kernel.wake_lane(*ring),
             (Kernel::Epoll(_), Waker::Event(bell)) => Epoll::wake_lane(bell),
-            (Kernel::Uring(_), Waker::Event(_)) | (Kernel::Epoll(_), Waker::Uring(_)) => {
+            (Kernel::InMemory(kernel), Waker::InMemory(lane)) => kernel.wake_lane(*lane),
+            (Kernel::Uring(_) | Kernel::Epoll(_) | Kernel::InMemory(_), _) => {
                 unreachable!("all lanes of a server use the same backend")
             }
         }
@@ -220,6 +250,7 @@ impl Ring {
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.receive(id, socket, brings),
             Kernel::Epoll(kernel) => kernel.receive(id, brings, false),
+            Kernel::InMemory(kernel) => kernel.receive(id, false),
         }
     }
 
@@ -228,6 +259,7 @@ impl Ring {
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.receive_one(id, socket, brings),
             Kernel::Epoll(kernel) => kernel.receive(id, brings, true),
+            Kernel::InMemory(kernel) => kernel.receive(id, true),
         }
     }
 
@@ -257,6 +289,7 @@ impl Ring {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.send(id, socket, bytes, length),
                 Kernel::Epoll(kernel) => kernel.send(id, bytes, length),
+                Kernel::InMemory(kernel) => kernel.send(id, bytes, length),
             }
         }
     }
@@ -280,6 +313,7 @@ impl Ring {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.try_send(id, socket, bytes, length),
                 Kernel::Epoll(kernel) => kernel.try_send(id, bytes, length),
+                Kernel::InMemory(kernel) => kernel.try_send(id, bytes, length),
             }
         }
     }
@@ -305,6 +339,7 @@ impl Ring {
             match &mut self.kernel {
                 Kernel::Uring(kernel) => kernel.send_pieces(id, socket, header),
                 Kernel::Epoll(kernel) => kernel.send_pieces(id, header),
+                Kernel::InMemory(kernel) => kernel.send_pieces(id, header),
             }
         }
     }
@@ -333,6 +368,7 @@ impl Ring {
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.enter(wait),
             Kernel::Epoll(kernel) => kernel.enter(wait, &self.buffers),
+            Kernel::InMemory(_) => Ok(()),
         }
     }
 
@@ -355,6 +391,7 @@ impl Ring {
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.recycle(buffer, &self.buffers),
             Kernel::Epoll(kernel) => kernel.recycle(buffer),
+            Kernel::InMemory(kernel) => kernel.recycle(buffer),
         }
     }
 }

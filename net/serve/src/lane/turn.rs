@@ -9,6 +9,7 @@ mod disk;
 mod gate;
 #[cfg(any(test, fuzzing))]
 mod harness;
+pub mod in_memory;
 mod inbox;
 mod links;
 mod push_barrier;
