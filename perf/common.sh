@@ -23,7 +23,7 @@ wants_help() { # arguments
 run_tool() { # tool needs-server arguments...
     local tool=$1 needs_server=$2
     shift 2
-    build ringlane-perf "ringlane-$tool"
+    build "${tool_package:-ringlane-perf}" "ringlane-$tool"
     if [ "$needs_server" = server ] && [ -z "${RINGLANE_BINARY:-}" ] && ! wants_help "$@"; then
         case " $* " in
             *" --server "* | *" --server="*) ;;

@@ -136,6 +136,18 @@ pub fn allowed_cores() -> Result<Vec<usize>> {
     Ok((0..CpuSet::MAX_CPU).filter(|&core| set.is_set(core)).collect())
 }
 
+/// The cores that this process may use, with the hardware threads of one physical core next to each other.
+pub fn allowed_cores_by_sibling() -> Result<Vec<usize>> {
+    let first_sibling = |core: &usize| {
+        let path = format!("/sys/devices/system/cpu/cpu{core}/topology/thread_siblings_list");
+        let siblings = fs::read_to_string(path).ok().and_then(|text| text.parse::<Cores>().ok());
+        siblings.map_or(*core, |siblings| siblings.0[0])
+    };
+    let mut cores = allowed_cores()?;
+    cores.sort_by_cached_key(first_sibling);
+    Ok(cores)
+}
+
 /// Pins the calling thread, and what it spawns from now on, to these cores.
 pub fn pin(cores: &[usize]) -> Result<()> {
     let mut set = CpuSet::new();

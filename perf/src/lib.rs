@@ -15,14 +15,19 @@ pub mod tls;
 pub mod collections;
 pub mod commands;
 pub mod cpu;
+#[cfg(feature = "tools")]
 pub mod latency;
 pub mod machine;
+#[cfg(feature = "tools")]
 pub mod probe;
 pub mod signals;
 
 pub mod groups;
+#[cfg(feature = "tools")]
 pub mod load;
+pub mod saturate;
 pub mod servers;
+pub mod workload;
 
 pub mod curve;
 pub mod lru;

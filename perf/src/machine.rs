@@ -2,7 +2,8 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
 /// Where figures come from.
@@ -38,6 +39,23 @@ impl Machine {
         let Self { cpu, cores, memory_gib, kernel } = self;
         format!("{cpu}, {cores} cores, {memory_gib} GiB, Linux {kernel}")
     }
+}
+
+/// Lets this process and its children open as many files as the hard limit allows.
+pub fn raise_open_files_limit() -> Result<()> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+        .context("raising the limit of open files")
+}
+
+/// Refuses the path of an option's output now, rather than after all the rounds.
+pub fn check_output(option: &str, path: Option<&Path>) -> Result<()> {
+    if let Some(directory) = path.and_then(Path::parent)
+        && !Path::new(".").join(directory).is_dir()
+    {
+        bail!("{option}: the directory {} does not exist", directory.display());
+    }
+    Ok(())
 }
 
 /// A saved result of one tool.

@@ -1,4 +1,4 @@
-//! This module draws plots as inline SVG, in a self-contained page without scripts or external resources.
+//! This module draws plots as SVG, in a self-contained page or image without scripts or external resources.
 
 use std::fmt::Write;
 
@@ -14,6 +14,8 @@ pub enum Scale {
     Linear,
     /// Decades; values below 0.001 are drawn there.
     Log,
+    /// Powers of two, for counts of cores. On this x axis each point gets a dot.
+    Doubling,
     /// Percentiles: each step to the right is ten times closer to 100.
     Nines,
 }
@@ -23,6 +25,7 @@ impl Scale {
         match self {
             Self::Linear => value,
             Self::Log => value.max(1e-3).log10(),
+            Self::Doubling => value.max(1e-3).log2(),
             Self::Nines => -(1.0 - value.min(99.9999) / 100.0).log10(),
         }
     }
@@ -45,6 +48,11 @@ impl Scale {
                 .map(|power| 10f64.powi(power))
                 .map(|at| (at, short(at)))
                 .collect(),
+            Self::Doubling => (min.clamp(1e-3, 1.0).log2().floor() as i32
+                ..=max.max(2.0).log2().ceil() as i32)
+                .map(|power| 2f64.powi(power))
+                .map(|at| (at, short(at)))
+                .collect(),
             Self::Nines => [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
                 .into_iter()
                 .filter(|&at| at <= max)
@@ -65,7 +73,7 @@ pub struct Plot<'a> {
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 300.0;
 const LEFT: f64 = 70.0;
-const RIGHT: f64 = 100.0;
+const RIGHT: f64 = 130.0;
 const TOP: f64 = 34.0;
 const BOTTOM: f64 = 44.0;
 /// Distinct for colour-blind readers (Okabe and Ito).
@@ -94,7 +102,7 @@ impl Axis {
         match scale {
             Scale::Linear => min = min.min(0.0),
             Scale::Nines => min = 0.0,
-            Scale::Log => {
+            Scale::Log | Scale::Doubling => {
                 let ticks = scale.ticks(min, max);
                 if let (Some(first), Some(last)) = (ticks.first(), ticks.last()) {
                     (min, max) = (first.0, last.0);
@@ -175,6 +183,13 @@ impl Plot<'_> {
                     escape(line.name)
                 ),
             );
+            for &(x, y) in line.points.iter().filter(|_| self.x.1 == Scale::Doubling) {
+                let (x, y) = (x_axis.at(x), y_axis.at(y));
+                push(
+                    &mut out,
+                    format_args!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>"),
+                );
+            }
         }
         out.push_str("</svg>");
         out
@@ -215,22 +230,45 @@ pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
+/// The colours and the look of plots.
+const STYLE: &str = "\
+    :root{color-scheme:light dark;--fg:#1b1f24;--bg:#fff;--dim:#68707a;--grid:#d8dde3}\
+    @media(prefers-color-scheme:dark){:root{--fg:#e6e8eb;--bg:#15181c;--dim:#98a0aa;--grid:#343a42}}\
+    svg text{font:12px system-ui,sans-serif}svg text:not([fill]){fill:var(--dim)}svg text.title{font-weight:600;fill:var(--fg)}\
+    .y{text-anchor:end}.x{text-anchor:middle}.grid{stroke:var(--grid)}polyline{fill:none;stroke-width:1.8}";
+
 /// A whole page. `body` is HTML.
 pub fn page(title: &str, body: &str) -> String {
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
-         <meta name=\"viewport\" content=\"width=device-width\"><title>{0}</title><style>\
-         :root{{color-scheme:light dark;--fg:#1b1f24;--bg:#fff;--dim:#68707a;--grid:#d8dde3}}\
-         @media(prefers-color-scheme:dark){{:root{{--fg:#e6e8eb;--bg:#15181c;--dim:#98a0aa;--grid:#343a42}}}}\
+         <meta name=\"viewport\" content=\"width=device-width\"><title>{0}</title><style>{STYLE}\
          body{{font:15px/1.5 system-ui,sans-serif;color:var(--fg);background:var(--bg);max-width:900px;margin:2em auto;padding:0 1em}}\
          table{{border-collapse:collapse;font-variant-numeric:tabular-nums}}td,th{{padding:.2em .9em;text-align:right;border-bottom:1px solid var(--grid)}}\
          td:first-child,th:first-child{{text-align:left;padding-left:0}}svg{{width:100%;height:auto;margin:1em 0}}\
-         svg text{{font:12px system-ui,sans-serif}}svg text:not([fill]){{fill:var(--dim)}}svg text.title{{font-weight:600;fill:var(--fg)}}\
-         .y{{text-anchor:end}}.x{{text-anchor:middle}}.grid{{stroke:var(--grid)}}polyline{{fill:none;stroke-width:1.8}}\
          .dim{{color:var(--dim)}}pre{{white-space:pre-wrap}}.bad{{color:#c0392b;font-weight:600}}\
          </style><h1>{0}</h1>{body}</html>\n",
         escape(title)
     )
+}
+
+/// A whole SVG file, with the plots below each other and lines of text at its foot.
+pub fn image(plots: &[Plot<'_>], foot: &[&str]) -> String {
+    const LINE_HEIGHT: f64 = 18.0;
+    let plots_height = HEIGHT * plots.len() as f64;
+    let height = plots_height + LINE_HEIGHT * (foot.len() + 1) as f64;
+    let mut out = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\"><style>{STYLE}</style>\
+         <rect width=\"100%\" height=\"100%\" fill=\"#fff\" style=\"fill:var(--bg)\"/>"
+    );
+    for (index, plot) in plots.iter().enumerate() {
+        let (y, svg) = (HEIGHT * index as f64, plot.svg());
+        push(&mut out, format_args!("\n<svg y=\"{y}\" height=\"{HEIGHT}\">{svg}</svg>"));
+    }
+    for (index, line) in foot.iter().enumerate() {
+        let y = plots_height + LINE_HEIGHT * (index + 1) as f64;
+        push(&mut out, format_args!("\n<text x=\"{LEFT}\" y=\"{y}\">{}</text>", escape(line)));
+    }
+    out + "</svg>\n"
 }
 
 #[cfg(test)]
@@ -239,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_plot_draws_every_point_inside_its_frame() {
-        for scale in [Scale::Linear, Scale::Log] {
+        for scale in [Scale::Linear, Scale::Log, Scale::Doubling] {
             let points = vec![(0.0, 5.0), (1.0, 50_000.0), (2.0, 0.0)];
             let plot = Plot {
                 title: "a<b",
@@ -280,5 +318,8 @@ mod tests {
         let labels: Vec<String> =
             Scale::Linear.ticks(0.0, 1_234_567.0).into_iter().map(|tick| tick.1).collect();
         assert_eq!(labels, ["0", "500k", "1M"]);
+        let labels: Vec<String> =
+            Scale::Doubling.ticks(2.0, 6.0).into_iter().map(|tick| tick.1).collect();
+        assert_eq!(labels, ["1", "2", "4", "8"]);
     }
 }

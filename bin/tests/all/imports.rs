@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 26] = [
+const ALLOWED: [(&str, &[&str]); 27] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -67,6 +67,7 @@ const ALLOWED: [(&str, &[&str]); 26] = [
     ),
     ("benches", &["base", "store", "command", "resp"]),
     ("perf", &["base", "store", "resp", "client", "tls", "cluster-sim"]),
+    ("perf/lanes", &["base", "store", "serve", "settings", "perf"]),
     (
         "tests/fuzz",
         &[

@@ -20,8 +20,10 @@ struct Options {
 }
 
 /// Titles in the order of the page.
-const TOOLS: [(&str, &str); 17] = [
+const TOOLS: [(&str, &str); 19] = [
     ("compare", "Speed compared with other servers"),
+    ("scaling", "Many lanes, projected"),
+    ("compare-scaling", "Many lanes compared with Valkey's I/O threads"),
     ("compare-replicated", "Three nodes compared with Valkey"),
     ("compare-persistence", "Persistence compared with Valkey"),
     ("compare-security", "TLS and users compared with Valkey"),
