@@ -88,8 +88,8 @@ pub use memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
 pub use memory::arena::Arena;
-pub use memory::prefetch_value;
 pub use memory::relocation::{DefragHooks, set_defrag};
+pub use memory::{prefetch, prefetch_for_writing, prefetch_value};
 pub use metadata::{
     Annotations, Attributes, CLASS_TAG_PREFIX, Intent, Marks, Metadata, Stamp, TAG_BYTES_MAX,
     TAGS_MAX, is_valid_tag,

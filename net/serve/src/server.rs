@@ -238,7 +238,7 @@ pub fn start_unloaded(
     let (plain, tls) = Ports::open(&start)?;
     let cold_files = open_cold_files(&start)?;
     let unix = open_unix_socket(&start)?;
-    let (way, threads) = start_threads(&start)?;
+    let (way, threads) = start_threads(&start, settings.live().maxmemory)?;
     let mut shared = new_shared(&start, hash_seed, (&plain, &tls), way);
     let handshakes = settings.tls().map(|it| Handshakes::start(it, start.lanes));
     shared.handshakes = handshakes.transpose().map_err(StartError::Thread)?;
@@ -500,7 +500,10 @@ fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartErro
 
 /// Starts the lanes' threads, all with the same I/O backend: `io_uring`, unless the setting `io` or the kernel requires
 /// epoll.
-fn start_threads(start: &StartSettings) -> Result<(Way, Vec<LaneThread>), StartError> {
+fn start_threads(
+    start: &StartSettings,
+    maxmemory: Option<u64>,
+) -> Result<(Way, Vec<LaneThread>), StartError> {
     let start_by = |way| {
         let threads = thread::start(way, start.lanes, &start.cores);
         threads.map(|threads| (way, threads)).map_err(|failure| match (failure, way) {
@@ -512,7 +515,7 @@ fn start_threads(start: &StartSettings) -> Result<(Way, Vec<LaneThread>), StartE
     let by_uring = || {
         // Before any executor: glommio panics where io_uring is forbidden.
         io_uring::IoUring::new(2).map_err(StartError::Ring)?;
-        start_by(Way::Uring(ring_depth(start.lanes)))
+        start_by(Way::Uring(ring_depth(start.lanes).within(maxmemory, start.lanes)))
     };
     match start.io {
         Io::Epoll => start_by(Way::Epoll),

@@ -27,6 +27,18 @@ pub fn prefetch_value<T>(value: &T) {
     }
 }
 
+/// Asks the processor to load a cache line and to take it away from other cores.
+#[inline]
+pub fn prefetch_for_writing(address: *const u8) {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: a hint; any address is allowed, and a processor without the instruction ignores it.
+    unsafe {
+        std::arch::asm!("prefetchw [{}]", in(reg) address, options(nostack, preserves_flags, readonly));
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
+}
+
 /// Asks the processor to load a cache line.
 #[inline]
 pub fn prefetch(address: *const u8) {

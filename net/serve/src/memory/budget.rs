@@ -97,7 +97,7 @@ impl LaneState {
         }
         let is_full = self.store.refuses_writes()
             || (self.stream.is_on() && !self.pacer.refused().is_empty());
-        self.shared.lines[self.lane.index()].full.store(is_full, Ordering::Relaxed);
+        self.shared.set_full(self.lane, is_full);
         wants_upkeep
     }
 

@@ -13,13 +13,14 @@
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 use ringlane_access::UserId;
 use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::{Flags, Keys, RoutedKey, table};
 use ringlane_resp::Version;
-use ringlane_store::{Traces, prefetch_value};
+use ringlane_store::{Traces, prefetch_for_writing, prefetch_value};
 
 use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -34,6 +35,8 @@ const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300);
 const MESSAGES_MAX: Threshold = Threshold::new(256, 4);
 /// The bytes at the start of a block that are prefetched when it arrives. The processor finds the rest by itself.
 const PREFETCHED_BYTES_MAX: usize = 1024;
+/// How far ahead of its end an open block's memory is prefetched.
+const WRITTEN_AHEAD_BYTES: usize = 256;
 
 const REQUESTS_HEADER: u8 = 0;
 const ANSWERS_HEADER: u8 = 1;
@@ -316,6 +319,12 @@ fn part<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("records are complete")
 }
 
+#[inline(always)]
+fn add_word(bytes: &mut Vec<u8>, word: &[u8]) {
+    bytes.extend_from_slice(&(word.len() as u16).to_le_bytes());
+    bytes.extend_from_slice(word);
+}
+
 /// A block that is being filled.
 #[derive(Default)]
 pub struct OpenBlock {
@@ -344,6 +353,17 @@ impl OpenBlock {
 
     pub fn give_buffer(&mut self, buffer: ReplyBuffer) {
         self.block.records = buffer;
+        self.prefetch_room(0..WRITTEN_AHEAD_BYTES);
+    }
+
+    /// Claims the cache lines in this range behind the records. The lane that wrote the buffer before still has copies of
+    /// them, and a store would have to wait for each in turn.
+    #[inline(always)]
+    fn prefetch_room(&self, range: Range<usize>) {
+        let bytes = &self.block.records.bytes;
+        for offset in range.step_by(64).filter(|it| bytes.len() + it < bytes.capacity()) {
+            prefetch_for_writing(bytes.as_ptr().wrapping_add(bytes.len() + offset));
+        }
     }
 
     /// Returns the complete block, and begins an empty one.
@@ -367,6 +387,7 @@ impl OpenBlock {
     #[inline(always)]
     pub fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
         let (header, number) = Header::of_request(request);
+        self.prefetch_room(WRITTEN_AHEAD_BYTES..WRITTEN_AHEAD_BYTES + 64);
         self.add_header::<4>(header);
         let RoutedKey { slot, hash, .. } = request.routed.expect("a simple request has a key");
         let length = args.iter().fold(2 + name.len(), |sum, arg| sum + 2 + arg.len());
@@ -379,12 +400,10 @@ impl OpenBlock {
         let bytes = &mut self.block.records.bytes;
         bytes.reserve(REQUEST_BYTES + length);
         bytes.extend_from_slice(&fixed);
-        let mut add = |word: &[u8]| {
-            bytes.extend_from_slice(&(word.len() as u16).to_le_bytes());
-            bytes.extend_from_slice(word);
-        };
-        add(name);
-        args.iter().copied().for_each(add);
+        add_word(bytes, name);
+        for arg in args {
+            add_word(bytes, arg);
+        }
         self.block.requests += 1;
     }
 
@@ -396,6 +415,7 @@ impl OpenBlock {
         write: impl FnOnce(&mut ReplyBuffer) -> bool,
     ) -> bool {
         let (header, number) = Header::new(ANSWERS_HEADER, to, 0);
+        self.prefetch_room(WRITTEN_AHEAD_BYTES..WRITTEN_AHEAD_BYTES + 128);
         self.add_header::<2>(header);
         let records = &mut self.block.records;
         let start = records.mark();

@@ -189,6 +189,20 @@ impl<T> Receiver<T> {
         Some(message)
     }
 
+    /// The address of the next message, or one that is in the cache anyway if there is none. It is for prefetching, and has
+    /// no branch, so that the cache misses of many mailboxes overlap.
+    #[inline]
+    pub fn next_address(&self) -> *const u8 {
+        let tail = &self.shared.tail.0;
+        let (next, other) =
+            (std::ptr::from_ref(self.shared.slot(self.head)), std::ptr::from_ref(tail));
+        std::hint::select_unpredictable(
+            tail.load(Ordering::Relaxed) == self.head,
+            other.cast(),
+            next.cast(),
+        )
+    }
+
     /// Whether a message has been taken since the last `take_was_full`.
     #[inline]
     pub fn has_freed_space(&self) -> bool {

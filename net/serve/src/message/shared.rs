@@ -3,7 +3,7 @@
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
@@ -50,7 +50,7 @@ pub struct LaneLine {
     /// Bytes of the lane's connection buffers, with the values that their replies hold.
     pub clients: AtomicUsize,
     /// Writes are refused: the store has passed its limit, and nothing may be evicted.
-    pub full: AtomicBool,
+    full: AtomicBool,
     /// Bytes that store and buffers may take, as the controller has decided. 0: no limit.
     pub budget: AtomicUsize,
     /// Bytes that the lane has ever allocated outside of its slab; wraps.
@@ -84,11 +84,6 @@ impl LaneLine {
     pub fn taken_since_look(&self) -> usize {
         let looked = self.taken_at_look.load(Ordering::Relaxed);
         self.taken.load(Ordering::Relaxed).wrapping_sub(looked)
-    }
-
-    /// Whether the lane refuses writes for want of memory.
-    pub fn is_full(&self) -> bool {
-        self.full.load(Ordering::Relaxed)
     }
 }
 
@@ -200,6 +195,8 @@ pub struct Shared {
     pub ledger: Mutex<Ledger>,
     /// `Ledger::version`, so that a lane sees without the lock that nothing has changed.
     pub ledger_version: AtomicU64,
+    /// The number of lanes that refuse writes. Each write to several lanes reads it, instead of a line of every lane.
+    full_lanes: AtomicI32,
     /// Looks that the keeper has finished; wraps.
     pub looks: AtomicUsize,
     /// Bytes in use before the first client came.
@@ -243,6 +240,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
+            full_lanes: AtomicI32::new(0),
             dictionaries: Arc::new(Dictionaries::new(lane_ids.len())),
             region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
@@ -383,7 +381,17 @@ impl Shared {
 
     /// Whether a lane refuses writes for want of memory.
     pub fn is_full(&self) -> bool {
-        self.lines.iter().any(LaneLine::is_full)
+        self.full_lanes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Called by a lane to say whether it refuses writes.
+    #[inline]
+    pub fn set_full(&self, lane: LaneId, is_full: bool) {
+        let full = &self.lines[lane.index()].full;
+        if full.load(Ordering::Relaxed) != is_full {
+            full.store(is_full, Ordering::Relaxed);
+            self.full_lanes.fetch_add(if is_full { 1 } else { -1 }, Ordering::Relaxed);
+        }
     }
 
     /// Puts the calling thread to sleep until the server is told to end.

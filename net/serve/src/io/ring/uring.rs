@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering, fence};
 
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
-use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES, map, unmap};
+use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS, map, unmap};
 use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
 
 /// How many entries a ring holds. The kernel counts their memory as locked, of which users may have
@@ -18,14 +18,31 @@ pub struct Depth {
     submissions: u32,
     /// Completions that fit; more are kept by the kernel and delivered at the next entry.
     completions: u32,
+    /// The usual receive buffers that the kernel gets. It fills them in rotation, so all of them become resident.
+    buffers: u16,
 }
 
 impl Depth {
     /// 200 KiB.
-    pub const FULL: Self = Self { submissions: 1024, completions: 8192 };
+    pub const FULL: Self = Self { submissions: 1024, completions: 8192, buffers: RECEIVE_BUFFERS };
     /// 36 KiB: a turn that answers very many connections enters it several times.
-    pub const SHORT: Self = Self { submissions: 256, completions: 1024 };
+    pub const SHORT: Self = Self { submissions: 256, completions: 1024, buffers: RECEIVE_BUFFERS };
+
+    /// The same with fewer receive buffers, if those of so many lanes would take too much of `maxmemory`.
+    #[must_use]
+    pub fn within(self, maxmemory: Option<u64>, lanes: usize) -> Self {
+        let bytes = maxmemory.map_or(u64::MAX, |it| (it / BUFFERS_PART).max(BUFFERS_BYTES_MIN));
+        let buffers = bytes / (lanes * RECEIVE_BUFFER_BYTES) as u64;
+        Self { buffers: buffers.clamp(BUFFERS_MIN, self.buffers.into()) as u16, ..self }
+    }
 }
+
+/// The receive buffers of all lanes take one part in this many of `maxmemory`, unless that is less than the minimum for a
+/// node in bytes, or the minimum for a lane in buffers.
+const BUFFERS_PART: u64 = 32;
+const BUFFERS_BYTES_MIN: u64 = 8 << 20;
+const BUFFERS_MIN: u64 = 32;
+
 /// Connections whose sockets can be registered with a ring; sends to others go by descriptor.
 const SOCKETS_MAX: u64 = 16 * 1024;
 
@@ -65,14 +82,19 @@ impl Uring {
             tick: Box::new(types::Timespec::new().nsec(TICK_MS as u32 * 1_000_000)),
             registered: Vec::new(),
         };
-        ring.provide_buffers(Brings::Usual, buffers)?;
-        ring.provide_buffers(Brings::LongValues, buffers)?;
+        ring.provide_buffers(Brings::Usual, depth.buffers, buffers)?;
+        ring.provide_buffers(Brings::LongValues, u16::MAX, buffers)?;
         ring.make_file_table();
         Ok(ring)
     }
 
-    /// Provides the kernel with a group of buffers.
-    fn provide_buffers(&mut self, brings: Brings, buffers: &Buffers) -> io::Result<()> {
+    /// Provides the kernel with a group of buffers, or with the first `count_max` of them.
+    fn provide_buffers(
+        &mut self,
+        brings: Brings,
+        count_max: u16,
+        buffers: &Buffers,
+    ) -> io::Result<()> {
         let buffer_ring = match brings {
             Brings::Usual => &mut self.usual_buffers,
             Brings::LongValues => &mut self.long_buffers,
@@ -87,7 +109,7 @@ impl Uring {
                 0,
             )?;
         }
-        for buffer in brings.numbers() {
+        for buffer in brings.numbers().take(count_max.into()) {
             buffer_ring.recycle(buffer, buffers);
         }
         buffer_ring.publish();
@@ -364,5 +386,25 @@ impl Drop for BufferRing {
     fn drop(&mut self) {
         // SAFETY: mapped so in `new`. The kernel's ring went before, as the order of the fields has it.
         unsafe { unmap(self.descriptors.cast(), Self::bytes(self.count)) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_lanes_with_little_memory_have_fewer_receive_buffers() {
+        for (megabytes, lanes, buffers) in [
+            (None, 64, 256),
+            (Some(16), 4, 256),
+            (Some(256), 16, 64),
+            (Some(256), 64, 32),
+            (Some(2048), 64, 128),
+            (Some(8192), 64, 256),
+        ] {
+            let depth = Depth::FULL.within(megabytes.map(|it: u64| it << 20), lanes);
+            assert_eq!(depth.buffers, buffers, "{megabytes:?} MB, {lanes} lanes");
+        }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use ringlane_base::LaneId;
+use ringlane_store::prefetch;
 
 use super::Lane;
 use crate::execute::lookahead::Lookahead;
@@ -79,6 +80,11 @@ impl Lane {
 
     fn take_blocks(&mut self) {
         let Self { peers, inbound, state, .. } = self;
+        for peer in peers.iter().flatten() {
+            let block = peer.receiver.next_address();
+            prefetch(block);
+            prefetch(block.wrapping_add(size_of::<Block>() - 1));
+        }
         for (index, peer) in peers.iter_mut().enumerate() {
             let Some(peer) = peer.as_mut().filter(|it| !it.receiver.is_empty()) else { continue };
             let from = LaneId(index as u16);
