@@ -96,8 +96,8 @@ stage_python() {
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
     # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
     from_npm tests/clients/node || return 1
-    # Most of these tests wait for timers, so two files run at a time.
-    with_python_clients tests/clients/python --numprocesses 2 --dist loadfile -m 'not long'
+    # Most of these tests wait for timers, so three files run at a time.
+    with_python_clients tests/clients/python --numprocesses 3 --dist loadfile -m 'not long'
 }
 
 stage_node() { with_node tests/clients/node; }
