@@ -10,13 +10,11 @@ mod ratios;
 mod regions;
 mod replicated;
 mod rows;
+mod scaling;
 mod scenarios;
 mod security;
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::{
@@ -28,9 +26,10 @@ use ringlane_perf::{
     cpu::{Cores, allowed_cores},
     keyspace::Shape,
     load::Traffic,
-    machine::{Machine, Saved},
+    machine::{Machine, Saved, check_output},
     servers::{Choice, Kind, Server, Setup},
     signals,
+    workload::Load,
 };
 use serde::Serialize;
 
@@ -94,6 +93,24 @@ struct Options {
         "operations", "reads", "distribution", "key_size", "value_size",
     ])]
     capacity: bool,
+    /// Measure Ringlane with more and more lanes beside Valkey with as many I/O threads, on a machine with many cores
+    /// [default: 3 rounds, 2 seconds, 500000 keys]
+    #[arg(long, conflicts_with_all = [
+        "scenario", "commands", "starts", "replicated", "caching", "persistence", "security", "regions", "capacity",
+        "before", "operations", "reads", "distribution", "key_size", "value_size",
+    ])]
+    scaling: bool,
+    /// The numbers of lanes and I/O threads of --scaling
+    #[arg(long, value_delimiter = ',', value_name = "NUMBERS", requires = "scaling")]
+    #[arg(default_value = "1,2,4,8,16,32,64", value_parser = clap::value_parser!(u16).range(1..=128))]
+    lanes: Vec<u16>,
+    /// The loads of --scaling
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "NAMES", requires = "scaling")]
+    #[arg(default_value = Load::USUAL)]
+    loads: Vec<Load>,
+    /// Write a plot of --scaling
+    #[arg(long, value_name = "FILE", requires = "scaling")]
+    svg: Option<PathBuf>,
     /// Only this feature of --capacity
     #[arg(long, value_enum, requires = "capacity")]
     feature: Option<capacity::Feature>,
@@ -102,6 +119,7 @@ struct Options {
     part: Vec<security::Part>,
     /// Rounds for each start of the servers
     #[arg(long, default_value_t = 5, default_value_if("persistence", "true", "1"))]
+    #[arg(default_value_if("scaling", "true", "3"))]
     rounds: usize,
     /// Start the servers this many times, alternating their order, because results differ between starts of one program
     #[arg(long, default_value_t = 1)]
@@ -109,17 +127,21 @@ struct Options {
     /// Seconds to measure per server, scenario and round
     #[arg(long, default_value_t = 4.0, conflicts_with = "operations")]
     #[arg(default_value_if("security", "true", "0.5"), default_value_if("capacity", "true", "1"))]
+    #[arg(default_value_if("scaling", "true", "2"))]
     seconds: f64,
     /// Operations to measure, instead of seconds
     #[arg(long)]
     operations: Option<u64>,
     /// Number of distinct keys
     #[arg(long, default_value_t = 2_000_000, default_value_if("persistence", "true", "10000000"))]
-    #[arg(default_value_if("security", "true", "500000"))]
+    #[arg(
+        default_value_if("security", "true", "500000"),
+        default_value_if("scaling", "true", "500000")
+    )]
     keys: u64,
     #[command(flatten)]
     traffic: Traffic,
-    /// Core of the servers with one lane [default: the first]
+    /// Core of the servers with one lane, or the cores from which --scaling takes theirs [default: the first]
     #[arg(long)]
     server_cores: Option<Cores>,
     /// Cores of the load, one thread each [default: the last]
@@ -233,6 +255,9 @@ fn main() -> std::process::ExitCode {
 fn run() -> Result<()> {
     let options = options()?;
     signals::catch()?;
+    if options.scaling {
+        return scaling::run(&options);
+    }
     let scenarios = if options.scenario.is_empty() && options.commands.is_empty() {
         Scenario::ALL.to_vec()
     } else {
@@ -306,12 +331,8 @@ fn options() -> Result<Options> {
             bail!("{name}: 1 to 1000");
         }
     }
-    // Report this now rather than after all the rounds.
-    if let Some(directory) = options.json.as_deref().and_then(Path::parent)
-        && !Path::new(".").join(directory).is_dir()
-    {
-        bail!("--json: the directory {} does not exist", directory.display());
-    }
+    check_output("--json", options.json.as_deref())?;
+    check_output("--svg", options.svg.as_deref())?;
     Ok(options)
 }
 
