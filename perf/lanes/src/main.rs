@@ -212,7 +212,7 @@ impl Bench {
             None => eprintln!("{}: not found, left out", Kind::Valkey.name()),
         }
         servers.iter().try_for_each(|server| saturate::fill(server, self.options.keys))?;
-        // Takes two runs in turn, round after round, and returns the median CPU time of each.
+        // Takes the runs in turn, round after round, and returns the median CPU time of each.
         let compare = |requests: &Requests, runs: &[(&Server, usize)]| -> Result<Vec<f64>> {
             let mut cpu_ns = vec![Vec::new(); runs.len()];
             for seed in 0..self.options.rounds as u64 {

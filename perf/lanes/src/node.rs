@@ -101,6 +101,8 @@ mod tests {
         for lanes in [1, 3] {
             let tallies = run(lanes, &steps).unwrap();
             assert_eq!(sum(&tallies[0], |it| it.requests), KEYS);
+            let all = tallies.concat();
+            assert!(sum(&all, |it| it.wake_ups) <= sum(&all, |it| it.parcels));
             for (load, tallies) in loads.iter().zip(&tallies[1..]) {
                 assert_eq!(tallies.len(), lanes);
                 for tally in tallies {

@@ -204,11 +204,14 @@ impl<'a> Schedule<'a> {
         let all_done = self.steps_begun * self.board.earliest_ns.len();
         let (begun, mut is_done, mut spins) = (Instant::now(), false, 0);
         let mut progress = (begun, 0);
+        // A fill is not measured, and ends sooner if the threads do not wait for each other.
+        let lead_ns_max =
+            if matches!(step.length, Length::Fill(_)) { u64::MAX } else { LEAD_NS_MAX };
         while self.board.steps_done.0.load(Ordering::Acquire) < all_done {
             if self.board.has_failed.load(Ordering::Relaxed) {
                 return Ok(None);
             }
-            if let Some(core) = self.choose() {
+            if let Some(core) = self.choose(lead_ns_max) {
                 self.cores[core].advance()?;
                 spins = 0;
             } else if spins < SPINS_MAX {
@@ -252,8 +255,8 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Returns the lane that goes next, unless all sleep or this thread is ahead.
-    fn choose(&mut self) -> Option<usize> {
+    /// Returns the lane that goes next, unless all sleep or this thread is too far ahead.
+    fn choose(&mut self, lead_ns_max: u64) -> Option<usize> {
         for core in self.cores.iter_mut().filter(|core| core.next == Next::WakeUp) {
             if let Some(woken_ns) = core.take_wake_up() {
                 core.wake_up(woken_ns);
@@ -269,7 +272,7 @@ impl<'a> Schedule<'a> {
         let (clock_ns, index) = first?;
         let earliest_ns =
             self.board.earliest_ns.iter().map(|it| it.0.load(Ordering::Relaxed)).min()?;
-        (clock_ns <= earliest_ns + LEAD_NS_MAX).then(|| {
+        (clock_ns - earliest_ns <= lead_ns_max).then(|| {
             self.now_ns = clock_ns;
             index
         })
