@@ -235,22 +235,18 @@ impl InFlight {
     }
 
     /// Takes the peer's replies, and addresses those that are owed. `outbox` takes back empty parcels.
-    pub fn receive_answers(
-        &mut self,
-        replies: ReplyBuffer,
-        answers: Vec<(RequestId, Stretch)>,
-        outbox: &mut Outbox,
-    ) -> Received {
-        let mut parcel = outbox.fresh();
-        for (id, stretch) in answers {
+    pub fn receive_answers(&mut self, mut parcel: Box<Parcel>, outbox: &mut Outbox) -> Received {
+        parcel.answers.retain_mut(|(address, _)| {
             // The client of a request that is not owed has its reply already, for example after a lost link.
-            let Some(return_to) = self.requests.return_to(id) else { continue };
-            if let Some(completed) = self.requests.complete(id) {
+            let Some((return_to, completed)) = self.requests.complete(id_of(*address)) else {
+                return false;
+            };
+            if let Some(completed) = completed {
                 outbox.recycle(completed);
             }
-            parcel.answers.push((return_to, stretch));
-        }
-        parcel.replies = replies;
+            *address = return_to;
+            true
+        });
         Received::Message(LaneMessage::Answers(parcel))
     }
 
@@ -431,10 +427,11 @@ mod tests {
     #[test]
     fn a_reply_counts_once_and_only_if_it_is_owed() {
         let mut in_flight = after_sending([LaneMessage::Requests(parcel(&[(7, "GET k")]))]);
-        let replies = ReplyBuffer::default();
-        let answer = |parcel, position| (RequestId { parcel, position }, replies.whole());
-        let answers = vec![answer(1, 1), answer(2, 0), answer(1, 0), answer(1, 0)];
-        let received = in_flight.receive_answers(replies, answers, &mut Outbox::new(HERE, 2));
+        let mut answers = Box::<Parcel>::default();
+        for (gather, part) in [(1, 1), (2, 0), (1, 0), (1, 0)] {
+            answers.answers.push((ReturnTo::Part { gather, part }, answers.replies.whole()));
+        }
+        let received = in_flight.receive_answers(answers, &mut Outbox::new(HERE, 2));
         let Received::Message(LaneMessage::Answers(parcel)) = received else { panic!("replies") };
         let places: Vec<ReturnTo> = parcel.answers.iter().map(|(place, _)| *place).collect();
         assert_eq!(places, [ReturnTo::Place { connection: client(7), sequence: 0 }]);

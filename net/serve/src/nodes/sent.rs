@@ -76,20 +76,23 @@ impl Sent {
         request.filter(|_| is_owed).map(|request| (&**parcel, request))
     }
 
-    /// Marks a request as answered. Returns its parcel if all requests in it are answered.
-    pub fn complete(&mut self, id: RequestId) -> Option<Box<Parcel>> {
+    /// Marks a request as answered, unless no reply is owed. Returns where its reply goes, and its parcel if all requests
+    /// in it are answered.
+    #[inline]
+    pub fn complete(&mut self, id: RequestId) -> Option<(ReturnTo, Option<Box<Parcel>>)> {
         let waiting = self.parcels.get_mut(&id.parcel)?;
         let request = waiting.parcel.requests.get(usize::from(id.position))?;
+        let bit =
+            1u128.checked_shl(u32::from(id.position)).filter(|bit| waiting.owed & bit != 0)?;
+        let return_to = request.return_to;
         if request.spec.flags.contains(Flags::BLOCKING)
-            && let ReturnTo::Place { connection, .. } = request.return_to
+            && let ReturnTo::Place { connection, .. } = return_to
         {
             self.blocked.remove(&connection);
         }
-        waiting.owed &= !1u128.checked_shl(u32::from(id.position)).unwrap_or(0);
-        if waiting.owed != 0 {
-            return None;
-        }
-        self.parcels.remove(&id.parcel).map(|waiting| waiting.parcel)
+        waiting.owed &= !bit;
+        let completed = if waiting.owed == 0 { self.parcels.remove(&id.parcel) } else { None };
+        Some((return_to, completed.map(|waiting| waiting.parcel)))
     }
 
     /// Takes back a request that will not be answered, in a parcel of its own.

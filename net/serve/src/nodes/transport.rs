@@ -240,9 +240,7 @@ impl Transport {
                 let transaction = Box::new(RemoteTransaction::new(number, watch, commands));
                 Some(Received::Message(LaneMessage::RemoteTransaction(transaction)))
             }
-            Frame::Answers { replies, answers } => {
-                in_flight.map(|it| it.receive_answers(replies, answers, outbox))
-            }
+            Frame::Answers(parcel) => in_flight.map(|it| it.receive_answers(parcel, outbox)),
             Frame::RemoteTransactionDone { number, ended, replies, answers } => in_flight
                 .and_then(|it| it.receive_transaction_done(number, ended, replies, answers)),
             Frame::Message(PeerMessage::News(news)) => Some(Received::ScriptNews(news.0)),

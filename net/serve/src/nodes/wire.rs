@@ -9,7 +9,7 @@ use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::wire::{
     Malformed, Reader, Wire, choices, fields, write_bytes, write_list,
 };
-use ringlane_command::{RoutedKey, Run, renames, table};
+use ringlane_command::{CommandError, CommandSpec, Keys, RoutedKey, Run, renames, table};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 use smallvec::SmallVec;
@@ -22,6 +22,7 @@ use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::{Unblock, WatchId};
+use crate::metrics::names::{self, SentName};
 use crate::nodes::notes::PeerNote;
 use crate::nodes::sent::RequestId;
 
@@ -145,11 +146,8 @@ pub enum Ended {
 /// A decoded frame.
 pub enum Frame {
     Requests(Box<Parcel>),
-    /// Replies, each with the request that it belongs to.
-    Answers {
-        replies: ReplyBuffer,
-        answers: Vec<(RequestId, Stretch)>,
-    },
+    /// Replies, each with an address from which `id_of` tells its request.
+    Answers(Box<Parcel>),
     RemoteTransaction {
         number: u32,
         watch: Option<WatchId>,
@@ -335,6 +333,7 @@ impl RequestFlags {
     }
 }
 
+#[inline(always)]
 fn write_request(parcel: &Parcel, request: &Request, left_ms: Option<u64>, out: &mut Vec<u8>) {
     RequestFlags::of(request, left_ms).0.write(out);
     if let Some(left_ms) = left_ms {
@@ -389,9 +388,37 @@ pub fn id_of(return_to: ReturnTo) -> RequestId {
     RequestId { parcel, position: position as u8 }
 }
 
-fn read_request(
-    from: &mut Reader<'_>,
+/// A command without subcommands, under the name and with the number of words that a request had.
+#[derive(Clone, Copy)]
+struct Resolved<'a> {
+    sent: (&'a [u8], usize),
+    spec: &'static CommandSpec,
+    name: SentName,
+}
+
+/// Looks a command up, unless the previous request of the frame was alike, as it usually is.
+#[inline]
+fn resolve<'a>(
+    words: &[&'a [u8]],
+    previous: &mut Option<Resolved<'a>>,
+) -> Result<(&'static CommandSpec, SentName), CommandError> {
+    let sent = (words.first().copied().unwrap_or_default(), words.len());
+    // Names are so short that a call of `memcmp` would take longer than this loop.
+    let is_alike = |it: &Resolved<'_>| it.sent.1 == sent.1 && it.sent.0.iter().eq(sent.0);
+    if let Some(Resolved { spec, name, .. }) = previous.filter(is_alike) {
+        return Ok((spec, name));
+    }
+    let spec = table::resolve_own(words)?;
+    let name = names::as_sent(spec, sent.0);
+    *previous = (spec.keys == Keys::First).then_some(Resolved { sent, spec, name });
+    Ok((spec, name))
+}
+
+#[inline(always)]
+fn read_request<'a>(
+    from: &mut Reader<'a>,
     (id, seed): (RequestId, HashSeed),
+    previous: &mut Option<Resolved<'a>>,
     parcel: &mut Parcel,
 ) -> Result<(), Malformed> {
     let flags = RequestFlags(u8::read(from)?);
@@ -414,8 +441,9 @@ fn read_request(
     }
     let return_to = return_to(id, flags);
     let version = if flags.has(RequestFlags::RESP3) { Version::Resp3 } else { Version::Resp2 };
-    let spec = match table::resolve_own(&words) {
-        Ok(spec) if matches!(spec.run, Run::Store(_)) => spec,
+    let words = &words[..];
+    let (spec, name) = match resolve(words, previous) {
+        Ok((spec, name)) if matches!(spec.run, Run::Store(_)) => (spec, name),
         Ok(_) => return Err(Malformed::Meaningless),
         // This may be a command of a newer version. Its client is told that it does not exist here.
         Err(error) => {
@@ -423,14 +451,10 @@ fn read_request(
             return Ok(());
         }
     };
-    let mut keys = spec.key_positions(words.len(), |index| words[index]);
-    let routed = keys.next().map(|index| {
+    let first = if spec.keys == Keys::First { Some(1) } else { first_key(spec, words)? };
+    let routed = first.map(|index| {
         RoutedKey::new(index, Slot::of(words[index]), KeyHash::of(seed, words[index]))
     });
-    let same = |index: usize| routed.is_some_and(|first| first.slot == Slot::of(words[index]));
-    if !keys.all(same) {
-        return Err(Malformed::Meaningless);
-    }
     let traces = Traces {
         used: !flags.has(RequestFlags::UNUSED),
         updated: flags.has(RequestFlags::UPDATED),
@@ -446,10 +470,19 @@ fn read_request(
         user,
         ..ExecOptions::default()
     };
-    let mut request = Request::new(return_to, spec, routed, options).named(words[0]);
-    request.epoch = epoch;
+    let mut request = Request::new(return_to, spec, routed, options);
+    (request.name, request.epoch) = (name, epoch);
     parcel.push(request, &words[1..], &[]);
     Ok(())
+}
+
+/// Returns the position of a request's first key, and checks that all of its keys have one slot.
+fn first_key(spec: &CommandSpec, words: &[&[u8]]) -> Result<Option<usize>, Malformed> {
+    let mut keys = spec.key_positions(words.len(), |index| words[index]);
+    let Some(first) = keys.next() else { return Ok(None) };
+    let slot = Slot::of(words[first]);
+    let has_one_slot = keys.all(|index| Slot::of(words[index]) == slot);
+    has_one_slot.then_some(Some(first)).ok_or(Malformed::Meaningless)
 }
 
 fn read_requests(
@@ -457,11 +490,10 @@ fn read_requests(
     seed: HashSeed,
     mut parcel: Box<Parcel>,
 ) -> Result<Box<Parcel>, Malformed> {
-    let number = u32::read(from)?;
-
+    let (number, mut previous) = (u32::read(from)?, None);
     for position in 0..count(from, PARCEL_REQUESTS_MAX)? {
         let id = RequestId { parcel: number, position: position as u8 };
-        read_request(from, (id, seed), &mut parcel)?;
+        read_request(from, (id, seed), &mut previous, &mut parcel)?;
     }
     Ok(parcel)
 }
@@ -476,7 +508,26 @@ pub fn write_answers(parcel: &Parcel, out: &mut Vec<u8>) {
     }
 }
 
+/// Copies the rest of the frame in one piece, so the numbers and lengths stay between the replies.
+fn read_answers(from: &mut Reader<'_>, mut parcel: Box<Parcel>) -> Result<Box<Parcel>, Malformed> {
+    let count = u32::read(from)?;
+    let (start, all) = (parcel.replies.mark(), from.left());
+    parcel.replies.bytes.extend_from_slice(from.clone().take(all)?);
+    for _ in 0..count {
+        let id = RequestId::read(from)?;
+        let length = from.bytes(usize::MAX)?.len();
+        let end = all - from.left();
+        let stretch = Stretch { from: start.after(end - length), to: start.after(end) };
+        parcel.answers.push((return_to(id, RequestFlags(0)), stretch));
+    }
+    Ok(parcel)
+}
+
+#[inline]
 fn write_reply(replies: &ReplyBuffer, stretch: Stretch, out: &mut Vec<u8>) {
+    if replies.blob_bytes() == 0 {
+        return write_bytes(replies.plain(stretch), out);
+    }
     (replies.length_of(stretch) as u32).write(out);
     replies.copy_stretch(stretch, out);
 }
@@ -512,7 +563,7 @@ fn read_remote_transaction(from: &mut Reader<'_>, seed: HashSeed) -> Result<Fram
     let mut commands = Box::<Parcel>::default();
     for _ in 0..count(from, COMMANDS_MAX)? {
         let id = RequestId { parcel: number, position: 0 };
-        read_request(from, (id, seed), &mut commands)?;
+        read_request(from, (id, seed), &mut None, &mut commands)?;
     }
     let slots = |request: &Request| request.routed.map(|routed| routed.slot);
     let mut slots = commands.requests.iter().filter_map(slots);
@@ -558,17 +609,7 @@ pub fn read_with(
     let mut from = Reader::new(frame);
     let received = match u8::read(&mut from)? {
         REQUESTS => Frame::Requests(read_requests(&mut from, seed, fresh())?),
-        ANSWERS => {
-            let (mut replies, mut answers) = (ReplyBuffer::default(), Vec::new());
-            let count = u32::read(&mut from)? as usize;
-            replies.bytes.reserve(from.left());
-            answers.reserve(count.min(PARCEL_REQUESTS_MAX));
-            for _ in 0..count {
-                let id = Wire::read(&mut from)?;
-                answers.push((id, read_reply(&mut from, &mut replies)?));
-            }
-            Frame::Answers { replies, answers }
-        }
+        ANSWERS => Frame::Answers(read_answers(&mut from, fresh())?),
         REMOTE_TRANSACTION => read_remote_transaction(&mut from, seed)?,
         REMOTE_TRANSACTION_DONE => {
             let (number, ended) = (Wire::read(&mut from)?, Wire::read(&mut from)?);
@@ -614,7 +655,7 @@ pub fn read_frame(frame: &[u8]) {
             };
             assert_eq!(same.requests.len(), commands.requests.len());
         }
-        Ok(Frame::Answers { .. } | Frame::RemoteTransactionDone { .. }) | Err(_) => {}
+        Ok(Frame::Answers(_) | Frame::RemoteTransactionDone { .. }) | Err(_) => {}
     }
 }
 
