@@ -13,7 +13,7 @@ use crate::clients::upstream::Upstream;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::cold::replies::Window;
 use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::{ConnectionId, GENERATION_MASK};
+use crate::io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
 use crate::io::session::{DataUse, Session};
 use crate::io::socket::{Socket, Tls};
 use crate::multi::queue::Transaction;
@@ -236,10 +236,16 @@ impl Connection {
         self.socket.as_mut()?.tls()
     }
 
-    /// Whether the client is relayed from or to this node without TLS between the nodes.
+    /// Whether the client is relayed from or to this node over a socket of its own, without TLS.
     pub fn has_plain_relay(&self) -> bool {
-        (self.session.is_relayed && !self.is_encrypted())
-            || self.upstream.as_ref().is_some_and(|it| !it.is_encrypted())
+        let is_plain = |socket: &Socket| !socket.is_encrypted() && !socket.is_channel();
+        (self.session.is_relayed && self.socket.as_ref().is_some_and(is_plain))
+            || self.upstream.as_ref().is_some_and(|it| is_plain(it.socket()))
+    }
+
+    /// Whether another node relays the client over a trunk, which belongs to this lane.
+    fn is_on_channel(&self) -> bool {
+        self.socket.as_ref().is_some_and(Socket::is_channel)
     }
 
     /// The socket and the session, to be served by another lane. Not within a transaction.
@@ -282,6 +288,10 @@ impl Connection {
 
     /// Whether the client has sent bytes that have not been read from the socket.
     pub fn has_unread_input(&self) -> bool {
+        if self.is_on_channel() {
+            // A channel goes on delivering such bytes until its credit is used up.
+            return self.input.len() >= RECEIVE_BUFFER_BYTES;
+        }
         let unread = |socket| rustix::io::ioctl_fionread(socket).is_ok_and(|bytes| bytes > 0);
         self.socket.as_ref().is_some_and(unread)
     }
@@ -375,8 +385,12 @@ impl Connection {
         self.window.is_filled_by(self.replies.places_waiting())
     }
 
-    /// True if no input or output is pending, so that the connection may move to another lane.
+    /// True if the connection may move to another lane now.
     pub fn is_quiet(&self) -> bool {
+        self.has_nothing_pending() && !self.is_on_channel()
+    }
+
+    fn has_nothing_pending(&self) -> bool {
         self.phase == Phase::Open
             && self.input.parser.is_idle()
             && self.input.is_empty()
@@ -444,7 +458,7 @@ impl Connection {
 
     /// Frees the buffers of a connection with no pending input or output. Returns whether it had any.
     pub fn release_buffers(&mut self) -> bool {
-        if !self.is_quiet() {
+        if !self.has_nothing_pending() {
             return false;
         }
         let held = self.input.bytes.capacity() + self.replies.output.bytes.capacity() > 0;

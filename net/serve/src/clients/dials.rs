@@ -38,6 +38,11 @@ impl Dials {
         }
     }
 
+    /// Records that the primary has not answered on an open connection.
+    pub fn note_failure(&mut self, now: Millis) {
+        self.failed_at = Some(now);
+    }
+
     #[inline]
     pub fn has_opened(&self) -> bool {
         !self.opened.is_empty()
@@ -51,15 +56,15 @@ impl Dials {
         self.failed_at.is_some_and(|at| now.since(at) < RETRY_MS)
     }
 
-    /// Returns how many requests to make now for this many waiting clients. Unused connections are closed.
-    pub fn request(&mut self, clients: usize, now: Millis) -> usize {
+    /// Returns how many requests to make now if so many connections are needed. Unused connections are closed.
+    pub fn request(&mut self, needed: usize, now: Millis) -> usize {
         self.opened.clear();
         self.requested.retain(|at| now.since(*at) < ANSWER_MS_MAX);
         let limit = match self.failed_at {
             Some(_) => usize::from(!self.has_just_failed(now)),
             None => DIALS_MAX,
         };
-        let count = clients.min(limit).saturating_sub(self.requested.len());
+        let count = needed.min(limit).saturating_sub(self.requested.len());
         self.requested.extend(std::iter::repeat_n(now, count));
         count
     }

@@ -1,5 +1,6 @@
-//! An upstream is the connection to the primary over which one client is relayed. It sends the client's input without
-//! parsing it. What it receives becomes the client's output. Neither side is read while the other is behind.
+//! An upstream is the connection to the primary over which one client is relayed: a channel or, before protocol 4, a
+//! socket. It sends the client's input without parsing it. What it receives becomes the client's output. Neither side is
+//! read while the other is behind.
 
 use std::net::Shutdown;
 use std::os::fd::AsRawFd;
@@ -45,12 +46,12 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    /// Registers the socket. `session` is the frame that precedes the client's bytes.
+    /// Registers the socket. `preamble` is sent before the client's bytes.
     pub fn new(
         client: ConnectionId,
         socket: Socket,
         primary: Member,
-        session: Vec<u8>,
+        preamble: Vec<u8>,
         ring: &mut Ring,
     ) -> Self {
         let id = client.upstream();
@@ -59,7 +60,7 @@ impl Upstream {
             id,
             socket,
             primary,
-            buffer: session,
+            buffer: preamble,
             sent: 0,
             send_state: SendState::Completed,
             is_full: false,
@@ -76,8 +77,8 @@ impl Upstream {
         self.buffer.capacity() + self.socket.memory_bytes()
     }
 
-    pub fn is_encrypted(&self) -> bool {
-        self.socket.is_encrypted()
+    pub fn socket(&self) -> &Socket {
+        &self.socket
     }
 
     /// Appends what the primary has sent to the client's output.
@@ -110,8 +111,12 @@ impl Upstream {
         if self.buffer.is_empty() {
             if self.forwarding == Forwarding::Ending {
                 self.forwarding = Forwarding::Ended;
-                // If the connection has failed, its receive reports that.
-                let _ = socket2::SockRef::from(&self.socket).shutdown(Shutdown::Write);
+                if self.socket.is_channel() {
+                    ring.channels_mut().end(&self.socket);
+                } else {
+                    // If the connection has failed, its receive reports that.
+                    let _ = socket2::SockRef::from(&self.socket).shutdown(Shutdown::Write);
+                }
             }
             return false;
         }

@@ -42,9 +42,7 @@ pub fn listen(address: SocketAddr, backlog: u32) -> io::Result<Socket> {
     // Every accepted socket inherits it, which saves a call each.
     socket.set_tcp_nodelay(true)?;
     if is_loopback(address.ip()) {
-        // Loopback has no congestion, so use the cheapest algorithm; BBR would update its model with each reply. If the
-        // kernel refuses, the system's default stays.
-        let _ = socket.set_tcp_congestion(b"reno");
+        ignore_congestion(&socket);
     }
     // The kernel closes the sockets of a killed process's io_uring a moment after the process is gone.
     let deadline = std::time::Instant::now() + IN_USE_WAIT_MAX;
@@ -191,6 +189,21 @@ pub fn take_over(socket: &impl AsFd) -> io::Result<(Address, Address)> {
     Ok((peer.into(), local.into()))
 }
 
+/// Treats a connection to another node on loopback as `listen` treats those of clients there.
+pub fn tune_if_loopback(socket: &impl AsFd) {
+    let socket = socket2::SockRef::from(socket);
+    let peer = socket.peer_addr().ok().and_then(|it| it.as_socket());
+    if peer.is_some_and(|it| is_loopback(it.ip())) {
+        ignore_congestion(&socket);
+    }
+}
+
+/// Loopback has no congestion, so it uses the cheapest algorithm; BBR would update its model with each reply. If the
+/// kernel refuses, the system's default stays.
+fn ignore_congestion(socket: &Socket) {
+    let _ = socket.set_tcp_congestion(b"reno");
+}
+
 /// The peer's and the own address of an accepted socket.
 fn addresses(socket: &impl AsRawFd) -> io::Result<(SocketAddr, SocketAddr)> {
     // SAFETY: borrowed for these two calls, while the caller holds the socket.
@@ -202,8 +215,12 @@ fn addresses(socket: &impl AsRawFd) -> io::Result<(SocketAddr, SocketAddr)> {
     Ok((ip(socket.peer_addr()?)?, ip(socket.local_addr()?)?))
 }
 
-/// Sets the keep-alive probes of an accepted socket; they begin after so many idle seconds.
+/// Sets the keep-alive probes of an accepted socket; they begin after so many idle seconds. A channel relies on those of
+/// its trunk.
 pub fn keep_alive(socket: &impl AsRawFd, seconds: u32) {
+    if socket.as_raw_fd() < 0 {
+        return;
+    }
     // SAFETY: as above.
     let socket = unsafe { std::os::fd::BorrowedFd::borrow_raw(socket.as_raw_fd()) };
     let probes = socket2::TcpKeepalive::new()

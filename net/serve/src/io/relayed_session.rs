@@ -2,7 +2,8 @@
 //! and RESP follows it. `docs/cluster-formats.md` describes the format.
 
 use ringlane_access::UserId;
-use ringlane_base::wire::{Malformed, Reader, Wire, write_bytes, write_text};
+use ringlane_base::LaneId;
+use ringlane_base::wire::{Malformed, Reader, Wire, bytes_of, read_whole, write_bytes, write_text};
 use ringlane_cluster_copies::Level;
 use ringlane_resp::{Version, write_command};
 
@@ -10,6 +11,8 @@ use crate::io::address::{Address, Sender, SpeaksFor};
 use crate::io::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
+/// Stands in the place of the format version if the relay is a trunk. Only under protocol 4.
+const TRUNK: u8 = 2;
 /// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
 const IMPORTS: u8 = 1;
 /// Precedes the client's user. Only under protocol 3.
@@ -58,7 +61,26 @@ pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     frame
 }
 
-/// Reads the content of such a frame into a new session, which keeps its addresses if the client has none.
+/// Splits bytes that begin with such a frame into its content and the rest.
+pub fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
+    let from = &mut Reader::new(bytes);
+    let content = from.bytes(usize::MAX).expect("this node has written the frame");
+    (content, &bytes[bytes.len() - from.left()..])
+}
+
+/// Returns the frame that a lane sends instead of a session, to make a relay its trunk.
+pub fn trunk_frame(lane: LaneId) -> Vec<u8> {
+    let mut frame = Vec::new();
+    write_bytes(&bytes_of(&(TRUNK, lane)), &mut frame);
+    frame
+}
+
+/// Returns the lane that has opened a trunk, or None if the content of the frame is anything else.
+pub fn trunk_lane(bytes: &[u8]) -> Option<LaneId> {
+    read_whole::<(u8, LaneId)>(bytes).ok().filter(|(kind, _)| *kind == TRUNK).map(|(_, lane)| lane)
+}
+
+/// Reads the content of a session's frame into a new session, which keeps its addresses if the client has none.
 ///
 /// # Errors
 /// The frame is malformed, and the session must not be served.

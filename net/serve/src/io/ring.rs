@@ -4,6 +4,8 @@
 //! the network turn, and justify every address that is passed to the kernel.
 
 mod buffers;
+pub mod channels;
+mod completion;
 mod epoll;
 mod uring;
 
@@ -13,6 +15,8 @@ use std::sync::Arc;
 
 use buffers::Buffers;
 pub use buffers::{Brings, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
+use channels::{Channels, FIRST_BUFFER, Order, channel_of};
+pub use completion::{Completion, ConnectionId, GENERATION_MASK, LINKS_FROM, Token};
 use epoll::Epoll;
 pub use uring::Depth;
 use uring::Uring;
@@ -22,103 +26,6 @@ pub const TICK_MS: u64 = 50;
 
 /// The alarm that wakes a lane for its delayed replication messages.
 const ALARM_MS: u64 = ringlane_cluster_copies::DELAY_MS;
-
-/// The request that a completion belongs to. Packed into the 64 bits of user data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Token {
-    /// A listening socket, by its position among the lane's listeners.
-    Accept(u32),
-    /// Bytes arrived on a connection, or its reading ended.
-    Receive(ConnectionId),
-    /// A send of a connection ended.
-    Send(ConnectionId),
-    /// Another lane has put something into a mailbox.
-    Wake,
-    /// A thread other than a lane has rung the doorbell; see `Rung`.
-    Doorbell,
-    /// The clock's tick.
-    Tick,
-    /// The report that `set_alarm` has asked for.
-    Alarm,
-    /// A completion that needs no handling, such as that of a cancellation.
-    Ignore,
-}
-
-/// A connection of this lane: its place in the table, and the generation of that place.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ConnectionId {
-    pub index: u32,
-    /// Counts the occupants of the place (24 bits), so that a late completion matches no connection.
-    pub generation: u32,
-}
-
-/// Places from here on are of links to other nodes: no client has one so high. Both rows have no gaps.
-pub const LINKS_FROM: u32 = 1 << 31;
-
-/// The upstream of a relayed client has the client's place plus this.
-const UPSTREAMS_FROM: u32 = 1 << 30;
-
-impl ConnectionId {
-    /// The id of this client's connection to the primary.
-    pub fn upstream(self) -> Self {
-        Self { index: self.index + UPSTREAMS_FROM, ..self }
-    }
-
-    /// The client, if this is the id of an upstream.
-    pub fn relayed_client(self) -> Option<Self> {
-        (UPSTREAMS_FROM..LINKS_FROM)
-            .contains(&self.index)
-            .then(|| Self { index: self.index - UPSTREAMS_FROM, ..self })
-    }
-}
-
-/// Bits of a generation; the rest of the upper half is the kind.
-pub const GENERATION_MASK: u32 = 0x00FF_FFFF;
-
-impl Token {
-    fn pack(self) -> u64 {
-        let of = |kind: u64, id: ConnectionId| {
-            kind << 56 | u64::from(id.generation & GENERATION_MASK) << 32 | u64::from(id.index)
-        };
-        match self {
-            Self::Ignore => 0,
-            Self::Accept(listener_index) => 1 << 56 | u64::from(listener_index),
-            Self::Receive(id) => of(2, id),
-            Self::Send(id) => of(3, id),
-            Self::Wake => 4 << 56,
-            Self::Doorbell => 5 << 56,
-            Self::Tick => 6 << 56,
-            Self::Alarm => 7 << 56,
-        }
-    }
-
-    fn unpack(bits: u64) -> Self {
-        let id =
-            ConnectionId { index: bits as u32, generation: (bits >> 32) as u32 & GENERATION_MASK };
-        match bits >> 56 {
-            1 => Self::Accept(id.index),
-            2 => Self::Receive(id),
-            3 => Self::Send(id),
-            4 => Self::Wake,
-            5 => Self::Doorbell,
-            6 => Self::Tick,
-            7 => Self::Alarm,
-            _ => Self::Ignore,
-        }
-    }
-}
-
-/// One completion.
-#[derive(Clone, Copy, Debug)]
-pub struct Completion {
-    pub token: Token,
-    /// A count or descriptor, or a negated `errno`.
-    pub result: i32,
-    /// The receive buffer that holds the bytes, if one was used; give it back with `recycle`.
-    pub buffer: Option<u16>,
-    /// Whether the multishot request behind it goes on.
-    pub more: bool,
-}
 
 /// The I/O backend of a lane.
 #[derive(Clone, Copy, Debug)]
@@ -167,6 +74,7 @@ pub struct Ring {
     // Before the buffers, which it reads into.
     kernel: Kernel,
     buffers: Buffers,
+    channels: Channels,
 }
 
 impl Ring {
@@ -181,17 +89,22 @@ impl Ring {
             Way::Uring(depth) => Kernel::Uring(Uring::new(depth, &buffers)?),
             Way::Epoll => Kernel::Epoll(Epoll::new()?),
         };
-        Ok(Self { kernel, buffers })
+        Ok(Self { kernel, buffers, channels: Channels::default() })
     }
 
     /// Registers a socket under this id. Call `forget_socket` before it is closed or handed over.
     pub fn register_socket(&mut self, id: ConnectionId, socket: RawFd) {
+        if let Some(place) = channel_of(socket) {
+            return self.channels.register(id, place);
+        }
         ask!(self, kernel => kernel.register_socket(id, socket));
     }
 
     /// Lets go of a connection's socket, which has nothing under way.
     pub fn forget_socket(&mut self, id: ConnectionId) {
-        ask!(self, kernel => kernel.forget_socket(id));
+        if !self.channels.forget(id) {
+            ask!(self, kernel => kernel.forget_socket(id));
+        }
     }
 
     /// The handle that other lanes pass to `wake_lane` to wake this one.
@@ -217,6 +130,9 @@ impl Ring {
 
     /// Receives into the lane's buffers until cancelled, or until they run out.
     pub fn receive(&mut self, id: ConnectionId, socket: RawFd, brings: Brings) {
+        if let Some(place) = channel_of(socket) {
+            return self.channels.receive(place);
+        }
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.receive(id, socket, brings),
             Kernel::Epoll(kernel) => kernel.receive(id, brings, false),
@@ -225,6 +141,9 @@ impl Ring {
 
     /// Receives into one buffer, and then no more.
     pub fn receive_one(&mut self, id: ConnectionId, socket: RawFd, brings: Brings) {
+        if let Some(place) = channel_of(socket) {
+            return self.channels.receive(place);
+        }
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.receive_one(id, socket, brings),
             Kernel::Epoll(kernel) => kernel.receive(id, brings, true),
@@ -233,12 +152,16 @@ impl Ring {
 
     /// Ends a connection's receiving; its last completion comes with `more` unset.
     pub fn cancel_receive(&mut self, id: ConnectionId) {
-        ask!(self, kernel => kernel.cancel_receive(id));
+        if !self.channels.cancel_receive(id) {
+            ask!(self, kernel => kernel.cancel_receive(id));
+        }
     }
 
     /// Cancels a send that waits for room in the socket.
     pub fn cancel_send(&mut self, id: ConnectionId) {
-        ask!(self, kernel => kernel.cancel_send(id));
+        if !self.channels.cancel_send(id) {
+            ask!(self, kernel => kernel.cancel_send(id));
+        }
     }
 
     /// Sends the `length` bytes at `bytes`, however long that takes.
@@ -252,6 +175,11 @@ impl Ring {
         bytes: *const u8,
         length: usize,
     ) {
+        if let Some(place) = channel_of(socket) {
+            // SAFETY: the caller guarantees that the bytes are there.
+            let bytes = unsafe { std::slice::from_raw_parts(bytes, length) };
+            return self.channels.send((id, place), [bytes], true);
+        }
         // SAFETY: as the caller has it.
         unsafe {
             match &mut self.kernel {
@@ -275,6 +203,11 @@ impl Ring {
         bytes: *const u8,
         length: usize,
     ) {
+        if let Some(place) = channel_of(socket) {
+            // SAFETY: the caller guarantees that the bytes are there.
+            let bytes = unsafe { std::slice::from_raw_parts(bytes, length) };
+            return self.channels.send((id, place), [bytes], false);
+        }
         // SAFETY: as the caller has it.
         unsafe {
             match &mut self.kernel {
@@ -300,6 +233,16 @@ impl Ring {
         socket: RawFd,
         header: *const libc::msghdr,
     ) {
+        if let Some(place) = channel_of(socket) {
+            // SAFETY: the caller guarantees that the header and its list are there.
+            let list =
+                unsafe { std::slice::from_raw_parts((*header).msg_iov, (*header).msg_iovlen) };
+            let pieces = list.iter().map(|piece| {
+                // SAFETY: the same holds for the pieces.
+                unsafe { std::slice::from_raw_parts(piece.iov_base.cast::<u8>(), piece.iov_len) }
+            });
+            return self.channels.send((id, place), pieces, true);
+        }
         // SAFETY: as the caller has it.
         unsafe {
             match &mut self.kernel {
@@ -330,6 +273,8 @@ impl Ring {
     /// # Errors
     /// Anything but an interruption or a full completion queue, which are both no failure.
     pub fn enter(&mut self, wait: bool) -> io::Result<()> {
+        let has_work = self.channels.is_active() && self.submit_trunks();
+        let wait = wait && !has_work;
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.enter(wait),
             Kernel::Epoll(kernel) => kernel.enter(wait, &self.buffers),
@@ -339,12 +284,63 @@ impl Ring {
     /// Moves all completions that are there into `into`.
     pub fn reap(&mut self, into: &mut Vec<Completion>) {
         ask!(self, kernel => kernel.reap(into));
+        if self.channels.is_active() {
+            let (is_settled, buffers) = (self.is_settled(), &self.buffers);
+            // SAFETY: as in `received`. A trunk reads only buffers that its completions have named.
+            self.channels.reap(into, is_settled, |buffer, length| unsafe {
+                std::slice::from_raw_parts(buffers.start_of(buffer), length)
+            });
+        }
+    }
+
+    /// The channels over which clients are relayed.
+    #[inline]
+    pub fn channels(&self) -> &Channels {
+        &self.channels
+    }
+
+    #[inline]
+    pub fn channels_mut(&mut self) -> &mut Channels {
+        &mut self.channels
+    }
+
+    /// Passes the requests of the trunks to the kernel. Returns true if they have work that needs no completion.
+    #[inline(never)]
+    fn submit_trunks(&mut self) -> bool {
+        let has_work = self.channels.submit();
+        let mut orders = std::mem::take(self.channels.orders());
+        for order in orders.drain(..) {
+            match order {
+                Order::Register(id, socket) => self.register_socket(id, socket),
+                Order::Receive(id, socket) => self.receive(id, socket, Brings::Usual),
+                // SAFETY: a trunk keeps the bytes, and is not dropped, until the send has ended.
+                Order::TrySend(id, socket, bytes, length) => unsafe {
+                    self.try_send(id, socket, bytes, length);
+                },
+                // SAFETY: as above.
+                Order::Send(id, socket, bytes, length) => unsafe {
+                    self.send(id, socket, bytes, length);
+                },
+                Order::CancelReceive(id) => self.cancel_receive(id),
+                Order::CancelSend(id) => self.cancel_send(id),
+                Order::Recycle(buffer) => self.recycle(buffer),
+                Order::Forget(id, socket) => {
+                    self.forget_socket(id);
+                    drop(socket);
+                }
+            }
+        }
+        *self.channels.orders() = orders;
+        has_work
     }
 
     /// The first `length` bytes of a receive buffer that a completion named.
     #[inline]
     pub fn received(&self, buffer: u16, length: usize) -> &[u8] {
         assert!(length <= RECEIVE_BUFFER_BYTES);
+        if buffer >= FIRST_BUFFER {
+            return &self.channels.received(buffer)[..length];
+        }
         // SAFETY: inside the mapping. A buffer is written to only between `recycle` and the completion that
         // names it, and `recycle` needs `&mut self`, so not while this borrow lives.
         unsafe { std::slice::from_raw_parts(self.buffers.start_of(buffer), length) }
@@ -352,6 +348,9 @@ impl Ring {
 
     /// Gives a receive buffer back, to be read into from the next `enter` on.
     pub fn recycle(&mut self, buffer: u16) {
+        if buffer >= FIRST_BUFFER {
+            return self.channels.recycle(buffer);
+        }
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.recycle(buffer, &self.buffers),
             Kernel::Epoll(kernel) => kernel.recycle(buffer),

@@ -13,9 +13,14 @@ use ringlane_cluster_core::interface;
 use ringlane_tls::Peer;
 use socket2::SockRef;
 
+use crate::io::listeners;
+
 /// Dropping it closes the socket, after sending `close_notify` to a TLS client.
 pub struct Socket {
-    descriptor: OwnedFd,
+    /// None for a channel (`ring/channels.rs`), which only the ring of its lane knows.
+    descriptor: Option<OwnedFd>,
+    /// The descriptor by which the ring is told of it.
+    raw: RawFd,
     tls: Option<Box<Tls>>,
 }
 
@@ -47,13 +52,22 @@ impl Socket {
     }
 
     pub fn of_node(descriptor: OwnedFd, cipher: Option<Box<dyn interface::Cipher>>) -> Self {
+        listeners::tune_if_loopback(&descriptor);
         Self::new(descriptor, cipher.map(Cipher::Node))
+    }
+
+    pub fn of_channel(raw: RawFd) -> Self {
+        Self { descriptor: None, raw, tls: None }
+    }
+
+    pub fn is_channel(&self) -> bool {
+        self.descriptor.is_none()
     }
 
     fn new(descriptor: OwnedFd, cipher: Option<Cipher>) -> Self {
         let tls =
             |cipher| Box::new(Tls { cipher, records: Vec::new(), sent: 0, plaintext_bytes: 0 });
-        Self { descriptor, tls: cipher.map(tls) }
+        Self { raw: descriptor.as_raw_fd(), descriptor: Some(descriptor), tls: cipher.map(tls) }
     }
 
     #[inline]
@@ -85,7 +99,7 @@ impl Socket {
         let Some(tls) = self.tls.as_deref_mut() else { return Some(output) };
         if tls.records.is_empty() && !tls.encrypt(output) {
             // If this fails, the connection has ended already.
-            let _ = SockRef::from(&self.descriptor).shutdown(std::net::Shutdown::Both);
+            let _ = SockRef::from(self.descriptor.as_ref()?).shutdown(std::net::Shutdown::Both);
             return None;
         }
         Some(tls.unsent())
@@ -120,10 +134,13 @@ impl Socket {
         }
     }
 
-    /// Sends an error to a new client that will not be served. A new socket always has room for one line.
+    /// Sends an error to a new client that will not be served. A new socket always has room for one line. For a channel,
+    /// `Channels::refuse` does this.
     pub fn refuse(&mut self, line: &str) {
-        if let Some(bytes) = self.outgoing(line.as_bytes()).map(<[u8]>::to_vec) {
-            self.on_sent(send_now(&self.descriptor, &bytes, 0));
+        if let Some(bytes) = self.outgoing(line.as_bytes()).map(<[u8]>::to_vec)
+            && let Some(descriptor) = &self.descriptor
+        {
+            self.on_sent(send_now(descriptor, &bytes, 0));
         }
     }
 }
@@ -133,24 +150,25 @@ impl Drop for Socket {
         // The peer could not read an alert that follows an unfinished record.
         if let Some(tls) = self.tls.as_deref_mut().filter(|tls| tls.records.is_empty())
             && let Cipher::Client(cipher) = &mut tls.cipher
+            && let Some(descriptor) = &self.descriptor
         {
             cipher.close_notify(&mut tls.records);
             // With `MSG_MORE` the alert shares a packet with the FIN.
-            send_now(&self.descriptor, &tls.records, libc::MSG_MORE);
+            send_now(descriptor, &tls.records, libc::MSG_MORE);
         }
     }
 }
 
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.descriptor.as_fd()
+        self.descriptor.as_ref().expect("the kernel is not asked about a channel").as_fd()
     }
 }
 
 impl AsRawFd for Socket {
     #[inline]
     fn as_raw_fd(&self) -> RawFd {
-        self.descriptor.as_raw_fd()
+        self.raw
     }
 }
 

@@ -81,8 +81,8 @@ pub struct Epoll {
     has_alarm: bool,
     /// The listening sockets by their numbers.
     listeners: Vec<RawFd>,
-    /// Sockets of clients, of links and of upstreams, by their places.
-    sockets: [Vec<Option<Socket>>; 3],
+    /// Sockets of clients, links, upstreams and trunks, by their places.
+    sockets: [Vec<Option<Socket>>; 4],
     /// Sockets to be read into each group of buffers, those that have waited longest first.
     readable: [VecDeque<ConnectionId>; 2],
     /// Free buffers of each group. The last that was used comes first: it is in the processor's cache.
@@ -107,7 +107,7 @@ impl Epoll {
             has_doorbell: false,
             has_alarm: false,
             listeners: Vec::new(),
-            sockets: [Vec::new(), Vec::new(), Vec::new()],
+            sockets: Default::default(),
             readable: [VecDeque::new(), VecDeque::new()],
             free: [Brings::Usual, Brings::LongValues]
                 .map(|brings| brings.numbers().rev().collect()),
@@ -531,6 +531,9 @@ impl Socket {
 /// The row and the place in it of a socket.
 #[inline]
 fn place_of(id: ConnectionId) -> (usize, usize) {
+    if let Some(place) = id.trunk() {
+        return (3, place);
+    }
     match id.index.checked_sub(LINKS_FROM) {
         None => id.relayed_client().map_or((0, id.index as usize), |it| (2, it.index as usize)),
         Some(place) => (1, place as usize),

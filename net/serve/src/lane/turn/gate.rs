@@ -21,7 +21,9 @@ use crate::nodes::role::title::Title;
 impl Lane {
     #[inline]
     pub(super) fn is_gate_due(&self) -> bool {
-        self.state.gate.has_new_waits() || self.dials.has_opened()
+        self.state.gate.has_new_waits()
+            || self.dials.has_opened()
+            || self.ring.channels().has_probe_ended()
     }
 
     /// Runs in each turn before any command.
@@ -67,6 +69,7 @@ impl Lane {
     fn change_role(&mut self, role: Role) {
         self.state.gate.set_role(role, clock::since_boot());
         self.dials.restart(role.other_primary());
+        self.ring.channels_mut().abandon_trunk();
         self.update_title();
         match role {
             Role::Replica(primary) => self.end_connections(|it| {
@@ -120,11 +123,13 @@ impl Lane {
     /// Ends the waits that can end, and asks for the relays that the others need.
     fn review_waits(&mut self) {
         let now = clock::since_boot();
+        self.renew_trunk(now);
         let mut unrelayed = 0;
         for (id, wait) in self.state.gate.take_waits() {
             unrelayed += usize::from(self.review_wait(id, wait, now));
         }
-        let count = self.dials.request(unrelayed, now);
+        let needed = self.connections_needed(unrelayed, now);
+        let count = self.dials.request(needed, now);
         if let Some(to) = self.state.gate.role().other_primary().filter(|_| count > 0)
             && let Some(cluster_state) = &self.state.shared.cluster_state
         {
@@ -152,8 +157,9 @@ impl Lane {
                 state.drain(id);
             } else if goes_on {
                 if let Some(primary) = target
-                    && let Some(socket) = self.dials.take_opened()
+                    && (self.dials.has_opened() || self.ring.channels().can_open())
                 {
+                    let socket = self.dials.take_opened();
                     self.begin_relay(id, socket, primary);
                     return false;
                 }

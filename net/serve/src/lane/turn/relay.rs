@@ -4,11 +4,13 @@
 //! client ─▶ input  ─▶ upstream ══ node port ══▶ an ordinary connection of the primary
 //! client ◀─ output ◀─ upstream ◀═══════════════
 //! ```
-//! Completions only record what has happened. All sends and receives of upstreams begin in `drive_relays`.
+//! Completions only record what has happened. All sends and receives of upstreams begin in `drive_relays`. Under
+//! protocol 4 the upstreams of a lane are channels on one trunk (`io/ring/channels.rs`).
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use ringlane_base::Millis;
+use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::Member;
 
 use super::Lane;
@@ -17,16 +19,20 @@ use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
 use crate::clients::upstream::Upstream;
 use crate::clients::waits::WaitsFor;
 use crate::io::address::Address;
+use crate::io::ring::channels::{Opening, Room};
 use crate::io::ring::{Completion, ConnectionId};
-use crate::io::session::PortKind;
+use crate::io::session::{PortKind, Session};
 use crate::io::socket::Socket;
 use crate::io::{clock, listeners, relayed_session};
 use crate::lane::state::LaneState;
+use crate::message::inbox::Message;
 
 /// The primary is not read while a client has this much pending output.
 const OUTPUT_PAUSE_BYTES: usize = 256 << 10;
 /// How long a relay that is to end waits for the primary's last replies.
 const RETIRING_MS_MAX: u64 = 500;
+
+const FULL: &str = "-ERR max number of clients reached\r\n";
 
 /// The relayed connections that need attention.
 #[derive(Default)]
@@ -40,28 +46,121 @@ pub(super) struct Relays {
 }
 
 impl Lane {
-    /// Relays a waiting connection from now on. Its input begins with a whole command.
-    pub(super) fn begin_relay(&mut self, id: ConnectionId, socket: Socket, primary: Member) {
-        let Some(session) = access::relay::begin(&mut self.state, id) else { return };
-        let Some(connection) = self.state.connections.get(id) else { return };
-        if let Some(seconds) = self.state.live.tcp_keepalive_seconds {
-            listeners::keep_alive(&socket, seconds);
-        }
-        connection.upstream =
-            Some(Box::new(Upstream::new(id, socket, primary, session, &mut self.ring)));
+    /// Relays a waiting connection from now on, over this socket or else over a new channel. Its input begins with a whole
+    /// command.
+    pub(super) fn begin_relay(
+        &mut self,
+        id: ConnectionId,
+        socket: Option<Socket>,
+        primary: Member,
+    ) {
+        let Some(bytes) = access::relay::begin(&mut self.state, id) else { return };
+        let (socket, preamble) = if let Some(socket) = socket {
+            self.keep_alive(&socket);
+            (socket, bytes)
+        } else {
+            let (session, rest) = relayed_session::split(&bytes);
+            let Some(socket) = self.ring.channels_mut().open(session) else {
+                return self.state.drain(id);
+            };
+            (socket, rest.to_vec())
+        };
+        let upstream = Box::new(Upstream::new(id, socket, primary, preamble, &mut self.ring));
+        self.state.connections.get(id).expect("it has just waited").upstream = Some(upstream);
         self.state.gate.note_relay_begun();
         self.relays.due.push(id);
     }
 
-    /// Serves a client that another node relays.
+    /// Whether relayed clients share a trunk.
+    fn uses_trunk(&self) -> bool {
+        self.state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(4))
+    }
+
+    /// Makes a connection that has opened the trunk, and gives up a trunk that does not answer. It runs before the
+    /// waiting clients are relayed.
+    pub(super) fn renew_trunk(&mut self, now: Millis) {
+        if self.ring.channels().is_probe_overdue(now) {
+            self.ring.channels_mut().abandon_trunk();
+            self.dials.note_failure(now);
+        }
+        if self.uses_trunk()
+            && let Some(socket) = self.dials.take_opened()
+        {
+            self.keep_alive(&socket);
+            let hello = relayed_session::trunk_frame(self.state.lane);
+            self.ring.channels_mut().add_own_trunk(socket, hello);
+        }
+    }
+
+    /// Returns how many new connections to the primary so many waiting clients need. If the trunk may do, it is probed.
+    pub(super) fn connections_needed(&mut self, clients: usize, now: Millis) -> usize {
+        self.ring.channels_mut().forget_ended_probe();
+        if clients == 0 || !self.uses_trunk() {
+            return clients;
+        }
+        usize::from(!self.ring.channels_mut().probe(now))
+    }
+
+    fn keep_alive(&self, socket: &Socket) {
+        if let Some(seconds) = self.state.live.tcp_keepalive_seconds {
+            listeners::keep_alive(socket, seconds);
+        }
+    }
+
+    /// Takes a connection over which another node relays one client, or a trunk. `encoded` is its first frame.
     pub(super) fn adopt_relayed(&mut self, mut socket: Socket, encoded: &[u8]) {
-        self.state.stats.connections_received += 1;
         // The peer may have gone again already.
-        let Ok((peer, local)) = listeners::take_over(&socket) else { return };
+        let Ok(ends) = listeners::take_over(&socket) else { return };
+        if let Some(lane) = relayed_session::trunk_lane(encoded) {
+            // Channels cannot move, so the trunks of a node's lanes must go to different lanes.
+            let to = LaneId(lane.0 % self.state.shared.lanes() as u16);
+            if to == self.state.lane {
+                self.keep_alive(&socket);
+                self.ring.channels_mut().add_peers_trunk(socket);
+            } else {
+                // Without room the socket closes, and with it the connections of its clients.
+                let _ = self.state.shared.post(to, Message::Relayed(socket, encoded.to_vec()));
+            }
+            return;
+        }
+        let is_encrypted = socket.is_encrypted();
+        match self.restore_session(&mut socket, encoded, ends, is_encrypted) {
+            Ok(session) => self.place_connection(socket, session),
+            Err(Some(line)) => socket.refuse(&line),
+            Err(None) => {}
+        }
+    }
+
+    /// Serves a client that another node relays over a trunk.
+    fn adopt_channel(&mut self, opening: Opening) {
+        let Opening { mut socket, session, ends, is_encrypted } = opening;
+        if self.draining {
+            return self.ring.channels_mut().refuse(&socket, "");
+        }
+        match self.restore_session(&mut socket, &session, ends, is_encrypted) {
+            Ok(session) => {
+                let line = &self.state.shared.lines[self.state.lane.index()];
+                line.main_connections.fetch_add(1, Ordering::Relaxed);
+                self.adopt(socket, session);
+            }
+            Err(line) => self.ring.channels_mut().refuse(&socket, line.as_deref().unwrap_or(FULL)),
+        }
+    }
+
+    /// Opens the session of a relayed client. The error is the line that refuses it, or None if the node has too many
+    /// clients, which a socket of the client's own has been told.
+    fn restore_session(
+        &mut self,
+        socket: &mut Socket,
+        encoded: &[u8],
+        (peer, local): (Address, Address),
+        is_encrypted: bool,
+    ) -> Result<Session, Option<String>> {
+        self.state.stats.connections_received += 1;
         // The other node has applied protected mode.
         let session =
-            self.state.open_session(PortKind::Main, (Address::LOCAL, local), &mut socket, None);
-        let Some(mut session) = session else { return };
+            self.state.open_session(PortKind::Main, (Address::LOCAL, local), socket, None);
+        let mut session = session.ok_or(None)?;
         session.peer = peer;
         let refusal = match relayed_session::restore(encoded, &mut session) {
             Err(error) => error.to_string(),
@@ -69,20 +168,23 @@ impl Lane {
                 "its DB index is out of range. Give all nodes the same number of databases"
                     .to_owned()
             }
-            Ok(()) if self.requires_tls() && !socket.is_encrypted() => {
+            Ok(()) if self.requires_tls() && !is_encrypted => {
                 "the cluster requires TLS between nodes".to_owned()
             }
-            Ok(()) => return self.place_connection(socket, session),
+            Ok(()) => return Ok(session),
         };
         self.state.shared.clients.fetch_sub(1, Ordering::Relaxed);
-        socket.refuse(&format!("-ERR The primary cannot take over this connection: {refusal}\r\n"));
+        Err(Some(format!("-ERR The primary cannot take over this connection: {refusal}\r\n")))
     }
 
     /// Ends the plain relays when the cluster begins to require TLS.
     pub(super) fn end_plain_relays(&mut self) {
         let requires_tls = self.requires_tls();
         if !std::mem::replace(&mut self.relays.requires_tls, requires_tls) && requires_tls {
-            self.end_connections(Connection::has_plain_relay);
+            self.ring.channels_mut().abandon_trunk();
+            let plain: HashSet<ConnectionId> =
+                self.ring.channels().plain().map(|id| id.relayed_client().unwrap_or(id)).collect();
+            self.end_connections(|it| it.has_plain_relay() || plain.contains(&it.id));
         }
     }
 
@@ -104,9 +206,27 @@ impl Lane {
 
     #[inline]
     pub(super) fn drive_relays(&mut self) {
+        if self.ring.channels().is_active() {
+            self.tend_channels();
+        }
         while let Some(id) = self.relays.due.pop() {
             self.drive_relay(id);
         }
+    }
+
+    #[inline(never)]
+    fn tend_channels(&mut self) {
+        while let Some(opening) = self.ring.channels_mut().take_opening() {
+            self.adopt_channel(opening);
+        }
+        let room = if self.state.intake.is_tight() || self.state.client_memory.is_frugal() {
+            Room::Short
+        } else if self.state.is_crowded() {
+            Room::Crowded
+        } else {
+            Room::Ample
+        };
+        self.ring.channels_mut().set_room(room);
     }
 
     #[inline(never)]
