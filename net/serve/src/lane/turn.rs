@@ -945,7 +945,10 @@ impl Lane {
                 self.state.drain(id);
             }
         }
-        if self.state.connections.is_empty() && self.state.outbox.is_empty() {
+        if self.state.connections.is_empty()
+            && self.state.outbox.is_empty()
+            && self.ring.channels().is_flushed()
+        {
             let line = &self.state.shared.lines[self.state.lane.index()];
             line.drained.store(true, Ordering::Release);
         }
