@@ -29,6 +29,8 @@ pub(super) struct LinkSends {
     pub tried: Vec<ConnectionId>,
     /// The alarm for delayed messages to replicas and regions is set.
     pub has_alarm: bool,
+    /// How often the lane had received from clients when it last drove its links.
+    client_reads: u64,
 }
 
 impl Lane {
@@ -201,7 +203,10 @@ impl Lane {
         if self.state.disk.is_active() {
             self.hold_link_output();
         }
-        let has_requests = self.has_requests();
+        // While clients keep sending, the next turn is likely to add to the output. The lane does not sleep meanwhile.
+        let reads = self.state.stats.reads;
+        let has_read = std::mem::replace(&mut self.link_sends.client_reads, reads) != reads;
+        let has_requests = has_read || self.has_requests();
         let Some(nodes) = &mut self.state.nodes else { return };
         if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {
             self.link_sends.has_alarm = true;
