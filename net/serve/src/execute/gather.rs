@@ -36,7 +36,7 @@ impl LaneState {
         version: Version,
         parts: usize,
     ) -> u32 {
-        let (merge, replies) = (merge.into(), ReplyBuffer::default());
+        let (merge, replies) = (merge.into(), self.outbox.fresh_buffer());
         let kind = Kind::Replies { merge, replies, stretches: vec![None; parts], whole: None };
         self.gathers.insert(Gather { to, version, remaining: parts, kind })
     }
@@ -72,7 +72,7 @@ impl LaneState {
             return;
         }
         let gather = self.gathers.remove(index);
-        let mut out = std::mem::take(&mut self.spare_reply);
+        let mut out = self.outbox.fresh_buffer();
         let from = out.mark();
         match gather.kind {
             Kind::Replies { merge: Merger::RegionStatus, replies, stretches, whole: _ } => {
@@ -94,6 +94,7 @@ impl LaneState {
                 } else {
                     merge_replies(merge, gather.version, (&replies, &parts), &mut out);
                 }
+                self.outbox.recycle_buffer(replies);
             }
             Kind::Scan(scan) => scan.write(gather.version, &mut out),
             Kind::Answers { answers, finish, args } => {
@@ -112,8 +113,7 @@ impl LaneState {
         }
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
-        out.clear();
-        self.spare_reply = out;
+        self.outbox.recycle_buffer(out);
     }
 
     /// Gives a whole answer to whatever waits for it.

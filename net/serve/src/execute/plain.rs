@@ -1,5 +1,5 @@
 //! This is the fast path for single-key commands (`Flags::PLAIN`) outside transactions and tracking, which are nearly
-//! all commands. They run on this lane or go into the parcel for their key's lane. The checks on a client are made once
+//! all commands. They run on this lane or go into the block for their key's lane. The checks on a client are made once
 //! for a run of its commands. `dispatch` would treat each of them the same way, and handles everything else in a batch.
 //! In a cluster, that lane may be on another node.
 
@@ -13,6 +13,7 @@ use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::queues::QueueId;
 use crate::cold::writers::Write;
@@ -42,7 +43,7 @@ use crate::wait::key_watchers::KeyWatchers;
 
 /// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
 /// a tenth of a GET.
-const TIMED_TOGETHER_MAX: usize = 8;
+pub(super) const TIMED_TOGETHER_MAX: usize = 8;
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct Looked {
@@ -499,7 +500,7 @@ fn lenders(state: &LaneState) -> usize {
     }
 }
 
-/// Puts a command into the parcel for a lane, and reserves a place for its reply.
+/// Puts a command into the outbox for a lane, and reserves a place for its reply.
 #[inline(never)]
 fn forward(
     outbox: &mut Outbox,
@@ -513,20 +514,22 @@ fn forward(
         busy_slots(connection) | routed.map_or(u64::MAX, |key| bit_of(key.slot));
     let sequence = connection.replies.reserve_place();
     let return_to = ReturnTo::Place { connection: connection.id, sequence };
-    let mut request = Request::new(return_to, spec, routed, *options).named(words[0]);
+    let mut request = Request::unnamed(return_to, spec, routed, *options);
     if let (Some(nodes), Some(RoutedKey { slot, .. })) = (spread, routed) {
         request.epoch = nodes.epoch(slot);
         if spec.may_replicate() {
             connection.session.written.insert(Shard::of(slot));
         }
     }
-    outbox.request(lane, request, &words[1..], &[]);
+    outbox.forward(lane, request, words);
 }
 
 /// See `Client::has_checks`.
 #[inline]
 fn has_checks(classes: &Classes, connection: &Connection) -> bool {
-    !connection.session.is_unrestricted || has_policies(classes, connection)
+    !connection.session.is_unrestricted
+        || connection.session.is_of_replica()
+        || has_policies(classes, connection)
 }
 
 #[inline]
@@ -543,7 +546,9 @@ fn needs_dispatch(
     words: &[&[u8]],
     connection: &mut Connection,
 ) -> bool {
-    if !check::permits(&connection.session, spec, words, classes) {
+    if !check::permits(&connection.session, spec, words, classes)
+        || role_port::refusal(&connection.session, spec).is_some()
+    {
         return true;
     }
     let (args, is_owed) = (Args::new(words, &[]), connection.replies.places_waiting() > 0);

@@ -1,0 +1,126 @@
+//! This module runs the requests that are records of a block, and delivers the answers that are. On the fast path, a
+//! handler writes its reply straight into the block for the client's lane. Requests that need more, for example because
+//! their slot is locked, are put into a parcel and take the general path.
+
+use ringlane_base::LaneId;
+use ringlane_store::Store;
+
+use crate::execute::forwarded::{self, Requests};
+use crate::execute::lookahead::Lookahead;
+use crate::io::clock;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::lane::state::LaneState;
+use crate::message::block::{Block, Cursor, Next};
+use crate::message::exec_options::Slices;
+use crate::message::lane_message::LaneMessage;
+use crate::message::outbox::{self, Outbox};
+use crate::message::parcel::{Request, ReturnTo};
+
+/// Answers that are delivered between two readings of the clock.
+const ANSWERS_TOGETHER_MAX: usize = 32;
+
+/// A block of the lane `from` that is being read.
+pub struct Reading<'a> {
+    pub from: LaneId,
+    pub block: &'a Block,
+    pub cursor: &'a mut Cursor,
+    pub lookahead: &'a mut Lookahead,
+}
+
+impl Reading<'_> {
+    #[inline(always)]
+    fn pass(&mut self) {
+        self.block.pass_request(self.cursor);
+        self.lookahead.pass();
+    }
+}
+
+impl<'a> Requests<'a> for Reading<'a> {
+    #[inline(always)]
+    fn peek(&mut self, words: &mut Slices<'a>, store: &Store) -> Option<Request> {
+        if self.block.next(self.cursor) != Next::Request {
+            return None;
+        }
+        self.lookahead.prefetch(store);
+        Some(self.block.request(self.cursor, words))
+    }
+
+    #[inline(always)]
+    fn answer(
+        &mut self,
+        outbox: &mut Outbox,
+        to: ReturnTo,
+        write: impl FnOnce(&mut ReplyBuffer) -> bool,
+    ) -> bool {
+        let is_answered = outbox.records_for(self.from).add_answer(to, write);
+        if is_answered {
+            self.pass();
+        }
+        is_answered
+    }
+}
+
+/// Runs the next request of a block, and a few that follow it. `ticks` holds the start time and is set to the end time.
+#[inline]
+pub fn run_requests(state: &mut LaneState, reading: &mut Reading<'_>, ticks: &mut u64) {
+    if !(forwarded::is_open(state) && forwarded::run_alike(state, reading.from, reading, ticks)) {
+        run_in_parcel(state, reading);
+        *ticks = clock::ticks();
+    }
+}
+
+/// Delivers the next answer of a block, and a few that follow it.
+#[inline]
+pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor) {
+    for _ in 0..ANSWERS_TOGETHER_MAX {
+        let (return_to, stretch) = block.read_answer(cursor);
+        state.on_reply(return_to, block.replies(), stretch);
+        if block.next(cursor) != Next::Answer {
+            break;
+        }
+    }
+}
+
+/// Runs the requests that this lane has addressed to itself, and delivers their answers.
+pub(super) fn run_own(state: &mut LaneState) {
+    let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.own_lookahead));
+    while let Some(mut block) = state.outbox.take_own() {
+        let (mut cursor, mut ticks) = (Cursor::default(), 0);
+        lookahead.add(&block, &cursor, &state.store);
+        loop {
+            match block.next(&mut cursor) {
+                Next::Request => {
+                    let (cursor, lookahead) = (&mut cursor, &mut lookahead);
+                    let reading = &mut Reading { from, block: &block, cursor, lookahead };
+                    run_requests(state, reading, &mut ticks);
+                }
+                Next::Answer => deliver_answers(state, &block, &mut cursor),
+                Next::Message => {
+                    let LaneMessage::Requests(parcel) = block.take_message(&mut cursor) else {
+                        unreachable!("a lane posts no messages to itself");
+                    };
+                    state.run_parcel(from, parcel);
+                }
+                Next::End => break,
+            }
+        }
+        lookahead.clear();
+        state.outbox.recycle_buffer(block.into_parts().0);
+    }
+    state.own_lookahead = lookahead;
+}
+
+/// Runs the next request on the general path, together with those behind it that need that path too.
+#[inline(never)]
+fn run_in_parcel(state: &mut LaneState, reading: &mut Reading<'_>) {
+    let (from, takes_all) = (reading.from, !forwarded::is_open(state));
+    let (mut parcel, mut words) = (state.outbox.fresh(), Slices::new());
+    while !outbox::is_full(&parcel)
+        && let Some(request) = reading.peek(&mut words, &state.store)
+        && (takes_all || parcel.is_empty() || forwarded::needs_more(state, from, &request, &words))
+    {
+        parcel.push(request.named(words[0]), &words[1..], &[]);
+        reading.pass();
+    }
+    state.run_parcel(from, parcel);
+}
