@@ -2,7 +2,7 @@
 //! data, but nothing about connections or commands. A server has two backends: `ring/uring.rs`, and `ring/epoll.rs` for
 //! systems that forbid `io_uring`. In benchmarks, `ring/in_memory.rs` stands in for the kernel. The receive buffers are
 //! in `ring/buffers.rs`. These files hold the `unsafe` code of the network turn, and justify every address that is passed
-//! to the kernel.
+//! to the kernel. A socket may also be a channel (`ring/channels.rs`), whose bytes travel with those of others.
 
 mod buffers;
 pub mod channels;
@@ -106,7 +106,8 @@ impl Ring {
     /// # Errors
     /// The machine has no memory left.
     pub fn in_memory(lane: LaneId) -> io::Result<Self> {
-        Ok(Self { kernel: Kernel::InMemory(InMemory::new(lane)), buffers: Buffers::new()? })
+        let kernel = Kernel::InMemory(InMemory::new(lane));
+        Ok(Self { kernel, buffers: Buffers::new()?, channels: Channels::default() })
     }
 
     /// Passes on the sends and wake-ups that the lane has asked of a ring in memory.
