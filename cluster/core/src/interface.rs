@@ -64,9 +64,11 @@ pub enum Carries {
     Requests,
     /// Replication frames and full syncs.
     Shards,
+    /// The requests of several pairs of lanes, each in a channel. Only under protocol 4.
+    Channels,
 }
 
-choices! { Carries { 0 Requests 1 Shards } }
+choices! { Carries { 0 Requests 1 Shards 2 Channels } }
 
 /// An authenticated connection to a lane of another node. All data for the lane is still in the socket or the cipher.
 #[derive(Debug)]

@@ -2,6 +2,7 @@
 //! `ringlane plan` applies this to an estimated load, and `gauge` to the measured one.
 
 pub mod gauge;
+pub mod links;
 pub mod load;
 
 use crate::ids::SHARD_COUNT;

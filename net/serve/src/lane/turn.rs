@@ -4,6 +4,7 @@
 mod activities;
 mod blocks;
 mod catch_up;
+mod channels;
 #[cfg(test)]
 mod cluster_tests;
 mod disk;
@@ -633,6 +634,7 @@ impl Lane {
             LaneMessage::AwaitUsers { gather, version } => {
                 acknowledgement::on_await(&mut self.state, envelope.from, gather, version);
             }
+            LaneMessage::Carried(carried) => self.on_carried(*carried),
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),
         }
     }

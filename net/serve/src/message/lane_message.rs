@@ -10,6 +10,7 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::Session;
 use crate::io::socket::Socket;
 use crate::message::ask::{Answer, Question};
+use crate::message::carried::Carried;
 use crate::message::notes::Note;
 use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::slots::{Grant, Holder, LockRequest, LookUp, Release};
@@ -183,6 +184,8 @@ pub enum LaneMessage {
     Permit(Holder),
     /// Notes about Pub/Sub, MONITOR and tracking.
     Notes(Vec<Note>),
+    /// Passes between a lane and the carrier of its channel to a lane of another node.
+    Carried(Box<Carried>),
 }
 
 /// A message and the lane that sent it.

@@ -6,6 +6,7 @@ pub mod alerts;
 pub mod ask;
 pub mod backlog;
 pub mod block;
+pub mod carried;
 pub mod client_filter;
 pub mod cluster_state;
 pub mod cluster_users;

@@ -1,6 +1,7 @@
 //! This file decides when the links to one peer open and close. Under protocol 3 the request link opens when a message
 //! needs it, and closes by agreement after an idle minute. While it opens, messages wait and the peer counts as
-//! reachable. The replication link is open while the two lanes share a shard. Under protocol 2 all links stay open.
+//! reachable. The replication link is open while the two lanes share a shard. Under protocol 2 all links stay open. The
+//! request link may be a channel, and `carrier.rs` decides about the shared links that channels need.
 //!
 //! ```text
 //! dormant ── a message ──▶ opening ──▶ open ── idle, and both agree ──▶ dormant
@@ -24,14 +25,14 @@ const IDLE_MS_MAX: u64 = 60_000;
 const OPENING_MS_MAX: u64 = 1000;
 
 /// How long a lane waits before it asks for a missing link again.
-const RETRY_MS: u64 = 250;
+pub const RETRY_MS: u64 = 250;
 
-/// The state of the two links to one peer.
+/// The state of the links to one peer.
 #[derive(Default)]
 pub struct Demand {
     /// The place of each open link in `Links`.
-    links: [Option<u32>; 2],
-    /// When each link was last asked for.
+    links: [Option<u32>; 3],
+    /// When the request link and the replication link were last asked for.
     asked_at: [Option<Millis>; 2],
     /// Since when the request link has been wanted and missing.
     wanted_since: Option<Millis>,
@@ -39,6 +40,8 @@ pub struct Demand {
     is_broken: bool,
     /// This side has offered to close the request link.
     is_closing: bool,
+    /// The control plane has been asked for a direct request link, and none has opened since.
+    is_dialing: bool,
     /// Messages that wait for the request link.
     unsent: VecDeque<LaneMessage>,
     /// When the request link last carried more than a probe.
@@ -55,6 +58,8 @@ pub struct Pair {
     pub shares_shard: bool,
     /// The cluster uses protocol 3.
     pub speaks_3: bool,
+    /// Their request link is direct, and the table says that it should be a channel.
+    pub is_outdated: bool,
     pub failure_timeout: FailureTimeout,
 }
 
@@ -65,12 +70,14 @@ pub enum Need {
     /// The request link has not opened in time.
     GiveUp,
     OfferToClose,
+    /// A channel is to take over from the direct request link.
+    TakeOver,
 }
 
 impl Demand {
     /// Finds the links that are missing, overdue or idle.
     pub fn tick(&mut self, pair: Pair, now: Millis, mut need: impl FnMut(Need)) {
-        let Pair { me, peer, shares_shard, speaks_3, failure_timeout } = pair;
+        let Pair { me, peer, shares_shard, speaks_3, is_outdated, failure_timeout } = pair;
         // The first lanes of two nodes carry their scripts, and find out whether the nodes can reach each other.
         let is_permanent = !speaks_3 || (me.lane, peer.lane) == (LaneId(0), LaneId(0));
         if is_permanent {
@@ -89,13 +96,26 @@ impl Demand {
             if !self.is_broken && now.since(since) >= failure_timeout.stretch(OPENING_MS_MAX) {
                 need(Need::GiveUp);
             }
-        } else if !is_permanent
-            && me < peer
-            && self.is_open()
-            && now.since(self.used_at) >= IDLE_MS_MAX
-        {
-            need(Need::OfferToClose);
+        } else if me < peer && self.is_open() {
+            if is_outdated && self.may_ask(Carries::Requests, now) {
+                need(Need::TakeOver);
+            } else if !is_outdated && !is_permanent && now.since(self.used_at) >= IDLE_MS_MAX {
+                need(Need::OfferToClose);
+            }
         }
+    }
+
+    /// Whether the request link is neither missing nor closing, so that no timeout of seconds is running.
+    pub fn is_settled(&self) -> bool {
+        self.wanted_since.is_none() && !self.is_closing
+    }
+
+    pub fn note_dialing(&mut self) {
+        self.is_dialing = true;
+    }
+
+    pub fn is_dialing(&self) -> bool {
+        self.is_dialing
     }
 
     /// Records that the request link is needed. Returns whether the control plane is to be asked for it now.
@@ -109,9 +129,10 @@ impl Demand {
         match carries {
             Carries::Requests => {
                 (self.wanted_since, self.is_broken, self.is_closing) = (None, false, false);
-                self.used_at = now;
+                (self.used_at, self.is_dialing) = (now, false);
             }
             Carries::Shards => self.shared_at = now,
+            Carries::Channels => {}
         }
     }
 
@@ -177,7 +198,7 @@ impl Demand {
 
     /// Whether there is no link, and no message waits for one.
     pub fn is_unused(&self) -> bool {
-        self.links == [None; 2] && self.unsent.is_empty()
+        self.links == [None; 3] && self.unsent.is_empty()
     }
 
     /// Whether the request link has been wanted and missing for this long.
@@ -202,9 +223,12 @@ impl Demand {
 
     /// Returns whether a link is missing and may be asked for now, and records the request if so.
     fn ask(&mut self, carries: Carries, now: Millis) -> bool {
+        self.link(carries).is_none() && self.may_ask(carries, now)
+    }
+
+    fn may_ask(&mut self, carries: Carries, now: Millis) -> bool {
         let asked_at = &mut self.asked_at[carries as usize];
-        let asks = self.links[carries as usize].is_none()
-            && asked_at.is_none_or(|at| now.since(at) >= RETRY_MS);
+        let asks = asked_at.is_none_or(|at| now.since(at) >= RETRY_MS);
         if asks {
             *asked_at = Some(now);
         }
@@ -232,7 +256,7 @@ mod tests {
     fn pair() -> Pair {
         let (me, peer) = (member(0), Member { lane: LaneId(1), ..member(1) });
         let failure_timeout = FailureTimeout::DEFAULT;
-        Pair { me, peer, shares_shard: false, speaks_3: true, failure_timeout }
+        Pair { me, peer, shares_shard: false, speaks_3: true, is_outdated: false, failure_timeout }
     }
 
     fn tick(demand: &mut Demand, pair: Pair, now_ms: u64) -> Vec<Need> {

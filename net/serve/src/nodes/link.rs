@@ -1,5 +1,6 @@
 //! This file holds the buffers and the life cycle of each connection to a peer. Each frame starts with its length. The
-//! file does not look inside frames and does no I/O; `lane/turn/links.rs` moves the bytes.
+//! file does not look inside frames and does no I/O; `lane/turn/links.rs` moves the bytes. A link has a socket, or is a
+//! channel of a shared link, whose bytes go through a carrier.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, RawFd};
@@ -12,8 +13,11 @@ use ringlane_codec::{Assembler, Backlog};
 
 use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
 use crate::io::socket::Socket;
+use crate::message::carried::Carried;
 use crate::message::disk::Position;
+use crate::nodes::channel::Channel;
 use crate::nodes::held_replies::HeldReplies;
+use crate::threshold::Threshold;
 
 /// The longest frame, which has room for a transaction with the longest value.
 const FRAME_BYTES_MAX: usize = 1 << 30;
@@ -28,6 +32,15 @@ const SEND_BYTES_MAX: usize = 256 << 10;
 
 /// The most bytes that a link encrypts for one send, or decrypts before its frames are read.
 const CIPHER_BYTES_MAX: usize = 128 << 10;
+
+/// The most bytes that a channel passes to its carrier in a turn, so that a large value does not hold up other channels.
+const CHUNK_BYTES_MAX: Threshold = Threshold::new(64 << 10, 300);
+
+/// The size with which a channel's output begins. A channel keeps no memory, because a lane has hundreds of them.
+const FIRST_CHUNK_BYTES: usize = 256;
+
+/// A shared link receives no more while it has this many bytes that its carrier has not passed on.
+pub const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// While a lane has more requests to run, less output than this may wait for so many turns, to share one send.
 const CORK_BYTES_MAX: usize = 32 << 10;
@@ -58,6 +71,8 @@ pub enum Due {
 pub enum Next {
     /// Start another receive on this socket.
     Receive(RawFd),
+    /// Cancel the receive, because enough input is waiting.
+    StopReceiving,
     /// Close the link, which has failed or ended.
     Lose,
     /// Remove the closed link if the kernel has released it.
@@ -73,13 +88,19 @@ pub struct Closing {
     pub lost: Option<(LaneId, Carries)>,
 }
 
+/// How the bytes of a link travel.
+enum Medium {
+    Socket(Socket),
+    Channel(Channel),
+}
+
 /// One connection to a peer.
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Link {
     id: ConnectionId,
     peer: LaneId,
     carries: Carries,
-    socket: Socket,
+    medium: Medium,
     /// Received bytes that have not been decrypted yet. One turn may receive more than it has time to decrypt.
     records: VecDeque<u8>,
     /// Received bytes. The first unread frame begins at `start`.
@@ -101,11 +122,13 @@ pub struct Link {
     is_trying: bool,
     /// The kernel has a pending receive on the socket.
     is_receiving: bool,
+    /// That receive has been cancelled because of `UNREAD_BYTES_MAX`.
+    is_throttled: bool,
     /// The socket closes as soon as the kernel has released it.
     is_closing: bool,
     /// Both sides have agreed to close the link.
     is_retired: bool,
-    /// Its frames wait for newer users.
+    /// Its frames wait: for newer users, for the end of the link that it takes over from, or for slow lanes.
     is_paused: bool,
     received_at: Millis,
     /// When the first unanswered probe was sent.
@@ -151,11 +174,27 @@ impl Link {
     }
 
     pub fn socket(&self) -> RawFd {
-        self.socket.as_raw_fd()
+        match &self.medium {
+            Medium::Socket(socket) => socket.as_raw_fd(),
+            Medium::Channel(_) => unreachable!("the kernel knows no channel"),
+        }
+    }
+
+    pub fn is_channel(&self) -> bool {
+        matches!(self.medium, Medium::Channel(_))
+    }
+
+    pub fn channel(&mut self) -> Option<&mut Channel> {
+        if let Medium::Channel(channel) = &mut self.medium { Some(channel) } else { None }
+    }
+
+    /// Whether it is a channel that is to be closed once no more frames can be read.
+    pub fn has_ended(&self) -> bool {
+        matches!(&self.medium, Medium::Channel(channel) if channel.has_ended())
     }
 
     pub fn is_encrypted(&self) -> bool {
-        self.socket.is_encrypted()
+        matches!(&self.medium, Medium::Socket(socket) if socket.is_encrypted())
     }
 
     pub fn begin_receiving(&mut self) {
@@ -165,15 +204,35 @@ impl Link {
     /// Takes the result of a receive, after its bytes have gone to `take_in`. `more` means that the receive goes on.
     pub fn on_received(&mut self, result: i32, more: bool) -> Option<Next> {
         self.is_receiving = more;
-        let is_transient = matches!(-result, libc::ENOBUFS | libc::EINTR | libc::EAGAIN);
+        let is_transient = matches!(-result, libc::ENOBUFS | libc::EINTR | libc::EAGAIN)
+            || (-result == libc::ECANCELED && self.carries == Carries::Channels);
         if self.is_closing {
             Some(Next::Remove)
         } else if result <= 0 && !is_transient {
             Some(Next::Lose)
+        } else if more {
+            let stops = self.is_backed_up() && !std::mem::replace(&mut self.is_throttled, true);
+            stops.then_some(Next::StopReceiving)
         } else {
-            self.is_receiving = true;
-            (!more).then_some(Next::Receive(self.socket()))
+            self.resume_receiving()
         }
+    }
+
+    /// Starts the next receive if none is pending, and the link has room for its bytes.
+    pub fn resume_receiving(&mut self) -> Option<Next> {
+        if self.is_receiving || self.is_closing || self.is_backed_up() {
+            return None;
+        }
+        (self.is_receiving, self.is_throttled) = (true, false);
+        Some(Next::Receive(self.socket()))
+    }
+
+    fn is_backed_up(&self) -> bool {
+        self.carries == Carries::Channels && self.unread_bytes() >= UNREAD_BYTES_MAX
+    }
+
+    pub fn unread_bytes(&self) -> usize {
+        self.input.len() - self.start + self.records.len()
     }
 
     pub fn set_paused(&mut self, is_paused: bool) {
@@ -212,6 +271,16 @@ impl Link {
         }
     }
 
+    /// Takes the bytes that a channel has got from its carrier.
+    pub fn take_carried(&mut self, bytes: Vec<u8>, now: Millis) {
+        if self.input.is_empty() {
+            self.input = bytes;
+            self.take_in(&[], now);
+        } else {
+            self.take_in(&bytes, now);
+        }
+    }
+
     /// Decrypts the next part of what has been received, unless enough frames are waiting to be read.
     ///
     /// # Errors
@@ -222,9 +291,10 @@ impl Link {
         {
             return Ok(());
         }
+        let Medium::Socket(socket) = &mut self.medium else { return Ok(()) };
         let (records, _) = self.records.as_slices();
         let length = records.len().min(CIPHER_BYTES_MAX);
-        self.socket.take_in(&records[..length], &mut self.input)?;
+        socket.take_in(&records[..length], &mut self.input)?;
         self.records.drain(..length);
         if self.records.is_empty() {
             self.records.shrink_to(KEEP_BYTES_MAX);
@@ -232,13 +302,17 @@ impl Link {
         Ok(())
     }
 
-    /// Decides what to do about a request link. `is_owed` means that the peer owes a response.
+    /// Decides what to do about a request link or a shared link. `is_owed` means that the peer owes a response.
     pub fn check_silence(
         &mut self,
         is_owed: bool,
         timeout: FailureTimeout,
         now: Millis,
     ) -> Option<Due> {
+        // An idle channel is not probed, because its carrier probes the shared link.
+        if self.channel().is_some_and(|channel| !channel.is_still_owed(is_owed)) {
+            (self.received_at, self.probed_at) = (now, None);
+        }
         let stretch = |ms| timeout.stretch(ms);
         let silent_ms = now.since(self.received_at);
         let Some(probed_at) = self.probed_at else {
@@ -253,8 +327,13 @@ impl Link {
 
     /// Whether a frame can be read now. Nothing is read from a peer that does not read its replies.
     pub fn is_readable(&self, do_requests_wait: bool) -> bool {
-        let waits = do_requests_wait && self.carries == Carries::Requests;
-        self.has_input() && !self.is_paused && !self.is_full() && !waits
+        let waits = || match self.carries {
+            Carries::Requests => do_requests_wait || self.is_full(),
+            Carries::Shards => self.is_full(),
+            // Each of its channels decides for itself.
+            Carries::Channels => false,
+        };
+        self.has_input() && !self.is_paused && !waits()
     }
 
     /// Whether there is a frame to read, or anything to decrypt.
@@ -276,7 +355,7 @@ impl Link {
         let Frames { mut bytes, at } = frames;
         if at == bytes.len() {
             bytes.clear();
-            bytes.shrink_to(KEEP_BYTES_MAX);
+            bytes.shrink_to(if self.is_channel() { 0 } else { KEEP_BYTES_MAX });
             self.start = 0;
         } else if at > READ_BYTES_MAX.min(bytes.len() / 2) {
             bytes.drain(..at);
@@ -289,7 +368,13 @@ impl Link {
 
     /// Returns the buffer to which frames for the peer are appended.
     pub fn output(&mut self) -> &mut Vec<u8> {
-        if self.held.bytes() > 0 { self.held.buffer() } else { &mut self.output }
+        if self.held.bytes() > 0 {
+            return self.held.buffer();
+        }
+        if self.output.capacity() == 0 {
+            self.output.reserve(FIRST_CHUNK_BYTES);
+        }
+        &mut self.output
     }
 
     /// The same for a reply that has to wait for the journal.
@@ -332,21 +417,52 @@ impl Link {
 
     /// Whether the peer has fallen behind in reading.
     pub fn is_full(&self) -> bool {
-        self.waiting() + self.held.bytes() > OUTPUT_BYTES_MAX
+        let at_carrier = match &self.medium {
+            Medium::Socket(_) => 0,
+            Medium::Channel(channel) => channel.unsent_bytes(),
+        };
+        self.waiting() + self.held.bytes() + at_carrier > OUTPUT_BYTES_MAX
     }
 
-    /// Bytes that the kernel has not taken yet.
+    /// Bytes that the kernel, or the carrier of a channel, has not taken yet.
     pub fn waiting(&self) -> usize {
         self.backlog.bytes() + self.output.len() + self.pending_send.len() - self.sent_bytes
     }
 
-    /// Returns the next bytes to send, which stay in place until `on_sent`. Returns None if there are none, or if a
-    /// send is pending.
+    /// Returns a channel's next message about its output, or None if it has no output or waits for room.
+    pub fn next_for_carrier(&mut self) -> Option<Carried> {
+        let has_output = self.has_output();
+        let Self { medium: Medium::Channel(channel), output, pending_send, sent_bytes, .. } = self
+        else {
+            return None;
+        };
+        let take = || {
+            if pending_send.is_empty() {
+                if output.len() <= CHUNK_BYTES_MAX.get() {
+                    return std::mem::take(output);
+                }
+                std::mem::swap(pending_send, output);
+            }
+            let end = pending_send.len().min(*sent_bytes + CHUNK_BYTES_MAX.get());
+            let chunk = pending_send[std::mem::replace(sent_bytes, end)..end].to_vec();
+            if end == pending_send.len() {
+                (*pending_send, *sent_bytes) = (Vec::new(), 0);
+            }
+            chunk
+        };
+        let message = has_output.then(|| channel.next_message(take));
+        self.cork_turns = 0;
+        message
+    }
+
+    /// Returns the next bytes to send, which stay in place until `on_sent`. Returns None if there are none, if a send
+    /// is pending, or if the link is a channel.
     pub fn begin_send(&mut self) -> Option<(*const u8, usize)> {
         if self.is_sending || self.is_closing {
             return None;
         }
-        let bytes_max = if self.is_encrypted() { CIPHER_BYTES_MAX } else { SEND_BYTES_MAX };
+        let Medium::Socket(socket) = &mut self.medium else { return None };
+        let bytes_max = if socket.is_encrypted() { CIPHER_BYTES_MAX } else { SEND_BYTES_MAX };
         if self.pending_send.is_empty() {
             self.cork_turns = 0;
             std::mem::swap(&mut self.pending_send, &mut self.output);
@@ -356,7 +472,7 @@ impl Link {
         if rest.is_empty() {
             return None;
         }
-        let bytes = self.socket.outgoing(&rest[..rest.len().min(bytes_max)])?;
+        let bytes = socket.outgoing(&rest[..rest.len().min(bytes_max)])?;
         self.is_sending = true;
         Some((bytes.as_ptr(), bytes.len()))
     }
@@ -368,19 +484,21 @@ impl Link {
 
     /// Completes a tried send, unless it has had a completion.
     pub fn on_settled(&mut self) -> Option<Next> {
-        let whole = self.socket.sending_bytes(self.pending_send.len());
+        let Medium::Socket(socket) = &self.medium else { return None };
+        let whole = socket.sending_bytes(self.pending_send.len());
         if self.is_trying { self.on_sent(whole as i32) } else { None }
     }
 
     /// Takes the result of a send.
     pub fn on_sent(&mut self, result: i32) -> Option<Next> {
+        let Medium::Socket(socket) = &mut self.medium else { return None };
         self.is_sending = false;
-        self.sent_bytes += self.socket.on_sent(usize::try_from(result).unwrap_or(0));
+        self.sent_bytes += socket.on_sent(usize::try_from(result).unwrap_or(0));
         if self.sent_bytes == self.pending_send.len() {
             self.sent_bytes = 0;
             self.pending_send.clear();
             self.pending_send.shrink_to(KEEP_BYTES_MAX);
-            self.socket.release_beyond(KEEP_BYTES_MAX);
+            socket.release_beyond(KEEP_BYTES_MAX);
         }
         let lacked_room = std::mem::take(&mut self.is_trying)
             && matches!(-result, 0 | libc::EAGAIN | libc::EINTR);
@@ -397,6 +515,7 @@ impl Link {
             self.is_trying && !self.output.is_empty()
         } else {
             self.waiting() > 0
+                && !matches!(&self.medium, Medium::Channel(channel) if channel.waits_for_room())
         };
         (has_more || self.backlog.bytes() > 0) && !self.is_closing
     }
@@ -426,6 +545,10 @@ pub struct Links {
     places: Vec<(u32, Option<Link>)>,
     /// The places of the links that may have work. A turn looks at no others.
     busy: Vec<u32>,
+    /// The places of the links that have sockets.
+    sockets: Vec<u32>,
+    /// How many links are channels or shared links.
+    sharing: usize,
 }
 
 impl Links {
@@ -433,6 +556,27 @@ impl Links {
         &mut self,
         (peer, carries): (LaneId, Carries),
         mut socket: Socket,
+        now: Millis,
+    ) -> ConnectionId {
+        // Frames may have arrived with the end of the handshake. An error here recurs with the next bytes.
+        let mut input = Vec::new();
+        let _ = socket.take_in(&[], &mut input);
+        let id = self.add((peer, carries), Medium::Socket(socket), input, now);
+        self.sockets.push(Self::place_of(id));
+        self.sharing += usize::from(carries == Carries::Channels);
+        id
+    }
+
+    pub fn insert_channel(&mut self, peer: LaneId, channel: Channel, now: Millis) -> ConnectionId {
+        self.sharing += 1;
+        self.add((peer, Carries::Requests), Medium::Channel(channel), Vec::new(), now)
+    }
+
+    fn add(
+        &mut self,
+        (peer, carries): (LaneId, Carries),
+        medium: Medium,
+        input: Vec<u8>,
         now: Millis,
     ) -> ConnectionId {
         let free = self.places.iter().position(|(_, link)| link.is_none());
@@ -443,14 +587,11 @@ impl Links {
         let (generation, link) = &mut self.places[place];
         *generation = (*generation + 1) & GENERATION_MASK;
         let id = ConnectionId { index: LINKS_FROM + place as u32, generation: *generation };
-        // Frames may have arrived with the end of the handshake. An error here recurs with the next bytes.
-        let mut input = Vec::new();
-        let _ = socket.take_in(&[], &mut input);
         *link = Some(Link {
             id,
             peer,
             carries,
-            socket,
+            medium,
             records: VecDeque::new(),
             input,
             start: 0,
@@ -464,6 +605,7 @@ impl Links {
             is_sending: false,
             is_trying: false,
             is_receiving: false,
+            is_throttled: false,
             is_closing: false,
             is_retired: false,
             is_paused: false,
@@ -505,9 +647,19 @@ impl Links {
         holds
     }
 
-    /// Whether a link has a frame that can be read now.
+    /// Whether a link has a frame that can be read now, or is a channel that has ended.
     pub fn has_frames(&self, do_requests_wait: bool) -> bool {
-        self.busy().any(|link| link.is_readable(do_requests_wait))
+        self.busy().any(|link| link.is_readable(do_requests_wait) || link.has_ended())
+    }
+
+    pub fn has_frames_for_replicas(&self) -> bool {
+        self.busy().any(|link| link.carries == Carries::Shards && link.is_readable(true))
+    }
+
+    /// Whether any link is a channel or a shared link.
+    #[inline]
+    pub fn has_channels(&self) -> bool {
+        self.sharing > 0
     }
 
     /// Whether a link has bytes that the kernel could take.
@@ -529,15 +681,26 @@ impl Links {
     pub fn forget_idle(&mut self) {
         self.busy.retain(|place| {
             self.places[*place as usize].1.as_mut().is_some_and(|link| {
-                link.is_busy = link.has_input() || link.has_output() || link.held.bytes() > 0;
+                link.is_busy = link.has_input()
+                    || link.has_output()
+                    || link.held.bytes() > 0
+                    || link.has_ended();
                 link.is_busy
             })
         });
     }
 
-    /// Returns all links, without marking them as busy.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
-        self.places.iter_mut().filter_map(|(_, link)| link.as_mut())
+    /// Shows `look` the links that have sockets, and these channels, without marking them as busy.
+    pub fn look_at(
+        &mut self,
+        channels: impl Iterator<Item = ConnectionId>,
+        mut look: impl FnMut(&mut Link),
+    ) {
+        for place in self.sockets.iter().copied().chain(channels.map(Self::place_of)) {
+            if let Some(link) = &mut self.places[place as usize].1 {
+                look(link);
+            }
+        }
     }
 
     pub fn place_of(id: ConnectionId) -> u32 {
@@ -545,24 +708,37 @@ impl Links {
     }
 
     pub fn remove(&mut self, id: ConnectionId) {
-        if self.get(id).is_some() {
-            self.places[Self::place_of(id) as usize].1 = None;
-            self.busy.retain(|place| *place != Self::place_of(id));
-        }
+        let Some(link) = self.get(id) else { return };
+        let is_sharing = link.is_channel() || link.carries == Carries::Channels;
+        let removed = Self::place_of(id);
+        self.sharing -= usize::from(is_sharing);
+        self.places[removed as usize].1 = None;
+        self.busy.retain(|place| *place != removed);
+        self.sockets.retain(|place| *place != removed);
     }
 
+    /// Returns the links that have sockets.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
-        self.places.iter().filter_map(|(_, link)| link.as_ref())
+        self.sockets.iter().filter_map(|place| self.places[*place as usize].1.as_ref())
+    }
+
+    /// Counts the bytes that wait to be sent, including those in channels.
+    pub fn waiting_bytes(&self) -> usize {
+        self.places.iter().filter_map(|(_, link)| link.as_ref()).map(Link::waiting).sum()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::os::unix::net::UnixStream;
+    use std::sync::Arc;
 
     use ringlane_cluster_core::interface::Cipher;
 
     use super::*;
+    use crate::message::carried::{Address, Content, Flow};
+    use crate::nodes::fixtures::member;
+    use crate::nodes::peers::Peer;
 
     fn link(links: &mut Links) -> ConnectionId {
         let (near, _) = UnixStream::pair().expect("two sockets");
@@ -644,8 +820,8 @@ mod tests {
         assert_eq!(frames.next(), Ok(Some(&frame[..])));
         link.put_back(frames);
         let buffers = [&link.input, &link.output, &link.pending_send].map(Vec::capacity);
-        let kept =
-            buffers.iter().sum::<usize>() + link.records.capacity() + link.socket.memory_bytes();
+        let Medium::Socket(socket) = &link.medium else { panic!("it has a socket") };
+        let kept = buffers.iter().sum::<usize>() + link.records.capacity() + socket.memory_bytes();
         assert!(kept < frame.len(), "an idle link keeps {kept} bytes");
         link.take_in(b"ab", Millis(2));
         assert!(link.decrypt().is_err());
@@ -720,6 +896,31 @@ mod tests {
         assert!(link.close().is_none() && !link.is_released());
         assert_eq!(link.on_received(-libc::ECANCELED, false), Some(Next::Remove));
         assert!(link.is_released());
+    }
+
+    #[test]
+    fn a_channel_counts_what_waits_at_its_carrier_and_keeps_no_memory() {
+        let (mut links, flow, lane) = (Links::default(), Arc::new(Flow::default()), LaneId(0));
+        let address =
+            Address { carrier: lane, far_carrier: member(1), near: lane, far: lane, generation: 1 };
+        let id =
+            links.insert_channel(LaneId(2), Channel::new(address, Arc::clone(&flow)), Millis(0));
+        let link = links.get(id).expect("just made");
+        flow.note_written(OUTPUT_BYTES_MAX);
+        write_frame(link.output(), |out| out.push(1));
+        link.take_carried(vec![0; LENGTH_BYTES], Millis(1));
+        assert!(link.is_full() && !link.is_readable(false));
+        let next = |link: &mut Link| link.next_for_carrier().map(|it| it.content);
+        assert_eq!([next(link), next(link)], [Some(Content::Wait), None]);
+        flow.note_sent(OUTPUT_BYTES_MAX / 2);
+        link.channel().expect("it is one").grant_room();
+        assert_eq!(next(link), Some(Content::Bytes(vec![1, 0, 0, 0, 1])));
+        assert!(link.is_readable(false));
+        let mut frames = link.take_input();
+        assert_eq!(frames.next(), Ok(Some(&[][..])));
+        link.put_back(frames);
+        assert_eq!([&link.input, &link.output, &link.pending_send].map(Vec::capacity), [0; 3]);
+        assert!(size_of::<Link>() + size_of::<Peer>() <= 1024, "`ringlane plan` counts on this");
     }
 
     #[test]

@@ -29,6 +29,9 @@
 //! | `in_flight.rs` | the responses that one peer owes, and what happens if it is lost |
 //! | `sent.rs` | the unanswered requests among those |
 //! | `link.rs` | the buffers and the life cycle of each connection |
+//! | `channel.rs` | what a request link has instead of a socket if it runs over a shared link |
+//! | `transport/channels.rs` | opens and closes these channels |
+//! | `carrier.rs` | passes the bytes of channels between shared links and the lanes of this node |
 //! | `compression.rs` | compresses the batches on replication links |
 //! | `wire.rs` | the encoding of frames |
 //! | `notes.rs` | the encoding of notes for client-side caching and reads from replicas |
@@ -44,6 +47,8 @@
 
 pub mod adapter;
 mod blocking;
+pub mod carrier;
+mod channel;
 mod compression;
 mod demand;
 mod everywhere;

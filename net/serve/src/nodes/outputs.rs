@@ -5,6 +5,7 @@ use ringlane_cluster_core::Member;
 use ringlane_command::CommandError;
 use ringlane_command::slow::SlowCommand;
 
+use crate::io::ring::ConnectionId;
 use crate::message::gather::Spread;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::parcel::{Parcel, ReturnTo};
@@ -43,6 +44,23 @@ pub enum Output {
     Connect(Member),
     /// Add a peer's commands to this node's slow log.
     LogSlow(Vec<SlowCommand>),
+}
+
+/// What a carrier's message means for the lane.
+pub enum ChannelNews {
+    /// This channel has received bytes, or has ended.
+    Input(ConnectionId),
+    /// This channel is to be used from now on.
+    Opened(ConnectionId),
+    /// This lane of another node needs a request link.
+    Invited(Member),
+}
+
+/// What is lost with a channel.
+pub enum ChannelLoss {
+    Peer(LaneId),
+    /// The link from which it was to take over, because the peer may have gone on with the channel already.
+    DirectLink(ConnectionId),
 }
 
 /// Why work is answered with an error.

@@ -1,16 +1,40 @@
 //! This file numbers the lanes of other nodes, starting after the lanes of this node, and keeps the state of each.
+//! A tick looks only at the peers that need attention and at a few others, so silent peers cost nothing.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_cluster_core::interface::Carries;
-use ringlane_cluster_core::{Member, NodeId};
+use ringlane_cluster_core::{Member, Start};
 
+use crate::io::ring::ConnectionId;
+use crate::message::carried::Address;
 use crate::nodes::demand::Demand;
 use crate::nodes::in_flight::InFlight;
 
 /// The number of a lane that is gone is not reused for this long, because replies may still be addressed to it.
 const NUMBER_KEPT_MS: u64 = 600_000;
+
+/// How many peers a tick looks at in rotation. This finds the request links that have been idle for long.
+const SWEPT_A_TICK: usize = 16;
+
+/// The shared link over which the requests between this lane and a peer go.
+#[derive(Clone, Copy)]
+pub struct Path {
+    pub carrier: LaneId,
+    pub far_carrier: Member,
+    /// This lane is the smaller member, and so opens the channel.
+    pub opens: bool,
+}
+
+/// A channel that has been asked for.
+#[derive(Clone, Copy)]
+pub struct PeerChannel {
+    pub address: Address,
+    /// None until the peer has accepted it.
+    pub link: Option<ConnectionId>,
+}
 
 /// One lane of another node.
 pub struct Peer {
@@ -19,6 +43,11 @@ pub struct Peer {
     pub in_flight: InFlight,
     /// Changes to scripts have been sent to it, and may be lost if its request link is.
     pub got_scripts: bool,
+    /// None if the table says that its request link is direct.
+    pub path: Option<Path>,
+    pub channel: Option<PeerChannel>,
+    /// It is in `Peers::attended`.
+    is_attended: bool,
 }
 
 impl Peer {
@@ -31,6 +60,15 @@ impl Peer {
     pub fn has_nothing(&self) -> bool {
         self.demand.link(Carries::Requests).is_none() && !self.is_owed()
     }
+
+    /// Whether its request link is direct, although it should be a channel.
+    pub fn has_outdated_link(&self) -> bool {
+        self.path.is_some() && self.demand.link(Carries::Requests).is_some() && !self.has_channel()
+    }
+
+    fn has_channel(&self) -> bool {
+        self.channel.is_some_and(|it| it.link.is_some())
+    }
 }
 
 /// All peers of one lane, by number.
@@ -40,7 +78,11 @@ pub struct Peers {
     places: Vec<Option<Peer>>,
     /// The empty places, each with the time at which it became empty.
     free: VecDeque<(usize, Millis)>,
-    by_member: HashMap<Member, LaneId>,
+    by_member: BTreeMap<Member, LaneId>,
+    /// The peers that the next tick looks at. It has all that owe a response or lack a link.
+    attended: Vec<LaneId>,
+    /// The place at which the rotation goes on.
+    next_swept: usize,
 }
 
 impl Peers {
@@ -50,7 +92,9 @@ impl Peers {
             first: lanes as u16,
             places: Vec::new(),
             free: VecDeque::new(),
-            by_member: HashMap::new(),
+            by_member: BTreeMap::new(),
+            attended: Vec::new(),
+            next_swept: 0,
         }
     }
 
@@ -78,9 +122,17 @@ impl Peers {
         if place == self.places.len() {
             self.places.push(None);
         }
-        let (demand, in_flight) = (Demand::default(), InFlight::default());
-        self.places[place] = Some(Peer { member, demand, in_flight, got_scripts: false });
+        self.places[place] = Some(Peer {
+            member,
+            demand: Demand::default(),
+            in_flight: InFlight::default(),
+            got_scripts: false,
+            path: None,
+            channel: None,
+            is_attended: false,
+        });
         self.by_member.insert(member, number);
+        self.attend(number);
         Some(number)
     }
 
@@ -90,12 +142,52 @@ impl Peers {
             if let Some(peer) = place
                 && !stays(LaneId(self.first + number as u16), peer.member)
                 && peer.demand.is_unused()
+                && !peer.has_channel()
             {
                 self.by_member.remove(&peer.member);
                 self.free.push_back((number, now));
                 *place = None;
             }
         }
+    }
+
+    /// Takes the paths of a new table, which may also have changed the links that any peer needs.
+    pub fn set_paths(&mut self, path_to: impl Fn(Member) -> Option<Path>) {
+        for number in self.numbers() {
+            if let Some(peer) = self.attend(number) {
+                peer.path = path_to(peer.member);
+            }
+        }
+    }
+
+    /// Returns a peer, and has the next tick look at it.
+    #[inline]
+    pub fn attend(&mut self, number: LaneId) -> Option<&mut Peer> {
+        let place = number.0.checked_sub(self.first)?;
+        let peer = self.places.get_mut(usize::from(place))?.as_mut()?;
+        if !std::mem::replace(&mut peer.is_attended, true) {
+            self.attended.push(number);
+        }
+        Some(peer)
+    }
+
+    /// Returns the peers that the next tick looks at.
+    pub fn attended(&self) -> impl Iterator<Item = (LaneId, &Peer)> {
+        self.attended.iter().filter_map(|number| Some((*number, self.get(*number)?)))
+    }
+
+    /// Shows `look` the peers of this tick. Those for which it returns true are looked at in the next tick again.
+    pub fn tick(&mut self, mut look: impl FnMut(LaneId, &mut Peer) -> bool) {
+        for _ in 0..SWEPT_A_TICK.min(self.places.len()) {
+            self.next_swept = (self.next_swept + 1) % self.places.len();
+            self.attend(LaneId(self.first + self.next_swept as u16));
+        }
+        self.attended.retain(|number| {
+            self.places[usize::from(number.0 - self.first)].as_mut().is_some_and(|peer| {
+                peer.is_attended = look(*number, peer);
+                peer.is_attended
+            })
+        });
     }
 
     pub fn get(&self, number: LaneId) -> Option<&Peer> {
@@ -122,7 +214,7 @@ impl Peers {
     }
 
     /// Returns every number that has been assigned, including those whose peers are gone.
-    pub fn numbers(&self) -> impl Iterator<Item = LaneId> + use<> {
+    fn numbers(&self) -> impl Iterator<Item = LaneId> + use<> {
         (self.first..self.end() as u16).map(LaneId)
     }
 
@@ -133,12 +225,15 @@ impl Peers {
 
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self, speaks_3: bool) -> Vec<LaneId> {
-        let mut first: BTreeMap<NodeId, (Member, LaneId)> = BTreeMap::new();
-        for (number, peer) in self.iter().filter(|(_, it)| it.demand.is_reachable(speaks_3)) {
-            let of_node = first.entry(peer.member.node).or_insert((peer.member, number));
-            *of_node = (*of_node).min((peer.member, number));
+        let is_reachable =
+            |number| self.get(number).is_some_and(|it| it.demand.is_reachable(speaks_3));
+        let (mut lanes, mut rest) = (Vec::new(), self.by_member.range::<Member, _>(..));
+        while let Some((member, number)) = rest.find(|(_, number)| is_reachable(**number)) {
+            lanes.push(*number);
+            let last = Member { node: member.node, start: Start(u32::MAX), lane: LaneId::NOBODY };
+            rest = self.by_member.range((Bound::Excluded(last), Bound::Unbounded));
         }
-        first.into_values().map(|(_, number)| number).collect()
+        lanes
     }
 }
 
@@ -155,5 +250,27 @@ mod tests {
         assert_eq!(peers.number(member(1)), None);
         assert_eq!(peers.add(member(2), Millis(NUMBER_KEPT_MS - 1)), Some(LaneId(3)));
         assert_eq!(peers.add(member(3), Millis(NUMBER_KEPT_MS)), Some(LaneId(2)));
+    }
+
+    #[test]
+    fn a_tick_looks_at_few_of_many_silent_peers_and_at_each_in_the_end() {
+        let mut peers = Peers::new(32);
+        for (node, lane) in (1..21).flat_map(|node| (0..32).map(move |lane| (node, lane))) {
+            peers.add(Member { lane: LaneId(lane), ..member(node) }, Millis(0));
+        }
+        let firsts: Vec<LaneId> = (1..21).map(|node| LaneId(32 * node)).collect();
+        assert_eq!(peers.one_lane_each(true), firsts);
+        let (owing, mut seen) = (LaneId(100), std::collections::BTreeSet::new());
+        peers.tick(|number, _| number == owing);
+        for _ in 0..640 / SWEPT_A_TICK {
+            let mut looked_at = Vec::new();
+            peers.tick(|number, _| {
+                looked_at.push(number);
+                number == owing
+            });
+            assert!(looked_at.len() <= SWEPT_A_TICK + 1 && looked_at.contains(&owing));
+            seen.extend(looked_at);
+        }
+        assert_eq!(seen.len(), 640);
     }
 }

@@ -259,7 +259,8 @@ mod tests {
         let options = Options { hash_seed: HashSeed(1), random_seed: 1, databases: 1, slots };
         let (store, pacer) = (&mut Store::new(options), &mut Pacer::default());
         let stream = &mut Stream::new(HERE, 1, std::sync::Arc::default());
-        let (mut transport, cluster_state) = (Transport::new(1), SharedClusterState::new(1));
+        let (mut transport, cluster_state) =
+            (Transport::new(LaneId(0), 1), SharedClusterState::new(1));
         let mut replication = Replication::default();
         replication.start(member(0), LOG_BYTES, None, Parts { stream, store, pacer });
         let topology = cluster.table.topology().expect("there is a table");

@@ -15,7 +15,7 @@ use crate::io::ring::ConnectionId;
 use crate::message::shared::Shared;
 use crate::nodes::everywhere;
 use crate::nodes::held::{HELD_MS_MAX, HeldWork};
-use crate::nodes::link::{Due, Link, Links};
+use crate::nodes::link::{Due, Links};
 use crate::nodes::replica_waits::ReplicaWaits;
 use crate::nodes::replica_waits::clients::ClientWaits;
 use crate::nodes::replication::{Parts, Replication};
@@ -28,7 +28,6 @@ use crate::nodes::transport::{Traffic, Transport};
 use crate::nodes::unconfirmed::UnconfirmedOutput;
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::users::NewerUsers;
-use crate::nodes::wire::PeerMessage;
 
 /// A lane's state in a cluster. Each part keeps its own fields private, and `adapter` connects the parts.
 pub struct Nodes {
@@ -70,7 +69,7 @@ impl Nodes {
         Self {
             now: Millis(0),
             table: Table::new(lane),
-            transport: Transport::new(lanes),
+            transport: Transport::new(lane, lanes),
             held: HeldWork::default(),
             replication: Replication::default(),
             pending_replies: PendingReplies::default(),
@@ -248,6 +247,16 @@ impl Nodes {
         self.transport.links_mut()
     }
 
+    #[inline]
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    #[inline]
+    pub fn transport_mut(&mut self) -> &mut Transport {
+        &mut self.transport
+    }
+
     pub fn set_compression(&mut self, is_on: bool) {
         self.transport.compression_mut().set_on(is_on);
     }
@@ -257,22 +266,20 @@ impl Nodes {
         self.transport.compress_batches();
     }
 
-    /// Returns the links that are to be probed or closed now, each with its peer.
-    pub fn due_links(&mut self, now: Millis) -> Vec<(ConnectionId, LaneId, Due)> {
+    /// Returns the links that are to be probed or closed now.
+    pub fn due_links(&mut self, now: Millis) -> Vec<(ConnectionId, Due)> {
         self.transport.due_links(&self.table, now)
     }
 
-    pub fn probe(&mut self, peer: LaneId) {
-        self.transport.send_now(peer, &PeerMessage::Ping);
-    }
-
-    /// Returns the links to the lanes of a node.
+    /// Returns the links with sockets to the lanes of a node.
     #[cfg(any(test, fuzzing))]
     pub fn links_to(&self, node: NodeId) -> Vec<ConnectionId> {
-        let is_its = |link: &&Link| {
-            self.transport.peers().get(link.peer()).is_some_and(|peer| peer.member.node == node)
-        };
-        self.all_links().iter().filter(is_its).map(Link::id).collect()
+        let is_its =
+            |peer| self.transport.peers().get(peer).is_some_and(|it| it.member.node == node);
+        self.all_links()
+            .iter()
+            .filter_map(|link| is_its(link.peer()).then_some(link.id()))
+            .collect()
     }
 }
 
@@ -342,13 +349,14 @@ impl Nodes {
         })
     }
 
+    /// Counts the links that have sockets.
     pub fn links(&self) -> usize {
         self.all_links().iter().filter(|link| !link.is_closing()).count()
     }
 
     /// Counts the bytes that wait to be sent to peers.
     pub fn link_bytes(&self) -> usize {
-        self.all_links().iter().map(Link::waiting).sum()
+        self.all_links().waiting_bytes()
     }
 
     pub fn compression_totals(&self) -> Totals {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlane_base::{LaneId, Millis, Owners, SHARD_COUNT, Shard, ShardSet, Slot};
+use ringlane_cluster_core::capacity::links::carriers;
 use ringlane_cluster_core::interface::Published;
 use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::{Epoch, Member, Standing, Topology};
@@ -16,7 +17,7 @@ use ringlane_cluster_core::{Epoch, Member, Standing, Topology};
 use crate::io::written::AtRisk;
 use crate::message::lane_message::{Await, LaneMessage, Settle};
 use crate::message::outbox::Outbox;
-use crate::nodes::peers::{Peer, Peers};
+use crate::nodes::peers::{Path, Peer, Peers};
 use crate::nodes::replica_waits::at_risk;
 
 /// The table that one lane has adopted, and what else decides the owners of shards.
@@ -100,6 +101,8 @@ impl Table {
                 }
             }
         }
+        let lanes = peers.local_lanes();
+        peers.set_paths(|peer| path_between([me, peer], lanes, &adopted.table));
         self.published = Some(adopted);
         self.is_stale = true;
         outbox.make_room(peers.end());
@@ -147,8 +150,8 @@ impl Table {
         self.end_handovers(peer, u64::MAX);
     }
 
-    /// A new link may make a primary reachable.
-    pub fn on_link_opened(&mut self) {
+    /// Records that a peer, which may be a primary, has become reachable.
+    pub fn on_peer_reached(&mut self) {
         self.is_stale = true;
     }
 
@@ -181,16 +184,9 @@ impl Table {
         }
         let mut in_handover = ShardSet::default();
         in_handover.extend(self.handovers.iter().map(|it| it.shard));
-        // A few members are the primaries of many shards.
-        let mut numbers: Vec<(Member, LaneId)> = Vec::new();
         let owners = topology.rows().map(|(shard, row)| {
             let Some(primary) = row.primary else { return LaneId::NOBODY };
-            let known = numbers.iter().find(|(member, _)| *member == primary).map(|it| it.1);
-            let number = known.unwrap_or_else(|| {
-                let number = self.number_of(primary, peers);
-                numbers.push((primary, number));
-                number
-            });
+            let number = self.number_of(primary, peers);
             let is_held = in_handover.has(shard)
                 || (number == self.lane && !(self.has_lease && takes_writes(shard)));
             if is_held { LaneId::NOBODY } else { number }
@@ -300,6 +296,13 @@ impl Table {
     pub fn handovers(&self) -> usize {
         self.handovers.len()
     }
+}
+
+/// Returns the shared link between this lane and a peer, or None if their requests go directly. This node has `lanes` lanes.
+fn path_between([me, peer]: [Member; 2], lanes: u16, table: &Topology) -> Option<Path> {
+    let facts = table.node(peer.node).filter(|_| table.speaks(4) && !table.is_gone(peer))?;
+    let [carrier, lane] = carriers([me, peer], [lanes, facts.lanes])?;
+    Some(Path { carrier, far_carrier: Member { lane, ..peer }, opens: me < peer })
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! This file moves messages between the outbox and the links to peers. It combines each peer's `Demand`, which says
 //! whether a link is usable, with its `InFlight`, which translates the messages. It makes no system calls.
 
+mod channels;
+
 use std::collections::VecDeque;
 
 use ringlane_base::{HashSeed, LaneId, Millis};
@@ -13,21 +15,26 @@ use crate::io::ring::ConnectionId;
 use crate::io::socket::Socket;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::outbox::Outbox;
+use crate::nodes::carrier::{self, Carrier};
 use crate::nodes::compression::{LinkCompression, is_compressed_between};
 use crate::nodes::demand::{Need, Pair};
 use crate::nodes::in_flight::{self, InFlight, Received};
 use crate::nodes::link::{Due, Link, Links};
 use crate::nodes::notes::shorten;
 use crate::nodes::outputs::Output;
-use crate::nodes::peers::Peers;
+use crate::nodes::peers::{Peer, Peers};
 use crate::nodes::table::Table;
 use crate::nodes::wire::{self, Frame, PeerMessage};
 use crate::nodes::work::{self, Work};
 
 /// One lane's peers and its links to them.
 pub struct Transport {
+    lane: LaneId,
     peers: Peers,
     links: Links,
+    carrier: Carrier,
+    /// That of the last channel that this lane has opened.
+    generation: u32,
     compression: LinkCompression,
     traffic: Traffic,
     /// Replies wait for the journal.
@@ -59,10 +66,13 @@ pub struct Tick {
 /// Sending and receiving.
 impl Transport {
     /// `lanes` is the number of lanes of this node.
-    pub fn new(lanes: usize) -> Self {
+    pub fn new(lane: LaneId, lanes: usize) -> Self {
         Self {
+            lane,
             peers: Peers::new(lanes),
             links: Links::default(),
+            carrier: Carrier::new(lane, lanes),
+            generation: 0,
             compression: LinkCompression::default(),
             traffic: Traffic::default(),
             holds_replies: false,
@@ -82,10 +92,10 @@ impl Transport {
         outbox: &mut Outbox,
         now: Millis,
     ) -> Vec<Output> {
-        match self.peers.get_mut(to).map(|peer| &mut peer.demand) {
+        match self.peers.attend(to).map(|peer| &mut peer.demand) {
             Some(demand) if speaks_3 && demand.must_wait() => {
                 demand.defer(outbox.take_messages(to), now);
-                self.open_link(to, now).into_iter().collect()
+                self.open_link(to, outbox, now).into_iter().collect()
             }
             Some(demand) if demand.link(Carries::Requests).is_some() => {
                 let mut messages = outbox.take_messages(to);
@@ -113,7 +123,7 @@ impl Transport {
         now: Millis,
     ) -> Vec<Output> {
         let mut outputs = Vec::new();
-        let Some(peer) = self.peers.get_mut(to) else { return outputs };
+        let Some(peer) = self.peers.attend(to) else { return outputs };
         for mut message in messages {
             let place = peer.demand.link(Carries::Requests);
             let Some(link) = place.and_then(|place| self.links.at(place)) else { break };
@@ -290,6 +300,10 @@ impl Transport {
     fn link_to(&mut self, to: LaneId, carries: Carries) -> Option<&mut Link> {
         self.links.at(self.peers.get(to)?.demand.link(carries)?)
     }
+
+    fn request_link(&mut self, to: LaneId) -> Option<ConnectionId> {
+        self.link_to(to, Carries::Requests).map(|link| link.id())
+    }
 }
 
 /// Opening, closing and losing links. `is_needed` always means that the lane depends on the request link for a reason
@@ -306,40 +320,56 @@ impl Transport {
         let peer = self.peers.add(link.peer, now)?;
         outbox.make_room(self.peers.end());
         let replaced = self.link_to(peer, link.carries).map(|link| link.id());
+        if link.carries == Carries::Requests && replaced.is_none() {
+            self.close_channel(peer, outbox);
+        }
         let socket = Socket::of_node(link.socket, link.cipher);
         Some((self.links.insert((peer, link.carries), socket, now), replaced))
     }
 
-    /// Starts to use a link. Returns its peer and its purpose.
-    pub fn begin_link(&mut self, id: ConnectionId, now: Millis) -> Option<(LaneId, Carries)> {
-        let link = self.links.get(id)?;
-        link.begin_receiving();
-        if let Some(peer) = self.peers.get_mut(link.peer()) {
-            peer.demand.on_opened(link.carries(), Links::place_of(id), now);
+    /// Starts to use a link.
+    pub fn begin_link(&mut self, id: ConnectionId, now: Millis) {
+        let Some(link) = self.links.get(id) else { return };
+        if !link.is_channel() {
+            link.begin_receiving();
+            self.traffic.links_made += 1;
         }
-        self.traffic.links_made += 1;
-        Some((link.peer(), link.carries()))
+        let Some(peer) = self.peers.attend(link.peer()) else { return };
+        peer.demand.on_opened(link.carries(), Links::place_of(id), now);
+        if link.carries() == Carries::Channels {
+            self.carrier.on_opened(peer.member, link);
+        }
     }
 
-    /// Records that a link has failed. Returns the member at its other end.
-    pub fn on_link_lost(&mut self, peer: LaneId, carries: Carries) -> Option<Member> {
-        self.traffic.links_lost += 1;
-        let peer = self.peers.get_mut(peer)?;
+    /// Records that a link with a socket has failed. Returns the member at its other end.
+    pub fn on_link_lost(
+        &mut self,
+        number: LaneId,
+        carries: Carries,
+        outbox: &mut Outbox,
+    ) -> Option<Member> {
+        let peer = self.peers.attend(number)?;
         peer.demand.on_closed(carries);
-        Some(peer.member)
+        let member = peer.member;
+        if carries == Carries::Requests {
+            self.close_channel(number, outbox);
+        }
+        // A shared link without channels is closed without notice.
+        let was_used = carries != Carries::Channels || self.carrier.on_lost(member, outbox);
+        self.traffic.links_lost += u64::from(was_used);
+        Some(member)
     }
 
     /// Marks a peer as unreachable, and returns what takes the place of the responses that it owes.
     pub fn lose_peer(&mut self, peer: LaneId, now: Millis) -> Option<Vec<Output>> {
-        let peer = self.peers.get_mut(peer)?;
+        let peer = self.peers.attend(peer)?;
         peer.demand.on_broken(now);
         Some(peer.in_flight.lose(now))
     }
 
     /// Records that a peer's request link is needed, and asks for it unless that was just done.
-    pub fn open_link(&mut self, to: LaneId, now: Millis) -> Option<Output> {
-        let peer = self.peers.get_mut(to)?;
-        peer.demand.open(now).then_some(Output::Connect(peer.member))
+    pub fn open_link(&mut self, to: LaneId, outbox: &mut Outbox, now: Millis) -> Option<Output> {
+        if self.peers.attend(to)?.demand.open(now) { self.connect(to, outbox) } else { None }
     }
 
     /// Finds the links that are missing, overdue or idle. Returns None before the first table.
@@ -347,50 +377,89 @@ impl Transport {
         &mut self,
         table: &Table,
         shares_shard: impl Fn(Member) -> bool,
+        outbox: &mut Outbox,
         now: Millis,
     ) -> Option<Tick> {
-        let (me, mut tick) = (table.me()?, Tick::default());
+        let (me, topology) = (table.me()?, table.topology()?);
         let (speaks_3, failure_timeout) = (table.speaks(3), table.failure_timeout());
-        for (number, peer) in self.peers.iter_mut() {
+        let (mut tick, mut unlinked) = (Tick::default(), Vec::new());
+        self.peers.tick(|number, peer| {
             let to = peer.member;
-            let shares_shard = shares_shard(to);
-            let pair = Pair { me, peer: to, shares_shard, speaks_3, failure_timeout };
+            let (shares_shard, is_outdated) = (shares_shard(to), peer.has_outdated_link());
+            let pair = Pair { me, peer: to, shares_shard, speaks_3, is_outdated, failure_timeout };
             peer.demand.tick(pair, now, |need| match need {
+                Need::Connect(Carries::Requests) | Need::TakeOver => unlinked.push(number),
                 Need::Connect(carries) => {
                     tick.reports.push(Report::Connect { lane: me.lane, to, carries });
                 }
                 Need::GiveUp => tick.unreachable.push(number),
                 Need::OfferToClose => tick.idle.push(number),
             });
+            let has_duties = shares_shard || !speaks_3 || is_outdated;
+            has_duties || !peer.demand.is_settled() || is_owed(number, peer, table)
+        });
+        for number in unlinked {
+            if let Some(Output::Connect(to)) = self.connect(number, outbox) {
+                tick.reports.push(Report::Connect {
+                    lane: me.lane,
+                    to,
+                    carries: Carries::Requests,
+                });
+            }
         }
+        self.carrier.tick(|member| topology.is_gone(member), outbox, now);
         Some(tick)
     }
 
-    /// Returns the links that are to be probed or closed now, each with its peer.
-    pub fn due_links(&mut self, table: &Table, now: Millis) -> Vec<(ConnectionId, LaneId, Due)> {
+    /// Returns the links that are to be probed or closed now.
+    pub fn due_links(&mut self, table: &Table, now: Millis) -> Vec<(ConnectionId, Due)> {
+        let Self { peers, links, carrier, .. } = self;
         let must_encrypt = |peer: Member| {
             table
                 .topology()
                 .zip(table.me())
                 .is_some_and(|(it, me)| it.must_encrypt(me.node, peer.node))
         };
-        let due = self.links.iter_mut().filter(|link| !link.is_closing()).filter_map(|link| {
-            let peer = self.peers.get(link.peer());
-            if !link.is_encrypted() && peer.is_some_and(|it| must_encrypt(it.member)) {
-                return Some((link.id(), link.peer(), Due::End));
+        let mut due_of = |link: &mut Link| {
+            let (number, timeout) = (link.peer(), table.failure_timeout());
+            let peer = peers.get(number);
+            let is_plain = !link.is_channel() && !link.is_encrypted();
+            if is_plain && peer.is_some_and(|it| must_encrypt(it.member)) {
+                return Some(Due::End);
             }
-            let due = match link.carries() {
-                Carries::Requests => {
-                    let is_owed = peer.is_some_and(|it| it.is_owed() || it.demand.is_closing())
-                        || table.awaits_handover(link.peer());
-                    link.check_silence(is_owed, table.failure_timeout(), now)?
-                }
+            match link.carries() {
+                Carries::Requests => link.check_silence(
+                    peer.is_some_and(|it| is_owed(number, it, table)),
+                    timeout,
+                    now,
+                ),
                 // Replication detects a failed link by itself.
-                Carries::Shards => peer?.demand.is_replication_idle(now).then_some(Due::End)?,
-            };
-            Some((link.id(), link.peer(), due))
+                Carries::Shards => peer?.demand.is_replication_idle(now).then_some(Due::End),
+                // Only the side that opens channels can know that none is about to open.
+                Carries::Channels
+                    if table.me()? < peer?.member && carrier.is_unused(peer?.member, now) =>
+                {
+                    Some(Due::End)
+                }
+                Carries::Channels => link.check_silence(false, timeout, now),
+            }
+        };
+        let mut due = Vec::new();
+        links.look_at(peers.attended().filter_map(|(_, peer)| peer.channel?.link), |link| {
+            if !link.is_closing() {
+                due.extend(due_of(link).map(|it| (link.id(), it)));
+            }
         });
-        due.collect()
+        due
+    }
+
+    /// Writes a probe to a link, ahead of the replies that wait for the journal.
+    pub fn probe(&mut self, id: ConnectionId) {
+        match self.links.get(id) {
+            Some(link) if link.carries() == Carries::Channels => carrier::probe(link),
+            Some(link) => in_flight::frame_message(&PeerMessage::Ping, link.urgent_output()),
+            None => {}
+        }
     }
 
     /// Tells each peer with a request link that this node is about to stop. Returns whether all have seen that. Every
@@ -406,22 +475,22 @@ impl Transport {
         is_seen
     }
 
-    /// Offers a peer to close the idle request link. Nothing more is sent on it until the peer responds.
+    /// Offers a peer to close the request link, which is idle or has a successor. Nothing more is sent on it until the peer responds.
     pub fn offer_to_close(&mut self, to: LaneId, is_needed: bool, now: Millis) {
         let can_close = self.can_close(to, is_needed);
         if can_close {
             self.send_now(to, &PeerMessage::Close);
         }
-        if let Some(peer) = self.peers.get_mut(to) {
+        if let Some(peer) = self.peers.attend(to) {
             peer.demand.set_closing(can_close, now);
         }
     }
 
-    pub fn on_close_offer(&mut self, from: LaneId, is_needed: bool) {
+    pub fn on_close_offer(&mut self, from: LaneId, is_needed: bool, now: Millis) {
         let agrees = self.can_close(from, is_needed);
         self.send_now(from, &PeerMessage::Closed { agrees });
         if agrees {
-            self.retire_link(from);
+            self.retire_link(from, now);
         }
     }
 
@@ -438,19 +507,28 @@ impl Transport {
         if !agrees {
             return self.write_unsent(from, outbox, now);
         }
-        self.retire_link(from);
+        self.retire_link(from, now);
+        if self.request_link(from).is_some() {
+            return self.write_unsent(from, outbox, now);
+        }
+        // The peer has said all, and keeps its end of a channel until it is reset.
+        if self.channel_link(from).is_some() {
+            self.close_channel(from, outbox);
+        }
         if self.can_close(from, is_needed) {
             return Vec::new();
         }
-        self.open_link(from, now).into_iter().collect()
+        self.open_link(from, outbox, now).into_iter().collect()
     }
 
-    fn can_close(&self, peer: LaneId, is_needed: bool) -> bool {
-        !is_needed && self.peers.get(peer).is_some_and(|peer| !peer.is_owed())
+    fn can_close(&mut self, peer: LaneId, is_needed: bool) -> bool {
+        self.successor(peer).is_some()
+            || (!is_needed && self.peers.get(peer).is_some_and(|peer| !peer.is_owed()))
     }
 
-    /// Stops using a request link by agreement, so that nothing is lost when it ends.
-    fn retire_link(&mut self, number: LaneId) {
+    /// Stops using a request link by agreement, so that nothing is lost when it ends. A channel may take over from it.
+    fn retire_link(&mut self, number: LaneId, now: Millis) {
+        let successor = self.successor(number);
         if let Some(link) = self.link_to(number, Carries::Requests) {
             link.retire();
         }
@@ -458,7 +536,15 @@ impl Transport {
             peer.demand.on_closed(Carries::Requests);
             peer.got_scripts = false;
         }
+        if let Some(id) = successor {
+            self.take_over(id, now);
+        }
     }
+}
+
+/// Whether this lane waits for anything from a peer.
+fn is_owed(number: LaneId, peer: &Peer, table: &Table) -> bool {
+    peer.is_owed() || peer.demand.is_closing() || table.awaits_handover(number)
 }
 
 /// Whether a message has several requests or replies, of which none waits for replicas. A reply that does travels alone.
@@ -501,7 +587,7 @@ mod tests {
 
     /// Returns a transport under protocol 3 whose one peer has no link yet.
     fn dormant() -> (Transport, Outbox) {
-        let mut transport = Transport::new(1);
+        let mut transport = Transport::new(HERE, 1);
         assert_eq!(transport.peers.add(member(1), NOW), Some(PEER));
         (transport, Outbox::new(HERE, 2))
     }
@@ -561,7 +647,7 @@ mod tests {
         let (mut transport, mut outbox) = dormant();
         open(&mut transport, &mut outbox);
         send(&mut transport, &mut outbox, "BLPOP k 0");
-        transport.on_close_offer(PEER, false);
+        transport.on_close_offer(PEER, false, NOW);
         assert!(transport.link_to(PEER, Carries::Requests).is_some());
     }
 }

@@ -73,7 +73,7 @@ fn reads_of(store: &Store) -> Work {
 
 fn unreachable_members(topology: &Topology, peers: &Peers, now: Millis) -> Vec<Member> {
     let missing_ms = topology.failure_timeout().stretch(MISSING_MS_MIN);
-    let missing = peers.iter().filter(|(_, peer)| peer.demand.is_missing_for(missing_ms, now));
+    let missing = peers.attended().filter(|(_, peer)| peer.demand.is_missing_for(missing_ms, now));
     missing.map(|(_, peer)| peer.member).filter(|member| !topology.is_gone(*member)).collect()
 }
 

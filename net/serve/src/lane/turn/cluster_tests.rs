@@ -9,6 +9,7 @@ mod links;
 mod one_slot;
 mod order;
 mod scripts;
+mod shared_links;
 mod tracking;
 mod users;
 mod waits;

@@ -86,9 +86,10 @@ impl Lane {
         }
     }
 
-    fn advance_link(&mut self, id: ConnectionId, next: Option<Next>) {
+    pub(super) fn advance_link(&mut self, id: ConnectionId, next: Option<Next>) {
         match next {
             Some(Next::Receive(descriptor)) => self.ring.receive(id, descriptor, Brings::Usual),
+            Some(Next::StopReceiving) => self.ring.cancel_receive(id),
             Some(Next::Lose) => self.lose_link(id),
             Some(Next::Remove) => self.remove_link(id),
             None => {}
@@ -98,10 +99,12 @@ impl Lane {
     /// Whether a link has frames that can be read now.
     pub(super) fn has_frames(&self) -> bool {
         let Some(nodes) = &self.state.nodes else { return false };
-        !self.state.disk.is_overfull() && nodes.all_links().has_frames(self.state.pacer.must_wait())
+        let has_frames = || nodes.all_links().has_frames(self.state.pacer.must_wait());
+        !self.state.disk.is_overfull() && (has_frames() || nodes.transport().has_carrier_events())
     }
 
-    /// Reads the frames that have arrived completely. Without `takes_requests`, it reads only those for replicas.
+    /// Reads the frames that have arrived completely. Without `takes_requests`, it reads only those for replicas
+    /// and for other lanes.
     pub(super) fn read_links(&mut self, takes_requests: bool) {
         self.catch_up.set_behind(false);
         if self.state.disk.is_overfull() {
@@ -115,34 +118,48 @@ impl Lane {
                 self.state.finish_cut_parcel(from);
             }
         }
+        self.take_carrier_events();
         for at in 0.. {
             let do_requests_wait = !takes_requests || self.state.pacer.must_wait();
             let Some(link) = self.links().and_then(|links| links.busy_link(at)) else { break };
-            if !link.is_readable(do_requests_wait) {
-                continue;
-            }
-            let (id, peer, carries) = (link.id(), link.peer(), link.carries());
-            if let Err(error) = link.decrypt() {
-                tracing::warn!("Could not decrypt data from a peer node ({error}); reconnecting.");
+            let id = link.id();
+            self.read_link(id, do_requests_wait);
+        }
+        if self.state.store.has_had_dictionaries()
+            && let Some(nodes) = &self.state.nodes
+        {
+            self.catch_up.set_behind(nodes.all_links().has_frames_for_replicas());
+        }
+    }
+
+    /// Reads a turn's share of the frames of one link. A channel that has ended is closed after its last frame.
+    #[inline]
+    pub(super) fn read_link(&mut self, id: ConnectionId, do_requests_wait: bool) {
+        let Some(link) = self.link(id) else { return };
+        if !link.is_readable(do_requests_wait) {
+            if link.has_ended() {
                 self.lose_link(id);
-                continue;
             }
+            return;
+        }
+        let (peer, carries) = (link.peer(), link.carries());
+        if let Err(error) = link.decrypt() {
+            tracing::warn!("Could not decrypt data from a peer node ({error}); reconnecting.");
+            return self.lose_link(id);
+        }
+        let result = if carries == Carries::Channels {
+            self.read_shared_link(id)
+        } else {
             let mut frames = link.take_input();
             let result = self.read_frames(peer, carries, &mut frames);
             if let Some(link) = self.link(id) {
                 link.put_back(frames);
             }
-            if let Err(error) = result {
-                tracing::warn!(
-                    "Received a malformed frame from a peer node ({error}); reconnecting."
-                );
-                self.lose_link(id);
-            }
-        }
-        if self.state.store.has_had_dictionaries()
-            && let Some(nodes) = &self.state.nodes
-        {
-            self.catch_up.set_behind(nodes.all_links().has_frames(true));
+            result
+        };
+        if let Err(error) = result {
+            tracing::warn!("Received a malformed frame from a peer node ({error}); reconnecting.");
+            self.lose_link(id);
         }
     }
 
@@ -152,31 +169,24 @@ impl Lane {
         carries: Carries,
         frames: &mut Frames,
     ) -> Result<(), Malformed> {
-        let mut owed_bytes = if carries == Carries::Shards { REPLICATION_BYTES_MIN } else { 0 };
+        let has_requests = carries == Carries::Requests;
+        let mut owed_bytes = if has_requests { 0 } else { REPLICATION_BYTES_MIN };
         for _ in 0..FRAMES_MAX {
-            let must_wait = match carries {
-                Carries::Requests => {
-                    self.state.has_cut_parcel(peer)
-                        || self
-                            .state
-                            .nodes
-                            .as_ref()
-                            .is_some_and(|it| it.newer_users().waits_for(peer))
-                }
-                Carries::Shards => self.is_stream_congested() && self.state.store.is_passive(),
+            let must_wait = if has_requests {
+                self.state.has_cut_parcel(peer)
+                    || self.state.nodes.as_ref().is_some_and(|it| it.newer_users().waits_for(peer))
+            } else {
+                self.is_stream_congested() && self.state.store.is_passive()
             };
             if must_wait {
                 break;
             }
             let Some(frame) = frames.next()? else { break };
             owed_bytes = owed_bytes.saturating_sub(frame.len());
-            match carries {
-                Carries::Requests => {
-                    if let Some(message) = self.state.on_frame(peer, frame)? {
-                        self.handle_message(Envelope { from: peer, message });
-                    }
-                }
-                Carries::Shards => self.state.on_shard_frame(peer, frame)?,
+            if !has_requests {
+                self.state.on_shard_frame(peer, frame)?;
+            } else if let Some(message) = self.state.on_frame(peer, frame)? {
+                self.handle_message(Envelope { from: peer, message });
             }
             if owed_bytes == 0
                 && (self.state.has_cut_parcel(peer) || self.clock.wall_us() > self.budget_us)
@@ -202,6 +212,11 @@ impl Lane {
             self.hold_link_output();
         }
         let has_requests = self.has_requests();
+        if let Some(nodes) = self.state.nodes.as_mut().filter(|it| it.all_links().has_channels()) {
+            nodes.transport_mut().drive_channels(has_requests, &mut self.state.outbox);
+            // This turn's blocks have left already, and the carriers should not wait for the next.
+            self.send_blocks();
+        }
         let Some(nodes) = &mut self.state.nodes else { return };
         if !self.link_sends.has_alarm && nodes.replicas().is_some_and(Replicas::has_delayed) {
             self.link_sends.has_alarm = true;
@@ -211,7 +226,7 @@ impl Lane {
         let links = nodes.all_links_mut();
         for at in 0.. {
             let Some(link) = links.busy_link(at) else { break };
-            if has_requests && link.cork() {
+            if link.is_channel() || (has_requests && link.cork()) {
                 continue;
             }
             let Some((bytes, length)) = link.begin_send() else { continue };
@@ -230,9 +245,11 @@ impl Lane {
     /// Runs with each tick. It probes quiet links, and closes those that stay silent.
     pub(super) fn tend_links(&mut self) -> bool {
         let due = self.state.nodes.as_mut().map(|nodes| nodes.due_links(clock::since_boot()));
-        for (id, peer, due) in due.unwrap_or_default() {
+        for (id, due) in due.unwrap_or_default() {
             match due {
-                Due::Probe => self.state.nodes.iter_mut().for_each(|nodes| nodes.probe(peer)),
+                Due::Probe => {
+                    self.state.nodes.iter_mut().for_each(|nodes| nodes.transport_mut().probe(id))
+                }
                 Due::End => self.lose_link(id),
             }
         }
@@ -243,6 +260,9 @@ impl Lane {
 
     /// Closes a link. Everything that was in flight on it is answered or sent again.
     pub(super) fn lose_link(&mut self, id: ConnectionId) {
+        if self.link(id).is_some_and(|link| link.is_channel()) {
+            return self.lose_channel(id);
+        }
         let Some(closing) = self.link(id).and_then(Link::close) else { return };
         if closing.cancels_receive {
             self.ring.cancel_receive(id);
@@ -269,7 +289,7 @@ impl Lane {
         self.state.nodes.as_mut().map(|nodes| nodes.all_links_mut())
     }
 
-    fn link(&mut self, id: ConnectionId) -> Option<&mut Link> {
+    pub(super) fn link(&mut self, id: ConnectionId) -> Option<&mut Link> {
         self.links()?.get(id)
     }
 }

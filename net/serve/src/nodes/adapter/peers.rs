@@ -26,9 +26,7 @@ impl LaneState {
         self.tell_scripts();
         let Some(nodes) = &mut self.nodes else { return };
         nodes.transport.set_holds_replies(self.disk.holds_replies() || self.disk.is_broken());
-        let numbers = nodes.transport.peers().numbers();
-        let waiting: SmallVec<[LaneId; 16]> =
-            numbers.filter(|it| self.outbox.has_messages(*it)).collect();
+        let waiting: SmallVec<[LaneId; 16]> = SmallVec::from_slice(self.outbox.remote_recipients());
         for peer in waiting {
             let Some(nodes) = &mut self.nodes else { return };
             let speaks_3 = nodes.speaks(3);
@@ -100,7 +98,7 @@ impl LaneState {
             Received::CloseOffer => {
                 let is_needed = self.needs_link(from);
                 let Some(nodes) = &mut self.nodes else { return Ok(None) };
-                nodes.transport.on_close_offer(from, is_needed);
+                nodes.transport.on_close_offer(from, is_needed, now);
             }
             Received::CloseResponse { agrees } => {
                 let (is_needed, outbox) = (self.needs_link(from), &mut self.outbox);
@@ -131,14 +129,17 @@ impl LaneState {
     /// Starts to use a link, and sends what has waited for it.
     pub fn begin_link(&mut self, id: ConnectionId) {
         let Some(nodes) = &mut self.nodes else { return };
-        let Some((peer, carries)) = nodes.transport.begin_link(id, clock::since_boot()) else {
-            return;
-        };
-        nodes.table.on_link_opened();
+        let Some(link) = nodes.transport.links_mut().get(id) else { return };
+        let (peer, carries, speaks_3) = (link.peer(), link.carries(), nodes.table.speaks(3));
+        if nodes.transport.peers().get(peer).is_some_and(|it| !it.demand.is_reachable(speaks_3)) {
+            nodes.table.on_peer_reached();
+        }
+        nodes.transport.begin_link(id, clock::since_boot());
         if carries != Carries::Requests {
             // A replica that was away has missed the setting.
-            if let Some(cluster_state) =
-                self.shared.cluster_state.as_ref().filter(|_| self.stream.is_open())
+            if carries == Carries::Shards
+                && self.stream.is_open()
+                && let Some(cluster_state) = &self.shared.cluster_state
                 && let Some(value) = cluster_state.keyspace_events()
             {
                 self.outbox.post(peer, LaneMessage::KeyspaceEvents(value));
@@ -158,7 +159,7 @@ impl LaneState {
     pub fn on_invited(&mut self, by: Member) {
         let Some(nodes) = &mut self.nodes else { return };
         let Some(peer) = nodes.transport.peers().number(by) else { return };
-        let output = nodes.transport.open_link(peer, nodes.now);
+        let output = nodes.transport.open_link(peer, &mut self.outbox, nodes.now);
         self.apply_outputs(output);
     }
 
@@ -173,7 +174,10 @@ impl LaneState {
         cluster_state.note_turn(self.lane, now);
         nodes.held.mark_due();
         let shares_shard = |member| nodes.replication.shares_shard_with(member);
-        let Some(tick) = nodes.transport.tick(&nodes.table, shares_shard, now) else { return };
+        let Some(tick) = nodes.transport.tick(&nodes.table, shares_shard, &mut self.outbox, now)
+        else {
+            return;
+        };
         cluster_state.report(tick.reports);
         tick.unreachable.into_iter().for_each(|peer| self.lose_peer(peer));
         tick.idle.into_iter().for_each(|peer| self.offer_to_close(peer));
@@ -203,18 +207,22 @@ impl LaneState {
 
     pub fn link_lost(&mut self, peer: LaneId, carries: Carries) {
         let Some(nodes) = &mut self.nodes else { return };
-        let Some(member) = nodes.transport.on_link_lost(peer, carries) else { return };
+        let Some(member) = nodes.transport.on_link_lost(peer, carries, &mut self.outbox) else {
+            return;
+        };
         match carries {
             Carries::Requests => self.lose_peer(peer),
             Carries::Shards => {
                 nodes.replication.on_link_lost(member, &mut self.store, nodes.now);
                 self.apply_replication();
             }
+            // Each lane learns of it when its channel is reset.
+            Carries::Channels => {}
         }
     }
 
     /// Ends everything between this lane and a peer whose request link was lost or did not open in time.
-    fn lose_peer(&mut self, peer: LaneId) {
+    pub fn lose_peer(&mut self, peer: LaneId) {
         let Some(nodes) = &mut self.nodes else { return };
         let Some(owed) = nodes.transport.lose_peer(peer, nodes.now) else { return };
         nodes.script_sync.on_peer_lost(peer, nodes.transport.peers_mut());

@@ -381,8 +381,11 @@ impl LaneState {
             gathers: self.gathers.numbers_of(|it| work::client_of(it.to) == Some(id)).collect(),
             remote_transaction: self.coordinators.number_of_client(id),
         };
-        let peers =
-            self.nodes.iter().filter(|it| it.speaks(3)).flat_map(|it| it.transport.peers().iter());
+        let peers = self
+            .nodes
+            .iter()
+            .filter(|it| it.speaks(3))
+            .flat_map(|it| it.transport.peers().attended());
         let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {

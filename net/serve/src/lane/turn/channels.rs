@@ -1,0 +1,80 @@
+//! This file passes the messages of channels between the lane, its carrier and its mailboxes. `nodes/carrier.rs` and
+//! `nodes/transport/channels.rs` decide what each means.
+
+use ringlane_cluster_core::interface::{Carries, Report};
+use ringlane_cluster_core::wire::Malformed;
+
+use super::Lane;
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::message::carried::Carried;
+use crate::nodes::carrier::Event;
+use crate::nodes::link::Link;
+use crate::nodes::outputs::{ChannelLoss, ChannelNews};
+
+impl Lane {
+    /// Takes a message from a lane for which this one carries, or from the carrier of one of its channels.
+    pub(super) fn on_carried(&mut self, carried: Carried) {
+        if carried.address.near != self.state.lane {
+            if let Some(nodes) = &mut self.state.nodes {
+                nodes.transport_mut().carry(carried, &mut self.state.outbox);
+            }
+        } else if let Some(id) = self.on_channel_message(carried)
+            && !self.state.disk.is_overfull()
+        {
+            // The links have had their part of this turn.
+            self.read_link(id, self.state.pacer.must_wait());
+        }
+    }
+
+    /// Passes on the frames of a shared link.
+    pub(super) fn read_shared_link(&mut self, id: ConnectionId) -> Result<(), Malformed> {
+        let Some(nodes) = &mut self.state.nodes else { return Ok(()) };
+        let result = nodes.transport_mut().read_shared_link(id, &mut self.state.outbox);
+        let next = self.link(id).and_then(Link::resume_receiving);
+        self.advance_link(id, next);
+        self.take_carrier_events();
+        result
+    }
+
+    #[inline]
+    pub(super) fn take_carrier_events(&mut self) {
+        while let Some(nodes) = &mut self.state.nodes
+            && let Some(event) = nodes.transport_mut().next_carrier_event()
+        {
+            match event {
+                // `read_links` gets to the channel by itself.
+                Event::Arrived(carried) => _ = self.on_channel_message(carried),
+                Event::Connect(to) => {
+                    let (lane, carries) = (self.state.lane, Carries::Channels);
+                    if let Some(cluster_state) = &self.state.shared.cluster_state {
+                        cluster_state.report([Report::Connect { lane, to, carries }]);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the channel if it has something to read now.
+    fn on_channel_message(&mut self, carried: Carried) -> Option<ConnectionId> {
+        let displaced = self.state.nodes.as_mut()?.transport_mut().displaced_by(&carried);
+        displaced.into_iter().flatten().for_each(|id| self.lose_link(id));
+        let transport = self.state.nodes.as_mut()?.transport_mut();
+        match transport.on_carried(carried, &mut self.state.outbox, clock::since_boot())? {
+            ChannelNews::Input(id) => return Some(id),
+            ChannelNews::Opened(id) => self.state.begin_link(id),
+            ChannelNews::Invited(by) => self.state.on_invited(by),
+        }
+        None
+    }
+
+    /// Closes a channel. Everything that was in flight on it is answered or sent again.
+    pub(super) fn lose_channel(&mut self, id: ConnectionId) {
+        let Some(nodes) = &mut self.state.nodes else { return };
+        match nodes.transport_mut().lose_channel(id, &mut self.state.outbox) {
+            Some(ChannelLoss::Peer(peer)) => self.state.lose_peer(peer),
+            Some(ChannelLoss::DirectLink(id)) => self.lose_link(id),
+            None => {}
+        }
+    }
+}

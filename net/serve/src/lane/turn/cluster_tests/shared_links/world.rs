@@ -1,0 +1,264 @@
+//! This file runs nodes of unequal lanes under simulated clocks, and opens the links that they ask for. A lane has a turn
+//! only if a real one would be awake, so work that wakes nobody stays undone.
+
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+
+use fastrand::Rng;
+use ringlane_base::{Shard, Slot};
+use ringlane_cluster_core::interface::{Carries, Cipher, Link, Report};
+use ringlane_cluster_core::settings::SettingsChange;
+use ringlane_cluster_core::{Entry, Member};
+
+use crate::io::clock;
+use crate::io::session::PortKind;
+use crate::lane::turn::Lane;
+use crate::lane::turn::harness::{Node, Nodes, Setup, connect, member};
+use crate::lane::turn::simulation::Seeded;
+use crate::nodes::link::Links;
+
+/// Rounds of all lanes within which everything must come to rest.
+const ROUNDS_MAX: usize = 200_000;
+
+/// Inverts each byte, so that a lane that bypassed it would be found out.
+#[derive(Debug)]
+struct Inverting;
+
+impl Cipher for Inverting {
+    fn decrypt(&mut self, received: &[u8], plain: &mut Vec<u8>) -> std::io::Result<()> {
+        self.encrypt(received, plain)
+    }
+
+    fn encrypt(&mut self, plain: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+        out.extend(plain.iter().map(|byte| !byte));
+        Ok(())
+    }
+
+    fn memory_bytes(&self) -> usize {
+        0
+    }
+}
+
+pub struct Client {
+    stream: UnixStream,
+    unsent: Vec<u8>,
+    heard: Vec<u8>,
+}
+
+pub struct World {
+    pub nodes: Nodes,
+    pub random: Rng,
+    /// The lanes that get no turns.
+    pub stalled: Vec<Member>,
+    pub is_encrypted: bool,
+    pub members: Vec<Member>,
+    clients: Vec<Client>,
+    /// The ends of new links, each with the member that has yet to get it.
+    arriving: Vec<(Member, Link)>,
+    _seeded: Seeded,
+}
+
+impl World {
+    pub fn new(seed: u64, lanes: &[u16], protocol: u16) -> Self {
+        let seeded = Seeded::new(seed, None);
+        let node = |lanes: &u16| {
+            let setup =
+                Setup { lanes: *lanes, settings: &[("join", "nobody")], has_helpers: false };
+            Node::without_ticks(&setup, |_| (), |_, _| None)
+        };
+        let members = lanes.iter().enumerate();
+        let members = members.flat_map(|(node, lanes)| (0..*lanes).map(move |it| member(node, it)));
+        let mut world = Self {
+            nodes: Nodes::beside(lanes.iter().map(node).collect(), None),
+            random: Rng::with_seed(seed),
+            stalled: Vec::new(),
+            is_encrypted: false,
+            members: members.collect(),
+            clients: Vec::new(),
+            arriving: Vec::new(),
+            _seeded: seeded,
+        };
+        world.raise_protocol(protocol);
+        (0..lanes.len()).for_each(|node| world.nodes.show(node));
+        world.tick(1);
+        world
+    }
+
+    /// Changes the table, which no node is shown yet.
+    pub fn raise_protocol(&mut self, protocol: u16) {
+        let upgrade = Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 1 });
+        assert!(self.nodes.table.apply(&upgrade).is_empty());
+        self.nodes.version += 1;
+    }
+
+    pub fn lane(&mut self, member: Member) -> &mut Lane {
+        &mut self.nodes.nodes[member.node.0 as usize - 1].lanes[member.lane.index()]
+    }
+
+    pub fn links(&mut self, member: Member) -> &Links {
+        self.lane(member).state.nodes.as_ref().expect("it is in a cluster").all_links()
+    }
+
+    /// Counts the sockets of one kind that a node has to another.
+    pub fn sockets(&mut self, [from, to]: [usize; 2], carries: Carries) -> usize {
+        let count = |lane: &mut Lane| {
+            let nodes = lane.state.nodes.as_ref().expect("it is in a cluster");
+            let ids = nodes.links_to(member(to, 0).node);
+            nodes
+                .all_links()
+                .iter()
+                .filter(|it| it.carries() == carries && ids.contains(&it.id()))
+                .count()
+        };
+        self.nodes.nodes[from].lanes.iter_mut().map(count).sum()
+    }
+
+    pub fn any_member(&mut self) -> Member {
+        self.members[self.random.usize(..self.members.len())]
+    }
+
+    /// A key with this prefix whose primary is that member.
+    pub fn key_at(&self, owner: Member, prefix: &str) -> String {
+        let is_its = |key: &String| {
+            let row = self.nodes.table.row(Shard::of(Slot::of(key.as_bytes())));
+            row.is_some_and(|row| row.primary == Some(owner))
+        };
+        (0..10_000).map(|it| format!("{prefix}:{it}")).find(is_its).expect("each lane has keys")
+    }
+
+    /// Connects a client to the main port, and returns its number.
+    pub fn client(&mut self, at: Member) -> usize {
+        let stream = connect(self.lane(at), PortKind::Main, |_| ());
+        self.clients.push(Client { stream, unsent: Vec::new(), heard: Vec::new() });
+        self.clients.len() - 1
+    }
+
+    /// Sends a command, whose words are separated by spaces.
+    pub fn send(&mut self, client: usize, command: &str) {
+        let unsent = &mut self.clients[client].unsent;
+        write!(unsent, "*{}\r\n", command.split(' ').count()).expect("memory");
+        for word in command.split(' ') {
+            write!(unsent, "${}\r\n{word}\r\n", word.len()).expect("memory");
+        }
+    }
+
+    /// The lines that a client has received since the last call.
+    pub fn hear(&mut self, client: usize) -> Vec<String> {
+        let heard = std::mem::take(&mut self.clients[client].heard);
+        String::from_utf8(heard).expect("text").lines().map(str::to_owned).collect()
+    }
+
+    /// What comes back without any tick.
+    pub fn ask(&mut self, client: usize, command: &str) -> String {
+        self.send(client, command);
+        self.come_to_rest();
+        self.hear(client).join(" ")
+    }
+
+    /// Lets time pass, and calls the activities of a tick without running them.
+    pub fn tick(&mut self, ms: u64) {
+        clock::simulated::pass(ms);
+        self.nodes.lanes().for_each(Lane::tick);
+    }
+
+    /// Lets time pass in ticks, after each of which everything comes to rest.
+    pub fn pass(&mut self, ms: u64) {
+        for _ in 0..ms.div_ceil(250) {
+            self.tick(250);
+            self.come_to_rest();
+        }
+    }
+
+    /// One lane has a turn, and perhaps one end of a link arrives.
+    pub fn step(&mut self) {
+        let member = self.any_member();
+        self.turn(member);
+        if !self.arriving.is_empty() && self.random.u8(..8) == 0 {
+            let at = self.random.usize(..self.arriving.len());
+            let (member, link) = self.arriving.remove(at);
+            self.lane(member).linked(link);
+        }
+    }
+
+    pub fn come_to_rest(&mut self) {
+        let mut rests = 0;
+        for _ in 0..ROUNDS_MAX {
+            let mut is_busy = self.move_bytes_of_clients() || !self.arriving.is_empty();
+            for (member, link) in std::mem::take(&mut self.arriving) {
+                self.lane(member).linked(link);
+            }
+            for member in self.members.clone() {
+                is_busy |= self.turn(member);
+            }
+            // Bytes may be on their way between two rings.
+            rests = if is_busy { 0 } else { rests + 1 };
+            if rests == 3 {
+                return;
+            }
+        }
+        panic!("it does not come to rest");
+    }
+
+    /// Returns whether any bytes have moved.
+    pub fn move_bytes_of_clients(&mut self) -> bool {
+        let (mut have_moved, mut bytes) = (false, [0; 1 << 14]);
+        for Client { stream, unsent, heard } in &mut self.clients {
+            if !unsent.is_empty()
+                && let Ok(count) = stream.write(unsent)
+            {
+                unsent.drain(..count);
+                have_moved = true;
+            }
+            while let Ok(count @ 1..) = stream.read(&mut bytes) {
+                heard.extend_from_slice(&bytes[..count]);
+                have_moved = true;
+            }
+        }
+        have_moved
+    }
+
+    /// Returns false if the lane is stalled, or sleeps and has nothing that would wake it.
+    fn turn(&mut self, member: Member) -> bool {
+        if self.stalled.contains(&member) {
+            return false;
+        }
+        let lane = self.lane(member);
+        if lane.prepare_to_wait() {
+            lane.state.shared.lines[member.lane.index()].doze.awake();
+            lane.ring.enter(false).expect("the ring works");
+            lane.ring.reap(&mut lane.completions);
+            if lane.completions.is_empty() {
+                return false;
+            }
+        }
+        lane.store_is_due = true;
+        lane.turn().expect("the ring works");
+        lane.upkeep();
+        for report in self.nodes.nodes[member.node.0 as usize - 1].cluster_state().take_reports() {
+            if let Report::Connect { lane, to, carries } = report {
+                self.connect(Member { lane, ..member }, to, carries);
+            }
+        }
+        true
+    }
+
+    /// Does what the control planes would.
+    fn connect(&mut self, from: Member, to: Member, carries: Carries) {
+        let is_opening = self.arriving.iter().any(|(near, link)| {
+            link.carries == carries && [(from, to), (to, from)].contains(&(*near, link.peer))
+        });
+        if is_opening || self.stalled.contains(&to) {
+            return;
+        }
+        if from > to {
+            return self.lane(to).state.on_invited(from);
+        }
+        let (one, other) = UnixStream::pair().expect("descriptors are left");
+        for (near, peer, socket) in [(from, to, one), (to, from, other)] {
+            socket.set_nonblocking(true).expect("a socket");
+            let cipher = self.is_encrypted.then(|| Box::new(Inverting) as Box<dyn Cipher>);
+            let link = Link { lane: near.lane, peer, carries, socket: socket.into(), cipher };
+            self.arriving.push((near, link));
+        }
+    }
+}

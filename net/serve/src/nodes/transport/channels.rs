@@ -1,0 +1,223 @@
+//! This file opens and closes a lane's channels, and moves their bytes to and from the carriers. The smaller member of
+//! two opens their channel, and the greater one invites it to.
+//!
+//! When the cluster reaches protocol 4, a channel takes over from a direct link. It is opened first, and is not used yet.
+//! The two lanes then close the direct link by agreement, and each goes on with the channel once it has read the other's
+//! last frame. What they owe each other stays. If either link fails in between, both are lost.
+
+use ringlane_base::{LaneId, Millis};
+use ringlane_cluster_core::interface::Carries;
+use ringlane_cluster_core::wire::Malformed;
+
+use super::Transport;
+use crate::io::ring::ConnectionId;
+use crate::message::carried::{Address, Carried, Content, weight_of};
+use crate::message::outbox::Outbox;
+use crate::nodes::carrier::Event;
+use crate::nodes::channel::Channel;
+use crate::nodes::link::{Link, Links};
+use crate::nodes::outputs::{ChannelLoss, ChannelNews, Output};
+use crate::nodes::peers::{Path, PeerChannel};
+
+/// Bytes.
+impl Transport {
+    /// Takes a message of a channel of this node to its shared link.
+    pub fn carry(&mut self, carried: Carried, outbox: &mut Outbox) {
+        self.carrier.send(carried, &mut self.links, outbox);
+    }
+
+    /// Passes a turn's output of the channels to their carriers. `may_cork` lets output wait for that of later turns.
+    pub fn drive_channels(&mut self, may_cork: bool, outbox: &mut Outbox) {
+        for at in 0.. {
+            let Some(link) = self.links.busy_link(at) else { break };
+            if link.carries() == Carries::Channels {
+                if let Some(peer) = self.peers.get(link.peer()) {
+                    self.carrier.note_progress(peer.member, link, outbox);
+                }
+            } else if link.is_channel()
+                && !(may_cork && link.cork())
+                && let Some(carried) = link.next_for_carrier()
+            {
+                self.carry(carried, outbox);
+            }
+        }
+    }
+
+    /// See `Carrier::read`.
+    pub fn read_shared_link(
+        &mut self,
+        id: ConnectionId,
+        outbox: &mut Outbox,
+    ) -> Result<(), Malformed> {
+        let Some(link) = self.links.get(id) else { return Ok(()) };
+        let peer = self.peers.get(link.peer()).ok_or(Malformed::Meaningless)?;
+        self.carrier.read(peer.member, link, outbox)
+    }
+
+    #[inline]
+    pub fn has_carrier_events(&self) -> bool {
+        self.carrier.has_events()
+    }
+
+    #[inline]
+    pub fn next_carrier_event(&mut self) -> Option<Event> {
+        self.carrier.next_event()
+    }
+
+    /// Takes a carrier's message for a channel of this lane. The links that `displaced_by` names must have been closed.
+    pub fn on_carried(
+        &mut self,
+        Carried { address, content, flow }: Carried,
+        outbox: &mut Outbox,
+        now: Millis,
+    ) -> Option<ChannelNews> {
+        let number = self.peers.number(address.peer());
+        let known = number.and_then(|it| self.peers.get(it)?.channel);
+        let known = known.filter(|it| it.address == address);
+        let link = known.and_then(|it| self.links.get(it.link?));
+        let news = link.as_ref().map(|link| ChannelNews::Input(link.id()));
+        match content {
+            Content::Bytes(bytes) => {
+                let ends_congestion = flow?.note_processed(weight_of(&bytes));
+                if let Some(link) = link {
+                    link.take_carried(bytes, now);
+                }
+                if ends_congestion {
+                    self.signal(address, Content::Resume, outbox);
+                }
+                news
+            }
+            Content::Reset => {
+                match link.and_then(Link::channel) {
+                    Some(channel) => channel.end(),
+                    // It was refused, and is asked for again with a later tick.
+                    None => known.and(self.peers.get_mut(number?))?.channel = None,
+                }
+                news
+            }
+            Content::Room => {
+                link?.channel()?.grant_room();
+                None
+            }
+            Content::Invite => Some(ChannelNews::Invited(address.peer())),
+            Content::Open { takes_over } => {
+                let peer = self.peers.add(address.peer(), now);
+                outbox.make_room(self.peers.end());
+                // The direct link may have been lost, or may still be on its way from the control plane.
+                let peer = peer.filter(|it| takes_over == self.request_link(*it).is_some());
+                let answer = if peer.is_some() { Content::Accept } else { Content::Reset };
+                self.signal(address, answer, outbox);
+                self.add_channel(peer?, Channel::new(address, flow?), address, now)
+            }
+            Content::Accept if known.is_some_and(|it| it.link.is_none()) => {
+                let news = self.add_channel(number?, Channel::new(address, flow?), address, now);
+                if news.is_none() {
+                    self.offer_to_close(number?, false, now);
+                }
+                news
+            }
+            // The peer has been forgotten meanwhile.
+            Content::Accept if known.is_none() => {
+                self.signal(address, Content::Reset, outbox);
+                None
+            }
+            Content::Accept | Content::Wait | Content::Resume => None,
+        }
+    }
+
+    fn signal(&mut self, address: Address, content: Content, outbox: &mut Outbox) {
+        self.carry(Carried { address, content, flow: None }, outbox);
+    }
+}
+
+/// Opening and closing.
+impl Transport {
+    /// Asks for a peer's request link: its carrier for a channel, or else the control plane through the returned output.
+    pub(super) fn connect(&mut self, to: LaneId, outbox: &mut Outbox) -> Option<Output> {
+        let peer = self.peers.get_mut(to)?;
+        // A direct link that has been asked for may still arrive. A channel then takes over from it.
+        let Some(path) = peer.path.filter(|_| !peer.demand.is_dialing()) else {
+            peer.demand.note_dialing();
+            return Some(Output::Connect(peer.member));
+        };
+        let Path { carrier, far_carrier, opens } = path;
+        let (near, far) = (self.lane, peer.member.lane);
+        let mut address = Address { carrier, far_carrier, near, far, generation: 0 };
+        if !opens {
+            self.signal(address, Content::Invite, outbox);
+        } else if peer.channel.is_none() {
+            self.generation = self.generation.wrapping_add(1);
+            address.generation = self.generation;
+            peer.channel = Some(PeerChannel { address, link: None });
+            let takes_over = peer.demand.link(Carries::Requests).is_some();
+            self.signal(address, Content::Open { takes_over }, outbox);
+        }
+        None
+    }
+
+    /// Returns the links that the peer must have lost if it opens this channel.
+    pub fn displaced_by(&mut self, carried: &Carried) -> [Option<ConnectionId>; 2] {
+        let Content::Open { takes_over } = carried.content else { return [None; 2] };
+        let Some(peer) = self.peers.number(carried.address.peer()) else { return [None; 2] };
+        [self.channel_link(peer), self.request_link(peer).filter(|_| !takes_over)]
+    }
+
+    /// Adds a channel that both sides have agreed on. Returns None if it has to take over from a direct link first.
+    fn add_channel(
+        &mut self,
+        number: LaneId,
+        channel: Channel,
+        address: Address,
+        now: Millis,
+    ) -> Option<ChannelNews> {
+        let takes_over = self.request_link(number).is_some();
+        let peer = self.peers.get_mut(number)?;
+        let id = self.links.insert_channel(number, channel, now);
+        peer.channel = Some(PeerChannel { address, link: Some(id) });
+        self.links.get(id)?.set_paused(takes_over);
+        (!takes_over).then_some(ChannelNews::Opened(id))
+    }
+
+    /// Returns the channel that waits to take over from a peer's direct link.
+    pub(super) fn successor(&mut self, peer: LaneId) -> Option<ConnectionId> {
+        let direct = self.request_link(peer)?;
+        self.channel_link(peer).filter(|it| *it != direct)
+    }
+
+    /// Goes on with a channel, after the direct link has been closed by agreement.
+    pub(super) fn take_over(&mut self, id: ConnectionId, now: Millis) {
+        if let Some(link) = self.links.get(id)
+            && let Some(peer) = self.peers.get_mut(link.peer())
+        {
+            link.set_paused(false);
+            peer.demand.on_opened(Carries::Requests, Links::place_of(id), now);
+        }
+    }
+
+    /// Closes a channel that has failed or ended. Returns None if nothing is lost with it.
+    pub fn lose_channel(&mut self, id: ConnectionId, outbox: &mut Outbox) -> Option<ChannelLoss> {
+        let peer = self.links.get(id)?.peer();
+        let in_use = self.request_link(peer);
+        self.close_channel(peer, outbox);
+        if in_use? != id {
+            return in_use.map(ChannelLoss::DirectLink);
+        }
+        self.peers.get_mut(peer)?.demand.on_closed(Carries::Requests);
+        Some(ChannelLoss::Peer(peer))
+    }
+
+    /// Resets the channel to a peer, if one is open or opening.
+    pub(super) fn close_channel(&mut self, peer: LaneId, outbox: &mut Outbox) {
+        let Some(channel) = self.peers.get_mut(peer).and_then(|it| it.channel.take()) else {
+            return;
+        };
+        self.signal(channel.address, Content::Reset, outbox);
+        if let Some(id) = channel.link {
+            self.links.remove(id);
+        }
+    }
+
+    pub(super) fn channel_link(&self, peer: LaneId) -> Option<ConnectionId> {
+        self.peers.get(peer)?.channel?.link
+    }
+}
