@@ -1,7 +1,8 @@
 //! This module raises the resource limits of the process before anything is opened, and checks the settings against
 //! them.
 
-use ringlane_cluster_control::Layout;
+use ringlane_cluster_control::capacity::links::NodeLinks;
+use ringlane_cluster_control::{Copies, Layout};
 use ringlane_settings::{Settings, format_cores};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -9,7 +10,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// eventfds and executor.
 const FILES_RESERVED: u64 = 64;
 const FILES_PER_LANE: u64 = 32;
-const FILES_PER_NODE: u64 = 4;
 
 /// The descriptors that an HTTP connection needs in addition to a client's: its own socket, and one end of the socket
 /// pair that leads to the lanes.
@@ -31,7 +31,7 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     let sentinel = settings.start().sentinel.map_or(0, |_| crate::sentinel::connections_max());
     let origins: u64 = settings.start().origins.iter().map(|it| it.connections as u64 + 1).sum();
     let tls = settings.tls().map_or(0, |_| files_for_tls(settings.start().bind.len(), lanes));
-    let own = FILES_RESERVED + FILES_PER_LANE * lanes as u64 + links + sentinel + origins + tls;
+    let own = files_of_lanes(lanes) + links + sentinel + origins + tls;
     let wanted = settings.live().maxclients as u64 + own;
     let has_http = settings.start().http.is_some();
     let http = if has_http { settings.live().http.connections_max as u64 } else { 0 };
@@ -73,11 +73,16 @@ pub fn raise(settings: &Settings, lanes: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// The connections to other nodes: two between each pair of lanes, and a few between the nodes themselves. It assumes
-/// as many nodes as `--join` names, three at least, with as many lanes as this one.
+/// The descriptors of a standalone server without clients.
+pub fn files_of_lanes(lanes: usize) -> u64 {
+    FILES_RESERVED + FILES_PER_LANE * lanes as u64
+}
+
+/// The connections to other nodes in the layout `spread` with the most copies, to which any cluster may change. It
+/// assumes as many nodes as `--join` names, three at least, with as many lanes as this one.
 fn files_for_links(names: usize, lanes: usize) -> u64 {
-    let others = names.max(3) as u64 - 1;
-    others * (2 * (lanes * lanes) as u64 + FILES_PER_NODE)
+    let [.., most] = Copies::ALL;
+    NodeLinks::of(Layout::Spread, names.max(3), lanes, most.count()).total() as u64
 }
 
 /// The TLS listeners, and the handshakes in progress, which do not count as clients yet. Under a low limit these

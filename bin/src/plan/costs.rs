@@ -22,7 +22,7 @@ pub struct Costs {
     pub memory_bytes: MemoryCosts,
     pub cpu_ns: Steps,
     pub network_bytes: Steps,
-    /// The CPU that a node uses without requests.
+    /// The CPU that a node with one lane uses without requests.
     pub idle_cores: f64,
     /// The additional CPU time for input that finds its lane asleep.
     pub wake_ns: f64,

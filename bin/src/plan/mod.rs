@@ -4,6 +4,7 @@
 pub mod arguments;
 mod costs;
 mod model;
+mod node;
 mod report;
 
 use std::path::PathBuf;

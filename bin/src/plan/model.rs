@@ -3,10 +3,12 @@
 
 use ringlane_base::SHARD_COUNT;
 use ringlane_cluster_control::Layout;
+use ringlane_cluster_control::capacity::links::NodeLinks;
 use ringlane_cluster_control::capacity::{Limit, Resources, Shape, Sizing};
 use ringlane_store::string_entry_bytes;
 
 use super::costs::{Cost, Costs, Steps};
+use super::node::{NodeCosts, idle_bytes, idle_cores};
 
 /// The share of `maxmemory` that the replication logs take once enough has been written.
 const LOG_SHARE: f64 = 1.0 / 16.0;
@@ -71,6 +73,7 @@ pub struct Plan {
     pub memory_bytes: f64,
     pub cpu: Cpu,
     pub traffic: Traffic,
+    pub each_node: NodeCosts,
     /// The shares of its resources that the busiest node uses.
     pub utilisation: Resources,
     pub utilisation_after_loss: Resources,
@@ -109,7 +112,7 @@ pub fn plan(workload: &Workload, deployment: &Deployment, costs: &Costs) -> Resu
     let Deployment { layout, copies, zones, node, .. } = *deployment;
     let (model, lanes) = (Model { workload, deployment, costs }, deployment.lanes());
     let item_bytes = model.item_bytes();
-    let empty_bytes = costs.memory_bytes.node + (lanes - 1) as f64 * costs.memory_bytes.lane;
+    let empty_bytes = idle_bytes(lanes, costs);
     let overhead_bytes = empty_bytes + LOG_SHARE * node.memory;
     let memory = node.memory - overhead_bytes;
     if memory <= item_bytes {
@@ -136,6 +139,7 @@ pub fn plan(workload: &Workload, deployment: &Deployment, costs: &Costs) -> Resu
         memory_bytes: copies as f64 * workload.items * item_bytes + nodes as f64 * overhead_bytes,
         cpu: model.cpu(nodes),
         traffic: model.traffic(nodes),
+        each_node: NodeCosts::new(NodeLinks::of(layout, nodes, lanes, copies), nodes, lanes, costs),
         utilisation: shape.utilisation(nodes, need(nodes)),
         utilisation_after_loss: shape.utilisation_after_loss(nodes, need),
     })
@@ -253,7 +257,8 @@ impl Model<'_> {
         // A message between busy lanes is one send and one receive, as a client's pipeline is.
         let (idle_messages, busy_messages) = self.messages(nodes, &rates);
         let sending = busy_messages * costs.cpu_ns.spread.read.pipeline / 1e9;
-        let saturated = serving + passing + sending + nodes as f64 * costs.idle_cores;
+        let idle = idle_cores(deployment.lanes(), costs);
+        let saturated = serving + passing + sending + nodes as f64 * idle;
 
         let inputs =
             (rates.reads + rates.writes + 2.0 * rates.across_lanes) / workload.pipeline_depth;
@@ -263,7 +268,7 @@ impl Model<'_> {
             with_wakeups(saturated, waking + waking_peers, nodes as f64 * deployment.node.cpu);
         let primaries = match deployment.layout {
             Layout::Spread => total,
-            Layout::Single => with_wakeups(serving + costs.idle_cores, waking, deployment.node.cpu),
+            Layout::Single => with_wakeups(serving + idle, waking, deployment.node.cpu),
         };
         Cpu { total, saturated, primaries }
     }

@@ -5,6 +5,7 @@ use ringlane_cluster_control::capacity::{LANES_MAX, Limit, Resources, UTILISATIO
 use serde_json::json;
 
 use super::model::{Deployment, Plan, Refusal};
+use super::node::NodeCosts;
 
 pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
     let Deployment { copies, zones, regions, node, .. } = *deployment;
@@ -38,6 +39,7 @@ pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
         ),
         format!("  CPU      {:.2} cores", plan.cpu.total),
         format!("  network  {}\n", flows.join(", ")),
+        node_text(&plan.each_node),
         format!("{:<30}{:>8}{:>8}{:>9}", "the busiest node", "memory", "CPU", "network"),
         shares_row("normally", plan.utilisation),
         shares_row(loss, plan.utilisation_after_loss),
@@ -46,6 +48,25 @@ pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
     ];
     lines.extend(warnings(deployment).map(|warning| format!("! {warning}")));
     lines.join("\n") + "\n"
+}
+
+fn node_text(node: &NodeCosts) -> String {
+    let lines = [
+        "each node".to_owned(),
+        format!(
+            "  idle     {} of memory, {:.1}% of a core",
+            size(node.idle_bytes),
+            100.0 * node.idle_cores
+        ),
+        format!(
+            "  links    at most {} for requests and {} for replication, which keep up to {}",
+            node.links.requests,
+            node.links.replication,
+            size(node.link_bytes)
+        ),
+        format!("  files    at most {} open, besides those of clients\n", node.files),
+    ];
+    lines.join("\n")
 }
 
 pub fn json(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
@@ -66,6 +87,14 @@ pub fn json(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
             "clients": plan.traffic.clients as u64,
             "between-nodes": plan.traffic.between_nodes as u64,
             "to-regions": plan.traffic.to_regions as u64,
+        },
+        "each-node": {
+            "idle-memory-bytes": plan.each_node.idle_bytes as u64,
+            "idle-cpu-cores": plan.each_node.idle_cores,
+            "request-links": plan.each_node.links.requests,
+            "replication-links": plan.each_node.links.replication,
+            "link-memory-bytes": plan.each_node.link_bytes as u64,
+            "open-files": plan.each_node.files,
         },
         "utilisation": shares(plan.utilisation),
         "utilisation-after-loss": shares(plan.utilisation_after_loss),

@@ -45,7 +45,7 @@ def refusal(options, costs=SAMPLE):
         ("--copies 1", 200, 0.91, (12, 0, 0)),
         ("--expiring 50% --pipeline 8", 501, 0.29, (12, 2.4, 0)),
         ("--clients plain", 480, 1.19, (12, 10.4, 0)),
-        ("--clients plain --layout single --node-cpus 2", 495, 1.215, (12, 10.4, 0)),
+        ("--clients plain --layout single --node-cpus 2", 496.575936, 1.221, (12, 10.4, 0)),
         ("--requests 0.3m --regions 3", 528, 1.21, (12, 7.2, 2.4)),
         ("--requests 0.3m --regions 3 --region-mode invalidate", 504, 1.21, (12, 3.2, 0.4)),
         ("--requests 0.3m --regions 3 --region-mode local", 480, 0.99, (12, 2.4, 0)),
@@ -53,11 +53,29 @@ def refusal(options, costs=SAMPLE):
 )
 def test_the_figures_are_rates_times_costs(changes, megabytes, cores, traffic):
     found = plan(f"--nodes 3 --node-cpus 1 --node-memory 16g {changes}")
-    assert found["memory-bytes"] == megabytes * 1e6 + 3 * 16e9 / 16
+    assert found["memory-bytes"] == round(megabytes * 1e6) + 3 * 16e9 / 16
     assert found["cpu-cores-saturated"] == pytest.approx(cores)
     assert cores < found["cpu-cores"] < 3 * found["lanes-per-node"]
     flows = [found["bytes-per-second"][name] / 1e6 for name in ("clients", "between-nodes", "to-regions")]
     assert flows == pytest.approx(traffic)
+
+
+@pytest.mark.parametrize(
+    ("changes", "links", "files", "cores"),
+    [
+        ("--nodes 3 --node-cpus 4", (32, 32), 264, 0.006),
+        ("--nodes 3 --node-cpus 8", (16, 128), 472, 0.014),
+        ("--nodes 20 --node-cpus 32", (608, 308), 2080, 0.062),
+        ("--nodes 3 --node-cpus 32 --layout single", (64, 2), 1162, 0.062),
+    ],
+)
+def test_the_plan_names_what_each_node_takes(changes, links, files, cores):
+    found = plan(changes)
+    node, lanes = found["each-node"], found["lanes-per-node"]
+    assert (node["request-links"], node["replication-links"], node["open-files"]) == (*links, files)
+    assert node["idle-cpu-cores"] == pytest.approx(cores)
+    assert node["idle-memory-bytes"] == 15e6 + lanes * (5e6 + 256 * 1024 + 512 * (lanes - 1))
+    assert node["link-memory-bytes"] == 1024 * (192 * sum(links) + lanes**2 * (found["nodes"] - 1))
 
 
 @pytest.mark.parametrize("zones", [1, 3])
