@@ -1,0 +1,42 @@
+"""Large nodes change from direct to shared links when the last node is upgraded, and no client notices."""
+
+import pytest
+
+from cluster import until
+from links import sockets_between, writing
+from nodes import Cluster, connect
+
+# Two nodes have 25 pairs of lanes.
+LANES = 5
+
+
+def test_links_become_shared_under_load_without_an_error(released, tmp_path):
+    with Cluster(tmp_path, lanes=LANES) as cluster:
+        if cluster.start_all(released).get("protocol", 2) != 3:
+            pytest.skip("only a release with protocol 3 opens its request links on demand")
+        first, second, last = cluster.ports
+        for port in first, second:
+            cluster.stop(port)
+            cluster.start(port)
+            cluster.wait_until_replicated(port)
+        through_all_lanes = [first, second] * LANES
+
+        unused = sockets_between(cluster, first, second)
+        with writing(through_all_lanes, "before") as writers:
+            direct = sockets_between(cluster, first, second) - unused
+        assert len(direct) > 3 * LANES
+        assert [error for writer in writers for error in writer.errors] == []
+
+        cluster.stop(last)
+        [key] = cluster.keys_of(second, 1)
+        with connect(first) as blocked, writing(through_all_lanes, "during") as writers:
+            blocked.connection.send_command("BLPOP", key, 0)
+            cluster.start(last)
+            until(lambda: cluster.status()["protocol"] >= 4)
+            # The writers keep these links busy, so they do not close for being idle.
+            until(lambda: not direct & sockets_between(cluster, first, second))
+            cluster.wait_until_replicated(last)
+            with connect(last) as client:
+                client.rpush(key, "job")
+            assert list(blocked.connection.read_response()) == [key, b"job"]
+        assert [error for writer in writers for error in writer.errors] == []
