@@ -232,6 +232,11 @@ impl Control {
         self.is_loading = is_loading;
     }
 
+    /// Makes the next `ControlInput::Lanes` renew the lease, even if that is early.
+    pub fn renew_lease(&mut self) {
+        self.lease_holder.renew();
+    }
+
     /// Takes a lane's `Report::Inventory`.
     pub fn note_inventory(&mut self, member: Member, inventory: Inventory) {
         if member.start == self.facts.start {
@@ -358,7 +363,12 @@ impl Control {
                     self.tell_leader(ControlMessage::Question(question), now, out);
                 }
             }
-            ControlInput::Tick { voters } => self.tick(voters, now, out),
+            ControlInput::Tick { voters } => {
+                self.tick(voters, now, out);
+                if let Some(round) = self.leadership.as_mut().and_then(Leader::begin_round) {
+                    self.confirm(round, now, out);
+                }
+            }
         }
     }
 

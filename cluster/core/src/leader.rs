@@ -183,6 +183,11 @@ impl Leader {
         is_due
     }
 
+    /// See `Grants::begin`.
+    pub fn begin_round(&mut self) -> Option<Round> {
+        self.grants.begin()
+    }
+
     /// Gives a cluster in which no shard has begun its layout.
     pub fn bootstrap_as(
         &mut self,

@@ -10,6 +10,9 @@
 //! A first lease names the last entry of the Raft log, so that a primary learns that it was replaced before it writes
 //! again. No primary is replaced while it has a lease, so a renewal names an older entry and does not wait for the log.
 //!
+//! Nodes ask at the same moments if their clocks agree, and the leader waits briefly for the other renewals, so that one
+//! confirmation serves all of them.
+//!
 //! After Gray and Cheriton, "Leases" (1989). A clock may run up to 10% faster than another.
 
 use std::collections::BTreeMap;
@@ -33,6 +36,9 @@ const STEP_MS_MAX: u64 = 100;
 
 /// A round that has not ended after this time is given up, and another begins.
 const ROUND_MS_MAX: u64 = 1000;
+
+/// A timely renewal waits for those of other nodes for the interval of renewals divided by this.
+const GATHER_DIVISOR: u64 = 4;
 
 /// How many leases a node remembers until they take effect or expire.
 const LEASES_MAX: usize = 20;
@@ -69,6 +75,8 @@ fields! {
 #[derive(Clone, Debug, Default)]
 pub struct LeaseHolder {
     asked_at: Option<Millis>,
+    /// The next request does not wait for its interval.
+    is_due: bool,
     resigns: bool,
     leases: Vec<(Answer, FailureTimeout)>,
 }
@@ -82,11 +90,17 @@ impl LeaseHolder {
         timeout: FailureTimeout,
         now: Millis,
     ) -> Option<Question> {
-        if self.asked_at.is_some_and(|at| now >= at && now.since(at) < timeout.renew_ms()) {
+        let is_recent = |at: Millis| now >= at && now.since(at) < timeout.renew_ms();
+        if !std::mem::take(&mut self.is_due) && self.asked_at.is_some_and(is_recent) {
             return None;
         }
         self.asked_at = Some(now);
         Some(Question { start, asked_at: now, read, resigns: self.resigns })
+    }
+
+    /// Makes the next request due at once.
+    pub fn renew(&mut self) {
+        self.is_due = true;
     }
 
     /// Announces a shutdown with the next request, which becomes due at once.
@@ -193,16 +207,35 @@ impl Grants {
         self.begin()
     }
 
-    fn begin(&mut self) -> Option<Round> {
+    /// Returns a round that should start now. It is also to be called after `tick`, which ends the wait for other nodes.
+    pub fn begin(&mut self) -> Option<Round> {
         let open =
             self.began_ms.is_some_and(|it| self.ran_ms - it < self.timeout.stretch(ROUND_MS_MAX));
-        if open || self.waiting.is_empty() {
+        if open || self.waiting.is_empty() || self.awaits_renewals() {
             return None;
         }
         // A lease for an older question would be over already.
         self.waiting.retain(|_, (_, came_ms)| self.ran_ms - *came_ms < self.timeout.lease_ms());
         (self.began_ms, self.round) = (Some(self.ran_ms), Round(self.round.0 + 1));
         Some(self.round)
+    }
+
+    /// Whether all waiting requests are timely renewals that have just come, and another node is about to ask too.
+    fn awaits_renewals(&self) -> bool {
+        let renew_ms = self.timeout.renew_ms();
+        let is_timely = |node: NodeId| self.has_lease(node) && !self.is_late(node);
+        let can_wait = self.waiting.iter().all(|((_, node), (question, came_ms))| {
+            is_timely(*node)
+                && self.nodes[node].start == question.start
+                && !question.resigns
+                && self.ran_ms - came_ms < renew_ms / GATHER_DIVISOR
+        });
+        can_wait
+            && self.nodes.iter().any(|(node, grant)| {
+                is_timely(*node)
+                    && self.ran_ms - grant.asked_ms >= renew_ms / 2
+                    && !self.waiting.contains_key(&(Round(self.round.0 + 1), *node))
+            })
     }
 
     /// Ends a round. Returns the leases that are granted if a majority confirmed, and the next round if one should
@@ -427,6 +460,39 @@ mod tests {
             let (answers, next) = grants.confirmed(round, Some(LogIndex(0)));
             assert_eq!(answers, [(NODE, Answer { asked_at: Millis(at), last: LogIndex(0) })]);
             round = next.unwrap();
+        }
+    }
+
+    #[test]
+    fn timely_renewals_share_a_round_and_wait_only_briefly() {
+        let (mut grants, mut now) = (Grants::default(), Millis(0));
+        grants.tick(now);
+        let question =
+            Question { start: Start(1), asked_at: Millis(0), read: LogIndex(0), resigns: false };
+        let granted = |grants: &mut Grants, round: Option<Round>| {
+            grants.confirmed(round.unwrap(), Some(LogIndex(0))).0.len()
+        };
+        let [a, b, c, new] = [1, 2, 3, 4].map(NodeId);
+        for node in [a, b, c] {
+            let round = grants.asked(node, question);
+            assert_eq!(granted(&mut grants, round), 1, "a first lease does not wait");
+        }
+        run(&mut grants, &mut now, 250);
+        assert_eq!([a, b].map(|node| grants.asked(node, question)), [None; 2]);
+        let round = grants.asked(c, question);
+        assert_eq!(granted(&mut grants, round), 3);
+
+        run(&mut grants, &mut now, 250);
+        assert_eq!([a, b].map(|node| grants.asked(node, question)), [None; 2]);
+        run(&mut grants, &mut now, 50);
+        assert_eq!(grants.begin(), None);
+        run(&mut grants, &mut now, 50);
+        let round = grants.begin();
+        assert_eq!(granted(&mut grants, round), 2, "the third node is silent");
+
+        for (node, question) in [(a, Question { resigns: true, ..question }), (new, question)] {
+            let round = grants.asked(node, question);
+            assert_eq!(granted(&mut grants, round), 1, "only a renewal waits");
         }
     }
 

@@ -19,7 +19,7 @@ use crate::event::Event;
 use crate::transport::{Shared, name};
 
 /// How often a node reports to the leader.
-const REPORT_MS: u64 = 250;
+pub const REPORT_MS: u64 = 250;
 
 impl Node {
     /// Gives lanes the table if it has changed.
@@ -74,10 +74,11 @@ impl Node {
         }
     }
 
-    /// Tells the leader how this node is and what an operator has set here.
-    pub async fn report(&mut self) {
+    /// Tells the leader how this node is and what an operator has set here. The first report does not wait until
+    /// one `is_due`.
+    pub async fn report(&mut self, is_due: bool) {
         let now = clock::now();
-        if now.since(self.reported_at) < REPORT_MS || !self.control.may_write(now) {
+        if !(is_due || now.since(self.reported_at) >= REPORT_MS) || !self.control.may_write(now) {
             return;
         }
         self.reported_at = now;

@@ -4,6 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `mod.rs` | the loop |
+//! | `ticks.rs` | the times of its periodic checks |
 //! | `lanes.rs` | the exchange with this node's lanes |
 //! | `dialer.rs` | connections for lanes |
 //! | `settings.rs` | this node's settings and the cluster's |
@@ -45,24 +46,23 @@ mod scaling;
 mod settings;
 mod status;
 mod takeover;
+mod ticks;
 mod zones;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::control::{Control, ControlInput, ControlOutput};
-use ringlane_cluster_core::election::{Election, TICK_MS};
+use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::Lanes;
 use ringlane_cluster_core::{Layout, NodeFacts, NodeId, Standing, Start, Topology};
 use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
-use tokio::time::MissedTickBehavior;
 
 use crate::admin_api::{Asked, Question, write};
 use crate::disk::{Directory, Mark, Marks, NodeRecord};
@@ -82,9 +82,7 @@ use layout::LayoutRequest;
 use leading::StepDown;
 use scaling::Scaling;
 use settings::SettingsSync;
-
-/// The interval of the periodic checks.
-const TICK: Duration = Duration::from_millis(TICK_MS);
+use ticks::{Tick, Ticks};
 
 /// The length of the event queue, which must hold a message for each shard from several nodes.
 const EVENTS_MAX: usize = 8192;
@@ -230,13 +228,16 @@ impl Node {
             }
             self.begin_generation().await.map_err(|error| error.to_string())?;
         }
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let no_timer = |error| format!("cannot set the control plane's timer: {error}");
+        let mut ticks = Ticks::start().map_err(no_timer)?;
         let result = loop {
             self.publish();
             let done = tokio::select! {
                 biased;
-                _ = tick.tick() => self.tick().await,
+                tick = ticks.next() => match tick {
+                    Ok(tick) => self.tick(tick).await,
+                    Err(error) => Err(no_timer(error)),
+                },
                 order = orders.recv() => match order {
                     Some(Order::StepDown(done)) => {
                         // Without Raft there is no leadership to give up.
@@ -295,21 +296,32 @@ impl Node {
         }
     }
 
-    async fn tick(&mut self) -> Result<(), String> {
+    /// Renewals and reports leave in the same tick, so that they wake the Raft leader only once.
+    async fn tick(&mut self, tick: Tick) -> Result<(), String> {
+        let reports = tick.begins(lanes::REPORT_MS);
         self.join().await?;
         let voters = self.look_at_log().await?;
+        if tick.begins(self.control.table().failure_timeout().renew_ms()) {
+            self.control.renew_lease();
+        }
         self.hear_lanes().await;
         self.control.expect(self.joining.founders());
         self.control.bootstrap_as(self.options.layout.unwrap_or_default());
         self.advance_adoption();
-        self.offer_configuration();
+        if reports || !self.hears_majority || !self.control.table().has_begun() {
+            self.offer_configuration();
+        }
         self.step(ControlInput::Tick { voters: &voters }).await;
-        self.report().await;
-        self.report_load();
-        self.compare_common_settings();
-        self.report_journal();
+        self.report(reports).await;
+        if reports {
+            self.report_load();
+            self.compare_common_settings();
+            self.report_journal();
+        }
         self.look_at_lease();
-        self.event_log.look_as_leader(&self.control);
+        if reports || !self.control.is_settled() {
+            self.event_log.look_as_leader(&self.control);
+        }
         self.change_members();
         self.step_down_if_leaving(&voters);
         self.answer_watchers();

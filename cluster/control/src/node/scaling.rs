@@ -28,7 +28,9 @@ pub struct Scaling {
 impl Node {
     pub fn report_load(&mut self) {
         let now = clock::now();
-        if now.since(self.scaling.reported_at) < REPORT_MS || !self.control.table().speaks(3) {
+        // This is called in steps, and a step that is slightly early must not put the report off until the next.
+        let waited_ms = now.since(self.scaling.reported_at) + super::lanes::REPORT_MS / 2;
+        if waited_ms < REPORT_MS || !self.control.table().speaks(3) {
             return;
         }
         self.scaling.reported_at = now;

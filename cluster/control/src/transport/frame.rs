@@ -17,12 +17,23 @@ pub async fn read(from: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> io::
 
 /// Writes a frame that consists of these parts.
 pub async fn write(to: &mut (impl AsyncWrite + Unpin), parts: [&[u8]; 2]) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    append(&mut bytes, parts);
+    send(to, &bytes).await
+}
+
+/// Appends a frame that consists of these parts.
+pub fn append(bytes: &mut Vec<u8>, parts: [&[u8]; 2]) {
     let length = parts[0].len() + parts[1].len();
-    let mut bytes = Vec::with_capacity(4 + length);
+    bytes.reserve(4 + length);
     bytes.extend_from_slice(&(length as u32).to_le_bytes());
     for part in parts {
         bytes.extend_from_slice(part);
     }
-    to.write_all(&bytes).await?;
+}
+
+/// Writes whole frames.
+pub async fn send(to: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> io::Result<()> {
+    to.write_all(frames).await?;
     to.flush().await
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use ringlane_cluster_core::control::ControlMessage;
 use ringlane_cluster_core::wire::bytes_of;
 use ringlane_cluster_core::{NodeId, Start};
-use tokio::io::{ReadHalf, split};
+use tokio::io::{BufReader, ReadHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -27,8 +27,8 @@ const REST: Duration = Duration::from_millis(100);
 /// A connection without a reply for this long is reopened.
 const SILENT_MAX: Duration = Duration::from_millis(1500);
 
-/// How often a quiet connection is checked.
-const LOOK: Duration = Duration::from_millis(250);
+/// Requests that are waiting share one write until it has this size.
+const WRITE_BYTES: usize = 16 << 10;
 
 /// How long writing a frame may take.
 const WRITE_MAX: Duration = Duration::from_secs(1);
@@ -221,9 +221,15 @@ struct Calls {
 
 impl Calls {
     async fn next(&mut self) -> Option<Call> {
-        let call = self.taken.recv().await?;
+        self.taken.recv().await.inspect(|call| self.note_taken(call))
+    }
+
+    fn next_waiting(&mut self) -> Option<Call> {
+        self.taken.try_recv().ok().inspect(|call| self.note_taken(call))
+    }
+
+    fn note_taken(&self, call: &Call) {
         self.queued_bytes.fetch_sub(call.bytes.len(), Ordering::Relaxed);
-        Some(call)
     }
 }
 
@@ -234,10 +240,12 @@ struct Open {
 }
 
 impl Open {
-    fn is_silent(&self, silent_max: Duration) -> bool {
-        let oldest = self.answers.values().next();
-        oldest.is_some_and(|(asked_at, _)| asked_at.elapsed() > silent_max)
-            && self.heard_at.elapsed() > silent_max
+    /// When the connection ends for silence or idleness, unless a request or a reply comes first.
+    fn ends_at(&self, last_asked_at: Instant, silent_max: Duration) -> Instant {
+        match self.answers.values().next() {
+            Some((asked_at, _)) => self.heard_at.max(*asked_at) + silent_max,
+            None => last_asked_at + IDLE_MAX,
+        }
     }
 }
 
@@ -249,33 +257,39 @@ async fn speak(stream: Stream, first: Call, calls: &mut Calls, silent_max: Durat
     let mut hears = tokio::spawn(hear(read, Arc::clone(&open)));
     let (mut next, mut number, mut asked_at) = (Some(first), 0u64, Instant::now());
     loop {
-        if let Some(Call { bytes, answer }) = next.take() {
+        let mut frames = Vec::new();
+        while let Some(Call { bytes, answer }) = next.take() {
             (number, asked_at) = (number + 1, Instant::now());
             lock(&open).answers.insert(number, (asked_at, answer));
-            let number = number.to_le_bytes();
-            let written = frame::write(&mut write, [&number, &bytes]);
-            if !matches!(timeout(WRITE_MAX, written).await, Ok(Ok(()))) {
-                break;
+            frame::append(&mut frames, [&number.to_le_bytes(), &bytes]);
+            if frames.len() < WRITE_BYTES {
+                next = calls.next_waiting();
             }
         }
+        if !frames.is_empty()
+            && !matches!(timeout(WRITE_MAX, frame::send(&mut write, &frames)).await, Ok(Ok(())))
+        {
+            break;
+        }
+        let ends_at = lock(&open).ends_at(asked_at, silent_max);
         tokio::select! {
             _ = &mut hears => return,
             call = calls.next() => match call {
                 Some(call) => next = Some(call),
                 None => break,
             },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep_until(ends_at.into()) => {}
         }
         let open = lock(&open);
-        let is_idle = open.answers.is_empty() && asked_at.elapsed() > IDLE_MAX;
-        if is_idle || open.is_silent(silent_max) || open.answers.len() > CALLS_MAX {
+        if Instant::now() >= open.ends_at(asked_at, silent_max) || open.answers.len() > CALLS_MAX {
             break;
         }
     }
     hears.abort();
 }
 
-async fn hear(mut read: ReadHalf<Stream>, open: Arc<Mutex<Open>>) {
+async fn hear(read: ReadHalf<Stream>, open: Arc<Mutex<Open>>) {
+    let mut read = BufReader::new(read);
     while let Ok(bytes) = frame::read(&mut read, ANSWER_BYTES_MAX).await {
         let Some((number, answer)) = read_answer(&bytes) else { return };
         let mut open = lock(&open);

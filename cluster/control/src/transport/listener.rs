@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::Link;
 use ringlane_cluster_core::wire::{Reader, Wire, bytes_of, read_whole};
-use tokio::io::{AsyncWriteExt, WriteHalf, split};
+use tokio::io::{AsyncWriteExt, BufReader, WriteHalf, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::time::timeout;
@@ -166,7 +166,8 @@ async fn serve(mut stream: Stream, introduction: Introduction, shared: Arc<Share
 /// command line.
 async fn answer_all(stream: Stream, guest: Option<Guest>, shared: Arc<Shared>) {
     let is_plain = stream.is_plain();
-    let (mut read, write) = split(stream);
+    let (read, write) = split(stream);
+    let mut read = BufReader::new(read);
     let write = Arc::new(Mutex::new(write));
     let open = Arc::new(Semaphore::new(OPEN_MAX));
     while let Ok(Ok(bytes)) = timeout(IDLE_MAX, frame::read(&mut read, REQUEST_BYTES_MAX)).await {
