@@ -39,7 +39,7 @@ pub use group::{GROUP_BYTES_MAX, Group};
 pub use links::MESSAGE_BYTES_MAX;
 pub use outgoing::SLICE_BYTES;
 pub use pending_ack::{ACK_MS_MAX, Kept, Level, PendingAck};
-pub use ringlane_cluster_core::lane::TURN_MS_MAX;
+pub use ringlane_cluster_core::lane::{CALM_TURN_MS_MAX, TURN_MS_MAX};
 pub use steady::DELAY_MS;
 
 use std::collections::VecDeque;
@@ -83,6 +83,8 @@ pub struct Replicas {
     /// This lane's share of the node's replication logs.
     log_bytes_max: usize,
     stats: Stats,
+    /// Grows with each message about shards that arrives.
+    heard: u64,
     /// The time of the latest turn or batch.
     now: Millis,
     records: disk::Records,
@@ -147,6 +149,7 @@ impl Replicas {
             layout_since: Version::default(),
             log_bytes_max,
             stats: Stats::default(),
+            heard: 0,
             now: Millis(0),
             records: disk::Records::default(),
             found,
@@ -232,7 +235,7 @@ impl Replicas {
     ) -> Result<(), Malformed> {
         let mut batch = Batch::open(message)?;
         let ahead_ms = (store.now().steady.0 as i64).wrapping_sub(batch.steady.0 as i64);
-        self.memory.heard_from(from, false, now);
+        let heard_before = self.heard;
         self.report_losses(store, now);
         self.now = now;
         loop {
@@ -241,7 +244,7 @@ impl Replicas {
             let input = match replication_message? {
                 ReplicationMessage::Ask(sent) => {
                     self.links.asked(from, sent);
-                    self.memory.heard_from(from, true, now);
+                    self.memory.note_probe(from);
                     LaneInput::Ping { from, ping: Ping::Ask }
                 }
                 ReplicationMessage::Answer(taken) => {
@@ -250,10 +253,12 @@ impl Replicas {
                     LaneInput::Ping { from, ping: Ping::Answer }
                 }
                 ReplicationMessage::Shard { shard, mut message } => {
+                    self.heard += 1;
                     group::set_clock(&mut message, ahead_ms)?;
                     LaneInput::Message { from, shard, message }
                 }
                 ReplicationMessage::Rest { number, shard, mut message } => {
+                    self.heard += 1;
                     if !self.links.complete(from, number, &mut message) {
                         continue; // It is said again.
                     }
@@ -273,6 +278,7 @@ impl Replicas {
                     continue;
                 }
                 ReplicationMessage::Part(part) => {
+                    self.heard += 1;
                     self.links.take_part(from, &part)?;
                     continue;
                 }
@@ -280,6 +286,7 @@ impl Replicas {
             self.lane.step(input, now, &mut self.out);
             self.act(store, now, outputs);
         }
+        self.memory.heard_from(from, self.heard != heard_before, now);
         Ok(())
     }
 
@@ -304,7 +311,7 @@ impl Replicas {
     }
 
     /// Ends a turn: takes the store's new effect groups and sends what is due. It is cheap if there is nothing to do.
-    /// An idle lane wakes up for it every `TURN_MS_MAX`.
+    /// An idle lane wakes up for it every `TURN_MS_MAX`, or every `CALM_TURN_MS_MAX` while `is_calm` holds.
     pub fn turn(&mut self, store: &mut Store, now: Millis, outputs: &mut Outputs) {
         self.now = now;
         self.note(store);
@@ -328,6 +335,22 @@ impl Replicas {
         }
         let ack_of = |shard| self.lane.replica(shard)?.ack();
         self.links.send_delayed(ack_of, (store.now().steady, now), outputs);
+    }
+
+    /// Whether nothing waits for a time or a reply after this turn.
+    pub fn is_calm(&self) -> bool {
+        self.lane.is_calm()
+            && self.ending.is_empty()
+            && self.outgoing.is_idle()
+            && !self.shadow.is_needed()
+            && self.links.is_calm()
+            && self.rounds.is_calm(self.now)
+            && self.memory.is_calm()
+    }
+
+    /// A number that changes with all traffic about shards, but not with pings or notes about memory.
+    pub fn activity(&self) -> u64 {
+        self.stats.written + self.heard
     }
 
     /// Gives the pacer the demands of replicas, and sends this node's demand and this lane's supplies where they are

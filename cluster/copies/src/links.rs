@@ -298,6 +298,10 @@ impl Links {
         self.has_delayed || !self.urgent.is_empty()
     }
 
+    pub fn is_calm(&self) -> bool {
+        !self.has_delayed() && !self.owes_acks && !self.is_sync_awaited()
+    }
+
     #[inline]
     pub fn delay_append(&mut self, to: Member, append: &Append<'_>) {
         let link = self.peers.entry(to).or_default();

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use ringlane_base::{Millis, ShardSet};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::batch::MemoryNote;
-use ringlane_cluster_core::lane::Lane;
+use ringlane_cluster_core::lane::{Lane, PROBE_MS};
 use ringlane_cluster_core::rules::{Rule, holds};
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire};
 use ringlane_store::{ClassSet, Demand, HolderId, Lag, Laps, Pacer, Store, Supply};
@@ -25,8 +25,8 @@ pub const AGAIN_MS: u64 = 100;
 /// A primary that has sent nothing for so long while a demand is unmet is not counted on.
 const SILENT_MS: u64 = 1000;
 
-/// While a node has at least this much room, a change of less than the room divided by `ROOM_DIVISOR` is reported only
-/// every `SLIGHT_MS`. The room of an idle node changes slightly all the time.
+/// A change of less than the room divided by `ROOM_DIVISOR` is slight. The room of an idle node changes slightly all the
+/// time, so only primaries that send changes are told. With at least this much room, they are told every `SLIGHT_MS`.
 const AMPLE_ROOM_BYTES: u64 = 64 << 20;
 const ROOM_DIVISOR: u64 = 64;
 const SLIGHT_MS: u64 = 1000;
@@ -91,6 +91,8 @@ struct Primary {
     sent: Option<(Demand, Millis)>,
     /// It has sent something since the last demand, so that demand's room may be used up.
     has_spoken: bool,
+    /// That included messages about shards.
+    has_sent_changes: bool,
     wants_demand: bool,
 }
 
@@ -105,6 +107,8 @@ pub struct MemoryLinks {
     /// Something has happened since the last exchange, which went by this demand.
     has_news: bool,
     exchanged: Option<(Demand, Millis)>,
+    /// When all supplies were last compared with their reports. They can change without any message from a holder.
+    reviewed_at: Millis,
     /// Changes wait to be sent to a holder, so each turn may make a report due.
     has_pending_delivery: bool,
 }
@@ -158,16 +162,34 @@ impl MemoryLinks {
         (self.has_new_supply, self.has_news) = (true, true);
     }
 
-    /// A batch has come from a lane. If it contains a ping, both sides repeat their last message.
-    pub fn heard_from(&mut self, from: Member, is_probe: bool, now: Millis) {
+    /// A batch has come from a lane. `has_changes` means that it has messages about shards.
+    pub fn heard_from(&mut self, from: Member, has_changes: bool, now: Millis) {
         if let Some(primary) = self.primaries.get_mut(&from) {
             (primary.has_spoken, primary.silent_since) = (true, now);
-            primary.wants_demand |= is_probe;
+            primary.has_sent_changes |= has_changes;
         }
         if let Some(holder) = self.holders.get_mut(&from) {
-            holder.wants_report = true;
+            holder.wants_report |= has_changes;
         }
-        self.has_news |= is_probe;
+    }
+
+    /// A primary has sent a ping. The demand is repeated then, and the primary answers it with its supply.
+    pub fn note_probe(&mut self, from: Member) {
+        if let Some(primary) = self.primaries.get_mut(&from) {
+            (primary.wants_demand, self.has_news) = (true, true);
+        }
+    }
+
+    /// Whether no message waits for its time or for an answer.
+    pub fn is_calm(&self) -> bool {
+        let is_answered =
+            |it: &Primary| it.sent.is_none() || (it.supply.is_some() && !it.has_unmet_demand());
+        // In the layout `single`, only the first lane has links, and the others never take their news.
+        let has_links = !self.primaries.is_empty() || !self.holders.is_empty();
+        (!self.has_news || !has_links)
+            && !self.has_pending_delivery
+            && self.primaries.values().all(is_answered)
+            && self.holders.values().all(|it| it.demand.is_none() || !it.wants_report)
     }
 
     pub fn hear(&mut self, from: Member, note: &MemoryNote) -> Result<(), Malformed> {
@@ -182,7 +204,7 @@ impl MemoryLinks {
             if let Some(holder) =
                 self.holders.get_mut(&from).filter(|_| holds(Rule::EvictForReplicas))
             {
-                (holder.demand, holder.is_new) = (Some(demand), true);
+                (holder.demand, holder.is_new, holder.wants_report) = (Some(demand), true, true);
             }
         }
         self.has_news = true;
@@ -280,10 +302,14 @@ impl MemoryLinks {
             let refuses_writes = demand.refuses_writes && primary.may_be_refused(is_settled);
             let demand = Demand { refuses_writes, ..demand };
             if primary.is_due(demand, now) {
-                (primary.sent, primary.has_spoken, primary.wants_demand) =
-                    (Some((demand, now)), false, false);
+                (primary.sent, primary.wants_demand) = (Some((demand, now)), false);
+                (primary.has_spoken, primary.has_sent_changes) = (false, false);
                 messages.push((*member, write_demand(demand)));
             }
+        }
+        let reviews = now.0.abs_diff(self.reviewed_at.0) >= PROBE_MS;
+        if reviews {
+            self.reviewed_at = now;
         }
         for (member, holder) in &mut self.holders {
             if !lane.works(*member) {
@@ -304,8 +330,10 @@ impl MemoryLinks {
             let is_due = holder.reported.is_none_or(|(supply, at)| {
                 supply.done != done || (holder.wants_report && now.since(at) >= AGAIN_MS)
             });
-            if let Some(supply) = is_due.then(|| evictor.supply(holder.id)).flatten() {
-                let supply = Supply { done, ..supply };
+            let supply = (is_due || reviews).then(|| evictor.supply(holder.id)).flatten();
+            if let Some(supply) = supply.map(|supply| Supply { done, ..supply })
+                && (is_due || holder.reported.is_some_and(|(reported, _)| reported != supply))
+            {
                 (holder.reported, holder.wants_report) = (Some((supply, now)), false);
                 messages.push((*member, write_supply(supply)));
             }
@@ -336,13 +364,15 @@ impl Primary {
         let is_urgent =
             Demand { room: sent.room, ..demand } != sent || (demand.room == 0) != (sent.room == 0);
         let is_unanswered = self.supply.is_none_or(|supply| supply.done != demand.laps);
-        let can_wait = !demand.is_nearly_full
-            && demand.room >= AMPLE_ROOM_BYTES
-            && demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR
-            && now.since(at) < SLIGHT_MS;
+        let is_room_due = if demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR {
+            let is_ample = !demand.is_nearly_full && demand.room >= AMPLE_ROOM_BYTES;
+            self.has_sent_changes && (!is_ample || now.since(at) >= SLIGHT_MS)
+        } else {
+            self.has_spoken || now.since(at) >= PROBE_MS
+        };
         is_urgent
             || self.wants_demand
-            || (self.has_spoken && demand != sent && !can_wait)
+            || (demand != sent && is_room_due)
             || (is_unanswered && now.since(at) >= AGAIN_MS)
     }
 }
@@ -421,9 +451,30 @@ mod tests {
             let primary = Primary {
                 sent: Some((demand(before), Millis(0))),
                 has_spoken: true,
+                has_sent_changes: true,
+                supply: Some(Supply::default()),
                 ..Primary::default()
             };
             assert_eq!(primary.is_due(demand(after), Millis(after_ms)), is_due, "{before} {after}");
+        }
+    }
+
+    #[test]
+    fn a_primary_that_sends_no_changes_learns_only_of_much_more_or_less_room() {
+        for (after, has_spoken, after_ms, is_due) in [
+            (899, true, 10 * PROBE_MS, false),
+            (800, true, 1, true),
+            (800, false, 1, false),
+            (800, false, PROBE_MS, true),
+        ] {
+            let demand = |mebibytes: u64| Demand { room: mebibytes << 20, ..Demand::default() };
+            let (sent, supply) = (Some((demand(900), Millis(0))), Some(Supply::default()));
+            let primary = Primary { sent, supply, has_spoken, ..Primary::default() };
+            assert_eq!(
+                primary.is_due(demand(after), Millis(after_ms)),
+                is_due,
+                "{after} {after_ms}"
+            );
         }
     }
 

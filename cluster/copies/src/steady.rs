@@ -73,6 +73,7 @@ impl Replicas {
         if messages.is_empty() {
             return result;
         }
+        self.heard += 1;
         self.lane.heard(from, now, &mut self.out);
         self.act(store, now, outputs);
         let (mut run, mut taken, mut is_urgent) = (Run::new(), ShardSet::default(), false);

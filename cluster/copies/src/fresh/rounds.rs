@@ -73,6 +73,11 @@ impl Rounds {
         (self.questions, self.asked) = Default::default();
     }
 
+    /// Whether it has stopped asking.
+    pub fn is_calm(&self, now: Millis) -> bool {
+        now >= self.asks_until
+    }
+
     pub fn hear_question(&mut self, from: Member, moment: u64) {
         // Without a lease, another node may be the primary already.
         if self.has_lease || !holds(Rule::AnswerUnderLease) {

@@ -191,6 +191,10 @@ impl<P: Payload> Lane<P> {
         out.shards.push((shard, Output::Forget));
     }
 
+    pub(super) fn has_new_inventory(&self) -> bool {
+        self.may_append && self.journal.reported_at.is_none()
+    }
+
     /// Gives up overdue found replicas and reports the inventory, if that is due.
     pub(super) fn report_inventory(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
         let is_recent = |at: Millis| now >= at && now.since(at) < REPEAT_MS;

@@ -2,6 +2,7 @@
 //! of the shard table, applies flow control, and detects peers that have fallen silent.
 
 mod journal;
+mod probes;
 
 use std::collections::BTreeMap;
 
@@ -19,16 +20,17 @@ use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
 use crate::zones::Zone;
 use journal::Journaling;
+pub use probes::PROBE_MS;
+use probes::Probes;
 
 /// A link without a reply for this long counts as broken. A longer `failure-timeout` stretches this time.
 pub const SILENT_MS: u64 = 500;
 
-/// How often a peer is pinged while a reply is outstanding, and otherwise.
-const PING_MS: u64 = 100;
-const PROBE_MS: u64 = 2000;
-
-/// The longest time between two turns of an idle lane, in which replicas with pending work are checked.
+/// The longest time between two turns of a lane, in which replicas with pending work are checked.
 pub const TURN_MS_MAX: u64 = 50;
+
+/// The same while the lane `is_calm`.
+pub const CALM_TURN_MS_MAX: u64 = 500;
 
 /// The maximum number of replicas handled in one turn, at a few microseconds each. A new node or a change of primaries
 /// can affect all of them at once.
@@ -139,6 +141,7 @@ pub struct Lane<P> {
     next: Shard,
     swept_at: Option<Millis>,
     links: BTreeMap<Member, Link>,
+    probes: Probes,
     limits: LaneLimits,
     silent_ms_max: u64,
     resigns: bool,
@@ -170,10 +173,37 @@ struct Link {
     /// When the oldest unanswered message was sent.
     owed_since: Option<Millis>,
     works: bool,
+    /// It has carried more than pings since the last one, or its rows may have changed.
+    is_used: bool,
     /// How many more bytes may be sent.
     room: usize,
     /// The shards that have a long message in flight.
     long: Vec<Shard>,
+}
+
+impl Link {
+    fn new(room: usize, now: Millis) -> Self {
+        Self {
+            heard_at: now,
+            asked_at: now,
+            owed_since: None,
+            works: true,
+            is_used: true,
+            room,
+            long: Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn note_sent(&mut self, now: Millis) {
+        self.owed_since.get_or_insert(now);
+        self.is_used = true;
+    }
+
+    /// Whether it is broken or full, or carries a long message.
+    fn is_strained(&self) -> bool {
+        !self.works || self.room == 0 || !self.long.is_empty()
+    }
 }
 
 impl<P: Payload> Lane<P> {
@@ -200,6 +230,7 @@ impl<P: Payload> Lane<P> {
             next: Shard::all().next().expect("there are shards"),
             swept_at: None,
             links: BTreeMap::new(),
+            probes: Probes::default(),
             limits,
             silent_ms_max: SILENT_MS,
             resigns: false,
@@ -226,6 +257,14 @@ impl<P: Payload> Lane<P> {
     /// Whether the next turn is to come at once.
     pub fn has_more(&self) -> bool {
         self.has_more
+    }
+
+    /// Whether nothing waits for a time or a reply, so that a turn every `CALM_TURN_MS_MAX` is enough.
+    pub fn is_calm(&self) -> bool {
+        !self.has_news
+            && (self.touched | self.waits | self.appended | self.unpruned).is_empty()
+            && !self.has_new_inventory()
+            && self.links.values().all(|link| link.owed_since.is_none() && !link.is_strained())
     }
 
     pub fn me(&self) -> Member {
@@ -289,7 +328,7 @@ impl<P: Payload> Lane<P> {
                 self.links.get_mut(&to).filter(|it| it.room > 0 && !it.long.contains(&shard));
             let Some(link) = link else { return false };
             link.room = link.room.saturating_sub(group.bytes.len());
-            link.owed_since.get_or_insert(now);
+            link.note_sent(now);
             send(to, append);
             true
         });
@@ -454,14 +493,9 @@ impl<P: Payload> Lane<P> {
         for assignment in &replica.row().assignments {
             *self.peers.entry(assignment.member).or_default() += 1;
             if replica.primary_epoch().is_some() && assignment.member != self.me {
-                let link = self.links.entry(assignment.member).or_insert_with(|| Link {
-                    heard_at: now,
-                    asked_at: now,
-                    owed_since: None,
-                    works: true,
-                    room: self.limits.link_bytes,
-                    long: Vec::new(),
-                });
+                let new = || Link::new(self.limits.link_bytes, now);
+                let link = self.links.entry(assignment.member).or_insert_with(new);
+                link.is_used = true;
                 broken.extend((!link.works).then_some(assignment.member));
             }
         }
@@ -549,7 +583,7 @@ impl<P: Payload> Lane<P> {
             for (_, output) in &out.shards[said..] {
                 let Output::Send { to, message } = output else { continue };
                 let Some(link) = links.get_mut(to) else { continue };
-                link.owed_since.get_or_insert(now);
+                link.note_sent(now);
                 if message.long().is_some() {
                     link.long.push(shard);
                 } else if link.room > 0 {
@@ -566,15 +600,9 @@ impl<P: Payload> Lane<P> {
     }
 
     fn look_after_links(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
+        self.probes.ask(&mut self.links, now, |member| out.pings.push((member, Ping::Ask)));
         let mut broken = Vec::new();
         for (member, link) in &mut self.links {
-            let is_late = link.owed_since.is_some_and(|since| now.since(since) >= PING_MS);
-            let is_busy = is_late || !link.works || link.room == 0 || !link.long.is_empty();
-            if now.since(link.asked_at) >= if is_busy { PING_MS } else { PROBE_MS } {
-                link.asked_at = now;
-                link.owed_since.get_or_insert(now);
-                out.pings.push((*member, Ping::Ask));
-            }
             if link.works && link.owed_since.is_some_and(|it| now.since(it) >= self.silent_ms_max) {
                 link.works = false;
                 broken.push((link.heard_at, *member));
