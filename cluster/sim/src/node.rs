@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use ringlane_base::{Database, Due, LaneId, Millis, Now};
-use ringlane_cluster_copies::{DELAY_MS, Level, Outputs, Replicas};
+use ringlane_cluster_copies::{CALM_TURN_MS_MAX, DELAY_MS, Level, Outputs, Replicas};
 use ringlane_cluster_core::control::{Control, ControlInput, ControlMessage, ControlOutput};
 use ringlane_cluster_core::election::Election;
 use ringlane_cluster_core::identity::Identity;
@@ -130,6 +130,8 @@ pub struct Node {
     /// None: its store has no limit.
     pub memory: Option<Memory>,
     reported_at: Millis,
+    /// When the lane last had a turn that no packet had caused.
+    ticked_at: Millis,
     pub me: Member,
     pub replicas: Replicas,
     names: Names,
@@ -173,6 +175,7 @@ impl Node {
                 .policy
                 .map(|policy| Memory::new((plan.weights[at] << 20) as usize, policy)),
             reported_at: Millis(0),
+            ticked_at: Millis(0),
             me,
             replicas,
             names,
@@ -224,7 +227,12 @@ impl Node {
             });
         }
         self.take_back(now, outputs);
-        self.turn(now, outputs);
+        // Like a real lane, it has few turns while it is calm.
+        let rests = self.memory.is_none() && self.replicas.is_calm() && !self.store.has_groups();
+        if !rests || now.0.abs_diff(self.ticked_at.0) >= CALM_TURN_MS_MAX {
+            self.ticked_at = now;
+            self.turn(now, outputs);
+        }
         self.tell(ControlInput::Lanes(self.lane_read), now, outputs);
         self.tell(ControlInput::Tick { voters }, now, outputs);
         if let Some(memory) =
