@@ -332,7 +332,18 @@ impl Ring {
     pub fn enter(&mut self, wait: bool) -> io::Result<()> {
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.enter(wait),
-            Kernel::Epoll(kernel) => kernel.enter(wait, &self.buffers),
+            Kernel::Epoll(kernel) => kernel.enter(if wait { -1 } else { 0 }, &self.buffers),
+        }
+    }
+
+    /// The same as `enter`, but it waits for this many milliseconds at most.
+    ///
+    /// # Errors
+    /// As for `enter`.
+    pub fn enter_within(&mut self, wait_ms: u16) -> io::Result<()> {
+        match &mut self.kernel {
+            Kernel::Uring(kernel) => kernel.enter_within(wait_ms),
+            Kernel::Epoll(kernel) => kernel.enter(wait_ms.into(), &self.buffers),
         }
     }
 

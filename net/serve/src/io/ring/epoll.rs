@@ -341,16 +341,16 @@ impl Epoll {
         self.has_alarm = true;
     }
 
-    /// Asks epoll what has come, and reads it.
-    pub fn enter(&mut self, wait: bool, buffers: &Buffers) -> io::Result<()> {
+    /// Asks epoll what has come, and reads it. A negative `wait_ms` is no limit.
+    pub fn enter(&mut self, wait_ms: i32, buffers: &Buffers) -> io::Result<()> {
         let has_work = !self.completions.is_empty()
             || self
                 .readable
                 .iter()
                 .zip(&self.free)
                 .any(|(queue, free)| !queue.is_empty() && !free.is_empty());
-        let sleep_ms = if self.has_alarm { ALARM_MS as i32 } else { -1 };
-        let timeout_ms = if wait && !has_work { sleep_ms } else { 0 };
+        let sleep_ms = if self.has_alarm { ALARM_MS as i32 } else { wait_ms };
+        let timeout_ms = if wait_ms != 0 && !has_work { sleep_ms } else { 0 };
         if std::mem::take(&mut self.has_alarm) {
             self.complete(Token::Alarm, 0);
         }

@@ -4,6 +4,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicU16, Ordering, fence};
+use std::time::Duration;
 
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
 
@@ -286,13 +287,17 @@ impl Uring {
                 None,
             )
         };
-        match result {
-            Ok(_) => Ok(()),
-            Err(error) => match error.raw_os_error() {
-                Some(libc::EINTR | libc::EBUSY | libc::EAGAIN | libc::ETIME) => Ok(()),
-                _ => Err(error),
-            },
+        check_entry(result)
+    }
+
+    pub fn enter_within(&mut self, wait_ms: u16) -> io::Result<()> {
+        if wait_ms == 0 {
+            return self.enter(false);
         }
+        self.publish_buffers();
+        let limit = types::Timespec::from(Duration::from_millis(wait_ms.into()));
+        let arguments = types::SubmitArgs::new().timespec(&limit);
+        check_entry(self.kernel.submitter().submit_with_args(1, &arguments))
     }
 
     pub fn reap(&mut self, into: &mut Vec<Completion>) {
@@ -317,6 +322,18 @@ impl Uring {
     fn publish_buffers(&mut self) {
         self.usual_buffers.publish();
         self.long_buffers.publish();
+    }
+}
+
+/// An interruption, a full completion queue and the end of a time limit are no failures.
+#[inline]
+fn check_entry(result: io::Result<usize>) -> io::Result<()> {
+    match result {
+        Ok(_) => Ok(()),
+        Err(error) => match error.raw_os_error() {
+            Some(libc::EINTR | libc::EBUSY | libc::EAGAIN | libc::ETIME) => Ok(()),
+            _ => Err(error),
+        },
     }
 }
 
