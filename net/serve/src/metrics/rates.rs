@@ -33,7 +33,12 @@ impl Rates {
                 return;
             }
         }
-        if self.samples.len() == Self::SAMPLES_MAX {
+        // A lane at rest takes fewer samples, which must not make the period longer.
+        let is_old =
+            |(at, _): &(u64, Totals)| now_ms - at > Self::INTERVAL_MS * Self::SAMPLES_MAX as u64;
+        while self.samples.len() == Self::SAMPLES_MAX
+            || (self.samples.len() > 1 && is_old(&self.samples[0]))
+        {
             self.samples.pop_front();
         }
         self.samples.push_back((now_ms, totals));
@@ -75,6 +80,10 @@ mod tests {
         let expected = Totals { operations: 500, bytes_in: 100, ..Totals::default() };
         assert_eq!(rates.per_second(), expected);
         assert_eq!(rates.samples.len(), Rates::SAMPLES_MAX);
+        for step in 8..13 {
+            rates.sample(1_000_000 + step * 500, Totals { operations: 2000, ..Totals::default() });
+        }
+        assert_eq!(rates.per_second(), Totals::default(), "rare samples cover the same period");
         rates.sample(5, Totals { operations: 9, ..Totals::default() });
         assert_eq!(rates.per_second(), Totals::default());
     }
