@@ -232,6 +232,11 @@ impl Link {
         Ok(())
     }
 
+    /// From when on `check_silence` has to be called with each tick, unless the peer owes a response.
+    pub fn silence_due_at(&self) -> Millis {
+        self.probed_at.unwrap_or(self.received_at.plus(PROBE_MS_IDLE))
+    }
+
     /// Decides what to do about a request link. `is_owed` means that the peer owes a response.
     pub fn check_silence(
         &mut self,
