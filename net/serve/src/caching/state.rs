@@ -52,6 +52,11 @@ impl Caching {
             && self.deliveries.count() == 0
     }
 
+    /// Whether no work waits for a time or a reply.
+    pub fn is_calm(&self) -> bool {
+        self.is_idle() && self.write_waits.is_empty()
+    }
+
     pub fn jobs(&mut self) -> &mut Jobs {
         &mut self.jobs
     }

@@ -22,7 +22,7 @@ use crate::metrics::names::command_name;
 /// Connections that a tick looks at for idleness.
 pub const IDLE_CHECKS_A_TICK: usize = 256;
 /// Milliseconds of idleness after which a connection gives its buffers back.
-const BUFFERS_KEPT_MS: u64 = 1000;
+pub const BUFFERS_KEPT_MS: u64 = 1000;
 /// Milliseconds that a connection which is to close may wait for its last replies to leave.
 const DRAINING_MS_MAX: u64 = 10_000;
 /// Milliseconds that a connection may wait for its client to read, while the client waits for it.
@@ -45,6 +45,24 @@ fn is_long_polling(connection: &Connection) -> bool {
         connection.session.last_command.and_then(|id| table::find(command_name(id).as_bytes()));
     connection.replies.places_waiting() > 0
         && last.is_some_and(|spec| spec.flags.contains(Flags::LONG_POLL))
+}
+
+/// When `check_idle` may next have to close a connection that stays silent, by the steady clock.
+pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
+    if connection.is_quiet() {
+        let is_exempt = connection.is_restricted() || connection.session.is_own_import;
+        let seconds = timeout_seconds.filter(|_| !is_exempt);
+        return seconds.map_or(u64::MAX, |it| connection.session.active_ms + u64::from(it) * 1000);
+    }
+    // The timeout of a blocked command is kept where it waits.
+    let only_blocks = connection.blocked.is_some()
+        && connection.phase == Phase::Open
+        && connection.caller.is_none()
+        && connection.output_len() == 0
+        && connection.replies.places_waiting() == 1
+        && connection.waits_for == WaitsFor::COMMAND
+        && connection.session.blocked_refusal().is_none();
+    if only_blocks { u64::MAX } else { 0 }
 }
 
 impl LaneState {

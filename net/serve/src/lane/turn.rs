@@ -13,6 +13,7 @@ mod inbox;
 mod links;
 mod push_barrier;
 mod relay;
+mod rest;
 mod sends;
 #[cfg(test)]
 mod simulation;
@@ -33,6 +34,7 @@ use activities::{BETWEEN_TURNS, EACH_TICK};
 use links::LinkSends;
 use push_barrier::PushBarrier;
 use relay::Relays;
+use rest::Rest;
 use ringlane_base::LaneId;
 use ringlane_store::Budget;
 use sends::Tried;
@@ -115,6 +117,7 @@ pub struct Lane {
     tried: Tried,
     tls: TlsWork,
     relays: Relays,
+    rest: Rest,
     dials: Dials,
     link_sends: LinkSends,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
@@ -171,6 +174,7 @@ impl Lane {
             tried: Tried::default(),
             tls: TlsWork::default(),
             relays: Relays::default(),
+            rest: Rest::default(),
             dials: Dials::default(),
             link_sends: LinkSends::default(),
             withheld: Vec::new(),
@@ -268,7 +272,11 @@ impl Lane {
     /// A failure of the ring itself, after which the lane cannot go on.
     pub fn turn(&mut self) -> std::io::Result<bool> {
         let wait = self.prepare_to_wait();
-        self.ring.enter(wait)?;
+        if self.rest.is_on() {
+            self.enter_at_rest(wait)?;
+        } else {
+            self.ring.enter(wait)?;
+        }
         if wait {
             self.state.shared.lines[self.state.lane.index()].doze.awake();
         }
@@ -385,7 +393,8 @@ impl Lane {
                 Token::Accept(listener_index) => self.accepted(listener_index, completion),
                 Token::Receive(id) => self.received(id, completion),
                 Token::Send(id) => self.sent(id, completion.result),
-                Token::Wake | Token::Ignore => {}
+                Token::Wake => self.rest.note_call(),
+                Token::Ignore => {}
                 Token::Alarm => self.link_sends.has_alarm = false,
                 Token::Doorbell => {
                     let mut count = [0; 8];
@@ -396,12 +405,13 @@ impl Lane {
                         self.called |= READ_INBOX;
                     }
                     if rung.for_a_look() {
+                        self.rest.note_call();
                         self.tick();
                     }
                 }
                 Token::Tick => {
                     self.tick();
-                    self.ring.set_tick();
+                    self.set_tick_or_rest();
                 }
             }
         }

@@ -59,6 +59,8 @@ pub struct LaneLine {
     pub taken_at_look: AtomicUsize,
     /// The lane wants to be woken after the memory controller's next check.
     pub waits_for_look: AtomicBool,
+    /// The lane has had no traffic for a while. It wakes the keeper and the disk thread when that ends.
+    pub is_resting: AtomicBool,
     pub drained: AtomicBool,
     /// The writes to this lane's keys that origins have not taken yet.
     pub undelivered: AtomicUsize,
@@ -384,6 +386,11 @@ impl Shared {
     /// Whether a lane refuses writes for want of memory.
     pub fn is_full(&self) -> bool {
         self.lines.iter().any(LaneLine::is_full)
+    }
+
+    /// Whether no lane has had traffic for a while.
+    pub fn is_at_rest(&self) -> bool {
+        self.lines.iter().all(|line| line.is_resting.load(Ordering::Acquire))
     }
 
     /// Puts the calling thread to sleep until the server is told to end.

@@ -14,6 +14,7 @@
 //! | file | responsibility |
 //! |---|---|
 //! | `state.rs` | holds the parts below, and reads them for metrics |
+//! | `calm.rs` | tells for how long those parts need no tick |
 //! | `adapter/` | passes the lane's events to the parts, and applies their outputs |
 //! | `outputs.rs` | what the parts ask the lane to do |
 //! | `table.rs` | the cluster's table, the lease, handovers, and the owner of each shard |
@@ -44,6 +45,7 @@
 
 pub mod adapter;
 mod blocking;
+mod calm;
 mod compression;
 mod demand;
 mod everywhere;

@@ -98,6 +98,10 @@ impl<Mark> ReplicaWaits<Mark> {
         Self { lane, waits: Vec::new(), deferred: Vec::new() }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.waits.is_empty() && self.deferred.is_empty()
+    }
+
     /// Starts a wait for a client of the lane `from`. `mark` returns None for a shard that has moved away. The answer
     /// is then 0 at once, because this lane no longer knows that shard's replicas.
     pub fn begin(

@@ -121,6 +121,11 @@ pub struct Blocked {
 }
 
 impl Blocked {
+    /// The earliest timeout, by the steady clock.
+    pub fn next_timeout(&self) -> Option<Millis> {
+        self.timeouts.first().map(|(at, _)| *at)
+    }
+
     /// The number of blocked commands whose keys are all here or that this lane coordinates. Each command counts once
     /// over all lanes.
     pub fn commands(&self) -> usize {

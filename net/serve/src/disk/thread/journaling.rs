@@ -195,6 +195,12 @@ impl Journaling {
         self.writer.iter_mut().for_each(Writer::note_copied);
     }
 
+    /// Whether the files are in order, and nothing is being written or synced.
+    pub fn is_calm(&self) -> bool {
+        let is_busy = |it: &Writer| it.is_syncing() || it.is_rewriting() || it.is_stalled();
+        !self.is_stale && self.outage.is_none() && !self.writer.as_ref().is_some_and(is_busy)
+    }
+
     /// Does what is due. `may_begin` allows a rewrite.
     pub fn tend(&mut self, may_begin: bool, live: &LiveSettings, server: &Server) {
         if self.failure.is_some() {

@@ -31,6 +31,10 @@ const FRAME_BYTES: usize = 1 << 20;
 /// The longest sleep while the clock can make something due.
 const TICK: Duration = Duration::from_millis(50);
 
+/// The same while the lanes rest, nothing is under way, and the last piece is so old that its sync has been due.
+const REST_TICK: Duration = Duration::from_millis(500);
+const QUIET: Duration = Duration::from_secs(2);
+
 /// How long the last save waits for the commands in progress.
 const IDLE_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -125,6 +129,7 @@ impl Persistence {
     }
 
     fn work_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        let mut taken_at = Instant::now();
         loop {
             let (has_more, live) = (self.take_pieces(), self.server.settings.live());
             self.tend(&live);
@@ -132,14 +137,23 @@ impl Persistence {
             if is_done(self) {
                 return;
             }
-            if !has_more
-                && (live.append_only || orders.counts_changes || self.saves_at_end.is_some())
-            {
-                std::thread::park_timeout(TICK);
-            } else if !has_more {
+            if has_more {
+                taken_at = Instant::now();
+            } else if live.append_only || orders.counts_changes || self.saves_at_end.is_some() {
+                let rests = taken_at.elapsed() >= QUIET && self.is_calm();
+                std::thread::park_timeout(if rests { REST_TICK } else { TICK });
+            } else {
                 std::thread::park();
             }
         }
+    }
+
+    fn is_calm(&self) -> bool {
+        self.server.shared.is_at_rest()
+            && self.saves_at_end.is_none()
+            && self.copy.is_none()
+            && self.saving.is_calm()
+            && self.journaling.is_calm()
     }
 
     /// Writes one frame. Returns false if there was nothing to take.

@@ -80,6 +80,10 @@ impl Saving {
         self.lacks_disk
     }
 
+    pub fn is_calm(&self) -> bool {
+        self.current.is_none()
+    }
+
     pub fn saved_copy(&self) -> u64 {
         self.saved.0
     }

@@ -1,7 +1,7 @@
 //! This table lists all of a lane's work. Each row is an activity, with the bound of one slice, a test whether a slice
 //! is due, and the function that runs it. The event loop follows the table, and a lane sleeps when no row is due.
 //! Deferred work therefore needs a row, or the lane would sleep while it is pending. The work itself is done in other
-//! files.
+//! files. A lane without traffic has few ticks, so work that waits for a time must also be known to `rest.rs`.
 //!
 //! | Section | When the next slice comes |
 //! |---|---|

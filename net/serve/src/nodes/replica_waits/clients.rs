@@ -69,6 +69,10 @@ pub struct ClientWaits {
 }
 
 impl ClientWaits {
+    pub fn is_empty(&self) -> bool {
+        self.asked.is_empty() && self.stalled.is_empty()
+    }
+
     /// Notes that each of these lanes owes an answer. `cap` is the count of the shards that were not asked about.
     pub fn note_asked(&mut self, gather: u32, wait: ClientWait, lanes: Vec<LaneId>, cap: u32) {
         self.asked.insert(gather, Asked { wait, owed: lanes.len(), lanes, least: u32::MAX, cap });

@@ -1,0 +1,45 @@
+//! This file tells a lane at rest when its part in the cluster next needs a tick.
+
+use ringlane_base::Millis;
+use ringlane_cluster_copies::Replicas;
+use ringlane_cluster_core::interface::Carries;
+
+use crate::nodes::link::Link;
+use crate::nodes::peers::Peer;
+use crate::nodes::state::{Counts, Nodes};
+
+impl Nodes {
+    /// A number that changes with requests, replicated changes and links, but not with probes.
+    pub fn activity(&self) -> u64 {
+        let Counts { sent, received, links_lost, links_made, .. } = self.counts();
+        sent + received + links_lost + links_made + self.replicas().map_or(0, Replicas::activity)
+    }
+
+    /// When the next tick is needed, on the clock that starts when the machine boots. It may be in the past.
+    pub fn calm_until(&self) -> Millis {
+        let is_calm = self.held.count() == 0
+            && self.pending_replies.count() == 0
+            && self.unconfirmed.count() == 0
+            && self.replica_waits.is_empty()
+            && self.client_waits.is_empty()
+            && self.newer_users.is_empty()
+            && self.table.handovers() == 0
+            && self.replicas().is_some_and(Replicas::is_calm)
+            && self.transport.peers().iter().all(|(_, peer)| self.is_calm_with(peer));
+        if !is_calm {
+            return Millis(0);
+        }
+        let links = self.all_links().iter().filter(|link| link.carries() == Carries::Requests);
+        links.map(Link::silence_due_at).min().unwrap_or(Millis(u64::MAX))
+    }
+
+    /// Whether a peer owes nothing, and no link to it is missing.
+    fn is_calm_with(&self, peer: &Peer) -> bool {
+        let demand = &peer.demand;
+        !peer.is_owed()
+            && !demand.is_closing()
+            && !demand.is_missing_for(0, self.now)
+            && (demand.link(Carries::Shards).is_some()
+                || !self.replication.shares_shard_with(peer.member))
+    }
+}
