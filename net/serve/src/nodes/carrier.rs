@@ -186,6 +186,10 @@ impl Carrier {
         }
     }
 
+    pub fn lacks_link(&self) -> bool {
+        self.links.values().any(|it| it.id.is_none())
+    }
+
     /// Whether an open link has had no channel for long. It is asked with each tick.
     pub fn is_unused(&mut self, to: Member, now: Millis) -> bool {
         self.links.get_mut(&to).is_some_and(|shared| {

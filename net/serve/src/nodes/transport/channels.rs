@@ -155,6 +155,11 @@ impl Transport {
         None
     }
 
+    /// Whether a channel of this node waits for a shared link of this lane to open.
+    pub fn lacks_shared_link(&self) -> bool {
+        self.carrier.lacks_link()
+    }
+
     /// Returns the links that the peer must have lost if it opens this channel.
     pub fn displaced_by(&mut self, carried: &Carried) -> [Option<ConnectionId>; 2] {
         let Content::Open { takes_over } = carried.content else { return [None; 2] };
