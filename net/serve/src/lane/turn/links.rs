@@ -29,6 +29,8 @@ pub(super) struct LinkSends {
     pub tried: Vec<ConnectionId>,
     /// The alarm for delayed messages to replicas and regions is set.
     pub has_alarm: bool,
+    /// How often the lane had received from clients when it last drove its links.
+    client_reads: u64,
 }
 
 impl Lane {
@@ -211,7 +213,10 @@ impl Lane {
         if self.state.disk.is_active() {
             self.hold_link_output();
         }
-        let has_requests = self.has_requests();
+        // While clients keep sending, the next turn is likely to add to the output. The lane does not sleep meanwhile.
+        let reads = self.state.stats.reads;
+        let has_read = std::mem::replace(&mut self.link_sends.client_reads, reads) != reads;
+        let has_requests = has_read || self.has_requests();
         if let Some(nodes) = self.state.nodes.as_mut().filter(|it| it.all_links().has_channels()) {
             nodes.transport_mut().drive_channels(has_requests, &mut self.state.outbox);
             // This turn's blocks have left already, and the carriers should not wait for the next.
