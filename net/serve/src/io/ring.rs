@@ -313,7 +313,22 @@ impl Ring {
         let wait = wait && !has_work;
         match &mut self.kernel {
             Kernel::Uring(kernel) => kernel.enter(wait),
-            Kernel::Epoll(kernel) => kernel.enter(wait, &self.buffers),
+            Kernel::Epoll(kernel) => kernel.enter(if wait { -1 } else { 0 }, &self.buffers),
+            Kernel::InMemory(_) => Ok(()),
+        }
+    }
+
+    /// The same as `enter`, but it waits for this many milliseconds at most.
+    ///
+    /// # Errors
+    /// As for `enter`.
+    pub fn enter_within(&mut self, wait_ms: u16) -> io::Result<()> {
+        if self.channels.is_active() && self.submit_trunks() {
+            return self.enter(false);
+        }
+        match &mut self.kernel {
+            Kernel::Uring(kernel) => kernel.enter_within(wait_ms),
+            Kernel::Epoll(kernel) => kernel.enter(wait_ms.into(), &self.buffers),
             Kernel::InMemory(_) => Ok(()),
         }
     }
