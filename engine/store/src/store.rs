@@ -65,6 +65,8 @@ pub struct Store {
     pub(crate) whole_max: Option<usize>,
     /// What is written now is never refused.
     pub(crate) passes_limit: bool,
+    /// `set_admitted`.
+    pub(crate) is_admitted: bool,
     pub(crate) stats: Stats,
     pub(crate) rng: fastrand::Rng,
     /// A bit for each slot that may have entries of the store's own.
@@ -170,6 +172,7 @@ impl Store {
             limits: Limits::default(),
             whole_max: None,
             passes_limit: false,
+            is_admitted: false,
             stats: Stats::default(),
             rng,
             occupied: vec![0; options.slots.len().div_ceil(64)],

@@ -200,15 +200,19 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let now = context.store.expiry_now();
     let restored = restored.without_due_fields(now);
-    let replaced = options.replace && context.store.remove(&key, Removal::Deleted);
     let Some(restored) = restored.filter(|_| expiry.is_none_or(|at| !at.is_due(now))) else {
-        if replaced {
+        if options.replace && context.store.remove(&key, Removal::Deleted) {
             context.notify(NoticeClasses::GENERIC, "del", &key);
         }
         context.reply.simple("OK");
         return Ok(());
     };
-    put(context.store, &key, &restored, body.len())?;
+    let room = room_for(&restored, body.len());
+    if options.replace {
+        replace(context.store, &key, &restored, room)?;
+    } else {
+        put(context.store, &key, &restored, room)?;
+    }
     if expiry.is_some() {
         context.store.set_expiry(&key, expiry);
     }
@@ -232,14 +236,42 @@ fn unreadable(body: &[u8], version: u16) -> CommandError {
     }
 }
 
+/// About how many bytes a value takes whose payload has so many.
+fn room_for(restored: &Restored, payload_bytes: usize) -> usize {
+    let room = payload_bytes + growth(&[b""]);
+    match restored {
+        Restored::Text(text) => text.len(),
+        Restored::List(_) | Restored::Set(_) | Restored::Sorted(_) | Restored::Hash(_) => room,
+        Restored::Stream(stream) => room.max(stream.bytes),
+    }
+}
+
+/// Makes the value at a key that may be there. Memory is refused before the old value is removed, or not at all.
+fn replace(
+    store: &mut Store,
+    key: &Key<'_>,
+    restored: &Restored,
+    room: usize,
+) -> Result<(), EditError> {
+    if store.exists(key) {
+        store.make_room_to_replace(key, room)?;
+    }
+    let was_admitted = store.is_admitted();
+    if store.remove(key, Removal::Deleted) {
+        store.set_admitted(true);
+    }
+    let result = put(store, key, restored, room);
+    store.set_admitted(was_admitted);
+    result
+}
+
 /// Makes the value at a key that is not there.
 fn put(
     store: &mut Store,
     key: &Key<'_>,
     restored: &Restored,
-    bytes: usize,
+    room: usize,
 ) -> Result<(), EditError> {
-    let room = bytes + growth(&[b""]);
     match restored {
         Restored::Text(text) => store.set(key, NewValue::Text(text), Expiry::Never)?,
         Restored::List(elements) => store.edit::<List, _>(key, room, |list| {
@@ -266,7 +298,6 @@ fn put(
             }
         })?,
         Restored::Stream(restored) => {
-            let room = room.max(restored.bytes);
             store.edit::<Stream, _>(key, room, |stream| restored.put(stream))?;
         }
     }

@@ -378,23 +378,20 @@ fn put_pairs(
     arguments: std::ops::Range<usize>,
     expiry: Expiry,
 ) -> Result<(), CommandError> {
-    let (first, passed) = (arguments.start, context.store.passes_limit());
-    if !passed
+    let was_admitted = context.store.is_admitted();
+    if !was_admitted
+        && !context.store.passes_limit()
         && context.store.can_never_hold(arguments.clone().map(|at| context.args[at].len()).sum())
     {
         return Err(CommandError::OutOfMemory);
     }
     let result = arguments.step_by(2).try_for_each(|index| {
         let (key, value) = (context.key(index), new_value(context.args, index + 1));
-        match put(context, &key, value, expiry) {
-            Err(CommandError::OutOfMemory) if index > first => {
-                context.store.set_passes_limit(true);
-                put(context, &key, value, expiry)
-            }
-            result => result,
-        }
+        put(context, &key, value, expiry)?;
+        context.store.set_admitted(true);
+        Ok(())
     });
-    context.store.set_passes_limit(passed);
+    context.store.set_admitted(was_admitted);
     result
 }
 

@@ -8,7 +8,7 @@ use ringlane_command::spec::{Access, Group};
 use ringlane_command::{Flags, Run, table};
 use ringlane_store::regions::{Allowance, Scan, Sent, State};
 use ringlane_store::wire::{Reader, Wire};
-use ringlane_store::{Budget, Class, Classes, Detail, Listener, Store};
+use ringlane_store::{Budget, Class, Classes, Detail, Limits, Listener, Policy, Store};
 
 use crate::support::{Lane, elements, words};
 
@@ -317,6 +317,43 @@ fn every_writing_command_reaches_another_region() {
                 "{line}"
             );
         }
+    }
+}
+
+/// The store has room for no further byte, or for at most one further key, so that a command may meet the limit halfway.
+#[test]
+fn a_command_that_is_refused_for_lack_of_memory_has_changed_nothing() {
+    let mut refused = BTreeSet::new();
+    for elements in [128, 3] {
+        for keys_more in [None, Some(0), Some(1)] {
+            for (before, line) in LINES.iter().chain(&[("SET y v;ZADD z 1 a", "RESTORE y 0")]) {
+                let mut lane = Replica::with(elements).lane;
+                for command in before.split(';').filter(|command| !command.is_empty()) {
+                    lane.say(command);
+                }
+                let mut words = words(&line.replace("TOKEN", &lane.store.clock().to_string()));
+                if words[0] == b"RESTORE" {
+                    words.extend([dumped(&mut lane, "z"), b"REPLACE".to_vec()]);
+                }
+                let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+                let earlier = all(&mut lane);
+                lane.store.take_effects();
+                lane.store.set_limits(Limits {
+                    bytes_max: keys_more.is_none().then_some(1),
+                    entries_max: keys_more.map(|more| lane.store.total_len() + more),
+                    policy: Policy::NoEviction,
+                });
+                if lane.refusal(&args).is_some() {
+                    refused.insert(table::resolve(&args).unwrap().name);
+                    assert!(lane.store.take_effects().is_empty(), "{line} behind {before:?}");
+                    assert_eq!(all(&mut lane), earlier, "{line} behind {before:?}");
+                }
+                assert!(!lane.store.is_admitted(), "{line} leaves the next command admitted");
+            }
+        }
+    }
+    for name in ["mset", "msetnx", "msetex", "restore", "rename", "smove", "lmove", "bitfield"] {
+        assert!(refused.contains(name), "{name} was never refused");
     }
 }
 

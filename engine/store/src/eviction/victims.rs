@@ -13,7 +13,7 @@ use crate::memory::slab::RELEASE_UNITS;
 use crate::store::Store;
 use crate::table::entry::{self, Entry};
 use crate::table::found::{Found, handle_at};
-use crate::{OutOfMemory, Policy, Removal};
+use crate::{Key, OutOfMemory, Policy, Removal};
 
 /// Entries that one choice looks at before it takes the least used of them.
 pub(crate) const LOOKS_MAX: usize = 512;
@@ -110,6 +110,15 @@ impl Store {
         made
     }
 
+    /// Makes room for a value of so many bytes that will take the place of the key's present value.
+    ///
+    /// # Errors
+    /// As for `make_room`.
+    pub fn make_room_to_replace(&mut self, key: &Key<'_>, bytes: usize) -> Result<(), OutOfMemory> {
+        let freed = self.find(key).map_or(0, |found| self.weight(found));
+        self.make_room(0, bytes.saturating_sub(freed), 0)
+    }
+
     #[cold]
     fn evict_for(
         &mut self,
@@ -129,6 +138,10 @@ impl Store {
         });
         if made.is_err() {
             if self.loading.overflows() {
+                return Ok(());
+            }
+            if self.is_admitted {
+                self.stats.forced += 1;
                 return Ok(());
             }
             self.note_refused();
@@ -159,11 +172,10 @@ impl Store {
     }
 
     /// Whether the store is above its limit and nothing can be evicted, so that every command that may add memory is
-    /// refused. It frees flushed data and evicts to find out, and costs nothing under policies that can always evict.
+    /// refused. It frees flushed data and evicts to find out, and costs next to nothing while eviction can make room.
     #[inline(always)]
     pub fn refuses_writes(&mut self) -> bool {
-        let policy = self.limits.policy;
-        if (policy != Policy::NoEviction && !policy.is_volatile()) || self.passes_limit {
+        if self.can_evict_enough() || self.passes_limit {
             return self.is_replica_full && !self.passes_limit;
         }
         if self.is_replica_full {
@@ -171,6 +183,20 @@ impl Store {
         }
         let Some(max) = self.limits.bytes_max else { return false };
         self.used_bytes() > max && self.make_bytes(0, 0, max).is_err() && !self.has_spillable()
+    }
+
+    /// Whether the policy is sure to find enough victims to get below the limit.
+    #[inline(always)]
+    fn can_evict_enough(&self) -> bool {
+        let (policy, queues) = (self.limits.policy, self.eviction.queues());
+        if policy == Policy::NoEviction || policy.is_volatile() || self.import_mode {
+            return false;
+        }
+        queues.kept.entries + queues.kept_expiring.entries == 0
+            || self.limits.bytes_max.is_none_or(|max| {
+                self.used_bytes().saturating_sub(queues.evictable().bytes + queues.cold().bytes)
+                    <= max
+            })
     }
 
     /// What the write would add to what is resident.

@@ -85,6 +85,19 @@ impl Store {
         self.passes_limit
     }
 
+    /// Sets whether the current command has been admitted as a whole, so that neither the limit nor a class may refuse
+    /// one of its writes. Unlike `set_passes_limit`, this does not postpone eviction.
+    #[inline]
+    pub fn set_admitted(&mut self, is_admitted: bool) {
+        self.is_admitted = is_admitted;
+    }
+
+    /// The value last given to `set_admitted`.
+    #[inline]
+    pub fn is_admitted(&self) -> bool {
+        self.is_admitted
+    }
+
     /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, dictionaries, the buffers of the
     /// cold file, wheels and ghosts.
     #[inline]
