@@ -51,6 +51,8 @@ pub struct LaneLine {
     pub clients: AtomicUsize,
     /// Writes are refused: the store has passed its limit, and nothing may be evicted.
     pub full: AtomicBool,
+    /// The classes in which the lane refuses writes, as the bits of a `ClassSet`.
+    pub full_classes: AtomicU64,
     /// Bytes that store and buffers may take, as the controller has decided. 0: no limit.
     pub budget: AtomicUsize,
     /// Bytes that the lane has ever allocated outside of its slab; wraps.
