@@ -1,8 +1,9 @@
 //! Refuses the writes that the class of a key does not allow, before their handlers run.
 
-use ringlane_base::{Database, Shard, Slot};
+use ringlane_base::Database;
 use ringlane_store::{
-    ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store, WriteMode,
+    ClassSet, ClassUses, DATABASES_MAX, Holder, Key, LeaseTerms, Lookup, OUTBOX_PREFIX, Store,
+    WriteMode,
 };
 
 use super::leases::origin_error;
@@ -14,10 +15,26 @@ const OF_OUTBOX: CommandError =
 
 /// # Errors
 /// The command would change a value without its origin, outside its home region, or to something other than a counter
-/// in a class of counters. Or its key has no URL at the origin, or its class has no memory left.
+/// in a class of counters. Or its key has no URL at the origin, or its class has no memory left. A command that has been
+/// admitted (`Store::set_admitted`) is never refused.
 #[inline(always)]
 pub fn check_write(
     store: &Store,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    database: Database,
+) -> Result<(), CommandError> {
+    check_write_across_lanes(store, ClassSet(0), spec, args, database)
+}
+
+/// Checks a command that also writes on other lanes, which have no memory left for the classes `full_elsewhere`.
+///
+/// # Errors
+/// As for `check_write`.
+#[inline(always)]
+pub fn check_write_across_lanes(
+    store: &Store,
+    full_elsewhere: ClassSet,
     spec: &CommandSpec,
     args: Args<'_>,
     database: Database,
@@ -28,7 +45,7 @@ pub fn check_write(
         && spec.access == Access::Write
         && !is_unrestricted(store, spec, args)
     {
-        return check_keys(store, spec, args, database);
+        return check_keys(store, full_elsewhere, spec, args, database);
     }
     Ok(())
 }
@@ -44,17 +61,20 @@ fn is_unrestricted(store: &Store, spec: &CommandSpec, args: Args<'_>) -> bool {
 #[inline(never)]
 fn check_keys(
     store: &Store,
+    full_elsewhere: ClassSet,
     spec: &CommandSpec,
     args: Args<'_>,
     selected: Database,
 ) -> Result<(), CommandError> {
-    if spec.runs_script() || spec.flags.contains(Flags::INVALIDATES) {
+    if spec.runs_script() || spec.flags.contains(Flags::INVALIDATES) || store.is_admitted() {
         return Ok(());
     }
+    let full = ClassSet(store.write_policy().full_classes.0 | full_elsewhere.0);
     for (number, index) in spec.keys_of(args).enumerate() {
         if !spec.key_flags[number.min(spec.key_flags.len() - 1)].starts_with("RO") {
             check_key(
                 store,
+                full,
                 spec,
                 spec.key_database(args, index, selected, DATABASES_MAX),
                 (args, index),
@@ -65,11 +85,12 @@ fn check_keys(
         .second_database
         .filter(|_| spec.keys == Keys::First)
         .and_then(|read| read(args, DATABASES_MAX));
-    target.map_or(Ok(()), |database| check_key(store, spec, database, (args, 1)))
+    target.map_or(Ok(()), |database| check_key(store, full, spec, database, (args, 1)))
 }
 
 fn check_key(
     store: &Store,
+    full: ClassSet,
     spec: &CommandSpec,
     database: Database,
     (args, position): (Args<'_>, usize),
@@ -101,11 +122,7 @@ fn check_key(
         store.write_policy().check_url(class, key).map_err(|reason| origin_error(&reason))?;
     }
     let needs_memory = spec.flags.contains(Flags::DENYOOM) || reaches_origin;
-    if needs_memory
-        && !spec.flags.contains(Flags::UNCLASSED)
-        && store.write_policy().full_classes.has(index)
-        && !may_be_halfway(store, spec, key)
-    {
+    if needs_memory && !spec.flags.contains(Flags::UNCLASSED) && full.has(index) {
         let limit = match (has_outbox, class.is_kept && class.share_percent > 0) {
             (true, true) => "its share of maxmemory, or outbox-max",
             (true, false) => "outbox-max",
@@ -118,13 +135,6 @@ fn check_key(
         )));
     }
     Ok(())
-}
-
-/// Whether this may be a later slice of a command on several keys, which was admitted as a whole and holds its slots.
-fn may_be_halfway(store: &Store, spec: &CommandSpec, key: &[u8]) -> bool {
-    (spec.overwrites_pairs() || spec.merge.is_by_key())
-        && store.passes_limit()
-        && store.has_pinned_slot(Shard::of(Slot::of(key)))
 }
 
 /// Checks a write whose condition has been met.

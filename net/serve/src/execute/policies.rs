@@ -1,14 +1,21 @@
 //! This module decides the consistency level of a command from its connection, its row and the classes of its keys. It also
 //! makes the checks that must precede queuing or splitting a command, so that a refusal changes nothing.
 
-use ringlane_cluster_copies::Level;
-use ringlane_command::caching::{Job, check_key_count, check_write};
-use ringlane_command::{CommandError, Flags, Keys};
+use std::sync::atomic::Ordering;
 
-use crate::caching::policy::class_level;
-use crate::execute::call::Call;
+use bytes::Bytes;
+use ringlane_base::Database;
+use ringlane_cluster_copies::Level;
+use ringlane_command::caching::{Job, check_key_count, check_write_across_lanes};
+use ringlane_command::{Access, CommandError, Flags, Keys};
+use ringlane_settings::LiveSettings;
+use ringlane_store::{ClassSet, ClassUses, Store};
+
+use crate::caching::policy::{class_level, writes_through};
+use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
+use crate::message::shared::{LaneLine, Shared};
 use crate::nodes::required_acks::NO_REPLICAS;
 use crate::rule::{Rule, holds};
 
@@ -22,18 +29,20 @@ pub(super) fn apply_policies(
     let Call { connection: id, spec, args, .. } = *call;
     if in_transaction {
         let transaction = state.connections.get(id).and_then(|it| it.transaction.as_ref());
-        check_write(
-            &state.store,
-            spec,
-            args,
-            transaction.map_or(options.database, |it| it.database),
+        let database = transaction.map_or(options.database, |it| it.database);
+        admit(
+            &mut state.store,
+            reach(&state.shared, &state.live, state.is_spread, call),
+            call,
+            database,
         )?;
     } else if spec.flags.contains(Flags::JOB) && !spec.flags.contains(Flags::REPORTS_LINKS) {
         Job::check_from_client(args, state.store.classes())?;
     } else if spec.flags.contains(Flags::INVALIDATES) {
         check_key_count(args)?;
-    } else if spec.keys != Keys::First {
-        check_write(&state.store, spec, args, options.database)?;
+    } else if spec.keys != Keys::First && spec.access == Access::Write {
+        let reach = reach(&state.shared, &state.live, state.is_spread, call);
+        admit(&mut state.store, reach, call, options.database)?;
     }
     let Some(nodes) = &state.nodes else { return Ok(()) };
     let connection = state.connections.get(id).expect("looked up by the caller");
@@ -63,6 +72,61 @@ pub(super) fn apply_policies(
             Some(_) if !spec.flags.contains(Flags::INVALIDATES) => return Err(NO_REPLICAS),
             Some(_) | None => {}
         }
+    }
+    Ok(())
+}
+
+/// The memory that a command with several keys may reach, apart from this lane's store.
+#[derive(Default)]
+struct Reach<'a> {
+    lanes: &'a [LaneLine],
+    maxmemory: Option<u64>,
+}
+
+/// Nothing is known in the layout `spread`, where the owner of the keys decides.
+fn reach<'a>(
+    shared: &'a Shared,
+    live: &LiveSettings,
+    is_spread: bool,
+    call: &Call<'_>,
+) -> Reach<'a> {
+    if is_spread || call.spec.keys == Keys::First {
+        return Reach::default();
+    }
+    let lanes: &[LaneLine] = match call.target {
+        Target::Here => &[],
+        Target::Lane(lane) => shared.lines.get(lane.index()).map_or(&[], std::slice::from_ref),
+        Target::Several | Target::Slices => &shared.lines,
+    };
+    Reach { lanes, maxmemory: live.maxmemory }
+}
+
+/// Admits a command on behalf of all lanes that it may reach. If it then runs in parts, these are not checked again
+/// (`Store::set_admitted`).
+fn admit(
+    store: &mut Store,
+    Reach { lanes, maxmemory }: Reach<'_>,
+    call: &Call<'_>,
+    database: Database,
+) -> Result<(), CommandError> {
+    let Call { spec, args, .. } = *call;
+    let mut full = ClassSet(0);
+    // Each lane has its own part of `outbox-max`.
+    if store.classes().uses(ClassUses::ORIGIN_WRITES) {
+        full.0 = lanes.iter().fold(0, |all, it| all | it.full_classes.load(Ordering::Relaxed));
+    }
+    check_write_across_lanes(store, full, spec, args, database)?;
+    if !spec.flags.contains(Flags::SETS_NEXT) {
+        return Ok(());
+    }
+    let long_bytes: usize = args.blobs().iter().map(Bytes::len).sum();
+    // Another lane checks a whole command for itself, but one that is written through arrives there in parts.
+    if maxmemory.is_some_and(|limit| long_bytes as u64 > limit)
+        || (writes_through(store.classes(), spec, args, database)
+            && lanes.iter().any(LaneLine::is_full))
+    {
+        store.note_refused();
+        return Err(CommandError::OutOfMemory);
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use crate::caching::policy::is_scattered;
 use crate::clients::waits::WaitsFor;
 use crate::cold::replies::{STREAMED_BYTES_MIN, slice_keys_max};
 use crate::execute::batch::OwnedCommand;
+use crate::execute::call::Target;
 use crate::execute::refusals::CROSS_SLOT;
 use crate::io::clock;
 use crate::io::reply::RespReply;
@@ -147,7 +148,12 @@ impl LaneState {
                 return self.bulk_commands.go_on(index, bulk);
             }
             Stage::Answered => return self.end_bulk(index, bulk),
-            Stage::Running => {}
+            // The commands that it has waited for may have filled the memory.
+            Stage::Locked if self.lacks_memory(Target::Several, false) => {
+                self.store.note_refused();
+                return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
+            }
+            Stage::Locked | Stage::Running => {}
             Stage::Releasing(group, from, ticket) => {
                 return self.release_some(index, bulk, (group, from), ticket);
             }
@@ -203,15 +209,16 @@ impl LaneState {
                 self.is_spread && self.nodes.as_ref().is_some_and(|it| !it.speaks(4));
             (overwrites || !has_old_nodes) && rule::holds(Rule::OneSlotRunsWhole)
         };
-        if !is_atomic || needs_origin || bulk.options.at_replica.is_some() {
-            return self.bulk_commands.go_on(index, bulk);
-        }
-        // None of its keys can be evicted before it has ended.
-        if bulk.spec.flags.contains(Flags::DENYOOM)
+        // The whole command is admitted, and may have to fit before any of its keys can be evicted.
+        if is_atomic
+            && bulk.spec.flags.contains(Flags::DENYOOM)
             && self.live.maxmemory.is_some_and(|limit| bytes as u64 > limit)
         {
             self.store.note_refused();
             return self.refuse_bulk(index, bulk, &CommandError::OutOfMemory);
+        }
+        if !is_atomic || needs_origin || bulk.options.at_replica.is_some() {
+            return self.bulk_commands.go_on(index, bulk);
         }
         if !has_several_slots {
             bulk.stage = Stage::Packing(Box::default());
@@ -230,7 +237,7 @@ impl LaneState {
         self.stats.note_error(error.to_string().as_bytes());
         bulk.reply.clear();
         RespReply::new(&mut bulk.reply, bulk.options.version).error_line(error);
-        self.end_bulk(index, bulk);
+        release_or_end(self, index, bulk);
     }
 
     /// Asks the next lane for its slots. When all have granted theirs, the pairs are written.
@@ -245,7 +252,7 @@ impl LaneState {
             }
             Next::Permit => return,
             Next::Taken => {
-                bulk.stage = Stage::Running;
+                bulk.stage = Stage::Locked;
                 return self.bulk_commands.due.push_back(index);
             }
         };
@@ -370,14 +377,8 @@ impl LaneState {
             return self.bulk_commands.due.push_back(index);
         }
         bulk.merged.finish(&mut bulk.reply);
-        if !bulk.groups.is_empty() {
-            let releases =
-                bulk.groups.iter().map(|(_, slots)| slots.len().div_ceil(RELEASE_SLOTS.get()));
-            bulk.stage = Stage::Releasing(0, 0, self.stream.draw(releases.sum(), &mut self.store));
-            return self.bulk_commands.due.push_back(index);
-        }
         let bulk = self.bulk_commands.under_way.take(index);
-        self.end_bulk(index, bulk);
+        release_or_end(self, index, bulk);
     }
 
     /// Frees some of the command's slots, once all pairs are written.
@@ -423,6 +424,16 @@ impl LaneState {
         }
         self.lift_barrier(bulk.connection);
     }
+}
+
+/// Ends a command whose reply is complete. If it holds slots, they are freed first.
+fn release_or_end(state: &mut LaneState, index: u32, mut bulk: Box<BulkCommand>) {
+    if bulk.groups.is_empty() {
+        return state.end_bulk(index, bulk);
+    }
+    let releases = bulk.groups.iter().map(|(_, slots)| slots.len().div_ceil(RELEASE_SLOTS.get()));
+    bulk.stage = Stage::Releasing(0, 0, state.stream.draw(releases.sum(), &mut state.store));
+    state.bulk_commands.go_on(index, bulk);
 }
 
 /// Surveys the next keys. Returns whether enough is known about all of them.

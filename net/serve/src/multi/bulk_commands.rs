@@ -42,6 +42,8 @@ pub(super) enum Stage {
     Answered,
     /// Lane after lane is asked for the slots, or the owner of the only slot has the transaction.
     Waiting,
+    /// It holds all its slots, and can still be refused.
+    Locked,
     /// The command runs, key by key.
     Running,
     /// The slots are being freed: the position of the lane, and of the next slot. Each release carries the ticket.

@@ -153,4 +153,5 @@ pub(super) fn apply_limits(state: &mut LaneState) {
     let full = classes
         .select(|index, class| (is_over(index, class) && class.is_kept) || has_full_outbox(class));
     state.store.set_class_limits(evicted, full);
+    shared.lines[state.lane.index()].full_classes.store(full.0, Ordering::Relaxed);
 }
