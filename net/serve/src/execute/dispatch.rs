@@ -828,18 +828,22 @@ impl LaneState {
             ReturnTo::Part { .. } | ReturnTo::Slice { .. } => {
                 let visit = Visit { counted: Counted::Part, ..visit };
                 // In a cluster the lane of the client does not know whether there is memory here.
-                let is_refused = self.is_spread && spec.flags.contains(Flags::DENYOOM);
+                let is_spread = self.is_spread;
+                let is_refused = is_spread && spec.flags.contains(Flags::DENYOOM);
                 self.tracking.begin_part(spec.merge == Merge::SpreadOk && !self.is_spread);
                 let ran = self.visit_store(&visit, (replies, ticks), |store, host, out| {
                     if is_refused && store.refuses_writes() {
                         RespReply::new(out, options.version).error_line(&CommandError::OutOfMemory);
                         return Outcome::Failed;
                     }
-                    // A command that holds its slots was held to the memory limit as a whole, and must not fail halfway.
+                    // Eviction finds few victims while a command holds very many slots.
                     let holds = matches!(return_to, ReturnTo::Slice { holds: true, .. });
                     let passed = store.passes_limit();
                     store.set_passes_limit(passed || holds);
+                    // On one node, and as a transaction, a command in parts was admitted as a whole.
+                    store.set_admitted(passed || !is_spread);
                     let ran = run_part(store, spec, args, routed, &options, host, out);
+                    store.set_admitted(false);
                     store.set_passes_limit(passed);
                     ran
                 });
