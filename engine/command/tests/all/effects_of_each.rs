@@ -352,7 +352,7 @@ fn a_command_that_is_refused_for_lack_of_memory_has_changed_nothing() {
             }
         }
     }
-    for name in ["mset", "msetnx", "msetex", "restore", "rename", "smove", "lmove", "bitfield"] {
+    for name in ["mset", "msetnx", "msetex", "restore", "rename", "smove", "blmove", "bitfield"] {
         assert!(refused.contains(name), "{name} was never refused");
     }
 }

@@ -4,7 +4,7 @@ use ringlane_base::{Clock, Due, Shard};
 
 use crate::cold::status::{Relief, Spill};
 use crate::eviction::ghosts::Origin;
-use crate::eviction::{Entries, Eviction, LEVEL, MAIN, USES, queue_bits, weight_of};
+use crate::eviction::{Entries, Eviction, LEVEL, MAIN, Queues, USES, queue_bits, weight_of};
 use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::memory::classes::PAGE_BYTES;
@@ -192,10 +192,14 @@ impl Store {
         if policy == Policy::NoEviction || policy.is_volatile() || self.import_mode {
             return false;
         }
+        let fits_without = |victims: Queues, max| {
+            self.used_bytes().saturating_sub(victims.evictable().bytes + victims.cold().bytes)
+                <= max
+        };
+        // The keys of replicas count too, since their primaries evict them, but adding them up takes time.
         queues.kept.entries + queues.kept_expiring.entries == 0
             || self.limits.bytes_max.is_none_or(|max| {
-                self.used_bytes().saturating_sub(queues.evictable().bytes + queues.cold().bytes)
-                    <= max
+                fits_without(queues, max) || fits_without(self.queues_of_all_roles(), max)
             })
     }
 
