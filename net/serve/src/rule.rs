@@ -33,6 +33,43 @@ pub enum Rule {
     LocksNeedMajority,
     /// A write is delivered from its outbox, even if its key has left the cache.
     ValueInOutbox,
+    /// Two commands cannot claim the same key.
+    ClaimsExcludeEachOther,
+    /// A request waits for a slot with claims.
+    RequestsWaitForClaims,
+    /// A command that needs a whole slot waits for its claims.
+    WholeSlotWaitsForClaims,
+    /// Only a few commands claim keys of a slot before it has been free again.
+    FewCommandsJoin,
+    /// A command that was refused gives back the later lanes before it waits.
+    GiveBackLaterLanes,
+    /// It forgets the entries that it had from those lanes.
+    ReadAgain,
+    /// A command gives back everything when it meets a slot that is held with the permit.
+    GiveWayToPermit,
+    /// Pairs are written with the release, not with the grant.
+    WriteAtRelease,
+    /// The pairs of a release are written even if the lane is full.
+    ReleaseIsNeverRefused,
+    /// A transaction claims the keys that its client watches.
+    ClaimWatchedKeys,
+    /// A slot stays pinned until its last claim has ended.
+    PinUntilLastRelease,
+    /// An invalidation is applied to a slot when its last claim has ended.
+    InvalidateAtLastRelease,
+    /// A full sync or a save copies a slot when its last claim has ended.
+    CopyAtLastRelease,
+    /// A lane numbers its changes before a grant leaves. The order of a turn's activities ensures this.
+    #[cfg(test)]
+    NumberBeforeGrant,
+    /// All releases of a command carry one number, which is drawn while it holds all its locks.
+    OneTicket,
+    /// A coordinated command begins when its connection is owed no reply.
+    AwaitEarlierReplies,
+    /// The coordinator of a command that overwrites pairs reports them to the clients that track their keys.
+    PushesFromPairs,
+    /// No expired key is removed for another client while its slot is held.
+    ExpiryWaitsForRelease,
     /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
     #[cfg(test)]
     OriginComparesVersions,

@@ -100,7 +100,20 @@ impl Stream {
     /// lane, and replies from it, needs no ticket.
     #[inline]
     pub fn release(&mut self, slots: &[Slot], ticket: Option<Ticket>, store: &mut Store) {
-        self.tap.note_released(slots);
+        self.release_part(slots, slots, ticket, store);
+    }
+
+    /// Does what `release` does for a command that may share its slots with others. Only the `freed` ones have no holder
+    /// left. The command must have called `hold` just before it made its changes.
+    #[inline]
+    pub fn release_part(
+        &mut self,
+        slots: &[Slot],
+        freed: &[Slot],
+        ticket: Option<Ticket>,
+        store: &mut Store,
+    ) {
+        self.tap.note_released(freed);
         match (&mut self.recorder, ticket) {
             (None, None) => return,
             (Some(recorder), None) => recorder.finish(slots, store),

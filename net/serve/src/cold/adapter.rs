@@ -14,7 +14,7 @@ use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::waits::Unblock;
-use crate::multi::coordinator::slots::send_grant;
+use crate::multi::coordinator::grants::send_grant;
 
 fn file(state: &LaneState) -> Option<&ColdFile> {
     state.shared.lines[state.lane.index()].cold_file.get()

@@ -1,12 +1,13 @@
 //! This file fetches the cold values that a lane lends to a command over several lanes. Their slots are locked and pinned.
 //! A value that the command does not need stays on disk, and a stub is lent in its place.
 
-use ringlane_base::Slot;
+use ringlane_base::{KeyHash, Slot};
 use ringlane_command::HandlerLimits;
 use ringlane_store::{Exported, Key, Store};
 
 use crate::cold::hold::{Hold, cold_bytes};
-use crate::message::slots::{LockRequest, Need, Release, Wanted};
+use crate::message::slots::keys::{KeyList, Need};
+use crate::message::slots::{LockRequest, Release};
 
 /// The cold values of one grant.
 #[derive(Default)]
@@ -19,29 +20,27 @@ pub struct Loan {
 impl Loan {
     /// Whether any of these keys needs a loan.
     #[inline]
-    pub fn is_needed(store: &mut Store, keys: &[Wanted]) -> bool {
+    pub fn is_needed(store: &mut Store, keys: &KeyList) -> bool {
         store.has_cold_values()
-            && keys.iter().filter(|it| it.need != Need::Entry).any(|it| {
-                let key = store.key(it.named.0, &it.named.1);
-                store.with_hidden_keys(|store| store.cold_len(&key)).is_some()
-            })
+            && keys
+                .iter()
+                .filter(|(_, it)| it.need > Need::Entry)
+                .any(|(key, _)| store.with_hidden_keys(|store| store.cold_len(&key)).is_some())
     }
 
     /// Starts the fetches.
-    pub fn begin(store: &mut Store, keys: &mut [Wanted], limits: HandlerLimits) -> Self {
+    pub fn begin(store: &mut Store, keys: &mut KeyList, limits: HandlerLimits) -> Self {
         let (mut hold, mut bytes) = (Hold::default(), 0);
-        for wanted in keys.iter().filter(|it| it.need == Need::Value) {
-            let key = store.key(wanted.named.0, &wanted.named.1);
+        for (key, _) in keys.iter().filter(|(_, it)| it.need == Need::Value) {
             bytes += cold_bytes(store, &key);
         }
         let is_refused = bytes > limits.cold_bytes_max;
-        for wanted in keys {
+        for (key, listed) in keys.iter_mut() {
             if is_refused {
-                wanted.need = Need::Entry;
-            } else if wanted.need == Need::Value
-                || (wanted.need == Need::ReadAhead && hold.may_read_ahead(store))
+                listed.need = listed.need.min(Need::Entry);
+            } else if listed.need == Need::Value
+                || (listed.need == Need::ReadAhead && hold.may_read_ahead(store))
             {
-                let key = store.key(wanted.named.0, &wanted.named.1);
                 hold.add(store, &key);
             }
         }
@@ -49,10 +48,10 @@ impl Loan {
     }
 }
 
-/// The holds of the values that are lent, each with one of its slots. While a value is held, the store can tell that it
+/// The holds of the values that are lent, each with one of its keys. While a value is held, the store can tell that it
 /// has come back unchanged, and leaves it cold. It can be promoted only after its slot has been released.
 #[derive(Default)]
-pub struct Loans(Vec<(Slot, Hold)>);
+pub struct Loans(Vec<((Slot, KeyHash), Hold)>);
 
 impl Loans {
     #[inline]
@@ -60,14 +59,15 @@ impl Loans {
         self.0.is_empty()
     }
 
-    /// The slot whose release, or the return of whose values, ends the loan for a request. None if it ends at once.
-    pub fn slot_of(request: &LockRequest) -> Option<Slot> {
-        let checked_out = request.keys.iter().find(|wanted| wanted.check_out);
-        checked_out.map(|wanted| Slot::of(&wanted.named.1)).or(request.slots.first().copied())
+    /// The key whose return, or the release of whose slot, ends the loan for a request. None if it ends at once.
+    pub fn key_of(request: &LockRequest) -> Option<(Slot, KeyHash)> {
+        let keys = request.keys.listed();
+        let first = keys.first().filter(|_| request.claims || !request.slots.is_empty());
+        keys.iter().find(|it| it.check_out).or(first).map(|it| (it.slot, it.hash))
     }
 
-    pub fn add(&mut self, slot: Slot, hold: Hold) {
-        self.0.push((slot, hold));
+    pub fn add(&mut self, key: (Slot, KeyHash), hold: Hold) {
+        self.0.push((key, hold));
     }
 
     /// Takes the holds that a release ends.
@@ -76,11 +76,10 @@ impl Loans {
         if self.is_empty() {
             return Vec::new();
         }
-        let returned: Vec<Slot> =
-            release.values.iter().map(|(named, _)| Slot::of(&named.1)).collect();
-        let ended = self
-            .0
-            .extract_if(.., |(slot, _)| returned.contains(slot) || release.slots.contains(slot));
+        let ended = self.0.extract_if(.., |(key, _)| {
+            release.keys.listed().iter().any(|it| (it.slot, it.hash) == *key)
+                || release.slots.contains(&key.0)
+        });
         ended.map(|(_, hold)| hold).collect()
     }
 }

@@ -1,12 +1,15 @@
-//! This module defines the messages that lock slots. A command that needs exclusive access to slots of other lanes
-//! requests them and the values of their keys, and later returns both. `locks` decides which command gets a slot, and
+//! This module defines the messages that lock slots and claim keys. A command that needs exclusive access to keys of
+//! other lanes requests them and their values, and later returns both. `locks` decides which command gets a slot, and
 //! `slot_acquire` decides the order of the requests.
+
+pub mod keys;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
 
+use self::keys::KeyList;
 use crate::io::ring::ConnectionId;
 use crate::message::parcel::Named;
 use crate::message::waits::{Attempted, Number, WatchId};
@@ -88,36 +91,22 @@ pub enum Holder {
     BulkCommand(u32),
 }
 
-/// A key whose entry must travel.
-pub struct Wanted {
-    pub named: Named,
-    /// True if the command may change the value, which is then checked out and returned whole. Otherwise the value is
-    /// shared.
-    pub check_out: bool,
-    pub need: Need,
-}
-
-/// What has to travel of a key whose value is cold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
-    /// The expiry and the metadata are enough.
-    Entry,
-    /// A script is likely to read the value next.
-    ReadAhead,
-    Value,
-}
-
 /// A checked-out key and its current value on their way back. None means that the key was deleted.
 pub type Returned = (Named, Option<Exported>);
 
-/// Slots of one lane that a command over several lanes needs to itself.
+/// The slots or keys of one lane that a command over several lanes needs to itself.
 pub struct LockRequest {
     pub holder: Holder,
+    /// The position of the lane among those of the command.
+    pub group: usize,
     pub ask: Ask,
     /// Ascending, no duplicates. Empty if the slots were granted before and only entries are
     /// wanted.
     pub slots: Vec<Slot>,
-    pub keys: Vec<Wanted>,
+    pub keys: KeyList,
+    /// The command needs only its `keys`, and claims them if it can do so at once. The lane fills in `slots` if it has to
+    /// wait.
+    pub claims: bool,
     /// Once the slots are held, the grant says whether one of this client's marks was touched.
     pub watch: Option<WatchId>,
     /// The number of a command that has waited for its keys: the grant says whether it may try now.
@@ -128,18 +117,28 @@ pub struct LockRequest {
 
 impl LockRequest {
     /// A request for entries alone, whose slots the command holds.
-    pub fn of_entries(holder: Holder, keys: Vec<Wanted>) -> Self {
-        let (ask, slots) = (Ask::Wait, Vec::new());
-        Self { holder, ask, slots, keys, watch: None, waiter: None, has_permit: false }
+    pub fn of_entries(holder: Holder, keys: KeyList) -> Self {
+        Self {
+            holder,
+            group: 0,
+            ask: Ask::Wait,
+            slots: Vec::new(),
+            keys,
+            claims: false,
+            watch: None,
+            waiter: None,
+            has_permit: false,
+        }
     }
 }
 
-/// The answer to a `LockRequest`. If the slots are held, it brings the entries of those keys that
-/// exist.
+/// The answer to a `LockRequest`.
 pub struct Grant {
     pub holder: Holder,
+    pub group: usize,
     pub answer: Answer,
-    pub entries: Vec<(Named, Exported)>,
+    /// The keys of the request. If their slots are held, those that exist have their entries.
+    pub keys: KeyList,
     /// A key that the client watches was touched.
     pub touched: bool,
     /// An older blocked command must try before this one.
@@ -156,16 +155,16 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// An answer that brings no slots.
-    pub fn of_nothing(holder: Holder, answer: Answer) -> Self {
-        let (entries, listens) = (Vec::new(), Detail::Nothing);
+    /// An answer that only returns the keys of the request.
+    pub fn to(request: LockRequest, answer: Answer) -> Self {
         Self {
-            holder,
+            holder: request.holder,
+            group: request.group,
             answer,
-            entries,
+            keys: request.keys,
             touched: false,
             behind: false,
-            listens,
+            listens: Detail::Nothing,
             clock: Stamp(0),
             cold_values: 0,
             cold_bytes: 0,
@@ -178,14 +177,19 @@ impl Grant {
 #[derive(Default)]
 pub struct Release {
     pub slots: Vec<Slot>,
-    pub values: Vec<Returned>,
-    /// The changes that led to `values`, for listeners of the lane.
+    /// The keys of the commands. Those that were checked out have their new states.
+    pub keys: KeyList,
+    /// Frees the `keys` of a command with `LockRequest::claims`, or the slots that it has got instead.
+    pub ends_claims: bool,
+    /// Set if the pairs among the `keys` are to be written, to the traces of their client.
+    pub writes_pairs: Option<Traces>,
+    /// The changes that led to the new states, for listeners of the lane.
     pub effects: Effects,
     /// The client whose command it was, if it tracks.
     pub writer: Option<(LaneId, ConnectionId)>,
     /// Set for a blocked command that has made an attempt.
     pub attempted: Option<Attempted>,
-    /// In the layout `single`, the place in the stream of all changes to `slots`.
+    /// In the layout `single`, the place in the stream of all changes to the freed slots or keys.
     pub ticket: Option<Ticket>,
 }
 

@@ -29,6 +29,7 @@ use crate::message::exec_options::ExecOptions;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::slots::keys::KeyList;
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
 use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
@@ -252,7 +253,7 @@ impl LaneState {
         let (lane, slots) = &bulk.groups[group];
         let (lane, slots) = (*lane, slots.clone());
         let has_permit = bulk.slot_acquire.has_permit();
-        let request = LockRequest::of_entries(Holder::BulkCommand(index), Vec::new());
+        let request = LockRequest::of_entries(Holder::BulkCommand(index), KeyList::default());
         let request = LockRequest { ask, slots, has_permit, ..request };
         if lane == self.lane {
             self.on_lock_request(lane, Box::new(request), 0);

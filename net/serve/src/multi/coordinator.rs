@@ -1,24 +1,27 @@
 //! This module runs commands and transactions whose keys belong to several lanes, with strict serializability. One lane
-//! is the coordinator. It locks the slots in the order that all commands use (`order`) and fetches the entries, which
-//! are checked out if they may be changed. The commands run on a scratch store that holds nothing else, and the changed
-//! entries go back whole when the slots are released. A command that would hold the lane for too long goes to a helper
-//! thread with its values. Commands on whole databases run on the lanes themselves, with all their slots locked.
+//! is the coordinator. It claims the keys or locks their slots (`slot_acquire`) and fetches the entries, which are
+//! checked out if they may be changed. The commands run on a scratch store that holds nothing else, and the changed
+//! entries go back whole with the releases. MSET needs no entries (`pairs`). A command that would hold the lane for too
+//! long goes to a helper thread with its values. Commands on whole databases run on the lanes themselves, with all their
+//! slots locked.
 
 pub mod coordinators;
+pub mod grants;
+mod groups;
 mod lookups;
+mod pairs;
 mod reads;
 mod scratch;
 mod shares;
 pub mod slots;
 mod undeclared_keys;
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{LaneId, Slot};
-use ringlane_command::{Args, Merge};
-use ringlane_store::Effects;
+use ringlane_command::{Args, Merge, Reply};
 
+use self::groups::Group;
 use self::scratch::Segment;
 use crate::access::waiting;
 use crate::clients::waits::WaitsFor;
@@ -29,17 +32,22 @@ use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
+use crate::io::session::WatchedKey;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Slices};
+use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::gather::Recipient;
 use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
+use crate::message::parcel::{Named, Request, ReturnTo};
 use crate::message::scan;
-use crate::message::slots::{Holder, LockRequest, Release, Returned, Wanted};
+use crate::message::slots::{Ask, Holder, LockRequest, Release};
 use crate::message::waits::{Attempted, Number, Waits};
-use crate::multi::coordinator::coordinators::{Coordinator, Group};
-use crate::multi::order::by_lane;
+use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::slot_acquire::Next;
+use crate::rule::{self, Rule};
+use crate::threshold::Threshold;
+
+/// A command with more keys, including the watched ones, locks whole slots.
+const CLAIMED_KEYS_MAX: Threshold = Threshold::new(255, 12);
 
 impl LaneState {
     /// Starts a single command whose keys live on several lanes, or that changes whole databases.
@@ -50,8 +58,18 @@ impl LaneState {
         let sequence = connection.replies.reserve_place();
         let return_to = ReturnTo::Place { connection: id, sequence };
         let request = Request::new(return_to, call.spec, None, options);
-        let commands = Parcel::of_one(request, call.args);
+        let mut commands = self.outbox.fresh();
+        commands.push(request.named(&call.args[0]), call.args.from(1), call.args.blobs());
         let mut coordinator = Coordinator::new(id, sequence, commands);
+        if !lane_alone
+            && call.args.len() / 2 <= CLAIMED_KEYS_MAX.get()
+            && pairs::can_travel(call.spec, call.args, &self.store)
+        {
+            let lanes = (&*self.owners, self.shared.lanes());
+            coordinator.groups =
+                groups::of_pairs((call.args, options.database), lanes, &self.store);
+            coordinator.writes_pairs = true;
+        }
         coordinator.checked_in = Some(self.logins.epoch());
         if self.allows_undeclared_keys(call.spec, call.args) {
             coordinator.allow_undeclared_keys();
@@ -60,12 +78,12 @@ impl LaneState {
         self.lock_and_run(coordinator, &[], lane_alone);
     }
 
-    /// Locks the slots of all keys of the commands, and the `watched` ones; then runs the commands.
+    /// Locks all keys of the commands, and the `watched` ones; then runs the commands.
     /// With `lane_alone`, commands on whole databases concern this lane only.
     pub fn lock_and_run(
         &mut self,
         mut coordinator: Coordinator,
-        watched: &[Slot],
+        watched: &[WatchedKey],
         lane_alone: bool,
     ) {
         coordinator.lane_alone = lane_alone;
@@ -82,7 +100,7 @@ impl LaneState {
         } else if coordinator.heavy.is_none() {
             self.make_groups(&mut coordinator, watched);
         }
-        coordinator.begin_slot_acquire();
+        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
         let index = self.coordinators.under_way.insert(coordinator);
         self.go_on(index);
     }
@@ -90,20 +108,36 @@ impl LaneState {
     /// Makes groups of all slots of the lanes concerned.
     fn group_all(&self, coordinator: &mut Coordinator) {
         for lane in self.lanes_concerned(coordinator.lane_alone) {
-            let slots = self.owners.slots_of(lane).collect();
-            coordinator.groups.push(Group { lane, slots, keys: Vec::new() });
+            coordinator.groups.push(Group::new(lane, self.owners.slots_of(lane).collect()));
         }
     }
 
-    /// Makes the groups out of slots, which may come several times, each with a key or without.
-    fn group(&self, coordinator: &mut Coordinator, keys: Vec<(Slot, Option<Wanted>)>) {
-        let begin = |lane| Group { lane, slots: Vec::new(), keys: Vec::new() };
-        coordinator.groups = by_lane(&self.owners, keys, begin, |group, slot, key| {
-            if group.slots.last() != Some(&slot) {
-                group.slots.push(slot);
-            }
-            group.keys.extend(key);
-        });
+    /// Makes the groups of a command on keys. They claim its keys and the watched ones. Or they lock the slots of these,
+    /// and those of the keys that its patterns name, as far as they are known.
+    fn make_groups(&self, coordinator: &mut Coordinator, watched: &[WatchedKey]) {
+        if coordinator.locks_all(self.shared.lanes()) {
+            return self.group_all(coordinator);
+        }
+        if !coordinator.writes_pairs {
+            coordinator.list_keys(&self.owners, &self.store, self.live.databases);
+        }
+        let keys: usize = coordinator.groups.iter().map(|group| group.keys.len()).sum();
+        coordinator.claims =
+            keys + watched.len() <= CLAIMED_KEYS_MAX.get() && coordinator.may_claim();
+        let mut groups = std::mem::take(&mut coordinator.groups);
+        if coordinator.claims {
+            groups::add_watched(&mut groups, &self.owners, watched);
+        }
+        if coordinator.writes_pairs || !watched.is_empty() {
+            groups.iter_mut().for_each(|group| group.keys.sort());
+        }
+        if !coordinator.claims {
+            let others =
+                watched.iter().map(|(_, slot, _)| *slot).chain(coordinator.widened_slots());
+            groups::add_slots(&mut groups, &self.owners, others);
+        }
+        groups.sort_unstable_by_key(|group| group.lane);
+        coordinator.groups = groups;
     }
 
     /// Takes step after step, until the command must wait or has ended.
@@ -120,13 +154,8 @@ impl LaneState {
                 coordinator.slot_acquire.permit();
                 continue;
             }
-            if let Next::Ask(group, ask) = next {
-                let (lane, request) = coordinator.lock_request(index, group, ask);
-                if lane == self.lane {
-                    // `on_grant` follows, at once or when the slots have become free.
-                    return self.on_lock_request(lane, Box::new(request), 0);
-                }
-                return self.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
+            if let Next::Ask(_, ask) = next {
+                return ask_lanes(self, index, ask);
             }
             match self.take_turn(index) {
                 Some(true) if clock::ticks().wrapping_sub(begun) > self.slice_ticks() => {
@@ -138,21 +167,11 @@ impl LaneState {
                 None => {}
             }
             let coordinator = self.coordinators.under_way.get(index);
-            if let Some((lane, keys)) = coordinator.to_fetch.pop_front() {
-                if lane != self.lane {
-                    let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
-                    return self.outbox.post(lane, LaneMessage::Lock(Box::new(request)));
+            if let Some(group) = coordinator.to_fetch.next() {
+                if fetch_entries(self, index, group) {
+                    continue;
                 }
-                if Loan::is_needed(&mut self.store, &keys) {
-                    let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
-                    return self.on_lock_request(lane, Box::new(request), 0);
-                }
-                let entries = self.export(keys);
-                let listens = self.store.listening();
-                let coordinator = self.coordinators.under_way.get(index);
-                coordinator.entries.extend(entries);
-                coordinator.listens |= listens;
-                continue;
+                return;
             }
             let mut coordinator = self.coordinators.under_way.take(index);
             match self.step(index, &mut coordinator) {
@@ -181,8 +200,11 @@ impl LaneState {
         }
         if let Some(number) = coordinator.number.filter(|_| coordinator.steps_back()) {
             coordinator.wait = Some(Box::new(self.wait_as_before(number, coordinator.needs_keys)));
-            self.put_back(coordinator);
             return Progress::Blocked;
+        }
+        if coordinator.writes_pairs {
+            write_pairs(self, coordinator);
+            return Progress::Ended;
         }
         if let Some(progress) = self.step_shares(index, coordinator) {
             return progress;
@@ -194,13 +216,9 @@ impl LaneState {
         if coordinator.is_on_databases(coordinator.next) {
             return self.run_on_databases(index, coordinator);
         }
-        let segment = coordinator.segment();
         if !coordinator.fetched {
-            coordinator.fetched = true;
-            let wanted = coordinator.wanted(segment, self.live.databases);
-            let begin = |lane| (lane, Vec::new());
-            let to_fetch = by_lane(&self.owners, wanted, begin, |(_, keys), _, key| keys.push(key));
-            coordinator.to_fetch = to_fetch.into();
+            coordinator.list_keys(&self.owners, &self.store, self.live.databases);
+            coordinator.to_fetch = 0..coordinator.groups.len();
             return Progress::On;
         }
         let end = match self.run_on_scratch(index, coordinator) {
@@ -226,20 +244,22 @@ impl LaneState {
             self.release(coordinator);
             return Progress::Ended;
         }
-        let writer = self.writer_of(coordinator);
-        let changes = self.by_group(coordinator);
-        for (group, (values, effects)) in coordinator.groups.iter().zip(changes) {
-            let release = Release { values, effects, writer, ..Release::default() };
-            self.post_release(group.lane, release);
-        }
+        self.send_changes(coordinator);
         Progress::On
+    }
+
+    /// Returns the values and changes so far to their lanes, whose slots stay locked.
+    fn send_changes(&mut self, coordinator: &mut Coordinator) {
+        let writer = self.writer_of(coordinator);
+        for group in &mut coordinator.groups {
+            self.post_release(group.lane, Release { writer, ..group.take_changes() });
+        }
     }
 
     /// Gives up because a watched key was touched or a right was lost: locked slots become free, unchanged, and lanes
     /// that were not asked yet forget their marks.
     fn give_up(&mut self, coordinator: &mut Coordinator) {
         let rest = coordinator.groups.split_off(coordinator.slot_acquire.taken().end);
-        self.put_back(coordinator);
         self.release(coordinator);
         let Some(watch) = coordinator.watch else { return };
         for group in rest {
@@ -255,60 +275,15 @@ impl LaneState {
         }
     }
 
-    /// Returns checked-out entries unchanged, since nothing runs.
-    fn put_back(&self, coordinator: &mut Coordinator) {
-        if coordinator.entries.is_empty() {
-            return;
-        }
-        let all = 0..coordinator.commands.requests.len();
-        let checked_out = coordinator.wanted(all, self.live.databases).into_iter();
-        let checked_out: HashSet<Named> =
-            checked_out.filter(|(_, key)| key.check_out).map(|(_, key)| key.named).collect();
-        let entries =
-            coordinator.entries.drain(..).filter(|(named, _)| checked_out.contains(named));
-        coordinator.values = entries.map(|(named, entry)| (named, Some(entry))).collect();
-    }
-
-    /// Takes the values and effects, sorted by the lanes that they are for.
-    fn by_group(&self, coordinator: &mut Coordinator) -> Vec<(Vec<Returned>, Effects)> {
-        let values = std::mem::take(&mut coordinator.values);
-        let effects = std::mem::take(&mut coordinator.effects);
-        let group_of = |slot| {
-            let lane = self.owners.lane_of(slot);
-            let group = coordinator.groups.iter().position(|group| group.lane == lane);
-            group.expect("a command changes only its own keys")
-        };
-        let mut by_group: Vec<(Vec<Returned>, Effects)> =
-            coordinator.groups.iter().map(|_| Default::default()).collect();
-        for value in values {
-            by_group[group_of(Slot::of(&value.0.1))].0.push(value);
-        }
-        for effect in &effects {
-            // Two keys of one effect are of one slot.
-            let key = effect.first_key().expect("a command over keys changes keys");
-            by_group[group_of(Slot::of(key.bytes))].1.push(&effect);
-        }
-        by_group
-    }
-
     /// Frees all slots, with the last changes. The command has ended.
     fn release(&mut self, coordinator: &mut Coordinator) {
-        let changes = self.by_group(coordinator);
-        let writer = self.writer_of(coordinator);
         if coordinator.heavy.is_none() {
             let run = 0..coordinator.next;
             self.remember_coordinator(coordinator, run);
         }
         self.end_watch(coordinator);
-        let groups = std::mem::take(&mut coordinator.groups);
-        let ticket = self.stream.draw(groups.len(), &mut self.store);
-        for (group, (values, effects)) in groups.into_iter().zip(changes) {
-            let attempted = coordinator.number.map(Attempted::Ended);
-            let release =
-                Release { slots: group.slots, values, effects, writer, attempted, ticket };
-            self.post_release(group.lane, release);
-        }
-        self.end_permit(&mut coordinator.slot_acquire);
+        let ended = coordinator.number;
+        self.release_groups(coordinator, |_, _| ended.map(Attempted::Ended));
     }
 
     /// Frees all slots, with the changes so far. Each lane is to tell this one when one of these
@@ -319,42 +294,69 @@ impl LaneState {
         (number, needs_keys): (Number, bool),
         keys: &[(Slot, Named)],
     ) {
-        let coordinator_lane = self.lane;
-        let changes = self.by_group(coordinator);
-        let writer = self.writer_of(coordinator);
-        let groups = std::mem::take(&mut coordinator.groups);
-        let ticket = self.stream.draw(groups.len(), &mut self.store);
-        for (group, (values, effects)) in groups.into_iter().zip(changes) {
-            let here = keys.iter().filter(|(slot, _)| self.owners.lane_of(*slot) == group.lane);
+        let steps_back = coordinator.steps_back();
+        self.release_groups(coordinator, |state, lane| {
+            let here = keys.iter().filter(|(slot, _)| state.owners.lane_of(*slot) == lane);
             let keys = here.map(|(_, key)| key.clone()).collect();
-            let waits = Waits { coordinator_lane, number, needs_keys, keys };
-            let attempted = Some(if coordinator.steps_back() {
+            let waits = Waits { coordinator_lane: state.lane, number, needs_keys, keys };
+            Some(if steps_back {
                 Attempted::SteppedBack(waits)
             } else {
                 Attempted::FoundNothing(waits)
-            });
-            let release =
-                Release { slots: group.slots, values, effects, writer, attempted, ticket };
-            self.post_release(group.lane, release);
+            })
+        });
+    }
+
+    /// Sends each lane its last release, with one number for all, and passes the permit on.
+    fn release_groups(
+        &mut self,
+        coordinator: &mut Coordinator,
+        attempted: impl Fn(&Self, LaneId) -> Option<Attempted>,
+    ) {
+        let (writer, ends_claims) = (self.writer_of(coordinator), coordinator.claims);
+        let has_written = coordinator.writes_pairs && coordinator.next > 0;
+        let writes_pairs = has_written.then(|| coordinator.commands.requests[0].traces);
+        let groups = std::mem::take(&mut coordinator.groups);
+        let parts = if rule::holds(Rule::OneTicket) { groups.len() } else { 0 };
+        let ticket = self.stream.draw(parts, &mut self.store);
+        for Group { lane, slots, keys, effects, .. } in groups {
+            let attempted = attempted(self, lane);
+            let release = Release {
+                slots,
+                keys,
+                ends_claims,
+                writes_pairs,
+                effects,
+                writer,
+                attempted,
+                ticket,
+            };
+            self.post_release(lane, release);
         }
         self.end_permit(&mut coordinator.slot_acquire);
     }
 
     /// Sends a lane the changes to its keys, and the slots that it may free.
     pub fn post_release(&mut self, lane: LaneId, release: Release) {
-        for key in release.effects.iter().flat_map(|effect| effect.keys()) {
-            self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
+        let has_pairs = release.writes_pairs.is_some() && rule::holds(Rule::PushesFromPairs);
+        if self.tracking.prefixes() > 0 {
+            for key in release.effects.iter().flat_map(|effect| effect.keys()) {
+                self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
+            }
+            for (key, _) in release.keys.pairs().filter(|_| has_pairs) {
+                self.tracking.notify_prefixes(key.database, key.bytes, release.writer);
+            }
         }
         if lane == self.lane {
             self.on_release(release);
         } else if !release.slots.is_empty()
-            || !release.values.is_empty()
+            || !release.keys.is_empty()
             || !release.effects.is_empty()
             || release.ticket.is_some()
         {
             // The lane of the keys knows which clients have read them.
-            let tells =
-                !release.effects.is_empty() && self.shared.trackings.load(Ordering::Acquire) > 0;
+            let tells = (has_pairs || !release.effects.is_empty())
+                && self.shared.trackings.load(Ordering::Acquire) > 0;
             self.outbox.post(lane, LaneMessage::Release(Box::new(release)));
             if tells {
                 self.outbox.post_relay(lane, &self.shared.relays);
@@ -434,6 +436,62 @@ enum Progress {
     /// The command found nothing to take. Whatever it has changed all the same, such as a new
     /// consumer of a group, goes back with its slots.
     Blocked,
+}
+
+/// Asks the lanes of the next round for their slots or keys.
+fn ask_lanes(state: &mut LaneState, index: u32, ask: Ask) {
+    let (coordinator, mut own) = (state.coordinators.under_way.get(index), None);
+    for group in coordinator.slot_acquire.begin_round() {
+        let (lane, request) = coordinator.lock_request(index, group, ask);
+        if lane == state.lane {
+            own = Some(request);
+        } else {
+            state.outbox.post(lane, LaneMessage::Lock(request));
+        }
+    }
+    // This comes last, because `on_grant` may follow at once.
+    if let Some(request) = own {
+        state.on_lock_request(state.lane, request, 0);
+    }
+}
+
+/// Fetches the entries of a group whose slots are locked. Returns false if they will come with a grant.
+fn fetch_entries(state: &mut LaneState, index: u32, group: usize) -> bool {
+    let Group { lane, keys, .. } = &mut state.coordinators.under_way.get(index).groups[group];
+    if keys.is_empty() {
+        return true;
+    }
+    let (lane, mut keys) = (*lane, std::mem::take(keys));
+    if lane == state.lane && !Loan::is_needed(&mut state.store, &keys) {
+        grants::lend_entries(state, &mut keys);
+        let coordinator = state.coordinators.under_way.get(index);
+        coordinator.groups[group].keys = keys;
+        coordinator.listens |= state.store.listening();
+        return true;
+    }
+    let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
+    let request = Box::new(LockRequest { group, ..request });
+    if lane == state.lane {
+        state.on_lock_request(lane, request, 0);
+    } else {
+        state.outbox.post(lane, LaneMessage::Lock(request));
+    }
+    false
+}
+
+/// Runs a command that overwrites pairs and has all its keys: the releases make its changes.
+fn write_pairs(state: &mut LaneState, coordinator: &mut Coordinator) {
+    let (begun, from) = (clock::ticks(), coordinator.replies.mark());
+    coordinator.next = 1;
+    state.release(coordinator);
+    let Coordinator { commands, replies, .. } = coordinator;
+    let request = &commands.requests[0];
+    RespReply::new(replies, request.version).simple("OK");
+    let mut words = Slices::with_capacity(request.arguments() + 1);
+    commands.slices(request, &mut words);
+    let visit =
+        Visit::of(state.lane, request, Args::new(&words, &commands.blobs), state.handler_limits);
+    state.count_run(&visit, Outcome::Fine, (replies, from), clock::ticks().wrapping_sub(begun));
 }
 
 /// Writes the error of a single command whose user has lost the right to it while it waited for its slots.

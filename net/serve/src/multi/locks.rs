@@ -2,10 +2,12 @@
 //! Requests for a held slot are queued, and other slots are still served. A command that waits for a slot while it
 //! holds others takes them in a fixed order (`order`), so no two commands can deadlock. `slot_acquire` decides when it
 //! asks each lane and what it releases meanwhile. The one command with the permit takes slots in any order and keeps
-//! them; a command that meets one of those slots releases all of its own.
+//! them; a command that meets one of those slots releases all of its own. Several commands may hold a slot together if they
+//! only claim different keys in it (`claims`).
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
 use ringlane_base::{LaneId, Slot};
@@ -13,8 +15,10 @@ use ringlane_base::{LaneId, Slot};
 use crate::cold::queues::QueueId;
 use crate::message::lane_message::RemoteTransaction;
 use crate::message::parcel::Parcel;
+use crate::message::slots::keys::{KeyList, Listed};
 use crate::message::slots::{Ask, LockRequest, SlotSet, WORDS};
 use crate::message::waits::WatchRequest;
+use crate::multi::claims::{Claims, spread};
 use crate::rule::{self, Rule};
 use crate::threshold::Threshold;
 
@@ -83,6 +87,26 @@ impl Held {
     }
 }
 
+/// Hashes a slot with one multiplication.
+#[derive(Default)]
+struct SlotHasher(u64);
+
+impl Hasher for SlotHasher {
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("a slot is hashed as one number");
+    }
+
+    fn write_u16(&mut self, slot: u16) {
+        self.0 = spread(slot);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+type SlotMap<T> = HashMap<Slot, T, BuildHasherDefault<SlotHasher>>;
+
 /// The outcome of asking for slots.
 pub enum Acquired {
     /// All slots are held now; or, for a command that only looks, have been seen free.
@@ -97,15 +121,17 @@ pub enum Acquired {
 /// The held slots and their queues.
 pub struct Locks {
     held: Rc<Held>,
+    /// The held slots that are not held whole.
+    claims: Claims,
     /// Slots with a key that a blocked command is to try first, and how many such keys. Requests wait for them as for
     /// held ones. Commands that lock slots do not: they would hold others meanwhile, which the blocked one may need.
-    reserved: HashMap<Slot, u32>,
+    reserved: SlotMap<u32>,
     /// Held slots, and keys of `reserved`.
     closed_count: usize,
     /// Slots that are held with the permit.
     kept: Box<SlotSet>,
     /// The commands and requests that wait for each slot.
-    queues: HashMap<Slot, BTreeMap<Ticket, Waiter>>,
+    queues: SlotMap<BTreeMap<Ticket, Waiter>>,
     waiting: usize,
     tickets_issued: u64,
     /// Commands of very many slots, in the order of their coming.
@@ -125,10 +151,11 @@ impl Default for Locks {
     fn default() -> Self {
         Self {
             held: Rc::new(Held([const { Cell::new(0) }; WORDS])),
-            reserved: HashMap::new(),
+            claims: Claims::default(),
+            reserved: SlotMap::default(),
             closed_count: 0,
             kept: Box::default(),
-            queues: HashMap::new(),
+            queues: SlotMap::default(),
             waiting: 0,
             tickets_issued: 0,
             wide: VecDeque::new(),
@@ -149,12 +176,19 @@ impl Locks {
 
     /// Whether requests for this slot must wait.
     pub fn is_closed(&self, slot: Slot) -> bool {
-        self.holds(slot) || self.reserved.contains_key(&slot)
+        (self.holds(slot) && (rule::holds(Rule::RequestsWaitForClaims) || !self.claims.has(slot)))
+            || self.reserved.contains_key(&slot)
     }
 
     #[inline]
     pub fn holds(&self, slot: Slot) -> bool {
         self.held.contains(slot)
+    }
+
+    /// Whether a key of this slot may be looked up for another client than its holder, which removes it if it has
+    /// expired. In a held slot, that removal could enter the stream behind the holder's write and yet precede it here.
+    pub fn lets_expire(&self, slot: Slot) -> bool {
+        !self.holds(slot) || !rule::holds(Rule::ExpiryWaitsForRelease)
     }
 
     /// The first slot that is held, or else the first that is reserved.
@@ -215,8 +249,10 @@ impl Locks {
     /// command that only looks takes none, and gets its request back when all are free.
     pub fn acquire(&mut self, from: LaneId, request: Box<LockRequest>, next: usize) -> Acquired {
         let looks = request.ask == Ask::Look;
-        let very_many =
-            next == 0 && request.slots.len() >= WIDE_SLOTS_MIN.get() && !request.has_permit;
+        let very_many = next == 0
+            && request.slots.len() >= WIDE_SLOTS_MIN.get()
+            && !request.has_permit
+            && !request.claims;
         if (looks || very_many) && !self.are_free(&request.slots) {
             self.wide.push_back(Wide { from, request, given_back: 0 });
             self.waiting += 1;
@@ -241,11 +277,14 @@ impl Locks {
                 if request.has_permit {
                     self.keep(&[slot]);
                 }
-            } else if self.kept.contains(slot) && !request.has_permit {
+            } else if self.kept.contains(slot)
+                && !request.has_permit
+                && rule::holds(Rule::GiveWayToPermit)
+            {
                 self.given_up.extend(&request.slots[..index]);
                 self.free_given_up();
                 return Acquired::GivesWay(request);
-            } else {
+            } else if rule::holds(Rule::WholeSlotWaitsForClaims) || !self.claims.has(slot) {
                 self.park(slot, Waiter::Lock { from, request, next: index }, None);
                 return Acquired::Waits;
             }
@@ -271,6 +310,43 @@ impl Locks {
             }
         }
         free
+    }
+
+    /// Claims all keys of a sorted list, or none. With `may_join`, their slots may have the claims of other commands,
+    /// unless a blocked command is to try there first.
+    pub fn try_claim(&mut self, keys: &KeyList, may_join: bool) -> bool {
+        let is_open = |(slot, keys)| {
+            !self.holds(slot)
+                || (may_join
+                    && self.claims.admits(slot, keys)
+                    && !self.reserved.contains_key(&slot))
+        };
+        if !keys.by_slot().all(is_open) {
+            return false;
+        }
+        for (slot, keys) in keys.by_slot() {
+            if !self.holds(slot) {
+                self.hold(slot);
+            }
+            self.claims.add(slot, keys);
+        }
+        true
+    }
+
+    /// Ends the claims of a command on its keys in one slot, or frees the slot if the command has waited for it and holds
+    /// it whole. Returns whether the slot is free.
+    pub fn end_claims(&mut self, slot: Slot, keys: &[Listed]) -> bool {
+        let is_free = !self.claims.remove(slot, keys);
+        if is_free {
+            self.release(slot);
+        }
+        is_free
+    }
+
+    /// The most commands that have shared one of the slots that have claims now.
+    #[cfg(test)]
+    pub fn claimants_max(&self) -> usize {
+        self.claims.claimants_max()
     }
 
     /// Notes that slots have been freed and their waiters have run.
@@ -311,6 +387,11 @@ impl Locks {
 
     /// Frees a slot. Its waiters come from `next_freed`, up to the first command that locks it.
     pub fn release(&mut self, slot: Slot) {
+        if !rule::holds(Rule::WholeSlotWaitsForClaims)
+            && (!self.holds(slot) || self.claims.has(slot))
+        {
+            return;
+        }
         self.free(slot);
         self.free_given_up();
     }
@@ -342,7 +423,9 @@ impl Locks {
         let mut rest = BTreeMap::new();
         for waiter in queue {
             match waiter {
-                (_, Waiter::Lock { from, request, next }) if !request.has_permit => {
+                (_, Waiter::Lock { from, request, next })
+                    if !request.has_permit && rule::holds(Rule::GiveWayToPermit) =>
+                {
                     self.waiting -= 1;
                     self.given_up.extend(&request.slots[..next]);
                     self.gave_way.push_back((from, request));
@@ -413,22 +496,18 @@ impl Locks {
 
 #[cfg(test)]
 mod tests {
-    use ringlane_base::SLOT_COUNT;
+    use ringlane_base::{Database, KeyHash, SLOT_COUNT};
+    use ringlane_store::Key;
 
     use super::*;
+    use crate::message::slots::keys::Need;
+    use crate::multi::claims::CLAIMANTS_MAX;
 
     #[allow(clippy::unnecessary_box_returns, reason = "a message carries this box")]
     fn request(coordinator: u32, slots: &[u16]) -> Box<LockRequest> {
         let slots = slots.iter().map(|&number| slot(number)).collect();
-        Box::new(LockRequest {
-            holder: crate::message::slots::Holder::Coordinator(coordinator),
-            ask: Ask::Wait,
-            slots,
-            keys: Vec::new(),
-            watch: None,
-            waiter: None,
-            has_permit: false,
-        })
+        let holder = crate::message::slots::Holder::Coordinator(coordinator);
+        Box::new(LockRequest { slots, ..LockRequest::of_entries(holder, KeyList::default()) })
     }
 
     fn slot(number: u16) -> Slot {
@@ -465,6 +544,45 @@ mod tests {
     fn release(locks: &mut Locks, number: u16) -> Vec<Waiter> {
         locks.release(slot(number));
         std::iter::from_fn(|| locks.next_freed()).map(|(_, waiter)| waiter).collect()
+    }
+
+    /// A list of keys, each given by its slot and its hash.
+    fn keys(keys: &[(u16, u64)]) -> KeyList {
+        let mut list = KeyList::default();
+        for &(number, hash) in keys {
+            let key =
+                Key { bytes: b"", slot: slot(number), hash: KeyHash(hash), database: Database(0) };
+            list.push(&key, Need::Nothing, false);
+        }
+        list
+    }
+
+    #[test]
+    fn commands_on_different_keys_share_a_slot_until_the_last_has_left() {
+        let (mut locks, first, second) =
+            (Locks::default(), keys(&[(5, 1), (5, 1)]), keys(&[(5, 2)]));
+        assert!(locks.try_claim(&first, true) && !locks.try_claim(&second, false));
+        assert!(!locks.try_claim(&keys(&[(4, 9), (5, 1)]), true) && !locks.holds(slot(4)));
+        locks.reserve(slot(5));
+        assert!(!locks.try_claim(&second, true), "a blocked command comes first");
+        locks.unreserve(slot(5));
+        assert!(locks.try_claim(&second, true) && !takes(&mut locks, request(1, &[5]), 0));
+        assert!(!locks.end_claims(slot(5), first.listed()) && locks.next_freed().is_none());
+        assert!(locks.end_claims(slot(5), second.listed()) && locks.next_freed().is_some());
+        assert!(!locks.try_claim(&first, true), "the slot is held whole");
+    }
+
+    #[test]
+    fn overlapping_claims_do_not_starve_a_request() {
+        let mut locks = Locks::default();
+        assert!(locks.try_claim(&keys(&[(5, 0)]), true));
+        locks.park(slot(5), Waiter::Request(LaneId(0), Box::default()), None);
+        let is_free = |hash: &u64| {
+            locks.try_claim(&keys(&[(5, *hash)]), true);
+            locks.end_claims(slot(5), keys(&[(5, hash - 1)]).listed())
+        };
+        assert_eq!((1..100).find(is_free), Some(CLAIMANTS_MAX.get() as u64));
+        assert!(matches!(locks.next_freed(), Some((_, Waiter::Request(..)))));
     }
 
     #[test]

@@ -1,11 +1,13 @@
-//! This module runs commands over several slots or lanes. A command locks slots (`locks`) lane by lane (`order`,
-//! `slot_acquire`). If its keys belong to several lanes, one lane coordinates it and runs it on a scratch store
-//! (`coordinator`). The module also implements transactions (`transaction`, `queue`), SCAN over all lanes (`scan`), and
-//! bulk commands, which have very many keys (`bulk`, `one_slot`).
+//! This module runs commands over several slots or lanes. A command locks slots (`locks`) or claims keys (`claims`), and
+//! asks its lanes at once or in order (`slot_acquire`, `contention`, `order`). If its keys belong to several lanes, one
+//! lane coordinates it (`coordinator`). The module also implements transactions (`transaction`, `queue`), SCAN over all
+//! lanes (`scan`), and bulk commands, which have very many keys (`bulk`, `one_slot`).
 
 pub mod bulk;
 mod bulk_check;
 pub mod bulk_commands;
+pub mod claims;
+mod contention;
 pub mod coordinator;
 pub mod locks;
 pub mod one_slot;

@@ -7,7 +7,11 @@
 //! few slots does the same when it meets a slot that is held with the permit (`permit`), because the holder keeps that
 //! slot until it ends and may need any other.
 //!
-//! After `ROUNDS_MAX` such rounds a command waits for the permit itself and then takes its slots in order, so it
+//! A command that claims its keys may ask all lanes at once, and each answers without waiting. After a refusal it keeps
+//! the lanes before the first that refused, gives back the later ones and waits at that lane. It then asks the rest at
+//! once again. So it too waits only while it holds earlier lanes, and each round gains a lane.
+//!
+//! After `ROUNDS_MAX` fresh starts a command waits for the permit itself and then takes its slots in order, so it
 //! finishes whatever other commands do.
 
 use std::ops::Range;
@@ -24,7 +28,7 @@ pub const ROUNDS_MAX: Threshold = Threshold::new(16, 2);
 pub enum Next {
     /// Wait for the permit.
     Permit,
-    /// Ask this lane.
+    /// Ask this lane, and the others that `SlotAcquire::begin_round` names.
     Ask(usize, Ask),
     /// All slots are taken.
     Taken,
@@ -49,6 +53,11 @@ pub struct SlotAcquire {
     ask: Ask,
     rounds: usize,
     permission: Permission,
+    /// `Ask::Try` goes to all remaining lanes at once.
+    is_at_once: bool,
+    /// In such a round, the lanes that have not answered, and the first that has refused or else `lanes`.
+    awaited: usize,
+    first_refusal: usize,
 }
 
 impl SlotAcquire {
@@ -56,7 +65,21 @@ impl SlotAcquire {
     /// others.
     pub fn new(lanes: usize, very_many: bool) -> Self {
         let ask = if very_many && lanes > 1 { Ask::Try } else { Ask::Wait };
-        Self { lanes, next: 0, ask, rounds: 0, permission: Permission::None }
+        Self {
+            lanes,
+            next: 0,
+            ask,
+            rounds: 0,
+            permission: Permission::None,
+            is_at_once: false,
+            awaited: 0,
+            first_refusal: lanes,
+        }
+    }
+
+    /// A command that asks all its lanes at once.
+    pub fn at_once(lanes: usize) -> Self {
+        Self { is_at_once: true, ..Self::new(lanes, true) }
     }
 
     /// A command that must never give back a slot, so that it needs the permit first.
@@ -77,6 +100,42 @@ impl SlotAcquire {
         } else {
             Next::Taken
         }
+    }
+
+    /// Returns the lanes that `Next::Ask` concerns. Their answers go to `answered_by`.
+    pub fn begin_round(&mut self) -> Range<usize> {
+        let end = if self.asks_together() { self.lanes } else { self.next + 1 };
+        (self.awaited, self.first_refusal) = (end - self.next, self.lanes);
+        self.next..end
+    }
+
+    fn asks_together(&self) -> bool {
+        self.is_at_once && self.ask == Ask::Try
+    }
+
+    /// Whether the command asks all its lanes in this round.
+    pub fn asks_all(&self) -> bool {
+        self.asks_together() && self.next == 0
+    }
+
+    /// Takes the answer of a lane. Returns true after the last of a round. The lanes that have granted but are not
+    /// `taken` must then be given back before `next` is followed.
+    pub fn answered_by(&mut self, lane: usize, answer: Answer) -> bool {
+        if !self.asks_together() {
+            self.answered(answer);
+            if self.is_at_once && answer == Answer::Taken && self.next + 1 < self.lanes {
+                self.ask = Ask::Try;
+            }
+            return true;
+        }
+        self.awaited -= 1;
+        if answer != Answer::Taken {
+            self.first_refusal = self.first_refusal.min(lane);
+        }
+        if self.awaited == 0 {
+            (self.next, self.ask) = (self.first_refusal, Ask::Wait);
+        }
+        self.awaited == 0
     }
 
     /// The lanes whose slots the command has.
@@ -117,6 +176,7 @@ impl SlotAcquire {
                     self.ask = Ask::Try;
                 } else {
                     (self.ask, self.permission) = (Ask::Wait, Permission::Wanted);
+                    self.is_at_once = false;
                 }
             }
             (Ask::Try | Ask::Wait, Answer::Free) | (Ask::Look, Answer::Taken | Answer::NotFree) => {
@@ -135,6 +195,7 @@ mod tests {
 
     use super::*;
     use crate::message::permit::Permit;
+    use crate::message::slots::keys::KeyList;
     use crate::message::slots::{Holder, LockRequest};
     use crate::multi::locks::{Acquired, Locks, WIDE_SLOTS_MIN, Waiter};
     use crate::multi::order::slots_by_lane;
@@ -343,7 +404,7 @@ mod tests {
             let command = &self.commands[number];
             let has_permit = command.slot_acquire.has_permit();
             let holder = Holder::Coordinator(number as u32);
-            let request = LockRequest::of_entries(holder, Vec::new());
+            let request = LockRequest::of_entries(holder, KeyList::default());
             let request = Box::new(LockRequest { ask, slots, has_permit, ..request });
             self.message[command.coordinator_lane][lane].push_back(Envelope::Lock(request));
         }
@@ -634,6 +695,24 @@ mod tests {
             assert_eq!(slot_acquire.answered(Answer::Taken), 0..0);
         }
         assert_eq!((slot_acquire.next(), slot_acquire.taken()), (Next::Taken, 0..2));
+    }
+
+    #[test]
+    fn a_command_that_asks_at_once_waits_at_the_first_lane_that_refuses() {
+        let mut acquire = SlotAcquire::at_once(5);
+        assert_eq!((acquire.next(), acquire.begin_round()), (Next::Ask(0, Ask::Try), 0..5));
+        for (lane, answer) in
+            [(3, Answer::NotFree), (0, Answer::Taken), (1, Answer::NotFree), (4, Answer::Taken)]
+        {
+            assert!(!acquire.answered_by(lane, answer));
+        }
+        assert!(acquire.answered_by(2, Answer::Taken));
+        assert_eq!(acquire.taken(), 0..1);
+        assert_eq!((acquire.next(), acquire.begin_round()), (Next::Ask(1, Ask::Wait), 1..2));
+        assert!(acquire.answered_by(1, Answer::Taken));
+        assert_eq!((acquire.next(), acquire.begin_round()), (Next::Ask(2, Ask::Try), 2..5));
+        assert_eq!((2..5).filter(|lane| acquire.answered_by(*lane, Answer::Taken)).count(), 1);
+        assert_eq!((acquire.next(), acquire.taken()), (Next::Taken, 0..5));
     }
 
     #[test]

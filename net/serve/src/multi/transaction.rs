@@ -18,7 +18,7 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
+use crate::io::session::{PortKind, WatchedKey};
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
@@ -123,6 +123,8 @@ impl LaneState {
         if self.is_spread {
             return self.run_where_its_slot_is(id, transaction);
         }
+        let session = &self.connections.get(id).expect("its command is running").session;
+        let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
         let watched = self.take_watched_slots(id);
         let mut lanes = transaction.lanes;
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
@@ -175,7 +177,7 @@ impl LaneState {
             || coordinator.heavy.is_some()
             || has_undeclared_keys
         {
-            return self.lock_and_run(coordinator, slots, lane_alone);
+            return self.lock_and_run(coordinator, &watched_keys, lane_alone);
         }
         let commands = std::mem::take(&mut coordinator.commands);
         let coordinator = self.coordinators.under_way.insert(coordinator);
@@ -550,9 +552,13 @@ impl LaneState {
                 return self.lift_barrier(id);
             }
         }
-        out.append_all(&mut coordinator.replies);
-        let stretch = Stretch { from: ReplyBuffer::default().mark(), to: out.mark() };
-        self.fill_place(id, sequence, &out, stretch);
+        if out.is_empty() {
+            out = coordinator.replies;
+        } else {
+            out.append_all(&mut coordinator.replies);
+        }
+        self.fill_place(id, sequence, &out, out.whole());
+        self.outbox.recycle(coordinator.commands);
         self.lift_barrier(id);
     }
 

@@ -409,7 +409,7 @@ impl LaneState {
         let Some(command) = self.blocked.coordinated.get_mut(&number) else {
             // A key that has expired wakes its commands in their order, which their timers need not have.
             if let Some(waiter) = self.blocked.waiters.get(&number) {
-                for key in &waiter.keys {
+                for key in waiter.keys.iter().filter(|key| self.locks.lets_expire(key.slot)) {
                     self.store.peek_shape(&key.as_key());
                 }
             }

@@ -61,7 +61,11 @@ impl LaneState {
     /// does not exist, only those that need it are run, to be refused.
     fn walk(&mut self, key: &OwnedKey, mut walk: WakeOrder) {
         loop {
-            let is_there = self.store.peek_shape(&key.as_key()).is_some();
+            let is_there = if self.locks.lets_expire(key.slot) {
+                self.store.peek_shape(&key.as_key()).is_some()
+            } else {
+                self.store.exists(&key.as_key())
+            };
             let Some(queue) = self.blocked.queues.get(key) else { return };
             let waiting = if is_there { &queue.all } else { &queue.needing };
             let Some(number) = waiting.range(walk.told + 1..).next().copied() else {

@@ -43,11 +43,13 @@ impl LaneState {
     }
 
     /// Whether a key that the client watches on this lane has been touched. A key that has expired
-    /// since counts as touched, whether that was noticed or not.
-    pub fn is_watch_touched(&mut self, id: WatchId) -> bool {
+    /// since counts as touched, whether that was noticed or not. Keys in held slots are looked at only if the client's
+    /// transaction `is_holder`.
+    pub fn is_watch_touched(&mut self, id: WatchId, is_holder: bool) -> bool {
         let Some(marks) = self.watches.by_client.get(&id) else { return false };
         if !marks.touched {
-            for key in &marks.keys {
+            for key in marks.keys.iter().filter(|key| is_holder || self.locks.lets_expire(key.slot))
+            {
                 let _ = self.store.expiry(&key.as_key());
             }
             self.hand_out_changes();
@@ -57,7 +59,7 @@ impl LaneState {
 
     /// Ends the client's marks on this lane. True if a key was touched meanwhile.
     pub fn unwatch(&mut self, id: WatchId) -> bool {
-        let touched = self.is_watch_touched(id);
+        let touched = self.is_watch_touched(id, false);
         let Some(marks) = self.watches.by_client.remove(&id) else { return false };
         for key in &marks.keys {
             let key = key.as_key();

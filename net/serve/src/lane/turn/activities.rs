@@ -32,6 +32,7 @@ use crate::message::outbox::MAILBOX_MESSAGES_MAX;
 use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
+use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
 use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
 use crate::offload::helpers::ORDERS_MAX;
@@ -131,6 +132,9 @@ activities! {
             due |lane| regions::is_due(&lane.state), slice |lane| regions::turn(&mut lane.state);
         // Commands of connections, and messages from other lanes.
         "requests" within TURN_BUDGET_US "microseconds", due Lane::has_requests, slice Lane::serve;
+        // Lending may remove expired keys, and "copies" must number those changes before the grants leave.
+        "grants" within (GRANTED_KEYS_MAX.usual()) "keys", due |lane| lane.state.coordinators.has_grants(),
+            slice |lane| if lane.state.coordinators.has_grants() { send_grants(&mut lane.state) };
         "caching" within CACHING_SLICE_US "microseconds for each kind of work",
             due |lane| caching::is_due(&lane.state),
             slice |lane| caching::turn(&mut lane.state);

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
+use ringlane_base::{Database, KeyHash, LaneId, Owners, SLOT_COUNT, Slot};
 use ringlane_command::cold::{ValueUse, value_use};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run, Wait};
 use ringlane_script::{Needs, OnScratch, PausedScript};
-use ringlane_store::{Detail, Effects, Exported, Store};
+use ringlane_store::{Detail, Store};
 
 use crate::execute::counted::Counted;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
@@ -17,21 +17,16 @@ use crate::message::ask::RunningFunction;
 use crate::message::exec_options::{Mark, Slices};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Named, Parcel, Request};
-use crate::message::slots::{Ask, Holder, LockRequest, Need, Returned, SlotSet, Wanted};
+use crate::message::slots::keys::{KeyList, Need};
+use crate::message::slots::{Ask, Holder, LockRequest, SlotSet};
 use crate::message::under_way::UnderWay;
 use crate::message::waits::{Number, WatchId};
+use crate::multi::contention::Contention;
+use crate::multi::coordinator::groups::{Group, group_of};
 use crate::multi::locks::WIDE_SLOTS_MIN;
 use crate::multi::slot_acquire::{Next, SlotAcquire};
 use crate::offload::offloads::Offload;
 use crate::offload::scripts::{ScriptOffload, tape_of};
-
-/// The slots of one lane.
-pub(super) struct Group {
-    pub(super) lane: LaneId,
-    pub(super) slots: Vec<Slot>,
-    /// Keys whose entries travel as soon as the slots are locked.
-    pub(super) keys: Vec<Wanted>,
-}
 
 /// One command or transaction that is coordinated here. Its commands are answered in order.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
@@ -59,15 +54,16 @@ pub struct Coordinator {
     pub(super) groups: Vec<Group>,
     /// Which groups are locked, and which is next.
     pub(super) slot_acquire: SlotAcquire,
-    /// Keys whose entries are fetched once all slots are locked, lane after lane.
-    pub(super) to_fetch: VecDeque<(LaneId, Vec<Wanted>)>,
-    /// Entries that have arrived for the next commands.
-    pub(super) entries: Vec<(Named, Exported)>,
+    /// The command claims its keys, instead of locking whole slots.
+    pub(super) claims: bool,
+    /// The command only overwrites pairs, which travel with its releases.
+    pub(super) writes_pairs: bool,
+    /// The groups whose entries are still to be fetched, now that all slots are locked.
+    pub(super) to_fetch: Range<usize>,
+    /// The groups list the keys of the next commands.
     pub(super) fetched: bool,
     /// The next commands need too much cold data, and are answered with an error.
     pub(super) is_refused: bool,
-    /// The cold values that have been lent since hits were last counted.
-    pub(super) cold_values: u64,
     /// The length of the cold values that have been lent after the first segment, or changed by the shares.
     pub(super) cold_bytes: usize,
     /// The next command, or the first of the segment that is running.
@@ -76,9 +72,6 @@ pub struct Coordinator {
     pub(super) scratch: Option<Scratch>,
     /// The detail of changes that the listeners of the lanes need.
     pub(super) listens: Detail,
-    /// Values that are still to be returned to their lanes.
-    pub(super) values: Vec<Returned>,
-    pub(super) effects: Effects,
     /// Keys that the scripts have read for a client that tracks.
     pub(super) script_reads: Vec<(Mark, Database, Bytes)>,
     pub replies: ReplyBuffer,
@@ -106,7 +99,8 @@ impl Coordinator {
     /// Adds the hits and misses of the scratch store to the lane's. Each cold value that was lent counts for one of the hits.
     pub(super) fn count_reads(&mut self, scratch: &Store, store: &mut Store) {
         store.add_reads(scratch.reads());
-        store.add_cold_hits(std::mem::take(&mut self.cold_values).min(scratch.reads().hits));
+        let lent: u64 = self.groups.iter_mut().map(|it| std::mem::take(&mut it.cold_values)).sum();
+        store.add_cold_hits(lent.min(scratch.reads().hits));
     }
 
     pub fn new(connection: ConnectionId, sequence: u32, commands: Box<Parcel>) -> Self {
@@ -124,17 +118,15 @@ impl Coordinator {
             offloaded: None,
             groups: Vec::new(),
             slot_acquire: SlotAcquire::new(0, false),
-            to_fetch: VecDeque::new(),
-            entries: Vec::new(),
+            claims: false,
+            writes_pairs: false,
+            to_fetch: 0..0,
             fetched: false,
             is_refused: false,
-            cold_values: 0,
             cold_bytes: 0,
             next: 0,
             scratch: None,
             listens: Detail::Nothing,
-            values: Vec::new(),
-            effects: Effects::default(),
             script_reads: Vec::new(),
             replies: ReplyBuffer::default(),
             stretches: Vec::new(),
@@ -189,8 +181,17 @@ impl Coordinator {
         self.next..end.unwrap_or(self.commands.requests.len())
     }
 
+    /// Whether the commands need nothing but the keys that they name, and never wait for them to change.
+    pub(super) fn may_claim(&self) -> bool {
+        let names_all = |request| self.commands.formed_keys(request) == FormedKeys::None;
+        !self.lane_alone
+            && self.undeclared_keys.is_none()
+            && !self.may_wait()
+            && self.commands.requests.iter().all(names_all)
+    }
+
     /// The groups are known: their slots can be locked.
-    pub(super) fn begin_slot_acquire(&mut self) {
+    pub(super) fn begin_slot_acquire(&mut self, contention: &mut Contention) {
         if self.undeclared_keys.is_some() {
             let has_permit = self.slot_acquire.has_permit();
             self.slot_acquire = SlotAcquire::with_permit(self.groups.len());
@@ -199,19 +200,17 @@ impl Coordinator {
             }
             return;
         }
+        if self.claims && contention.asks_at_once() {
+            self.slot_acquire = SlotAcquire::at_once(self.groups.len());
+            return;
+        }
         let slots: usize = self.groups.iter().map(|group| group.slots.len()).sum();
         self.slot_acquire = SlotAcquire::new(self.groups.len(), slots >= WIDE_SLOTS_MIN.get());
-        if !matches!(self.slot_acquire.next(), Next::Ask(_, Ask::Wait)) {
-            self.fetch_later();
+        if matches!(self.slot_acquire.next(), Next::Ask(_, Ask::Try)) {
+            // Its many slots may have to be given back, so the entries are fetched once all are locked.
+            self.groups.iter_mut().for_each(|group| group.keys = KeyList::default());
+            self.fetched = false;
         }
-    }
-
-    /// Fetches entries only once all slots are locked, since some slots may have to be given back.
-    pub(super) fn fetch_later(&mut self) {
-        for group in &mut self.groups {
-            group.keys.clear();
-        }
-        self.fetched = false;
     }
 
     /// The lane of a group, and the request for its slots.
@@ -220,28 +219,35 @@ impl Coordinator {
         index: u32,
         group: usize,
         ask: Ask,
-    ) -> (LaneId, LockRequest) {
-        let Self { watch, number: waiter, .. } = *self;
-        let Group { lane, slots, keys } = &mut self.groups[group];
+    ) -> (LaneId, Box<LockRequest>) {
+        let Self { watch, number: waiter, claims, .. } = *self;
+        let Group { lane, slots, keys, .. } = &mut self.groups[group];
         let (slots, keys) = (slots.clone(), std::mem::take(keys));
         let (holder, has_permit) = (Holder::Coordinator(index), self.slot_acquire.has_permit());
-        (*lane, LockRequest { holder, ask, slots, keys, watch, waiter, has_permit })
+        let request =
+            LockRequest { holder, group, ask, slots, keys, claims, watch, waiter, has_permit };
+        (*lane, Box::new(request))
     }
 
     /// The keys of these commands with their slots, ascending, each once.
     pub fn keys(&self, positions: Range<usize>, databases: u8) -> Vec<(Slot, Named)> {
-        let wanted = self.wanted(positions, databases).into_iter();
-        wanted.map(|(slot, key)| (slot, key.named)).collect()
+        let mut keys: Vec<(Slot, Named)> = Vec::new();
+        for request in &self.commands.requests[positions] {
+            self.commands.visit_keys(request, databases, &mut |database, key| {
+                keys.push((Slot::of(key), (database, key.into())));
+            });
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        keys
     }
 
-    /// The keys of these commands with their slots, ascending, and whether the commands may change
-    /// them.
-    pub(super) fn wanted(&self, positions: Range<usize>, databases: u8) -> Vec<(Slot, Wanted)> {
-        let mut keys: Vec<(Slot, Named, bool, Need)> = Vec::new();
+    /// Adds the keys of the next segment to the lists of their groups, with what the commands need of them.
+    pub(super) fn list_keys(&mut self, owners: &Owners, store: &Store, databases: u8) {
+        let requests = &self.commands.requests[self.segment()];
         // A script can read its keys in any database.
-        let has_script =
-            self.commands.requests[positions.clone()].iter().any(|it| it.spec.runs_script());
-        for request in &self.commands.requests[positions] {
+        let has_script = requests.iter().any(|it| it.spec.runs_script());
+        for request in requests {
             let writes = request.spec.may_change_keys() || self.undeclared_keys.is_some();
             let mut words = Slices::new();
             self.commands.slices(request, &mut words);
@@ -252,19 +258,12 @@ impl Coordinator {
                 Need::Entry
             };
             request.spec.visit_keys(args, request.database, databases, &mut |database, key| {
-                keys.push((Slot::of(key), (database, key.into()), writes, need));
+                let key = store.key(database, key);
+                group_of(&mut self.groups, owners, key.slot).keys.push(&key, need, writes);
             });
         }
-        keys.sort_unstable();
-        keys.dedup_by(|again, key| {
-            let same = (again.0, &again.1) == (key.0, &key.1);
-            if same {
-                (key.2, key.3) = (key.2 || again.2, key.3.max(again.3));
-            }
-            same
-        });
-        let wanted = |(slot, named, check_out, need)| (slot, Wanted { named, check_out, need });
-        keys.into_iter().map(wanted).collect()
+        self.groups.iter_mut().for_each(|group| group.keys.sort());
+        self.fetched = true;
     }
 
     /// What to count of one of the commands when it has run. One that may wait was counted when it
@@ -289,6 +288,12 @@ pub struct Coordinators {
     pub(super) permitted: Option<Holder>,
     /// An empty scratch store, kept for the next command.
     pub(super) store: Option<Box<Store>>,
+    /// The keys that have left a scratch store one by one since one was last flushed.
+    pub(super) keys_removed: usize,
+    pub(super) contention: Contention,
+    /// The requests of other lanes that have their slots and are still to be answered, and their keys.
+    pub(super) granted: Vec<(LaneId, Box<LockRequest>)>,
+    pub(super) granted_keys: Vec<(Slot, KeyHash)>,
     /// The command that is being executed is coordinated or waits for the disk, and is counted once it has run.
     pub(super) counts_later: bool,
 }
@@ -306,6 +311,12 @@ impl Coordinators {
 
     pub fn is_due(&self) -> bool {
         !self.due.is_empty() || self.permitted.is_some()
+    }
+
+    /// Whether requests of other lanes wait for their grants to be sent.
+    #[inline]
+    pub fn has_grants(&self) -> bool {
+        !self.granted.is_empty()
     }
 
     /// How many commands and transactions are under way.
@@ -413,7 +424,7 @@ impl UndeclaredKeys {
 pub(super) struct Turn {
     pub(super) lane: LaneId,
     pub(super) slots: Vec<Slot>,
-    pub(super) keys: Vec<(Named, Need)>,
+    pub(super) keys: KeyList,
 }
 
 impl Coordinator {

@@ -17,8 +17,8 @@ use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::Named;
-use crate::message::slots::{Asked, LookUp, Release, SlotSet, Wanted};
-use crate::multi::coordinator::coordinators::{Coordinator, Group, LookingUp, Scratch};
+use crate::message::slots::{Asked, LookUp, Release, SlotSet};
+use crate::multi::coordinator::coordinators::{Coordinator, LookingUp, Scratch};
 use crate::threshold::Threshold;
 
 /// Times that a command locks some slots and finds that it needs others, before it locks all.
@@ -224,31 +224,15 @@ impl LaneState {
     /// Some keys have slots that are not locked: frees all slots, unchanged, so that the command
     /// can lock all that it needs.
     pub(super) fn widen(&mut self, coordinator: &mut Coordinator) {
-        let changes = self.by_group(coordinator);
-        let groups = std::mem::take(&mut coordinator.groups);
-        for (Group { lane, slots, .. }, (values, effects)) in groups.into_iter().zip(changes) {
-            self.post_release(lane, Release { slots, values, effects, ..Release::default() });
+        for mut group in std::mem::take(&mut coordinator.groups) {
+            let changes = group.take_changes();
+            self.post_release(group.lane, Release { slots: group.slots, ..changes });
         }
         self.stats.slots_given_back += 1;
         self.end_permit(&mut coordinator.slot_acquire);
         coordinator.fetched = false;
         self.make_groups(coordinator, &[]);
-        coordinator.begin_slot_acquire();
-    }
-
-    /// Makes the groups of a command on keys: the slots of its keys, the watched ones, and those of
-    /// keys that its patterns name, as far as they are known.
-    pub(super) fn make_groups(&self, coordinator: &mut Coordinator, watched: &[Slot]) {
-        if coordinator.locks_all(self.shared.lanes()) {
-            return self.group_all(coordinator);
-        }
-        coordinator.fetched = true;
-        let all = 0..coordinator.commands.requests.len();
-        let others = watched.iter().copied().chain(coordinator.widened_slots());
-        let mut keys: Vec<(Slot, Option<Wanted>)> = others.map(|slot| (slot, None)).collect();
-        let wanted = coordinator.wanted(all, self.live.databases).into_iter();
-        keys.extend(wanted.map(|(slot, key)| (slot, Some(key))));
-        self.group(coordinator, keys);
+        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
     }
 }
 

@@ -10,10 +10,13 @@ use ringlane_base::{Database, SLOT_COUNT};
 use ringlane_command::cold::TOO_MUCH_COLD_DATA;
 use ringlane_command::{Args, Lookups, Run};
 use ringlane_script::{READS_MAX, StoreKind};
-use ringlane_store::{Detail, Listener, NoticeClasses, Options, Store};
+use ringlane_store::{
+    Asked, Budget, ClassUses, Detail, Listener, NoticeClasses, Options, Reads, Removal, Store,
+};
+use smallvec::SmallVec;
 
+use super::groups::{add_effects, group_of};
 use super::lookups::Looked;
-use super::undeclared_keys::clear;
 use crate::execute::rights::{carried_user, report_denials};
 use crate::execute::run::{Host, run_here, run_looking_up};
 use crate::execute::visit::Visit;
@@ -24,11 +27,12 @@ use crate::lane::state::LaneState;
 use crate::message::exec_options::{Mark, Outcome, Slices};
 use crate::message::parcel::{Named, Request};
 use crate::message::returns::{Done, Whose};
-use crate::message::slots::{Need, Wanted};
+use crate::message::slots::keys::{KeyList, Need};
 use crate::multi::coordinator::coordinators::{Coordinator, Scratch};
 use crate::offload::helpers::Surroundings;
 use crate::offload::offloads::{Ordered, give_back};
 use crate::offload::scripts::ScriptOffload;
+use crate::threshold::Threshold;
 use crate::wait::attempt::{Attempt, run_waiting};
 
 /// Commands that name keys by patterns may go through so many times as many elements here as
@@ -36,6 +40,10 @@ use crate::wait::attempt::{Attempt, run_waiting};
 /// slots (`NARROW_KEYS_MAX`) need no helper, which might be busy for long while they hold them. One
 /// that locks all slots finds all helpers free.
 const LOOKUP_SHARE: usize = 2;
+
+/// Removing a few keys from a scratch store is cheaper than flushing it, but leaves their timers behind. So it is flushed
+/// after this many, long before the store would search all its slots to rebuild the timers.
+const KEYS_BETWEEN_FLUSHES: Threshold = Threshold::new(512, 6);
 
 /// How far the commands on a scratch store have come.
 pub(super) enum Segment {
@@ -89,7 +97,7 @@ impl LaneState {
             self.empty_scratch(coordinator)
         };
         scratch.store.raise_clock(self.store.clock());
-        Self::lay_out(coordinator, &mut scratch);
+        lay_out(coordinator, &mut scratch);
         let segment = if scratch.wants_more(coordinator) {
             Segment::Turns
         } else {
@@ -102,7 +110,10 @@ impl LaneState {
                 coordinator.scratch = Some(scratch);
                 return if on { Segment::Turns } else { Segment::Waits };
             }
-            Segment::Ended(_) | Segment::Elsewhere => self.clear_scratch(coordinator, scratch),
+            Segment::Ended(_) | Segment::Elsewhere => {
+                self.clear_scratch(coordinator, &mut scratch.store);
+                self.coordinators.store = Some(scratch.store);
+            }
         }
         segment
     }
@@ -356,33 +367,66 @@ impl LaneState {
 
     /// Takes the values and changes from the scratch store, for their lanes. The store is empty
     /// then.
-    fn clear_scratch(&mut self, coordinator: &mut Coordinator, scratch: Scratch) {
-        let Scratch { mut store, .. } = scratch;
-        coordinator.effects.append(&store.take_effects());
+    pub(super) fn clear_scratch(&mut self, coordinator: &mut Coordinator, store: &mut Store) {
+        add_effects(&mut coordinator.groups, &self.owners, &store.take_effects());
         store.listen(Listener::Replicas, Detail::Nothing);
         store.set_notice_mask(NoticeClasses::empty());
-        let keys: Vec<Wanted> = if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
-            undeclared_keys
-                .on_scratch
-                .take()
-                .map(|named| Wanted { named, check_out: true, need: Need::Entry })
-                .collect()
-        } else {
-            let wanted = coordinator.wanted(coordinator.segment(), self.live.databases);
-            wanted.into_iter().map(|(_, wanted)| wanted).collect()
-        };
-        for Wanted { named, check_out, .. } in keys {
-            if check_out {
-                let key = store.key(named.0, &named.1);
-                let state = store.check_out(&key);
-                coordinator.values.push((named, state));
+        if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
+            for (database, name) in undeclared_keys.on_scratch.take() {
+                let key = store.key(database, &name);
+                let group = group_of(&mut coordinator.groups, &self.owners, key.slot);
+                group.keys.push(&key, Need::Entry, true);
             }
         }
+        let removed = &mut self.coordinators.keys_removed;
+        *removed += coordinator.groups.iter().map(|group| group.keys.len()).sum::<usize>();
+        // The removal of a key that travels between regions would leave a tombstone.
+        let removes =
+            *removed < KEYS_BETWEEN_FLUSHES.get() && !store.classes().uses(ClassUses::REGIONS);
+        for (key, listed) in coordinator.groups.iter_mut().flat_map(|group| group.keys.iter_mut()) {
+            if listed.check_out {
+                listed.set_outcome(store.check_out(&key));
+            }
+            if removes {
+                store.remove(&key, Removal::Expired);
+            }
+        }
+        if !removes && !store.is_empty() {
+            *removed = 0;
+        }
         self.store.add_notices(store.take_notices());
-        coordinator.count_reads(&store, &mut self.store);
-        self.store.take_class_counts(&mut store);
+        coordinator.count_reads(store, &mut self.store);
+        self.store.take_class_counts(store);
         self.store.raise_clock(store.clock());
-        clear(&mut store);
-        self.coordinators.store = Some(store);
+        store.set_reads(Reads::default());
+        store.flush(None);
+        while store.work(Budget { units: 1000 }).more {}
     }
+}
+
+/// Puts the entries that have arrived into the scratch store.
+fn lay_out(coordinator: &mut Coordinator, scratch: &mut Scratch) {
+    let listed = coordinator.groups.iter().flat_map(|group| group.keys.listed());
+    let arrived: SmallVec<[_; 8]> =
+        listed.filter(|it| it.has_entry()).map(|it| (it.slot, it.hash)).collect();
+    scratch.store.fetch_rest(&mut Asked::default(), &arrived, |key| *key);
+    for group in &mut coordinator.groups {
+        for (key, listed) in group.keys.iter_mut() {
+            let Some(entry) = listed.take_entry() else { continue };
+            if let Some(undeclared_keys) = &mut coordinator.undeclared_keys
+                && scratch.script.is_some()
+                && entry.is_stub()
+            {
+                undeclared_keys.on_scratch.has_stubs = true;
+                // The commands behind the script do not check for stubs, so they fetch their keys anew.
+                scratch.end = scratch.position + 1;
+            }
+            scratch.store.give_back(&key, Some(entry)); // As it was: no watcher is notified.
+        }
+        if coordinator.undeclared_keys.is_some() {
+            // `UndeclaredKeys::on_scratch` names the keys from here on.
+            group.keys = KeyList::default();
+        }
+    }
+    scratch.store.listen(Listener::Replicas, coordinator.listens);
 }

@@ -17,7 +17,8 @@ use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::slots::SlotSet;
-use crate::multi::coordinator::coordinators::{Coordinator, Group, Heavy, Partial, Piece, Share};
+use crate::multi::coordinator::coordinators::{Coordinator, Heavy, Partial, Piece, Share};
+use crate::multi::coordinator::groups::Group;
 use crate::multi::order::slots_by_lane;
 use crate::threshold::Threshold;
 
@@ -119,11 +120,10 @@ impl LaneState {
     }
 
     /// Makes the groups out of the slots that were found. No value travels with them.
-    fn ask_for_slots(&self, coordinator: &mut Coordinator, found: &SlotSet) {
+    fn ask_for_slots(&mut self, coordinator: &mut Coordinator, found: &SlotSet) {
         let groups = slots_by_lane(&self.owners, found.iter()).into_iter();
-        let group = |(lane, slots)| Group { lane, slots, keys: Vec::new() };
-        coordinator.groups = groups.map(group).collect();
-        coordinator.begin_slot_acquire();
+        coordinator.groups = groups.map(|(lane, slots)| Group::new(lane, slots)).collect();
+        coordinator.begin_slot_acquire(&mut self.coordinators.contention);
     }
 
     /// The lane that can run a command whole: the one that owns all its keys, or this one if it has

@@ -2,34 +2,48 @@
 //! answers, and resumes waiting commands when slots become free. `locks` records which slots are held, and
 //! `slot_acquire` decides the order of the requests.
 
-use std::ops::Range;
-
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::FormedKeys;
-use ringlane_store::Exported;
+use ringlane_store::ClassUses;
+use smallvec::SmallVec;
 
-use crate::cold::fetches::Fetcher;
-use crate::cold::loans::{Loan, Loans, lend};
 use crate::execute::cold::run_queue;
 use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::Slices;
 use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Named, Parcel};
+use crate::message::parcel::Parcel;
 use crate::message::permit::Holding;
-use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release, Wanted};
+use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
+use crate::multi::coordinator::{grants, pairs};
 use crate::multi::locks::{Acquired, Ticket, Waiter};
 use crate::multi::slot_acquire::{Next, SlotAcquire};
 use crate::regions::adapter as regions;
+use crate::rule::{self, Rule};
+
+/// The slots of the keys that one command has claimed.
+type ClaimedSlots = SmallVec<[Slot; 16]>;
 
 impl LaneState {
     /// Another lane, or this one, asks for slots of this lane, from `next` on.
-    pub fn on_lock_request(&mut self, from: LaneId, request: Box<LockRequest>, next: usize) {
-        match request.ask {
-            Ask::Try if self.locks.try_acquire(&request.slots) => self.grant(from, *request),
-            Ask::Try => {
-                self.post_grant(from, Grant::of_nothing(request.holder, Answer::NotFree));
+    pub fn on_lock_request(&mut self, from: LaneId, mut request: Box<LockRequest>, next: usize) {
+        if request.claims && next == 0 {
+            // The writes to an origin all change the outbox of their slot.
+            let may_join = !self.store.classes().uses(ClassUses::ORIGIN_WRITES);
+            let may_claim = request.ask != Ask::Look && !request.has_permit;
+            if may_claim && self.locks.try_claim(&request.keys, may_join) {
+                // Pinning revokes the hot copies. The stream holds the slots only during the release.
+                request.keys.slots().for_each(|slot| self.store.pin(slot));
+                return grants::answer(self, from, request);
             }
+            if request.ask == Ask::Try {
+                return self.post_grant(from, Grant::to(*request, Answer::NotFree));
+            }
+            request.slots = request.keys.slots().collect();
+        }
+        match request.ask {
+            Ask::Try if self.locks.try_acquire(&request.slots) => self.grant(from, request),
+            Ask::Try => self.post_grant(from, Grant::to(*request, Answer::NotFree)),
             Ask::Wait | Ask::Look => {
                 let acquired = self.locks.acquire(from, request, next);
                 self.on_acquired(from, acquired);
@@ -39,20 +53,20 @@ impl LaneState {
 
     fn on_acquired(&mut self, from: LaneId, acquired: Acquired) {
         match acquired {
-            Acquired::Taken(request) => self.grant(from, *request),
+            Acquired::Taken(request) => self.grant(from, request),
             Acquired::Waits => {}
             Acquired::GivesWay(request) => {
-                self.post_grant(from, Grant::of_nothing(request.holder, Answer::NotFree));
+                self.post_grant(from, Grant::to(*request, Answer::NotFree));
                 self.let_go_on(); // Commands that have waited for its slots here.
             }
         }
     }
 
-    /// Grants slots to a command, or tells it that they are all free.
-    fn grant(&mut self, from: LaneId, mut request: LockRequest) {
-        let LockRequest { holder, ask, ref slots, .. } = request;
+    /// Grants whole slots to a command, or tells it that they are all free.
+    fn grant(&mut self, from: LaneId, request: Box<LockRequest>) {
+        let LockRequest { holder, ask, ref slots, .. } = *request;
         if ask == Ask::Look {
-            return self.post_grant(from, Grant::of_nothing(holder, Answer::Free));
+            return self.post_grant(from, Grant::to(*request, Answer::Free));
         }
         self.stream.hold(slots, false, &mut self.store);
         for slot in slots {
@@ -63,34 +77,15 @@ impl LaneState {
                 self.store.pin(*slot);
             }
         }
-        if Loan::is_needed(&mut self.store, &request.keys) {
-            let loan = Loan::begin(&mut self.store, &mut request.keys, self.handler_limits);
-            return self.fetches.wait(
-                loan.hold.awaited(&self.store),
-                Fetcher::Grant(from, Box::new((request, loan))),
-            );
-        }
-        send_grant(self, from, request, Loan::default());
+        grants::answer(self, from, request);
     }
 
-    fn post_grant(&mut self, to: LaneId, grant: Grant) {
+    pub(super) fn post_grant(&mut self, to: LaneId, grant: Grant) {
         if to == self.lane {
             self.on_grant(grant);
         } else {
             self.outbox.post(to, LaneMessage::Grant(Box::new(grant)));
         }
-    }
-
-    /// The entries of those keys that exist.
-    pub(super) fn export(&mut self, keys: Vec<Wanted>) -> Vec<(Named, Exported)> {
-        let entries = keys.into_iter().filter_map(|Wanted { named, check_out, need }| {
-            let key = self.store.key(named.0, &named.1);
-            let entry = lend(&mut self.store, &key, check_out, need);
-            Some((named, entry?))
-        });
-        let entries = entries.collect();
-        self.hand_out_changes(); // Of keys that were found to have expired.
-        entries
     }
 
     /// Takes a lane's answer to a request for slots or entries.
@@ -100,12 +95,13 @@ impl LaneState {
             Holder::Coordinator(index) => index,
             Holder::BulkCommand(index) => return self.on_bulk_grant(index, grant.answer),
         };
-        self.coordinators.under_way.get(index).cold_values += grant.cold_values;
         if self.on_turn_grant(index, &mut grant) {
             return self.go_on(index);
         }
         let coordinator = self.coordinators.under_way.get(index);
-        coordinator.entries.extend(grant.entries);
+        let group = &mut coordinator.groups[grant.group];
+        (group.keys, group.is_granted) = (grant.keys, grant.answer == Answer::Taken);
+        group.cold_values += grant.cold_values;
         coordinator.behind |= grant.behind;
         coordinator.listens |= grant.listens;
         coordinator.touched |= grant.touched;
@@ -116,30 +112,39 @@ impl LaneState {
             coordinator.is_refused |=
                 coordinator.cold_bytes / self.shared.lanes() > self.handler_limits.cold_bytes_max;
         }
-        if let Next::Ask(..) = coordinator.slot_acquire.next() {
-            let back = coordinator.slot_acquire.answered(grant.answer);
-            if grant.answer == Answer::NotFree {
-                self.give_way(index, back);
+        let acquire = &mut coordinator.slot_acquire;
+        if let Next::Ask(..) = acquire.next() {
+            let has_asked_all = acquire.asks_all();
+            if !acquire.answered_by(grant.group, grant.answer) {
+                return;
+            }
+            let lacks_lanes = acquire.next() != Next::Taken;
+            if has_asked_all {
+                self.coordinators.contention.note_attempt(lacks_lanes);
+            }
+            if lacks_lanes && (rule::holds(Rule::GiveBackLaterLanes) || !has_asked_all) {
+                self.give_way(index);
             }
         }
         self.go_on(index);
     }
 
-    /// Frees the slots of these groups, and returns entries that came from there.
-    fn give_way(&mut self, index: u32, back: Range<usize>) {
-        let mut coordinator = self.coordinators.under_way.take(index);
-        self.stats.slots_given_back += u64::from(!back.is_empty());
-        coordinator.behind = false;
-        coordinator.cold_values = 0;
-        self.put_back(&mut coordinator);
-        let changes = self.by_group(&mut coordinator);
-        for (group, (values, effects)) in coordinator.groups[back].iter().zip(changes) {
-            let release =
-                Release { slots: group.slots.clone(), values, effects, ..Release::default() };
-            self.post_release(group.lane, release);
+    /// Frees what lanes have granted but the command may not keep while it waits, and returns their entries unchanged.
+    fn give_way(&mut self, index: u32) {
+        let coordinator = self.coordinators.under_way.get(index);
+        let (kept, ends_claims) = (coordinator.slot_acquire.taken().end, coordinator.claims);
+        coordinator.behind &= kept > 0;
+        let later = coordinator.groups[kept..].iter_mut().filter(|group| group.is_granted);
+        let releases = later.map(|group| {
+            (group.is_granted, group.cold_values) = (false, 0);
+            let (slots, keys) = (group.slots.clone(), group.keys.split_off_entries());
+            (group.lane, Release { slots, keys, ends_claims, ..Release::default() })
+        });
+        let releases: Vec<_> = releases.collect();
+        self.stats.slots_given_back += u64::from(!releases.is_empty());
+        for (lane, release) in releases {
+            self.post_release(lane, release);
         }
-        coordinator.fetch_later();
-        self.coordinators.under_way.put(index, coordinator);
     }
 
     /// Passes the permit on, if the command that has just ended had it.
@@ -182,17 +187,35 @@ impl LaneState {
     }
 
     /// Takes the changes that commands have made to this lane. After the last command its slots are
-    /// free.
-    pub fn on_release(&mut self, release: Release) {
-        let is_told = !release.effects.is_empty();
+    /// free, unless other commands still have claims there.
+    pub fn on_release(&mut self, mut release: Release) {
+        self.hand_out_changes();
         let holds = self.fetches.loans().take_ended(&release);
-        self.take_values(release.values, &release.effects);
+        let claimed: ClaimedSlots = release.keys.slots().filter(|_| release.ends_claims).collect();
+        if release.ends_claims {
+            // No other change comes between this and the stream's release below.
+            self.stream.hold(&claimed, false, &mut self.store);
+        }
+        let are_prefixes_notified = apply_changes(self, &mut release);
+        let unclaimed = end_claims(self, &release);
         for slot in &release.slots {
             self.store.unpin(*slot);
             self.locks.release(*slot);
         }
-        self.stream.release(&release.slots, release.ticket, &mut self.store);
-        if self.caching.jobs().on_release(&release.slots, &mut self.store)
+        let (held, freed) = if release.ends_claims {
+            (&claimed[..], &unclaimed[..])
+        } else {
+            (&release.slots[..], &release.slots[..])
+        };
+        if rule::holds(Rule::CopyAtLastRelease) {
+            self.stream.release_part(held, freed, release.ticket, &mut self.store);
+        } else {
+            held.iter().for_each(|slot| self.store.unpin(*slot));
+            self.stream.release(held, release.ticket, &mut self.store);
+            held.iter().filter(|slot| !freed.contains(slot)).for_each(|slot| self.store.pin(*slot));
+        }
+        let invalidated = if rule::holds(Rule::InvalidateAtLastRelease) { freed } else { held };
+        if self.caching.jobs().on_release(invalidated, &mut self.store)
             && let Some(nodes) = &mut self.nodes
         {
             nodes.log_changes(&mut self.store);
@@ -201,13 +224,17 @@ impl LaneState {
             hold.release(&mut self.store);
         }
         let wake_orders = release.attempted.map(|attempted| self.end_attempt(&attempted));
-        self.tracking.set_prefixes_notified(is_told);
+        self.tracking.set_prefixes_notified(are_prefixes_notified);
         self.hand_out_changes_of(release.writer);
         self.tracking.set_prefixes_notified(false);
-        regions::on_release(self, &release.slots);
+        regions::on_release(self, freed);
         // Before requests that were parked: blocked commands came earlier.
         self.wake_on(wake_orders.unwrap_or_default());
-        if !release.slots.is_empty() {
+        if !freed.is_empty() {
+            if release.ends_claims {
+                // An earlier release of a shared slot may have changed their keys.
+                self.serve_deferred();
+            }
             self.locks.note_given_back();
             self.let_go_on();
         }
@@ -223,7 +250,7 @@ impl LaneState {
             if let Some((ticket, waiter)) = self.locks.next_freed() {
                 self.park_or_run(waiter, Some(ticket));
             } else if let Some((from, request)) = self.locks.next_that_gave_way() {
-                self.post_grant(from, Grant::of_nothing(request.holder, Answer::NotFree));
+                self.post_grant(from, Grant::to(*request, Answer::NotFree));
             } else if let Some((from, acquired)) = self.locks.next_wide() {
                 self.on_acquired(from, acquired);
             } else {
@@ -305,34 +332,38 @@ impl LaneState {
     }
 }
 
-/// Answers a request whose slots are held, and whose values are readable.
-pub fn send_grant(state: &mut LaneState, to: LaneId, request: LockRequest, loan: Loan) {
-    let Loan { mut hold, is_refused } = loan;
-    let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
-    let kept_for = hold.ticket().and_then(|_| Loans::slot_of(&request));
-    let LockRequest { holder, keys, watch, waiter, .. } = request;
-    let touched = watch.is_some_and(|watch| state.is_watch_touched(watch));
-    let entries = if touched { Vec::new() } else { state.export(keys) };
-    match kept_for {
-        Some(slot) => state.fetches.loans().add(slot, hold),
-        None => hold.release(&mut state.store),
+/// Stores the values and pairs of a release, and records its effects. Returns whether the coordinator has already
+/// reported all these changes to the clients that track prefixes.
+fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
+    if release.keys.is_empty() && release.effects.is_empty() {
+        return false;
     }
-    let behind = waiter.is_some_and(|waiter| state.blocked.is_behind(waiter));
-    let listens = state.store.listening();
-    let (answer, clock) = (Answer::Taken, state.store.clock());
-    state.post_grant(
-        to,
-        Grant {
-            holder,
-            answer,
-            entries,
-            touched,
-            behind,
-            listens,
-            clock,
-            cold_values,
-            cold_bytes,
-            is_refused,
-        },
-    );
+    let gone = state.gone();
+    for (key, listed) in release.keys.iter_mut().filter(|(_, it)| it.check_out) {
+        if let Some(outcome) = listed.take_outcome() {
+            state.store.give_back(&key, outcome);
+        }
+    }
+    state.store.record_effects(&release.effects);
+    // A node that has become a replica meanwhile changes only by following its primary.
+    if let Some(traces) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
+        pairs::write(&mut state.store, &release.keys, traces);
+    }
+    // The coordinator does not know the keys that had to go to make room.
+    (release.writes_pairs.is_some() || !release.effects.is_empty()) && state.gone() == gone
+}
+
+/// Ends the claims of a release, if it has any. Returns the slots that have become free.
+fn end_claims(state: &mut LaneState, release: &Release) -> ClaimedSlots {
+    let mut freed = ClaimedSlots::new();
+    for (slot, keys) in release.keys.by_slot().filter(|_| release.ends_claims) {
+        let is_free = state.locks.end_claims(slot, keys);
+        if is_free {
+            freed.push(slot);
+        }
+        if is_free || !rule::holds(Rule::PinUntilLastRelease) {
+            state.store.unpin(slot);
+        }
+    }
+    freed
 }

@@ -7,7 +7,7 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_command::cold::{TOO_MUCH_COLD_DATA, ValueUse, meets_stub, value_use};
 use ringlane_command::{Args, CommandSpec, Merge};
 use ringlane_script::{HeavyCall, Needs};
-use ringlane_store::{Detail, Exported, Listener, NoticeClasses, Reads, Store};
+use ringlane_store::{Detail, Listener};
 
 use crate::cold::loans::Loan;
 use crate::execute::counted::Counted;
@@ -21,8 +21,11 @@ use crate::message::gather::Recipient;
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Named, Parcel, Request, ReturnTo};
 use crate::message::scan;
-use crate::message::slots::{Ask, Grant, Holder, LockRequest, Need, Release, Wanted};
-use crate::multi::coordinator::coordinators::{Coordinator, Group, Scratch, Turn};
+use crate::message::slots::keys::{KeyList, Need};
+use crate::message::slots::{Ask, Grant, Holder, LockRequest, Release};
+use crate::multi::coordinator::coordinators::{Coordinator, Scratch, Turn};
+use crate::multi::coordinator::grants::lend_entries;
+use crate::multi::coordinator::groups::{Group, group_of_lane};
 use crate::multi::order::by_lane;
 use crate::multi::slot_acquire::SlotAcquire;
 use crate::offload::offloads::Offload;
@@ -35,15 +38,6 @@ const KEYS_ON_SCRATCH_MAX: Threshold = Threshold::new(512, 3);
 /// The COUNT of a script's SCAN that gives none. Each call pauses the script and may wait for another
 /// lane, which costs far more than looking at the ten keys that SCAN looks at otherwise.
 const SCAN_COUNT_DEFAULT: &[u8] = b"256";
-
-/// Empties a scratch store without notifying any watcher.
-pub(super) fn clear(store: &mut Store) {
-    store.listen(Listener::Replicas, Detail::Nothing);
-    store.set_notice_mask(NoticeClasses::empty());
-    store.set_reads(Reads::default());
-    store.flush(None);
-    while store.work(ringlane_store::Budget { units: 1000 }).more {}
-}
 
 impl LaneState {
     /// Whether the script of this command may touch keys that it does not name.
@@ -86,8 +80,7 @@ impl LaneState {
         }
         script.paused.move_to_scratch();
         self.locks.keep(&slots);
-        let group = Group { lane: self.lane, slots, keys: Vec::new() };
-        coordinator.groups.push(group);
+        coordinator.groups.push(Group::new(self.lane, slots));
         coordinator.slot_acquire = SlotAcquire::all_taken(1);
         coordinator.fetched = true;
         coordinator.listens = self.store.listening();
@@ -165,32 +158,12 @@ impl LaneState {
     /// Sends all values on the scratch store back to their lanes, whose slots stay locked. The
     /// commands behind the script fetch their keys anew.
     fn send_all_home(&mut self, coordinator: &mut Coordinator, scratch: &mut Scratch) {
-        self.clear_away(coordinator, scratch);
+        coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed").cold_bytes = 0;
+        self.clear_scratch(coordinator, &mut scratch.store);
+        scratch.store.set_notice_mask(self.store.notice_mask());
+        scratch.store.listen(Listener::Replicas, coordinator.listens);
         scratch.end = scratch.position + 1;
-        let writer = self.writer_of(coordinator);
-        let changes = self.by_group(coordinator);
-        for (group, (values, effects)) in coordinator.groups.iter().zip(changes) {
-            let release = Release { values, effects, writer, ..Release::default() };
-            self.post_release(group.lane, release);
-        }
-    }
-
-    /// Takes all values from the scratch store, to be returned to their lanes. It is empty then.
-    fn clear_away(&mut self, coordinator: &mut Coordinator, scratch: &mut Scratch) {
-        let undeclared_keys =
-            coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
-        undeclared_keys.cold_bytes = 0;
-        let store = scratch.store_mut();
-        for named in undeclared_keys.on_scratch.take() {
-            let state = store.check_out(&store.key(named.0, &named.1));
-            coordinator.values.push((named, state));
-        }
-        coordinator.effects.append(&store.take_effects());
-        self.store.add_notices(store.take_notices());
-        coordinator.count_reads(store, &mut self.store);
-        clear(store);
-        store.set_notice_mask(self.store.notice_mask());
-        store.listen(Listener::Replicas, coordinator.listens);
+        self.send_changes(coordinator);
     }
 
     /// `read` are the keys whose values the present call uses, in ascending order.
@@ -198,7 +171,7 @@ impl LaneState {
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
         let keys = keys.into_iter().map(|key| (Slot::of(&key.1), key)).collect();
-        let begin = |lane| Turn { lane, slots: Vec::new(), keys: Vec::new() };
+        let begin = |lane| Turn { lane, slots: Vec::new(), keys: KeyList::default() };
         let turns = by_lane(&self.owners, keys, begin, |turn, slot, key| {
             if !undeclared_keys.held.contains(slot) && turn.slots.last() != Some(&slot) {
                 turn.slots.push(slot);
@@ -208,7 +181,7 @@ impl LaneState {
                 Err(_) if read.is_empty() => Need::Entry,
                 Err(_) => Need::ReadAhead,
             };
-            turn.keys.push((key, need));
+            turn.keys.push(&self.store.key(key.0, &key.1), need, true);
         });
         undeclared_keys.turns.extend(turns);
     }
@@ -221,7 +194,7 @@ impl LaneState {
             let slots: Vec<Slot> =
                 slots.filter(|slot| !undeclared_keys.held.contains(*slot)).collect();
             if !slots.is_empty() {
-                undeclared_keys.turns.push_back(Turn { lane, slots, keys: Vec::new() });
+                undeclared_keys.turns.push_back(Turn { lane, slots, keys: KeyList::default() });
             }
         }
     }
@@ -230,14 +203,9 @@ impl LaneState {
     /// None: nothing is needed.
     pub(super) fn take_turn(&mut self, index: u32) -> Option<bool> {
         let undeclared_keys = self.coordinators.under_way.get(index).undeclared_keys.as_mut()?;
-        let turn = undeclared_keys.turns.pop_front()?;
-        let wanted = |(named, need): &(Named, Need)| Wanted {
-            named: named.clone(),
-            check_out: true,
-            need: *need,
-        };
-        let keys: Vec<Wanted> = turn.keys.iter().map(wanted).collect();
-        let (lane, slots) = (turn.lane, turn.slots.clone());
+        let mut turn = undeclared_keys.turns.pop_front()?;
+        let (lane, slots, mut keys) =
+            (turn.lane, turn.slots.clone(), std::mem::take(&mut turn.keys));
         undeclared_keys.asked = Some(turn);
         if lane == self.lane
             && !Loan::is_needed(&mut self.store, &keys)
@@ -250,8 +218,8 @@ impl LaneState {
             for slot in &slots {
                 self.store.pin(*slot);
             }
-            let (entries, listens) = (self.export(keys), self.store.listening());
-            self.arrive(index, entries, listens);
+            lend_entries(self, &mut keys);
+            self.arrive(index, keys, (self.store.listening(), 0));
             return Some(true);
         }
         let request = LockRequest::of_entries(Holder::Coordinator(index), keys);
@@ -275,43 +243,25 @@ impl LaneState {
         if grant.is_refused {
             scratch.as_mut().expect("its script waits").refuse_call(TOO_MUCH_COLD_DATA);
         }
-        self.arrive(index, std::mem::take(&mut grant.entries), grant.listens);
+        self.arrive(index, std::mem::take(&mut grant.keys), (grant.listens, grant.cold_values));
         true
     }
 
-    fn arrive(&mut self, index: u32, entries: Vec<(Named, Exported)>, listens: Detail) {
+    fn arrive(&mut self, index: u32, keys: KeyList, (listens, cold_values): (Detail, u64)) {
         let coordinator = self.coordinators.under_way.get(index);
         let undeclared_keys =
             coordinator.undeclared_keys.as_mut().expect("undeclared keys are allowed");
-        let Turn { lane, slots, keys } = undeclared_keys.asked.take().expect("it was asked");
+        let Turn { lane, slots, .. } = undeclared_keys.asked.take().expect("it was asked");
         undeclared_keys.hold(&slots);
-        for (key, _) in keys {
-            undeclared_keys.on_scratch.add(key);
+        for (key, _) in keys.iter() {
+            undeclared_keys.on_scratch.add((key.database, key.bytes.into()));
         }
-        match coordinator.groups.iter_mut().find(|group| group.lane == lane) {
-            Some(group) => group.slots.extend(slots),
-            None => coordinator.groups.push(Group { lane, slots, keys: Vec::new() }),
-        }
-        coordinator.entries.extend(entries);
+        let group = group_of_lane(&mut coordinator.groups, lane);
+        debug_assert!(group.keys.is_empty(), "its earlier entries are on the scratch store");
+        group.slots.extend(slots);
+        group.keys = keys;
+        group.cold_values += cold_values;
         coordinator.listens |= listens;
-    }
-
-    /// Puts entries that have arrived into the scratch store.
-    pub(super) fn lay_out(coordinator: &mut Coordinator, scratch: &mut Scratch) {
-        for ((database, bytes), entry) in coordinator.entries.drain(..) {
-            if let Some(undeclared_keys) = &mut coordinator.undeclared_keys
-                && scratch.script.is_some()
-                && entry.is_stub()
-            {
-                undeclared_keys.on_scratch.has_stubs = true;
-                // The commands behind the script do not check for stubs, so they fetch their keys anew.
-                scratch.end = scratch.position + 1;
-            }
-            let store = scratch.store_mut();
-            let key = store.key(database, &bytes);
-            store.give_back(&key, Some(entry)); // As it was: no watcher is notified.
-        }
-        scratch.store_mut().listen(Listener::Replicas, coordinator.listens);
     }
 
     /// Runs a command on whole databases that the script has called; all slots are locked. True if

@@ -1,0 +1,91 @@
+//! This module records the claimed keys of this lane. Coordinated commands on different keys may share a slot, which
+//! `locks` shows as held to everything else until the last of them has left. A key is known by its hash alone, so keys
+//! with one hash, and the namesakes of a key in other databases, only wait for each other.
+
+use hashbrown::HashTable;
+use ringlane_base::{KeyHash, Slot};
+use smallvec::SmallVec;
+
+use crate::message::slots::keys::Listed;
+use crate::rule::{self, Rule};
+use crate::threshold::Threshold;
+
+/// The commands that may claim keys of a slot before it has been free again. This bounds how many of them pass a request
+/// that waits for the slot.
+pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2);
+
+struct Claimed {
+    slot: Slot,
+    /// The commands that have claimed keys here since the slot was free, including those that have left.
+    claimants: u16,
+    keys: SmallVec<[KeyHash; 2]>,
+}
+
+/// The slots with claims.
+#[derive(Default)]
+pub struct Claims(HashTable<Claimed>);
+
+/// Spreads the number of a slot over all bits. A client cannot make this slow, since there are few slots.
+pub fn spread(slot: u16) -> u64 {
+    u64::from(slot).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+impl Claims {
+    fn find(&self, slot: Slot) -> Option<&Claimed> {
+        self.0.find(spread(slot.number()), |it| it.slot == slot)
+    }
+
+    pub fn has(&self, slot: Slot) -> bool {
+        self.find(slot).is_some()
+    }
+
+    /// Whether a command with these keys may join those that have claims in the slot. False if there are none.
+    pub fn admits(&self, slot: Slot, keys: &[Listed]) -> bool {
+        self.find(slot).is_some_and(|claimed| {
+            let has_room = usize::from(claimed.claimants) < CLAIMANTS_MAX.get();
+            let is_disjoint = !keys.iter().any(|key| claimed.keys.contains(&key.hash));
+            (has_room || !rule::holds(Rule::FewCommandsJoin))
+                && (is_disjoint || !rule::holds(Rule::ClaimsExcludeEachOther))
+        })
+    }
+
+    /// Adds the keys that one command has in the slot.
+    pub fn add(&mut self, slot: Slot, keys: &[Listed]) {
+        let entry = self.0.entry(
+            spread(slot.number()),
+            |it| it.slot == slot,
+            |it| spread(it.slot.number()),
+        );
+        let claimed = entry
+            .or_insert_with(|| Claimed { slot, claimants: 0, keys: SmallVec::new() })
+            .into_mut();
+        claimed.claimants += 1;
+        for key in keys {
+            claimed.keys.push(key.hash);
+        }
+    }
+
+    /// Removes the keys that one command has in the slot. Returns whether other commands still have claims there.
+    pub fn remove(&mut self, slot: Slot, keys: &[Listed]) -> bool {
+        let Ok(mut found) = self.0.find_entry(spread(slot.number()), |it| it.slot == slot) else {
+            return false;
+        };
+        let claimed = &mut found.get_mut().keys;
+        if claimed.len() <= keys.len() {
+            found.remove();
+            return false;
+        }
+        for key in keys {
+            if let Some(at) = claimed.iter().position(|hash| *hash == key.hash) {
+                claimed.swap_remove(at);
+            }
+        }
+        true
+    }
+
+    /// The most commands that have shared one of the slots.
+    #[cfg(test)]
+    pub fn claimants_max(&self) -> usize {
+        self.0.iter().map(|it| usize::from(it.claimants)).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,97 @@
+//! This module answers the lock requests that have got their slots. The answers to other lanes are made together, so that
+//! the cache misses of their keys overlap.
+
+use ringlane_base::LaneId;
+use ringlane_store::{Asked, Traces};
+
+use crate::cold::fetches::Fetcher;
+use crate::cold::loans::{Loan, Loans, lend};
+use crate::lane::state::LaneState;
+use crate::message::slots::keys::{KeyList, Need};
+use crate::message::slots::{Answer, Grant, LockRequest};
+use crate::multi::coordinator::pairs;
+use crate::rule::{self, Rule};
+use crate::threshold::Threshold;
+
+/// The keys at which the waiting grants are made at once.
+pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);
+
+/// Answers a request whose slots are held, now or with the next `send_grants`.
+pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest>) {
+    if to == state.lane || request.keys.is_empty() {
+        if request.keys.len() > 1 {
+            state
+                .store
+                .fetch_rest(&mut Asked::default(), request.keys.listed(), |it| (it.slot, it.hash));
+        }
+        return fetch_values(state, to, *request);
+    }
+    let coordinators = &mut state.coordinators;
+    coordinators.granted_keys.extend(request.keys.listed().iter().map(|it| (it.slot, it.hash)));
+    coordinators.granted.push((to, request));
+    if coordinators.granted_keys.len() >= GRANTED_KEYS_MAX.get() {
+        send_grants(state);
+    }
+}
+
+/// Prefetches the keys of the requests that wait for their grants, and answers them.
+pub fn send_grants(state: &mut LaneState) {
+    let LaneState { coordinators, store, .. } = state;
+    store.fetch_rest(&mut Asked::default(), &coordinators.granted_keys, |key| *key);
+    coordinators.granted_keys.clear();
+    let mut granted = std::mem::take(&mut coordinators.granted);
+    for (to, request) in granted.drain(..) {
+        fetch_values(state, to, *request);
+    }
+    // Lending may have led to further grants.
+    granted.append(&mut state.coordinators.granted);
+    state.coordinators.granted = granted;
+}
+
+/// Sends the grant as soon as the cold values of its keys are readable.
+fn fetch_values(state: &mut LaneState, to: LaneId, mut request: LockRequest) {
+    if !Loan::is_needed(&mut state.store, &request.keys) {
+        return send_grant(state, to, request, Loan::default());
+    }
+    let loan = Loan::begin(&mut state.store, &mut request.keys, state.handler_limits);
+    let ticket = loan.hold.awaited(&state.store);
+    state.fetches.wait(ticket, Fetcher::Grant(to, Box::new((request, loan))));
+}
+
+/// Answers a request whose slots are held, and whose values are readable.
+pub fn send_grant(state: &mut LaneState, to: LaneId, mut request: LockRequest, loan: Loan) {
+    let Loan { mut hold, is_refused } = loan;
+    let (cold_values, cold_bytes) = (hold.values(), hold.bytes());
+    let touched = request.watch.is_some_and(|watch| state.is_watch_touched(watch, true));
+    if !touched {
+        lend_entries(state, &mut request.keys);
+    }
+    if !rule::holds(Rule::WriteAtRelease) {
+        pairs::write(&mut state.store, &request.keys, Traces::default());
+    }
+    match hold.ticket().and_then(|_| Loans::key_of(&request)) {
+        Some(key) => state.fetches.loans().add(key, hold),
+        None => hold.release(&mut state.store),
+    }
+    let grant = Grant {
+        touched,
+        behind: request.waiter.is_some_and(|waiter| state.blocked.is_behind(waiter)),
+        listens: state.store.listening(),
+        clock: state.store.clock(),
+        cold_values,
+        cold_bytes,
+        is_refused,
+        ..Grant::to(request, Answer::Taken)
+    };
+    state.post_grant(to, grant);
+}
+
+/// Adds the entries that are needed to a list of this lane's keys.
+pub(super) fn lend_entries(state: &mut LaneState, keys: &mut KeyList) {
+    for (key, listed) in keys.iter_mut().filter(|(_, it)| it.need != Need::Nothing) {
+        if rule::holds(Rule::ReadAgain) || !listed.has_entry() {
+            listed.lend(lend(&mut state.store, &key, listed.check_out, listed.need));
+        }
+    }
+    state.hand_out_changes(); // Of keys that were found to have expired.
+}

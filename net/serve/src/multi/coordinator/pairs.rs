@@ -1,0 +1,36 @@
+//! This module lets a coordinated MSET do without the scratch store. It reads nothing, so its pairs travel with the
+//! releases, and each lane writes its own. Whatever could refuse the command is checked before the first lane is asked.
+
+use ringlane_command::{Args, CommandSpec};
+use ringlane_store::{Expiry, KEY_BYTES_MAX, NoticeClasses, Store, Traces};
+
+use crate::message::slots::keys::KeyList;
+use crate::rule::{self, Rule};
+
+/// Whether the lanes may write the pairs of this command themselves. Otherwise its handler runs on the scratch store,
+/// where it refuses a key that is too long, and emits notifications in the order of the keys and before the reply.
+pub(super) fn can_travel(spec: &CommandSpec, args: Args<'_>, store: &Store) -> bool {
+    spec.overwrites_pairs()
+        && !store.is_noticed(NoticeClasses::STRING | NoticeClasses::NEW)
+        && args.from(1).iter().step_by(2).all(|key| key.len() <= KEY_BYTES_MAX)
+}
+
+/// Writes the pairs of a list. The command has been answered, so they may exceed the memory limit.
+pub(super) fn write(store: &mut Store, keys: &KeyList, traces: Traces) {
+    let passed = store.passes_limit();
+    store.set_traces(traces);
+    for (key, value) in keys.pairs() {
+        // The first attempt keeps to the limit as far as evictions can.
+        if store.set(&key, value, Expiry::Never).is_err()
+            && rule::holds(Rule::ReleaseIsNeverRefused)
+        {
+            store.set_passes_limit(true);
+            store
+                .set(&key, value, Expiry::Never)
+                .expect("the system is out of memory for a slab cell");
+        }
+        store.queue_for_origin(&key, Some(value));
+    }
+    store.set_traces(Traces::default());
+    store.set_passes_limit(passed);
+}
