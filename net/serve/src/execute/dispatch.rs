@@ -50,6 +50,7 @@ use crate::multi::locks::Waiter;
 use crate::nodes::role::Role;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
+use crate::rule::{self, Rule};
 
 impl LaneState {
     /// Runs the commands of a batch in order; returns the ticks that took.
@@ -207,7 +208,10 @@ impl LaneState {
     /// as messages, or changes the user against which they may be checked again.
     fn may_overtake(&self, spec: &CommandSpec, target: Target, args: Args<'_>) -> bool {
         match target {
-            Target::Several => !matches!(spec.merge, Merge::Ordered | Merge::Sum),
+            Target::Several => {
+                !matches!(spec.merge, Merge::Ordered | Merge::Sum)
+                    && rule::holds(Rule::AwaitEarlierReplies)
+            }
             Target::Slices => true,
             Target::Here | Target::Lane(_) => {
                 spec.flags.contains(Flags::RUNS_QUEUED)

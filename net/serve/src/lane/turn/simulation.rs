@@ -7,7 +7,9 @@
 //!
 //! `RINGLANE_SEED=7` replays one seed, and `RINGLANE_SEEDS=100000` runs more of them.
 
+mod claims;
 mod client;
+mod contention;
 mod history;
 mod model;
 mod replica;
@@ -17,6 +19,7 @@ mod world;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
+use self::contention::Scenario;
 use self::world::{COLD_SEED, Summary, World};
 use crate::io::clock;
 use crate::rule::{self, Rule};
@@ -55,6 +58,9 @@ fn run(seed: u64, left_out: Option<Rule>) -> Result<Summary, String> {
 
 fn run_server(seed: u64, left_out: Option<Rule>, is_replicated: bool) -> Result<Summary, String> {
     let _seeded = Seeded::new(seed, left_out);
+    if Scenario::of(seed).is_some_and(|scenario| !scenario.has_tiny_thresholds(seed)) {
+        threshold::drawn::from_seed(None);
+    }
     catch_unwind(|| World::new(seed, is_replicated).run()).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

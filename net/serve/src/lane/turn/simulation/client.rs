@@ -33,6 +33,8 @@ pub struct Client {
     answered: usize,
     /// The payloads of the messages that it has received as a subscriber.
     pub messages: Vec<Word>,
+    /// The keys that it was told to forget, or None for all, each with the number of events answered before.
+    pub invalidations: Vec<(usize, Option<Words>)>,
 }
 
 impl Client {
@@ -49,6 +51,7 @@ impl Client {
             events: Vec::new(),
             answered: 0,
             messages: Vec::new(),
+            invalidations: Vec::new(),
         }
     }
 
@@ -138,6 +141,12 @@ impl Client {
             && kind == b"message"
         {
             self.messages.push(String::from_utf8_lossy(payload).into());
+            return Ok(());
+        }
+        if let Value::Push(parts) = &reply {
+            let name = |key: &Value| Word::from(show(key));
+            let keys = if let Value::Array(keys) = &parts[1] { Some(keys) } else { None };
+            self.invalidations.push((self.answered, keys.map(|it| it.iter().map(name).collect())));
             return Ok(());
         }
         match (self.awaited.pop_front(), self.events.get_mut(self.answered)) {

@@ -139,6 +139,7 @@ impl Model {
                 count(keys.iter().filter(|key| self.data.contains_key(*key)).count())
             }
             ("DEL", keys) => count(keys.iter().filter(|key| self.write(key, None)).count()),
+            ("INVALIDATE", [_, key]) => count(usize::from(self.write(key, None))),
             ("COPY", [from, to, _]) => {
                 let value = self.data.get(from).cloned();
                 count(usize::from(value.is_some() && self.write(to, value)))
@@ -261,6 +262,7 @@ pub fn key_positions(words: &[Word]) -> Vec<usize> {
         "MGET" | "DEL" | "EXISTS" | "WATCH" => (1..words.len()).collect(),
         "MSET" | "MSETNX" => (1..words.len()).step_by(2).collect(),
         "BLPOP" => (1..words.len() - 1).collect(),
+        "INVALIDATE" => vec![2],
         "COPY" | "LMOVE" | "BLMOVE" => vec![1, 2],
         _ => vec![1],
     }

@@ -4,6 +4,7 @@
 use fastrand::Rng;
 use ringlane_base::Slot;
 
+use super::contention::{Contention, Scenario};
 use super::model::{Call, Request, Word, Words};
 
 /// The seeds with this bit use `Workload::favour_reads`.
@@ -75,6 +76,8 @@ pub struct Workload {
     /// Each value has a number of its own, and they rise.
     values: usize,
     has_long_commands: bool,
+    /// It makes the pipelines instead, in the seeds with a `Scenario`.
+    contention: Option<Contention>,
 }
 
 pub fn words(line: &str) -> Words {
@@ -92,7 +95,16 @@ impl Workload {
         let names = key("names".to_owned());
         let chosen = WEIGHTS.iter().filter(|(kind, _)| *kind == Kind::Push || random.bool());
         let kinds = chosen.flat_map(|(kind, weight)| vec![*kind; *weight]).collect();
-        Self { random, strings, lists, names, kinds, values: 0, has_long_commands: false }
+        Self {
+            random,
+            strings,
+            lists,
+            names,
+            kinds,
+            values: 0,
+            has_long_commands: false,
+            contention: None,
+        }
     }
 
     /// Makes half of the requests GETs in some seeds, so that lanes lend each other copies.
@@ -114,6 +126,20 @@ impl Workload {
         self
     }
 
+    /// Has commands over several lanes contend for a few slots in some seeds.
+    pub fn contend(mut self, seed: u64) -> Self {
+        if let Some(scenario) = Scenario::of(seed) {
+            let contention = Contention::new(scenario, self.random.fork());
+            (self.strings, self.lists) = contention.keys();
+            self.contention = Some(contention);
+        }
+        self
+    }
+
+    pub fn strings(&self) -> &[Word] {
+        &self.strings
+    }
+
     /// A transaction that reads every key.
     pub fn snapshot(&self) -> Request {
         let strings = self.strings.iter().map(|key| format!("GET {key}"));
@@ -122,6 +148,14 @@ impl Workload {
     }
 
     pub fn pipeline(&mut self) -> Vec<Request> {
+        if let Some(contention) = &mut self.contention {
+            if !self.kinds.contains(&Kind::Get) || self.random.bool() {
+                return contention.pipeline(REQUESTS_MAX);
+            }
+            // Repeated reads make lanes lend each other copies.
+            let get = Request::Single(self.call_of(Kind::Get, Within::Pipeline));
+            return vec![get; REQUESTS_MAX];
+        }
         let length = self.random.usize(2..=REQUESTS_MAX);
         let (mut requests, mut is_watching) = (Vec::new(), false);
         for left in (0..length).rev() {

@@ -1,5 +1,7 @@
 //! This module holds the lanes, the helper and the clients of one seed, and schedules their moves.
 
+mod scenarios;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
@@ -11,7 +13,9 @@ use ringlane_resp::Value;
 use ringlane_store::TestDisk;
 use socket2::SockRef;
 
+pub use self::scenarios::PASSED;
 use super::client::Client;
+use super::contention::Scenario;
 use super::history::{self, Event};
 use super::model::{Call, Model, Request, SUBSCRIBERS, Word, key_positions};
 use super::replica;
@@ -24,6 +28,7 @@ use crate::lane::turn::harness::{
 };
 use crate::message::shared::Shared;
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
+use crate::rule::{self, Rule};
 
 /// In the seeds with this bit, every string is cold, and the disk completes its jobs late and in any order.
 pub const COLD_SEED: u64 = 1 << 33;
@@ -59,6 +64,7 @@ enum Move {
     Helper,
     Replica,
     Disk(usize),
+    Disturb(usize),
 }
 
 pub struct World {
@@ -74,6 +80,9 @@ pub struct World {
     disks: Vec<TestDisk>,
     orders: flume::Receiver<Box<Order>>,
     workload: Workload,
+    scenario: Option<Scenario>,
+    /// How often the tracking client has checked its cache in this round.
+    cache_checks: usize,
     /// Each kind of move, as often as its weight says.
     moves: Vec<Move>,
     /// One write or read in so many is a disconnection instead.
@@ -81,14 +90,15 @@ pub struct World {
     now: u64,
     clients: Vec<Client>,
     subscribers: Vec<Client>,
-    /// The events of clients that have disconnected in this round.
+    /// The events of this round whose clients have disconnected, and its evictions.
     events: Vec<Event>,
 }
 
 impl World {
     pub fn new(seed: u64, is_replicated: bool) -> Self {
         let mut random = Rng::with_seed(seed);
-        let lanes = [1, 2, 2, 3, 4, 4][random.usize(..6)];
+        let scenario = Scenario::of(seed);
+        let lanes = [1, 2, 2, 3, 4, 4][random.usize(usize::from(scenario.is_some())..6)];
         let elements = ["1", "2", "4", "1024"][random.usize(..4)];
         // Scripts must not be ended by the leaps of the clock.
         let mut settings =
@@ -98,7 +108,7 @@ impl World {
         let setup = Setup { lanes, settings: &settings, has_helpers: true };
         let (helpers, orders) = OffloadHelpers::without_threads();
         let deal = |shared: &mut Shared| {
-            if random.bool() {
+            if random.bool() && scenario.is_none() {
                 shared.owners = Arc::new(Owners::in_stripes(lanes));
             }
         };
@@ -114,10 +124,12 @@ impl World {
             Nodes { nodes: vec![node], table: Topology::default(), version: 0 }
         };
         let of_lanes = (0..usize::from(lanes)).flat_map(|at| [Move::Turn(at), Move::Upkeep(at)]);
+        let is_disturbed = matches!(scenario, Some(Scenario::Eviction | Scenario::Full));
         let kinds = [Move::Write, Move::Write, Move::Read, Move::Helper]
             .into_iter()
             .chain(of_lanes)
             .chain((0..disks.len()).map(Move::Disk))
+            .chain((0..usize::from(lanes)).filter(|_| is_disturbed).map(Move::Disturb))
             .chain(is_replicated.then_some(Move::Replica));
         Self {
             moves: kinds.flat_map(|kind| vec![kind; [1, 3, 8][random.usize(..3)]]).collect(),
@@ -126,7 +138,12 @@ impl World {
             worker,
             replica_round: is_replicated.then(|| random.usize(..2)),
             replica_states: Vec::new(),
-            workload: Workload::new(random.fork()).favour_reads(seed).favour_one_slot(seed),
+            workload: Workload::new(random.fork())
+                .favour_reads(seed)
+                .favour_one_slot(seed)
+                .contend(seed),
+            scenario,
+            cache_checks: 0,
             random,
             cluster,
             orders,
@@ -141,7 +158,11 @@ impl World {
         if self.replica_round.is_some() {
             self.come_to_rest()?;
         }
-        for _ in 0..SUBSCRIBERS {
+        let has_scenario = self.scenario.is_some();
+        if has_scenario {
+            self.add_tracker();
+        }
+        for _ in (0..SUBSCRIBERS).filter(|_| !has_scenario) {
             let mut subscriber = self.connect();
             for name in CHANNELS {
                 subscriber.queue(command(&format!("SUBSCRIBE {name}")));
@@ -156,6 +177,9 @@ impl World {
                 replica::attach(&mut self.cluster);
             }
             let mut events = self.play_round()?;
+            if has_scenario {
+                self.complete_events(&mut events);
+            }
             if self.replica_round.is_some_and(|round| round <= summary.rounds) {
                 self.add_replica_states(&mut events)?;
             }
@@ -213,9 +237,14 @@ impl World {
         self.cluster.decide_asked() || has_moved
     }
 
-    /// A client of a random lane. Its socket holds as little as the kernel allows.
+    /// A client of a random lane.
     fn connect(&mut self) -> Client {
         let at = self.random.usize(..self.cluster.nodes[0].lanes.len());
+        self.connect_to(at)
+    }
+
+    /// A client of this lane. Its socket holds as little as the kernel allows.
+    fn connect_to(&mut self, at: usize) -> Client {
         let (lane, mut id) = (&mut self.cluster.nodes[0].lanes[at], 0);
         let stream = connect(lane, PortKind::Main, |session| id = session.id);
         let served =
@@ -230,7 +259,11 @@ impl World {
 
     /// Has each client send a pipeline, and then reads all keys.
     fn play_round(&mut self) -> Result<Vec<Event>, String> {
-        let wanted = self.random.usize(2..=CLIENTS_MAX);
+        if self.scenario == Some(Scenario::Tracking) {
+            self.fill_cache()?;
+        }
+        let wanted =
+            if self.scenario.is_some() { CLIENTS_MAX } else { self.random.usize(2..=CLIENTS_MAX) };
         while self.clients.len() < wanted {
             let client = self.connect();
             self.clients.push(client);
@@ -337,7 +370,14 @@ impl World {
     /// Returns whether a client has read or written.
     fn make(&mut self, next: Move) -> Result<bool, String> {
         match next {
-            Move::Turn(lane) => self.turn(lane),
+            Move::Turn(lane) if !rule::holds(Rule::NumberBeforeGrant) && self.random.bool() => {
+                self.turn_without_numbering(lane);
+            }
+            Move::Turn(lane) => {
+                self.turn(lane);
+                self.check_claimants(lane)?;
+            }
+            Move::Disturb(lane) => self.disturb(lane),
             Move::Upkeep(lane) => self.cluster.nodes[0].lanes[lane].upkeep(),
             Move::Helper => drop(self.help()),
             Move::Disk(lane) => drop(self.move_disk(lane)),
@@ -348,9 +388,15 @@ impl World {
                 if self.random.u32(..self.disconnection_odds) == 0 {
                     self.events.extend(self.clients.remove(at).take_events());
                 } else if matches!(next, Move::Read) {
-                    return self.clients[at].read(self.now);
+                    let has_read = self.clients[at].read(self.now)?;
+                    if has_read && self.scenario == Some(Scenario::Tracking) {
+                        self.check_cache()?;
+                    }
+                    return Ok(has_read);
                 } else {
-                    let bytes_max = [4, 50, 50, 200, 20_000][self.random.usize(..5)];
+                    // Contention needs many commands at a time.
+                    let least = if self.scenario.is_some() { 3 } else { 0 };
+                    let bytes_max = [4, 50, 50, 200, 20_000][self.random.usize(least..5)];
                     return self.clients[at].write(self.random.usize(1..=bytes_max), self.now);
                 }
             }

@@ -1,0 +1,79 @@
+//! These tests run the seeds of `contention`, and leave out each rule of claims in turn.
+
+use super::contention::Scenario;
+use super::history::NO_ORDER;
+use super::workload::FIRST_READING_SEED;
+use super::world::{COLD_SEED, PASSED, World};
+use super::{SEEDS, Seeded, run_server, seeds_of};
+use crate::rule::Rule;
+use crate::threshold;
+
+const REPLICA_DIFFERS: &str = "the replica differs";
+
+/// Each scenario gets a share of the seeds of one part. Some have a replica, cold values or hot copies.
+#[test]
+fn contending_commands_match_the_model() {
+    let (mut rounds, mut undecided) = (0, 0);
+    for number in seeds_of(0).filter(|it| it % 3 > 0 || seeds_of(0).count() == 1) {
+        let scenario = Scenario::ALL[number as usize % Scenario::ALL.len()];
+        let is_disturbed = matches!(scenario, Scenario::Eviction | Scenario::Full);
+        let cold = if number % 5 == 0 && !is_disturbed { COLD_SEED } else { 0 };
+        let reading = if number % 5 == 1 { FIRST_READING_SEED } else { 0 };
+        let is_replicated = number % 11 < 4 && !is_disturbed;
+        let summary = run_server(scenario.seed(number) | cold | reading, None, is_replicated)
+            .unwrap_or_else(|fault| panic!("RINGLANE_SEED={number} ({scenario:?}): {fault}"));
+        (rounds, undecided) = (rounds + summary.rounds, undecided + summary.undecided);
+    }
+    assert!(undecided <= 1 + rounds / 25, "{undecided} of {rounds} were too hard to check");
+}
+
+/// Fails unless a seed of the scenario shows a fault with this text once the rule is left out.
+fn assert_found(rule: Rule, (scenario, is_replicated): (Scenario, bool), text: &str) {
+    let run = |number, rule| run_server(scenario.seed(number), rule, is_replicated);
+    let shows = |number: &u64| run(*number, Some(rule)).is_err_and(|fault| fault.contains(text));
+    let number = (0..SEEDS).find(shows).unwrap_or_else(|| panic!("no seed misses {rule:?}"));
+    println!("seed {number} of {scenario:?} misses {rule:?}");
+    run(number, None)
+        .unwrap_or_else(|fault| panic!("seed {number} also fails with the rule: {fault}"));
+}
+
+macro_rules! rules {
+    ($($test:ident: $rule:ident in $scenario:ident $(with $replica:ident)? => $text:expr;)*) => {$(
+        #[test]
+        fn $test() {
+            let is_replicated = !stringify!($($replica)?).is_empty();
+            assert_found(Rule::$rule, (Scenario::$scenario, is_replicated), $text);
+        }
+    )*};
+}
+
+rules! {
+    it_finds_two_claims_on_one_key: ClaimsExcludeEachOther in Plain => NO_ORDER;
+    it_finds_a_request_that_passes_a_claim: RequestsWaitForClaims in Plain => NO_ORDER;
+    it_finds_a_whole_slot_that_passes_a_claim: WholeSlotWaitsForClaims in WholeSlots => NO_ORDER;
+    it_finds_claims_that_keep_passing_a_request: FewCommandsJoin in Plain => PASSED;
+    it_finds_a_command_that_waits_with_later_lanes: GiveBackLaterLanes in Plain => "waits for ever";
+    it_finds_an_entry_that_is_not_read_again: ReadAgain in Plain => NO_ORDER;
+    it_finds_a_deadlock_with_the_permit: GiveWayToPermit in WholeSlots => "waits for ever";
+    it_finds_pairs_that_are_written_early: WriteAtRelease in Plain => NO_ORDER;
+    it_finds_a_release_that_is_refused: ReleaseIsNeverRefused in Full => NO_ORDER;
+    it_finds_a_watched_key_that_is_not_claimed: ClaimWatchedKeys in Watching => NO_ORDER;
+    it_finds_the_eviction_of_a_claimed_key: PinUntilLastRelease in Eviction => NO_ORDER;
+    it_finds_an_early_invalidation: InvalidateAtLastRelease in Invalidation => NO_ORDER;
+    it_finds_a_full_sync_of_a_claimed_slot: CopyAtLastRelease in Plain with replica => "replica";
+    it_finds_a_grant_ahead_of_its_changes: NumberBeforeGrant in Plain with replica => "replica";
+    it_finds_half_a_command_in_the_stream: OneTicket in Plain with replica => NO_ORDER;
+    it_finds_a_command_that_passes_its_pipeline: AwaitEarlierReplies in Plain => NO_ORDER;
+    it_finds_pairs_that_leave_a_cache_stale: PushesFromPairs in Tracking => NO_ORDER;
+}
+
+#[test]
+fn a_key_that_expires_before_a_release_is_not_removed_behind_its_write() {
+    let run = |left_out| {
+        let _seeded = Seeded::new(0, left_out);
+        threshold::drawn::from_seed(None);
+        World::new(Scenario::Plain.seed(0), true).unwatch_before_release()
+    };
+    assert_eq!(run(None), Ok(()));
+    assert!(run(Some(Rule::ExpiryWaitsForRelease)).is_err_and(|it| it.contains(REPLICA_DIFFERS)));
+}

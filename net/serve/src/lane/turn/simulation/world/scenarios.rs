@@ -1,0 +1,215 @@
+//! This module makes the moves that a `Scenario` adds to a world, and turns their outcomes into events of the history.
+
+use std::collections::BTreeMap;
+
+use ringlane_base::Database;
+use ringlane_resp::Value;
+use ringlane_store::{Limits, Policy};
+
+use super::{World, command};
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::lane::turn::simulation::contention::Scenario;
+use crate::lane::turn::simulation::history::Event;
+use crate::lane::turn::simulation::model::{Call, Request, Word};
+use crate::lane::turn::simulation::replica;
+use crate::multi::claims::CLAIMANTS_MAX;
+use crate::multi::coordinator::grants::send_grants;
+
+pub const PASSED: &str = "too many commands have passed those that wait for a slot";
+/// The events of a round after which nothing more is evicted, and the checks of the cache in a round. `history` takes
+/// 128 steps.
+const EVICTIONS_MAX: usize = 16;
+const CACHE_CHECKS_MAX: usize = 30;
+/// The connections of events that no client has sent count down from here.
+const NO_CLIENT: usize = usize::MAX - 1;
+
+impl World {
+    /// Evicts on a lane, or gives it a turn without memory.
+    pub(super) fn disturb(&mut self, lane: usize) {
+        if self.scenario == Some(Scenario::Full) {
+            let limits =
+                Limits { bytes_max: Some(1), entries_max: None, policy: Policy::NoEviction };
+            self.with_limits(lane, limits, |world| world.turn(lane));
+        } else if self.events.len() < EVICTIONS_MAX && self.random.u8(..8) == 0 {
+            self.evict(lane);
+        }
+    }
+
+    fn state(&mut self, lane: usize) -> &mut LaneState {
+        &mut self.cluster.nodes[0].lanes[lane].state
+    }
+
+    fn with_limits(&mut self, lane: usize, limits: Limits, work: impl FnOnce(&mut Self)) {
+        self.state(lane).store.set_limits(limits);
+        self.state(lane).store.set_whole_limit(None);
+        work(self);
+        self.state(lane).limits_set = None;
+        self.state(lane).apply_budget();
+    }
+
+    /// Evicts all keys that the lane may evict. Each counts as a DEL at this moment.
+    fn evict(&mut self, lane: usize) {
+        let exists = |state: &LaneState, name: &Word| {
+            let key = state.store.key(Database(0), name.as_bytes());
+            state.owns(key.slot) && state.store.exists(&key)
+        };
+        let mut keys = self.workload.strings().to_vec();
+        keys.retain(|key| exists(self.state(lane), key));
+        let limits =
+            Limits { bytes_max: None, entries_max: Some(0), policy: Policy::AllkeysRandom };
+        self.with_limits(lane, limits, |world| {
+            world.state(lane).store.is_full();
+        });
+        keys.retain(|key| !exists(self.state(lane), key));
+        self.state(lane).hand_out_changes();
+        self.events.extend(keys.iter().map(|key| Event {
+            connection: NO_CLIENT,
+            request: command(&format!("DEL {key}")),
+            sent_at: self.now,
+            reply: Some((self.now, Value::Integer(1))),
+        }));
+    }
+
+    /// Has a lane read and send messages without the rest of a turn, in which it would number its changes.
+    pub(super) fn turn_without_numbering(&mut self, lane: usize) {
+        let lane = &mut self.cluster.nodes[0].lanes[lane];
+        lane.clock.begin();
+        lane.serve();
+        send_grants(&mut lane.state);
+        lane.send_parcels();
+    }
+
+    pub(super) fn check_claimants(&mut self, lane: usize) -> Result<(), String> {
+        let is_bounded = self.state(lane).locks.claimants_max() <= CLAIMANTS_MAX.get();
+        if is_bounded { Ok(()) } else { Err(PASSED.to_owned()) }
+    }
+
+    /// Adds the only subscriber of a scenario, which may track keys.
+    pub(super) fn add_tracker(&mut self) {
+        let mut tracker = self.connect();
+        if self.scenario == Some(Scenario::Tracking) {
+            let mode = if self.random.bool() { " BCAST" } else { "" };
+            tracker.queue(command("HELLO 3"));
+            tracker.queue(command(&format!("CLIENT TRACKING ON{mode}")));
+        }
+        self.subscribers.push(tracker);
+    }
+
+    /// Has the tracking client read all keys, before a round begins.
+    pub(super) fn fill_cache(&mut self) -> Result<(), String> {
+        for key in self.workload.strings() {
+            self.subscribers[0].queue(command(&format!("GET {key}")));
+        }
+        self.cache_checks = 0;
+        self.come_to_rest()
+    }
+
+    /// Has the tracking client send an ECHO, after whose reply its cache must be up to date, and read a key again.
+    pub(super) fn check_cache(&mut self) -> Result<(), String> {
+        let (tracker, keys) = (&mut self.subscribers[0], self.workload.strings());
+        self.now += 1;
+        tracker.read(self.now)?;
+        if tracker.is_done() && self.cache_checks < CACHE_CHECKS_MAX {
+            self.cache_checks += 1;
+            tracker.queue(command("ECHO now"));
+            tracker.queue(command(&format!("GET {}", keys[self.random.usize(..keys.len())])));
+            tracker.write(usize::MAX, self.now)?;
+        }
+        Ok(())
+    }
+
+    /// Drops the requests of a round that have changed nothing and say nothing about a key, and adds the reads that the
+    /// tracking client could have made from its cache.
+    pub(super) fn complete_events(&mut self, events: &mut Vec<Event>) {
+        events.retain(|event| match (&event.reply, name_and_key(&event.request)) {
+            (Some((_, Value::Error(text))), _) => !text.starts_with(b"OOM "),
+            // The search for a pattern misses a key that is still to be created by a release.
+            (Some((_, Value::Integer(0))), Some(("INVALIDATE", _))) => false,
+            _ => true,
+        });
+        if self.scenario == Some(Scenario::Tracking) {
+            let tracker = &mut self.subscribers[0];
+            let invalidations = std::mem::take(&mut tracker.invalidations);
+            let reads = cached_reads(&tracker.take_events(), &invalidations);
+            // The last event stays the snapshot.
+            events.splice(..0, reads);
+        }
+    }
+
+    /// Lets a key expire while the release of an MSET is on its way to it, and has another client stop watching that key.
+    /// The replica must end with the value of the MSET. The world must have a replica and the scenario's lanes.
+    pub fn unwatch_before_release(mut self) -> Result<(), String> {
+        replica::attach(&mut self.cluster);
+        self.come_to_rest()?;
+        let keys = self.workload.strings();
+        let (near, far) = ("{b}s0", "{a}s0");
+        assert!([near, far].iter().all(|key| keys.iter().any(|it| **it == **key)));
+        let (mut watcher, mut writer) = (self.connect_to(0), self.connect_to(0));
+        watcher.queue(command(&format!("SET {far} old PX 3600000")));
+        watcher.queue(command(&format!("WATCH {far}")));
+        self.clients.push(watcher);
+        self.come_to_rest()?;
+        let last = self.cluster.nodes[0].lanes.len() - 1;
+        writer.queue(command(&format!("MSET {near} new {far} new")));
+        writer.write(usize::MAX, self.now)?;
+        while !writer.is_done() {
+            self.turn(last);
+            self.turn(0);
+            // The reply may leave a turn later, and the other lane must not read the release meanwhile.
+            while self.state(last).locks.any()
+                && self.state(0).coordinators.len() == 0
+                && !writer.is_done()
+            {
+                self.turn(0);
+                writer.read(self.now)?;
+            }
+            writer.read(self.now)?;
+        }
+        let state = self.state(last);
+        let mut later = clock::now();
+        (later.wall, later.steady) = (later.wall.plus(7_200_000), later.steady.plus(7_200_000));
+        state.store.begin_turn(later);
+        for watch in state.watches.ids() {
+            state.unwatch(watch);
+        }
+        self.come_to_rest()?;
+        let snapshot = self.ask(self.workload.snapshot())?;
+        self.add_replica_states(&mut vec![snapshot])
+    }
+}
+
+fn name_and_key(request: &Request) -> Option<(&str, &Word)> {
+    let Request::Single(Call::Command(words)) = request else { return None };
+    Some((&words[0], words.get(1)?))
+}
+
+/// For each value that a client has cached, a read at the time of the last ECHO that was answered before its invalidation.
+fn cached_reads(events: &[Event], invalidations: &[(usize, Option<Vec<Word>>)]) -> Vec<Event> {
+    let mut cache = BTreeMap::new();
+    let mut reads = BTreeMap::new();
+    for (position, event) in events.iter().enumerate() {
+        for (_, keys) in invalidations.iter().filter(|(before, _)| *before == position) {
+            cache.retain(|key: &Word, _| keys.as_ref().is_some_and(|keys| !keys.contains(key)));
+        }
+        let Some((at, reply)) = &event.reply else { break };
+        match name_and_key(&event.request) {
+            Some(("GET", key)) => drop(cache.insert(key.clone(), (position, reply))),
+            Some(("ECHO", _)) => reads.extend(cache.iter().map(|(key, (read_at, value))| {
+                let (request, reply) =
+                    (command(&format!("GET {key}")), Some((*at, (*value).clone())));
+                (
+                    *read_at,
+                    Event {
+                        connection: NO_CLIENT - read_at,
+                        request,
+                        sent_at: event.sent_at,
+                        reply,
+                    },
+                )
+            })),
+            _ => {}
+        }
+    }
+    reads.into_values().collect()
+}
