@@ -306,10 +306,14 @@ impl LaneScripts {
         self.is_full = false;
     }
 
-    /// They run on a scratch store, where these keys are and others come as scripts turn to them. `is_full`: there is
-    /// no memory for more.
-    pub fn set_scratch(&mut self, on_scratch: OnScratch, is_full: bool) {
-        (self.on_scratch, self.is_full) = (Some(on_scratch), is_full);
+    /// They run on a scratch store, where these keys are and others come as scripts turn to them.
+    pub fn set_scratch(&mut self, on_scratch: OnScratch) {
+        self.on_scratch = Some(on_scratch);
+    }
+
+    /// Sets whether the lanes lack memory, which a scratch store cannot tell. This lasts until `set_place`.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.is_full = is_full;
     }
 
     /// The keys of that scratch store.

@@ -19,14 +19,14 @@ mod undeclared_keys;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::{LaneId, Slot};
-use ringlane_command::{Args, Merge, Reply};
+use ringlane_command::{Args, CommandError, Flags, Merge, Reply};
 
 use self::groups::Group;
 use self::scratch::Segment;
 use crate::access::waiting;
 use crate::clients::waits::WaitsFor;
 use crate::cold::loans::Loan;
-use crate::execute::call::Call;
+use crate::execute::call::{Call, Target};
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::io::clock;
@@ -194,7 +194,10 @@ impl LaneState {
 
     /// Runs the next commands, whose slots are locked.
     fn step(&mut self, index: u32, coordinator: &mut Coordinator) -> Progress {
-        if coordinator.touched || refuse_if_forbidden(self, coordinator) {
+        if coordinator.touched
+            || refuse_if_forbidden(self, coordinator)
+            || refuse_if_full(self, coordinator)
+        {
             self.give_up(coordinator);
             return Progress::Ended;
         }
@@ -256,8 +259,8 @@ impl LaneState {
         }
     }
 
-    /// Gives up because a watched key was touched or a right was lost: locked slots become free, unchanged, and lanes
-    /// that were not asked yet forget their marks.
+    /// Gives up because a watched key was touched, a right was lost or memory is full: locked slots become free,
+    /// unchanged, and lanes that were not asked yet forget their marks.
     fn give_up(&mut self, coordinator: &mut Coordinator) {
         let rest = coordinator.groups.split_off(coordinator.slot_acquire.taken().end);
         self.release(coordinator);
@@ -506,4 +509,32 @@ fn refuse_if_forbidden(state: &mut LaneState, coordinator: &mut Coordinator) -> 
         return true;
     }
     false
+}
+
+/// Writes the error of a command or transaction that has just got its slots, if those that it waited for have filled the
+/// memory. A scratch store refuses nothing, so all waiting commands would otherwise exceed the limit together. Pairs
+/// need no second check, because they are in memory already.
+fn refuse_if_full(state: &mut LaneState, coordinator: &mut Coordinator) -> bool {
+    let seeks_slots = coordinator.heavy.as_ref().is_some_and(|it| !it.survey.ended);
+    if seeks_slots
+        || coordinator.writes_pairs
+        || std::mem::replace(&mut coordinator.is_admitted, true)
+    {
+        return false;
+    }
+    let mut requests = coordinator.commands.requests.iter();
+    let Some(request) = requests.find(|it| it.spec.flags.contains(Flags::DENYOOM)) else {
+        return false;
+    };
+    if coordinator.may_wait() || !state.lacks_memory(Target::Several, false) {
+        return false;
+    }
+    let mut error = CommandError::OutOfMemory;
+    if std::mem::take(&mut coordinator.is_transaction) {
+        error = CommandError::Text(format!("EXECABORT Transaction discarded because of: {error}"));
+    }
+    state.store.note_refused();
+    state.stats.note_error(&error.text());
+    RespReply::new(&mut coordinator.replies, request.version).error_line(&error);
+    true
 }

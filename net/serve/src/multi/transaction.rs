@@ -357,7 +357,7 @@ impl LaneState {
         if remote_transaction.touched {
             return self.return_remote_transaction(from, remote_transaction);
         }
-        if self.is_spread && self.lacks_memory_for(&remote_transaction.commands) {
+        if self.lacks_memory_for(&remote_transaction.commands) {
             self.store.note_refused();
             return self.refuse_remote_transaction(
                 from,
@@ -380,8 +380,8 @@ impl LaneState {
         self.run_remote_transaction(from, remote_transaction, &watched);
     }
 
-    /// Whether a command of a transaction needs memory that this node or a replica lacks. In a cluster the lane of the
-    /// client cannot know that.
+    /// Whether a command of a transaction needs memory that this node or a replica lacks. The lane of the client may be on
+    /// another node, or may have admitted the transaction before others filled the memory.
     fn lacks_memory_for(&mut self, commands: &Parcel) -> bool {
         let mut needy =
             commands.requests.iter().filter(|it| it.spec.flags.contains(Flags::DENYOOM));

@@ -43,6 +43,8 @@ pub struct Coordinator {
     pub touched: bool,
     /// For a single command that has not begun, the `Logins::epoch` in which it was checked, or 0 if that is unknown.
     pub(super) checked_in: Option<u64>,
+    /// Memory has been checked with all slots held.
+    pub(super) is_admitted: bool,
     /// Commands on whole databases concern this lane only.
     pub(super) lane_alone: bool,
     /// Set if the slots of keys that patterns form have been found, or if all slots are locked for
@@ -113,6 +115,7 @@ impl Coordinator {
             watch: None,
             touched: false,
             checked_in: None,
+            is_admitted: false,
             lane_alone: false,
             widened: None,
             offloaded: None,

@@ -126,10 +126,12 @@ impl LaneState {
     ) -> Segment {
         let begun = clock::ticks();
         self.scripts.set_place(StoreKind::Scratch);
+        // A transaction was checked as a whole.
+        let is_script =
+            !coordinator.is_transaction && coordinator.commands.requests[0].spec.runs_script();
+        self.scripts.set_full(is_script && self.shared.is_full());
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
-            // A transaction was checked at EXEC as a whole.
-            let is_full = !coordinator.is_transaction && self.shared.is_full();
-            self.scripts.set_scratch(std::mem::take(&mut undeclared_keys.on_scratch), is_full);
+            self.scripts.set_scratch(std::mem::take(&mut undeclared_keys.on_scratch));
         }
         let segment = loop {
             if scratch.position == scratch.end {
