@@ -8,8 +8,6 @@ use super::{SEEDS, Seeded, run_server, seeds_of};
 use crate::rule::Rule;
 use crate::threshold;
 
-const REPLICA_DIFFERS: &str = "the replica differs";
-
 /// Each scenario gets a share of the seeds of one part. Some have a replica, cold values or hot copies.
 #[test]
 fn contending_commands_match_the_model() {
@@ -60,20 +58,34 @@ rules! {
     it_finds_a_watched_key_that_is_not_claimed: ClaimWatchedKeys in Watching => NO_ORDER;
     it_finds_the_eviction_of_a_claimed_key: PinUntilLastRelease in Eviction => NO_ORDER;
     it_finds_an_early_invalidation: InvalidateAtLastRelease in Invalidation => NO_ORDER;
-    it_finds_a_full_sync_of_a_claimed_slot: CopyAtLastRelease in Plain with replica => "replica";
-    it_finds_a_grant_ahead_of_its_changes: NumberBeforeGrant in Plain with replica => "replica";
     it_finds_half_a_command_in_the_stream: OneTicket in Plain with replica => NO_ORDER;
     it_finds_a_command_that_passes_its_pipeline: AwaitEarlierReplies in Plain => NO_ORDER;
     it_finds_pairs_that_leave_a_cache_stale: PushesFromPairs in Tracking => NO_ORDER;
 }
 
-#[test]
-fn a_key_that_expires_before_a_release_is_not_removed_behind_its_write() {
+/// Fails unless the replica survives a race with the rule, and differs without it.
+fn assert_race_needs(rule: Rule, race: fn(World) -> Result<(), String>) {
     let run = |left_out| {
         let _seeded = Seeded::new(0, left_out);
         threshold::drawn::from_seed(None);
-        World::new(Scenario::Plain.seed(0), true).unwatch_before_release()
+        race(World::new(Scenario::Plain.seed(0), true))
     };
     assert_eq!(run(None), Ok(()));
-    assert!(run(Some(Rule::ExpiryWaitsForRelease)).is_err_and(|it| it.contains(REPLICA_DIFFERS)));
+    let fault = run(Some(rule)).expect_err("the race does not need the rule");
+    assert!(fault.contains("the replica differs"), "{fault}");
+}
+
+#[test]
+fn it_finds_a_grant_ahead_of_its_lanes_changes() {
+    assert_race_needs(Rule::NumberBeforeGrant, World::write_before_grant);
+}
+
+#[test]
+fn it_finds_a_full_sync_of_a_claimed_slot() {
+    assert_race_needs(Rule::CopyAtLastRelease, World::copy_between_releases);
+}
+
+#[test]
+fn it_finds_an_expiry_between_a_ticket_and_its_release() {
+    assert_race_needs(Rule::ExpiryWaitsForRelease, World::unwatch_before_release);
 }

@@ -153,7 +153,8 @@ impl Workload {
                 return contention.pipeline(REQUESTS_MAX);
             }
             // Repeated reads make lanes lend each other copies.
-            let get = Request::Single(self.call_of(Kind::Get, Within::Pipeline));
+            let (key, _) = two_of(&mut self.random, &self.strings);
+            let get = Request::Single(Call::Command(words(&format!("GET {key}"))));
             return vec![get; REQUESTS_MAX];
         }
         let length = self.random.usize(2..=REQUESTS_MAX);

@@ -1,5 +1,6 @@
 //! This module holds the lanes, the helper and the clients of one seed, and schedules their moves.
 
+mod races;
 mod scenarios;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -28,7 +29,6 @@ use crate::lane::turn::harness::{
 };
 use crate::message::shared::Shared;
 use crate::offload::helpers::{OffloadHelpers, OffloadWorker, Order};
-use crate::rule::{self, Rule};
 
 /// In the seeds with this bit, every string is cold, and the disk completes its jobs late and in any order.
 pub const COLD_SEED: u64 = 1 << 33;
@@ -370,9 +370,6 @@ impl World {
     /// Returns whether a client has read or written.
     fn make(&mut self, next: Move) -> Result<bool, String> {
         match next {
-            Move::Turn(lane) if !rule::holds(Rule::NumberBeforeGrant) && self.random.bool() => {
-                self.turn_without_numbering(lane);
-            }
             Move::Turn(lane) => {
                 self.turn(lane);
                 self.check_claimants(lane)?;

@@ -7,14 +7,11 @@ use ringlane_resp::Value;
 use ringlane_store::{Limits, Policy};
 
 use super::{World, command};
-use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::lane::turn::simulation::contention::Scenario;
 use crate::lane::turn::simulation::history::Event;
 use crate::lane::turn::simulation::model::{Call, Request, Word};
-use crate::lane::turn::simulation::replica;
 use crate::multi::claims::CLAIMANTS_MAX;
-use crate::multi::coordinator::grants::send_grants;
 
 pub const PASSED: &str = "too many commands have passed those that wait for a slot";
 /// The events of a round after which nothing more is evicted, and the checks of the cache in a round. `history` takes
@@ -36,7 +33,7 @@ impl World {
         }
     }
 
-    fn state(&mut self, lane: usize) -> &mut LaneState {
+    pub(super) fn state(&mut self, lane: usize) -> &mut LaneState {
         &mut self.cluster.nodes[0].lanes[lane].state
     }
 
@@ -69,15 +66,6 @@ impl World {
             sent_at: self.now,
             reply: Some((self.now, Value::Integer(1))),
         }));
-    }
-
-    /// Has a lane read and send messages without the rest of a turn, in which it would number its changes.
-    pub(super) fn turn_without_numbering(&mut self, lane: usize) {
-        let lane = &mut self.cluster.nodes[0].lanes[lane];
-        lane.clock.begin();
-        lane.serve();
-        send_grants(&mut lane.state);
-        lane.send_parcels();
     }
 
     pub(super) fn check_claimants(&mut self, lane: usize) -> Result<(), String> {
@@ -135,47 +123,6 @@ impl World {
             // The last event stays the snapshot.
             events.splice(..0, reads);
         }
-    }
-
-    /// Lets a key expire while the release of an MSET is on its way to it, and has another client stop watching that key.
-    /// The replica must end with the value of the MSET. The world must have a replica and the scenario's lanes.
-    pub fn unwatch_before_release(mut self) -> Result<(), String> {
-        replica::attach(&mut self.cluster);
-        self.come_to_rest()?;
-        let keys = self.workload.strings();
-        let (near, far) = ("{b}s0", "{a}s0");
-        assert!([near, far].iter().all(|key| keys.iter().any(|it| **it == **key)));
-        let (mut watcher, mut writer) = (self.connect_to(0), self.connect_to(0));
-        watcher.queue(command(&format!("SET {far} old PX 3600000")));
-        watcher.queue(command(&format!("WATCH {far}")));
-        self.clients.push(watcher);
-        self.come_to_rest()?;
-        let last = self.cluster.nodes[0].lanes.len() - 1;
-        writer.queue(command(&format!("MSET {near} new {far} new")));
-        writer.write(usize::MAX, self.now)?;
-        while !writer.is_done() {
-            self.turn(last);
-            self.turn(0);
-            // The reply may leave a turn later, and the other lane must not read the release meanwhile.
-            while self.state(last).locks.any()
-                && self.state(0).coordinators.len() == 0
-                && !writer.is_done()
-            {
-                self.turn(0);
-                writer.read(self.now)?;
-            }
-            writer.read(self.now)?;
-        }
-        let state = self.state(last);
-        let mut later = clock::now();
-        (later.wall, later.steady) = (later.wall.plus(7_200_000), later.steady.plus(7_200_000));
-        state.store.begin_turn(later);
-        for watch in state.watches.ids() {
-            state.unwatch(watch);
-        }
-        self.come_to_rest()?;
-        let snapshot = self.ask(self.workload.snapshot())?;
-        self.add_replica_states(&mut vec![snapshot])
     }
 }
 
