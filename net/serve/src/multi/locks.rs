@@ -374,7 +374,7 @@ impl Locks {
     /// Queues a request or command that found the slot closed. `ticket` is set if it has waited before.
     pub fn park(&mut self, slot: Slot, waiter: Waiter, ticket: Option<Ticket>) {
         assert!(
-            self.is_closed(slot) || self.is_awaited(slot),
+            self.holds(slot) || self.is_closed(slot) || self.is_awaited(slot),
             "nothing waits for a free slot alone"
         );
         let ticket = ticket.filter(|_| rule::holds(Rule::KeepPlaceInQueue)).unwrap_or_else(|| {

@@ -8,6 +8,8 @@ use super::{SEEDS, Seeded, run_server, seeds_of};
 use crate::rule::Rule;
 use crate::threshold;
 
+const REPLICA_DIFFERS: &str = "the replica differs";
+
 /// Each scenario gets a share of the seeds of one part. Some have a replica, cold values or hot copies.
 #[test]
 fn contending_commands_match_the_model() {
@@ -55,37 +57,49 @@ rules! {
     it_finds_a_deadlock_with_the_permit: GiveWayToPermit in WholeSlots => "waits for ever";
     it_finds_pairs_that_are_written_early: WriteAtRelease in Plain => NO_ORDER;
     it_finds_a_release_that_is_refused: ReleaseIsNeverRefused in Full => NO_ORDER;
-    it_finds_a_watched_key_that_is_not_claimed: ClaimWatchedKeys in Watching => NO_ORDER;
-    it_finds_the_eviction_of_a_claimed_key: PinUntilLastRelease in Eviction => NO_ORDER;
-    it_finds_an_early_invalidation: InvalidateAtLastRelease in Invalidation => NO_ORDER;
     it_finds_half_a_command_in_the_stream: OneTicket in Plain with replica => NO_ORDER;
     it_finds_a_command_that_passes_its_pipeline: AwaitEarlierReplies in Plain => NO_ORDER;
     it_finds_pairs_that_leave_a_cache_stale: PushesFromPairs in Tracking => NO_ORDER;
 }
 
-/// Fails unless the replica survives a race with the rule, and differs without it.
-fn assert_race_needs(rule: Rule, race: fn(World) -> Result<(), String>) {
+/// Fails unless a race passes with the rule, and shows a fault with this text without it.
+fn assert_race_needs(rule: Rule, race: fn(World) -> Result<(), String>, text: &str) {
     let run = |left_out| {
         let _seeded = Seeded::new(0, left_out);
         threshold::drawn::from_seed(None);
-        race(World::new(Scenario::Plain.seed(0), true))
+        race(World::new(Scenario::Plain.seed(0), text == REPLICA_DIFFERS))
     };
-    assert_eq!(run(None), Ok(()));
+    run(None).unwrap_or_else(|fault| panic!("{fault}"));
     let fault = run(Some(rule)).expect_err("the race does not need the rule");
-    assert!(fault.contains("the replica differs"), "{fault}");
+    assert!(fault.contains(text), "{fault}");
+}
+
+#[test]
+fn it_finds_a_watched_key_that_is_not_claimed() {
+    assert_race_needs(Rule::ClaimWatchedKeys, World::watch_each_other, NO_ORDER);
+}
+
+#[test]
+fn it_finds_the_eviction_of_a_claimed_key() {
+    assert_race_needs(Rule::PinUntilLastRelease, World::evict_between_releases, NO_ORDER);
+}
+
+#[test]
+fn it_finds_an_early_invalidation() {
+    assert_race_needs(Rule::InvalidateAtLastRelease, World::invalidate_before_releases, NO_ORDER);
 }
 
 #[test]
 fn it_finds_a_grant_ahead_of_its_lanes_changes() {
-    assert_race_needs(Rule::NumberBeforeGrant, World::write_before_grant);
+    assert_race_needs(Rule::NumberBeforeGrant, World::write_before_grant, REPLICA_DIFFERS);
 }
 
 #[test]
 fn it_finds_a_full_sync_of_a_claimed_slot() {
-    assert_race_needs(Rule::CopyAtLastRelease, World::copy_between_releases);
+    assert_race_needs(Rule::CopyAtLastRelease, World::copy_between_releases, REPLICA_DIFFERS);
 }
 
 #[test]
 fn it_finds_an_expiry_between_a_ticket_and_its_release() {
-    assert_race_needs(Rule::ExpiryWaitsForRelease, World::unwatch_before_release);
+    assert_race_needs(Rule::ExpiryWaitsForRelease, World::unwatch_before_release, REPLICA_DIFFERS);
 }

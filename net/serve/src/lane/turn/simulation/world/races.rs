@@ -1,11 +1,15 @@
-//! These races between a release and the stream are too rare for random moves, so their moves are written out. Each needs
-//! a world with a replica and the keys of `contention`, and fails if the replica ends with other values than the primary.
+//! These races are too rare for random moves, so their moves are written out. Each needs a world with the keys of
+//! `contention`. It fails if the replies fit no order, or if the replica ends with other values than the primary.
 
 use ringlane_base::Slot;
 
 use super::{World, command};
 use crate::io::clock;
-use crate::lane::turn::simulation::replica;
+use crate::lane::turn::simulation::client::Client;
+use crate::lane::turn::simulation::model::{Call, Model, Request};
+use crate::lane::turn::simulation::workload::words;
+use crate::lane::turn::simulation::{history, replica};
+use crate::message::slots::Release;
 use crate::multi::coordinator::grants::send_grants;
 use crate::rule::{self, Rule};
 
@@ -45,10 +49,7 @@ impl World {
         // This stands for earlier commands, and ends with the last release.
         self.state(self.last()).store.pin(Slot::of(b"a"));
         replica::attach(&mut self.cluster);
-        for _ in 0..TURNS {
-            (FIRST..=self.last()).for_each(|lane| self.turns(lane));
-            self.move_replica();
-        }
+        self.turn_all();
         self.send("MSET {b}s0 new {a}s0 new")?;
         self.send("MSET {b}s1 new {a}s1 new")?;
         self.turns(self.last());
@@ -77,6 +78,70 @@ impl World {
         self.compare_replica()
     }
 
+    /// Each of two transactions writes the key that the other watches.
+    pub fn watch_each_other(mut self) -> Result<(), String> {
+        self.send("WATCH {a}s0")?;
+        self.send("WATCH {a}s1")?;
+        self.come_to_rest()?;
+        for (client, lines) in
+            [(0, ["SET {b}s0 x", "SET {a}s1 x"]), (1, ["SET {b}s1 y", "SET {a}s0 y"])]
+        {
+            self.send_from(client, transaction(lines))?;
+        }
+        self.turns(self.last());
+        self.check_history()
+    }
+
+    /// A lane evicts after one of two commands has left a slot.
+    pub fn evict_between_releases(self) -> Result<(), String> {
+        self.beside_waiting_transaction(|world| {
+            world.pass_through_slot()?;
+            world.evict(FIRST);
+            Ok(())
+        })
+    }
+
+    /// A key is invalidated before one of two commands leaves its slot.
+    pub fn invalidate_before_releases(self) -> Result<(), String> {
+        self.beside_waiting_transaction(|world| {
+            world.send("INVALIDATE MATCH {b}s1")?;
+            world.turn_all();
+            world.pass_through_slot()
+        })
+    }
+
+    /// Makes some moves while a transaction has the value of `{b}s1` and waits for the last lane.
+    fn beside_waiting_transaction(
+        mut self,
+        moves: fn(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.send("SET {b}s1 old")?;
+        self.come_to_rest()?;
+        let slot = Slot::of(b"a");
+        self.state(self.last()).locks.take(slot);
+        self.send_from(0, transaction(["APPEND {b}s1 x", "APPEND {a}s1 x"]))?;
+        self.turn_all();
+        moves(&mut self)?;
+        self.state(self.last()).on_release(Release { slots: vec![slot], ..Release::default() });
+        self.check_history()
+    }
+
+    /// Has an MSET claim and release another key in the slot of `{b}s1`.
+    fn pass_through_slot(&mut self) -> Result<(), String> {
+        self.send("MSET {b}s0 y {d}s0 y")?;
+        self.turn_all();
+        Ok(())
+    }
+
+    /// Moves all lanes and the replica, without waiting for them to rest.
+    fn turn_all(&mut self) {
+        for _ in 0..TURNS {
+            self.now += 1;
+            (FIRST..=self.last()).for_each(|lane| self.turns(lane));
+            self.move_replica();
+        }
+    }
+
     fn last(&self) -> usize {
         self.cluster.nodes[0].lanes.len() - 1
     }
@@ -87,12 +152,24 @@ impl World {
 
     /// Has a new client send a command, which only its own lane works on.
     fn send(&mut self, line: &str) -> Result<(), String> {
-        let mut client = self.connect_to(FIRST);
-        client.queue(command(line));
-        client.write(usize::MAX, self.now)?;
+        let client = self.connect_to(FIRST);
         self.clients.push(client);
+        self.send_from(self.clients.len() - 1, command(line))
+    }
+
+    fn send_from(&mut self, client: usize, request: Request) -> Result<(), String> {
+        self.now += 1;
+        self.clients[client].queue(request);
+        self.clients[client].write(usize::MAX, self.now)?;
         self.turns(FIRST);
         Ok(())
+    }
+
+    fn check_history(&mut self) -> Result<(), String> {
+        self.come_to_rest()?;
+        let snapshot = self.ask(self.workload.snapshot())?;
+        self.events.extend(self.clients.iter_mut().flat_map(Client::take_events).chain([snapshot]));
+        history::check(&Model::default(), &self.events).map(drop)
     }
 
     fn compare_replica(&mut self) -> Result<(), String> {
@@ -100,4 +177,8 @@ impl World {
         let snapshot = self.ask(self.workload.snapshot())?;
         self.add_replica_states(&mut vec![snapshot])
     }
+}
+
+fn transaction(lines: [&str; 2]) -> Request {
+    Request::Transaction(lines.map(|line| Call::Command(words(line))).into())
 }

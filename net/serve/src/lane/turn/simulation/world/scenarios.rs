@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Evicts all keys that the lane may evict. Each counts as a DEL at this moment.
-    fn evict(&mut self, lane: usize) {
+    pub(super) fn evict(&mut self, lane: usize) {
         let exists = |state: &LaneState, name: &Word| {
             let key = state.store.key(Database(0), name.as_bytes());
             state.owns(key.slot) && state.store.exists(&key)
