@@ -297,6 +297,8 @@ pub struct Coordinators {
     /// The requests of other lanes that have their slots and are still to be answered, and their keys.
     pub(super) granted: Vec<(LaneId, Box<LockRequest>)>,
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
+    /// The granted keys that the next releases are likely to overwrite.
+    pub(super) overwritten_keys: Vec<(Slot, KeyHash)>,
     /// The command that is being executed is coordinated or waits for the disk, and is counted once it has run.
     pub(super) counts_later: bool,
 }

@@ -1,7 +1,8 @@
 //! This module answers the lock requests that have got their slots. The answers to other lanes are made together, so that
-//! the cache misses of their keys overlap.
+//! the cache misses of their keys overlap. Keys that are only overwritten are prefetched together when the first release
+//! with pairs arrives, because the lane's other work would push them out of the caches until then.
 
-use ringlane_base::LaneId;
+use ringlane_base::{KeyHash, LaneId, Slot};
 use ringlane_store::{Asked, Traces};
 
 use crate::cold::fetches::Fetcher;
@@ -15,6 +16,8 @@ use crate::threshold::Threshold;
 
 /// The keys at which the waiting grants are made at once.
 pub const GRANTED_KEYS_MAX: Threshold = Threshold::new(32, 3);
+/// The most keys that are prefetched for releases at a time.
+const OVERWRITTEN_KEYS_MAX: usize = 64;
 
 /// Answers a request whose slots are held, now or with the next `send_grants`.
 pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest>) {
@@ -27,9 +30,9 @@ pub(super) fn answer(state: &mut LaneState, to: LaneId, request: Box<LockRequest
         return fetch_values(state, to, *request);
     }
     let coordinators = &mut state.coordinators;
-    coordinators.granted_keys.extend(request.keys.listed().iter().map(|it| (it.slot, it.hash)));
+    coordinators.granted_keys.extend(places(&request.keys, |need| need != Need::Nothing));
     coordinators.granted.push((to, request));
-    if coordinators.granted_keys.len() >= GRANTED_KEYS_MAX.get() {
+    if coordinators.granted_keys.len().max(coordinators.granted.len()) >= GRANTED_KEYS_MAX.get() {
         send_grants(state);
     }
 }
@@ -41,11 +44,26 @@ pub fn send_grants(state: &mut LaneState) {
     coordinators.granted_keys.clear();
     let mut granted = std::mem::take(&mut coordinators.granted);
     for (to, request) in granted.drain(..) {
+        let overwritten = &mut state.coordinators.overwritten_keys;
+        let room = OVERWRITTEN_KEYS_MAX - overwritten.len();
+        overwritten.extend(places(&request.keys, |need| need == Need::Nothing).take(room));
         fetch_values(state, to, *request);
     }
     // Lending may have led to further grants.
     granted.append(&mut state.coordinators.granted);
     state.coordinators.granted = granted;
+}
+
+/// Prefetches the keys that have been granted for overwriting since the last call.
+pub(super) fn prefetch_overwritten(state: &mut LaneState) {
+    let keys = &mut state.coordinators.overwritten_keys;
+    state.store.fetch_rest(&mut Asked::default(), keys, |key| *key);
+    keys.clear();
+}
+
+/// The slots and hashes of the keys with such a need.
+fn places(keys: &KeyList, is_such: fn(Need) -> bool) -> impl Iterator<Item = (Slot, KeyHash)> {
+    keys.listed().iter().filter(move |it| is_such(it.need)).map(|it| (it.slot, it.hash))
 }
 
 /// Sends the grant as soon as the cold values of its keys are readable.

@@ -347,6 +347,7 @@ fn apply_changes(state: &mut LaneState, release: &mut Release) -> bool {
     state.store.record_effects(&release.effects);
     // A node that has become a replica meanwhile changes only by following its primary.
     if let Some(traces) = release.writes_pairs.filter(|_| !state.store.is_passive()) {
+        grants::prefetch_overwritten(state);
         pairs::write(&mut state.store, &release.keys, traces);
     }
     // The coordinator does not know the keys that had to go to make room.
