@@ -18,7 +18,7 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
+use crate::io::session::{PortKind, WatchedKey};
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
@@ -123,6 +123,8 @@ impl LaneState {
         if self.is_spread {
             return self.run_where_its_slot_is(id, transaction);
         }
+        let session = &self.connections.get(id).expect("its command is running").session;
+        let watched_keys: Vec<WatchedKey> = session.watched.iter().copied().collect();
         let watched = self.take_watched_slots(id);
         let mut lanes = transaction.lanes;
         let slots = watched.as_ref().map_or(&[][..], |(_, slots)| slots);
@@ -175,7 +177,7 @@ impl LaneState {
             || coordinator.heavy.is_some()
             || has_undeclared_keys
         {
-            return self.lock_and_run(coordinator, slots, lane_alone);
+            return self.lock_and_run(coordinator, &watched_keys, lane_alone);
         }
         let commands = std::mem::take(&mut coordinator.commands);
         let coordinator = self.coordinators.under_way.insert(coordinator);
@@ -355,7 +357,7 @@ impl LaneState {
         if remote_transaction.touched {
             return self.return_remote_transaction(from, remote_transaction);
         }
-        if self.is_spread && self.lacks_memory_for(&remote_transaction.commands) {
+        if self.lacks_memory_for(&remote_transaction.commands) {
             self.store.note_refused();
             return self.refuse_remote_transaction(
                 from,
@@ -378,8 +380,8 @@ impl LaneState {
         self.run_remote_transaction(from, remote_transaction, &watched);
     }
 
-    /// Whether a command of a transaction needs memory that this node or a replica lacks. In a cluster the lane of the
-    /// client cannot know that.
+    /// Whether a command of a transaction needs memory that this node or a replica lacks. The lane of the client may be on
+    /// another node, or may have admitted the transaction before others filled the memory.
     fn lacks_memory_for(&mut self, commands: &Parcel) -> bool {
         let mut needy =
             commands.requests.iter().filter(|it| it.spec.flags.contains(Flags::DENYOOM));
@@ -550,9 +552,13 @@ impl LaneState {
                 return self.lift_barrier(id);
             }
         }
-        out.append_all(&mut coordinator.replies);
-        let stretch = Stretch { from: ReplyBuffer::default().mark(), to: out.mark() };
-        self.fill_place(id, sequence, &out, stretch);
+        if out.is_empty() {
+            out = coordinator.replies;
+        } else {
+            out.append_all(&mut coordinator.replies);
+        }
+        self.fill_place(id, sequence, &out, out.whole());
+        self.outbox.recycle(coordinator.commands);
         self.lift_barrier(id);
     }
 
