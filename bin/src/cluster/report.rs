@@ -1,10 +1,10 @@
-//! Formats the status of a cluster as text: a summary line, a table of the nodes, notes and warnings.
+//! Formats the status of a cluster as text: a summary line, a table of the nodes, notes, the hottest shards and warnings.
 //! `docs/cluster.md` explains this output to operators and must follow any change to it.
 
 use std::fmt::Write;
 
 use ringlane_cluster_control::{
-    Copies, Health, Layout, NodeStatus, ShardsStatus, StandingStatus, Status,
+    Copies, Health, HotShardStatus, Layout, NodeStatus, ShardsStatus, StandingStatus, Status,
 };
 
 use crate::columns;
@@ -27,8 +27,9 @@ pub fn page(status: &Status) -> String {
         page.push_str(&table(status));
     }
     let drain_notes = status.nodes.iter().filter_map(drain_note).collect();
-    for lines in
-        [notes(status), drain_notes, warnings(status)].iter().filter(|lines| !lines.is_empty())
+    for lines in [notes(status), drain_notes, hot_shards(status), warnings(status)]
+        .iter()
+        .filter(|lines| !lines.is_empty())
     {
         writeln!(page, "\n{}", lines.join("\n")).expect("writing to a String cannot fail");
     }
@@ -79,6 +80,7 @@ fn notes(status: &Status) -> Vec<String> {
     id.chain(layout_note(status))
         .chain(copies_note(status))
         .chain(zone_note(status))
+        .chain(balance_note(status))
         .chain(capacity)
         .chain(plain)
         .chain(upgrade)
@@ -128,6 +130,32 @@ fn zone_note(status: &Status) -> Option<String> {
         "not survive the loss of a zone"
     };
     Some(format!("The cluster would {verdict} ({}).", names.join(", ")))
+}
+
+fn balance_note(status: &Status) -> Option<String> {
+    let shifted = shard_count(status.shards_shifted);
+    (status.balance_load && !is_single(status)).then(|| {
+        format!("The setting balance-load is on, and has given {shifted} another primary.")
+    })
+}
+
+/// Returns the lines of a table of the hottest shards, or none if there have been no requests.
+fn hot_shards(status: &Status) -> Vec<String> {
+    if status.hot_shards.is_empty() {
+        return Vec::new();
+    }
+    let row = |HotShardStatus { shard, slots: [first, last], primary, load }: &HotShardStatus| {
+        [
+            shard.to_string(),
+            format!("{first}-{last}"),
+            primary.as_deref().unwrap_or("-").to_owned(),
+            load.requests.to_string(),
+            format!("{:.2}%", load.cpu_usec as f64 / 10_000.0),
+        ]
+    };
+    let mut rows = vec![["hot shard", "slots", "primary", "requests/s", "cpu"].map(str::to_owned)];
+    rows.extend(status.hot_shards.iter().map(row));
+    columns::aligned(&rows, 3).lines().map(str::to_owned).collect()
 }
 
 fn shard_count(count: usize) -> String {

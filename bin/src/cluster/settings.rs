@@ -89,6 +89,7 @@ impl LiveOptions for NodeSettings {
             failure: failure.expect("the setting has the same range"),
             forget_after_seconds: live.forget_after_seconds,
             copies: Copies::new(live.copies.into()).expect("the setting has the same choices"),
+            balances_load: live.balances_load,
         }
     }
 
@@ -164,11 +165,15 @@ impl LiveOptions for NodeSettings {
 
     fn adopt(&self, setting: Setting) {
         let (id, value) = match setting {
-            Setting::FailureTimeout(timeout) => (Id::FailureTimeout, timeout.lease_ms()),
-            Setting::ForgetAfter(seconds) => (Id::ForgetAfter, u64::from(seconds)),
-            Setting::Copies(copies) => (Id::Copies, copies.count() as u64),
+            Setting::FailureTimeout(timeout) => {
+                (Id::FailureTimeout, timeout.lease_ms().to_string())
+            }
+            Setting::ForgetAfter(seconds) => (Id::ForgetAfter, seconds.to_string()),
+            Setting::Copies(copies) => (Id::Copies, copies.count().to_string()),
+            Setting::BalanceLoad(true) => (Id::BalanceLoad, "yes".to_owned()),
+            Setting::BalanceLoad(false) => (Id::BalanceLoad, "no".to_owned()),
         };
-        if let Err(error) = self.settings.set(&[(ROWS[id as usize].name, &value.to_string())]) {
+        if let Err(error) = self.settings.set(&[(ROWS[id as usize].name, &value)]) {
             tracing::warn!(%error, "cannot apply a cluster-wide setting to this node's configuration");
         }
     }

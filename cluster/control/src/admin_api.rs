@@ -118,6 +118,31 @@ pub struct Status {
     /// The shards that the answering node reads from its own replicas, because it has no lease and
     /// `cluster-allow-reads-when-down` is on.
     pub shards_read_when_down: usize,
+    /// The shards with the most load in the last seconds, the hottest first. Only the Raft leader knows them.
+    pub hot_shards: Vec<HotShardStatus>,
+    /// The setting `balance-load`, and the shards to which it has given another primary.
+    pub balance_load: bool,
+    pub shards_shifted: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct HotShardStatus {
+    pub shard: u16,
+    /// Its first and its last slot.
+    pub slots: [u16; 2],
+    /// The address of its primary's node.
+    pub primary: Option<String>,
+    pub load: LoadStatus,
+}
+
+/// The work of a shard or a node in each second.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct LoadStatus {
+    /// A command counts once for each of its keys.
+    pub requests: u64,
+    pub cpu_usec: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,6 +224,8 @@ pub struct NodeStatus {
     pub alone: usize,
     /// None if the node has not reported to the Raft leader lately. Any other node knows only its own memory.
     pub memory: Option<MemoryStatus>,
+    /// None if the node has not reported to the Raft leader lately, or another node answers.
+    pub load: Option<LoadStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -48,8 +48,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::{mpsc, oneshot};
 
 pub use admin_api::{
-    CapacityStatus, Health, MemoryStatus, NodeStatus, Question, Reply, ShardsStatus,
-    StandingStatus, Status, ZoneStatus, ask, ask_with,
+    CapacityStatus, Health, HotShardStatus, LoadStatus, MemoryStatus, NodeStatus, Question, Reply,
+    ShardsStatus, StandingStatus, Status, ZoneStatus, ask, ask_with,
 };
 pub use common_settings::CommonSettings;
 pub use disk::{DiskError, directory};

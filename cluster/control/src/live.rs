@@ -19,6 +19,7 @@ pub struct SharedSettings {
     /// 0 means never.
     pub forget_after_seconds: u32,
     pub copies: Copies,
+    pub balances_load: bool,
 }
 
 impl Default for SharedSettings {
@@ -27,16 +28,18 @@ impl Default for SharedSettings {
             failure: FailureTimeout::DEFAULT,
             forget_after_seconds: FORGET_AFTER_SECONDS,
             copies: Copies::DEFAULT,
+            balances_load: false,
         }
     }
 }
 
 impl SharedSettings {
-    pub(crate) fn each(self) -> [Setting; 3] {
+    pub(crate) fn each(self) -> [Setting; 4] {
         [
             Setting::FailureTimeout(self.failure),
             Setting::ForgetAfter(self.forget_after_seconds),
             Setting::Copies(self.copies),
+            Setting::BalanceLoad(self.balances_load),
         ]
     }
 }
@@ -193,6 +196,7 @@ impl LiveOptions for PlainOptions {
             Setting::FailureTimeout(timeout) => self.lock().failure = timeout,
             Setting::ForgetAfter(seconds) => self.lock().forget_after_seconds = seconds,
             Setting::Copies(copies) => self.lock().copies = copies,
+            Setting::BalanceLoad(is_on) => self.lock().balances_load = is_on,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Plans the placement of replicas on the Raft leader. New replicas are added first, and old ones are dropped only once
 //! the new ones are in sync. `ring.rs` computes the target placement of the layout `spread`.
 
+mod shifted;
 mod stand_ins;
 
 use std::cmp::Reverse;
@@ -52,6 +53,8 @@ pub struct Planner {
     hosts: Vec<(Host, u16)>,
     /// For each shard, the lanes that should hold it, the primary first.
     wanted: Vec<Vec<Place>>,
+    /// For each shard of the layout `spread`, the node that should be its primary unless it is shifted.
+    homes: Vec<Option<NodeId>>,
     /// The `LayoutState::since` of the rows that `wanted` was computed for.
     since: Version,
     copies: Copies,
@@ -78,8 +81,8 @@ impl Planner {
     /// A planner whose limits are in proportion to a table of so many shards. Simulations have few.
     pub fn for_shards(shards: usize) -> Self {
         let takes_max = (TAKES_MAX * shards / SHARD_COUNT).max(Copies::DEFAULT.count());
-        let (hosts, wanted, since, recovery, arrivals) = Default::default();
-        Self { hosts, wanted, since, copies: Copies::DEFAULT, takes_max, recovery, arrivals }
+        let (hosts, wanted, homes, since, recovery, arrivals) = Default::default();
+        Self { hosts, wanted, homes, since, copies: Copies::DEFAULT, takes_max, recovery, arrivals }
     }
 
     pub(crate) fn recovery(&self) -> &Recovery {
@@ -109,14 +112,17 @@ impl Planner {
         if table.is_single() {
             let place = |(_, row)| place_single(row, table, &hosts, grants, obstacles, recovery);
             self.wanted = table.rows().map(place).collect();
+            self.homes.clear();
         } else if !is_current || !holds(Rule::KeepPlacement) {
             let now: Vec<Vec<NodeId>> =
                 table.rows().map(|row| holders(row, table, recovery)).collect();
             let nodes = ring::place(&now, &hosts, table.copies().count());
             self.wanted = lane_assignment::assignment(table, &nodes, recovery);
+            self.homes = self.wanted.iter().map(|it| Some(it.first()?.0)).collect();
         }
         (self.hosts, self.since) = (hosts.iter().map(lanes).collect(), table.layout().since());
         (self.arrivals, self.copies) = (recovery.arrivals(), table.copies());
+        self.apply_shifts(table);
         self.steps(table, grants, obstacles)
     }
 
@@ -306,16 +312,19 @@ fn place_single(
     chosen.into_iter().map(|at| (ranked[at].node, STREAM_LANE)).collect()
 }
 
-/// The nodes that hold the shard and are not leaving it, with the primary first, and then those that have found it.
+/// The nodes that hold the shard and are not leaving it, with the primary first, and then those that have found it. The
+/// home of a shifted shard counts as its primary.
 fn holders((shard, row): (Shard, &Row), table: &Topology, recovery: &Recovery) -> Vec<NodeId> {
     let stays = row
         .assignments
         .iter()
         .filter(|assignment| !assignment.leaves && !table.is_gone(assignment.member));
     let mut members: Vec<Member> = stays.map(|assignment| assignment.member).collect();
+    let home =
+        table.shifts().of(shard).map(|it| it.home).filter(|_| holds(Rule::CountShiftsAtHome));
     members.sort_by_key(|member| {
         let in_sync = row.assignment(*member).is_some_and(|assignment| assignment.in_sync);
-        (row.primary != Some(*member), !in_sync)
+        (home != Some(member.node), row.primary != Some(*member), !in_sync)
     });
     let mut finders: Vec<NodeId> =
         recovery.finders(shard).filter(|node| members.iter().all(|it| it.node != *node)).collect();

@@ -12,6 +12,7 @@ use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::classes::ClassesChange;
 use crate::durable::{Inventory, LaneInventories, Recovery};
+use crate::hot_shards::{Cost, Meter, Traffic};
 use crate::ids::{Epoch, Member, NodeId, Shard, Start};
 use crate::layout::Layout;
 use crate::leader::{AGAIN_MS, Leader};
@@ -62,6 +63,8 @@ pub enum ControlMessage {
     HereInZone(NodeFacts, TlsPart, Zone),
     /// `Here` as protocol 4 has it.
     HereWithPorts(NodeFacts, TlsPart, Zone, FailoverPorts),
+    /// `Usage` as protocol 4 has it.
+    UsageWithTraffic(Box<Usage>, Traffic),
 }
 
 #[derive(Clone, Debug)]
@@ -138,6 +141,8 @@ pub struct Control {
     awaits_tls_ports: bool,
     inventories: LaneInventories,
     is_loading: bool,
+    /// When this node last reported its traffic.
+    reported_at: Option<Millis>,
 }
 
 impl Control {
@@ -163,6 +168,7 @@ impl Control {
             awaits_tls_ports: false,
             inventories: LaneInventories::default(),
             is_loading: false,
+            reported_at: None,
         }
     }
 
@@ -271,6 +277,26 @@ impl Control {
     /// The nodes' reports, while this node is the Raft leader.
     pub fn usages(&self) -> Option<&Usages> {
         self.leadership.as_ref().map(Leader::usages)
+    }
+
+    /// The load of the shards and nodes, while this node is the Raft leader.
+    pub fn meter(&self) -> Option<&Meter> {
+        self.leadership.as_ref().map(Leader::meter)
+    }
+
+    /// This node's periodic report to the Raft leader. `shards` is what its lanes have run since the previous one.
+    pub fn usage_report(
+        &mut self,
+        usage: Usage,
+        shards: Vec<(Shard, Cost)>,
+        now: Millis,
+    ) -> ControlMessage {
+        let ms = self.reported_at.replace(now).map_or(0, |at| now.since(at));
+        if !self.table.speaks(4) {
+            return ControlMessage::Usage(Box::new(usage));
+        }
+        let traffic = Traffic { ms: ms.try_into().unwrap_or(u32::MAX), shards };
+        ControlMessage::UsageWithTraffic(Box::new(usage), traffic)
     }
 
     /// The constraints on placement that follow from those reports.
@@ -409,10 +435,12 @@ impl Control {
             ControlMessage::Lease(..)
             | ControlMessage::HereWithTls(..)
             | ControlMessage::HereInZone(..)
-            | ControlMessage::Set(_)
             | ControlMessage::Usage(_)
             | ControlMessage::Inventory(..) => self.table.speaks(3),
-            ControlMessage::HereWithPorts(..) => self.table.speaks(4),
+            ControlMessage::Set(setting) => self.table.speaks(setting.protocol()),
+            ControlMessage::HereWithPorts(..) | ControlMessage::UsageWithTraffic(..) => {
+                self.table.speaks(4)
+            }
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -492,6 +520,10 @@ impl Control {
                 }
             }
             (ControlMessage::Usage(usage), Some(leadership)) => leadership.note_usage(from, *usage),
+            (ControlMessage::UsageWithTraffic(usage, traffic), Some(leadership)) => {
+                leadership.note_usage(from, *usage);
+                leadership.note_traffic(from, traffic);
+            }
             (ControlMessage::Told { shard, member, epoch, last }, Some(leadership)) => {
                 // A member that has no assignment in this node's table yet will repeat its report.
                 if self.table.row(shard).is_some_and(|row| row.assignment(member).is_some()) {
@@ -628,5 +660,6 @@ choices! {
         11 HereWithTls(facts, tls)
         12 HereInZone(facts, tls, zone)
         13 HereWithPorts(facts, tls, zone, ports)
+        14 UsageWithTraffic(usage, traffic)
     }
 }

@@ -10,6 +10,7 @@ use ringlane_base::{LaneId, Millis};
 
 use crate::capacity::load::Load;
 use crate::durable::Inventory;
+use crate::hot_shards::Cost;
 use crate::identity::Identity;
 use crate::ids::{Epoch, Member, Shard};
 use crate::replication::GroupId;
@@ -138,6 +139,11 @@ pub trait Lanes: Send + Sync {
 
     /// The node's memory and links, for the Raft leader.
     fn usage(&self) -> Usage;
+
+    /// What the lanes have run for each shard since the last call.
+    fn take_traffic(&self) -> Vec<(Shard, Cost)> {
+        Vec::new()
+    }
 
     /// The node's memory, and its work since it started.
     fn load(&self) -> Load {

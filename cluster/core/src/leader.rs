@@ -1,5 +1,5 @@
-//! Holds the state and makes the decisions of the Raft leader: leases, failovers, moves, voters, and the removal of
-//! nodes that stay down. It sends nothing itself.
+//! Holds the state and makes the decisions of the Raft leader: leases, failovers, moves, shifts of load, voters, and the
+//! removal of nodes that stay down. It sends nothing itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use crate::census::Census;
 use crate::classes::ClassesChange;
 use crate::durable::{Inventory, Recovery};
 use crate::failover::Reports;
+use crate::hot_shards::{Balancer, Meter, Traffic};
 use crate::ids::{NodeId, Shard, Start};
 use crate::layout::{Layout, STREAM_ROW};
 use crate::layout_driver::LayoutDriver;
@@ -52,6 +53,8 @@ pub struct Leader {
     proposed_classes: Throttle,
     proposed_users: Throttle,
     usages: Usages,
+    meter: Meter,
+    balancer: Balancer,
     has_own_journal: bool,
     /// The replicas that each node had in sync at the last plan.
     replicas: BTreeMap<NodeId, usize>,
@@ -99,6 +102,10 @@ impl Leader {
         &self.usages
     }
 
+    pub fn meter(&self) -> &Meter {
+        &self.meter
+    }
+
     pub fn reports(&mut self) -> &mut Reports {
         &mut self.reports
     }
@@ -139,6 +146,10 @@ impl Leader {
 
     pub fn note_usage(&mut self, node: NodeId, usage: Usage) {
         self.usages.note(node, usage, self.replicas.get(&node).copied().unwrap_or(0));
+    }
+
+    pub fn note_traffic(&mut self, node: NodeId, traffic: Traffic) {
+        self.meter.note(node, traffic);
     }
 
     /// See `Grants::asked`.
@@ -306,6 +317,7 @@ impl Leader {
             !changes.is_empty()
         });
         let mut entries = Vec::from_iter(self.plan_rows(table, now));
+        entries.extend(self.plan_shifts(table));
         let tidying = self.long_leases_ended(table).or(self.forget(table));
         let tidying = tidying.or(table.next_tls_requirement().map(Entry::RequireTls));
         if tidying.is_some() && has_passed(self.tidied_at, again_ms, now) {
@@ -365,6 +377,25 @@ impl Leader {
             changes.extend(moves);
         }
         self.propose(changes, now)
+    }
+
+    /// At the end of each window, forgets the shifts that have lapsed, and makes new ones if the load is uneven.
+    fn plan_shifts(&mut self, table: &Topology) -> Option<Entry> {
+        let now_ms = self.grants.ran_ms();
+        let window = self.meter.turn(now_ms)?;
+        // Only the plan of an idle leader is known to be for this table.
+        let idle = self.idle_with.as_ref();
+        let lapsed = idle.iter().flat_map(|_| self.planner.lapsed_shifts(table));
+        let mut changes: Vec<_> = lapsed.map(|shard| (shard, None)).collect();
+        if table.balances_load() {
+            let calm = idle.filter(|it| it.obstacles.broken_links.is_empty());
+            let placement = calm.and_then(|_| self.planner.placement(table, &self.grants));
+            let shifts = self.balancer.step(window, table, placement.as_ref(), now_ms);
+            changes.extend(shifts.into_iter().map(|(shard, shift)| (shard, Some(shift))));
+        } else {
+            self.balancer = Balancer::default();
+        }
+        (!changes.is_empty()).then_some(Entry::Shifts(changes))
     }
 
     /// Ends the wait for the leases that were granted before the failure timeout was lowered.

@@ -16,6 +16,7 @@
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
 //! | `capacity/` | how many nodes a load needs, and the gauge `cluster_nodes_wanted` |
+//! | `hot_shards/` | the load of each shard, and the handovers that even it out |
 //! | `ring.rs`, `zone_limits.rs`, `lane_assignment.rs` | which node takes which shard, and which of its lanes |
 //! | `replication/` | one replica of a shard: replication, full syncs, and which writes are safe |
 //! | `rules.rs` | the named safety rules, which the simulator can disable |
@@ -47,6 +48,7 @@ pub mod durable;
 pub mod election;
 pub mod failover;
 pub mod forward;
+pub mod hot_shards;
 pub mod identity;
 pub mod ids;
 pub mod interface;

@@ -139,6 +139,8 @@ pub enum Rule {
     AloneOnlyWithOneCopy,
     /// The shards of a dead node are abandoned only after a time in which it could have had a lease.
     AbandonWithMajority,
+    /// A shard that was handed over because of its load still counts as a primary of the node that it came from.
+    CountShiftsAtHome,
 }
 
 impl Rule {

@@ -111,6 +111,17 @@ pub enum Setting {
     /// In seconds; 0 means never.
     ForgetAfter(u32),
     Copies(Copies),
+    BalanceLoad(bool),
+}
+
+impl Setting {
+    /// The oldest protocol that has it.
+    pub fn protocol(self) -> u16 {
+        match self {
+            Self::FailureTimeout(_) | Self::ForgetAfter(_) | Self::Copies(_) => 3,
+            Self::BalanceLoad(_) => 4,
+        }
+    }
 }
 
 /// An entry of the Raft log that changes the settings.
@@ -138,8 +149,9 @@ pub struct Settings {
     /// None until an operator sets it.
     failure_timeout: Option<FailureTimeout>,
     forget_after_seconds: Option<u32>,
-    /// The table encodes this separately, because its older formats lack it.
+    /// The table encodes these two separately, because its older formats lack them.
     pub(crate) copies: Option<Copies>,
+    pub(crate) balances_load: Option<bool>,
     /// The longest lease that a node may still have. It stays above a lowered timeout for a while.
     longest_lease: FailureTimeout,
 }
@@ -158,6 +170,7 @@ impl Settings {
                 failure_timeout: None,
                 forget_after_seconds: None,
                 copies: None,
+                balances_load: None,
                 longest_lease: FailureTimeout::DEFAULT,
             });
             return Ok(());
@@ -175,6 +188,12 @@ impl Settings {
                 settings.forget_after_seconds = Some(seconds);
             }
             SettingsChange::Set(Setting::Copies(copies)) => settings.copies = Some(copies),
+            SettingsChange::Set(Setting::BalanceLoad(_)) if settings.protocol < 4 => {
+                return Err(Refusal::NotThere);
+            }
+            SettingsChange::Set(Setting::BalanceLoad(is_on)) => {
+                settings.balances_load = Some(is_on)
+            }
             SettingsChange::LongLeasesEnded { version } if version != settings.version => {
                 return Err(Refusal::Stale);
             }
@@ -208,6 +227,7 @@ impl Settings {
             Setting::FailureTimeout(_) => self.failure_timeout.map(Setting::FailureTimeout),
             Setting::ForgetAfter(_) => self.forget_after_seconds.map(Setting::ForgetAfter),
             Setting::Copies(_) => self.copies.map(Setting::Copies),
+            Setting::BalanceLoad(_) => self.balances_load.map(Setting::BalanceLoad),
         }
     }
 }
@@ -231,12 +251,13 @@ impl Wire<'_> for Settings {
             forget_after_seconds: Wire::read(from)?,
             longest_lease: Wire::read(from)?,
             copies: None,
+            balances_load: None,
         })
     }
 }
 
 choices! {
-    Setting { 0 FailureTimeout(timeout) 1 ForgetAfter(seconds) 2 Copies(copies) }
+    Setting { 0 FailureTimeout(timeout) 1 ForgetAfter(seconds) 2 Copies(copies) 3 BalanceLoad(is_on) }
     SettingsChange { 0 Upgrade { protocol, hash_seed } 1 Set(setting) 2 LongLeasesEnded { version } }
 }
 

@@ -8,6 +8,7 @@ use ringlane_base::Slot;
 
 pub use crate::address::{Address, FailoverPorts, HOST_BYTES_MAX, TlsPart};
 use crate::classes::ClassesChange;
+use crate::hot_shards::{Shift, Shifts};
 use crate::ids::{Member, NodeId, SHARD_COUNT, Shard, Start, Version};
 use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_ROW};
 use crate::losses::{Loss, Losses};
@@ -81,6 +82,8 @@ pub enum Entry {
     Users(UsersChange),
     /// From now on, plain links between nodes are refused or, with `false`, allowed again.
     RequireTls(bool),
+    /// Sets or removes the shifts of these shards.
+    Shifts(Vec<(Shard, Option<Shift>)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,6 +98,7 @@ pub struct Topology {
     users: ClusterUsers,
     requires_tls: bool,
     losses: Losses,
+    shifts: Shifts,
 }
 
 impl Default for Topology {
@@ -116,6 +120,7 @@ impl Topology {
             users: ClusterUsers::default(),
             requires_tls: false,
             losses: Losses::default(),
+            shifts: Shifts::default(),
         }
     }
 
@@ -185,6 +190,15 @@ impl Topology {
     /// It counts nothing before protocol 4.
     pub fn losses(&self) -> &Losses {
         &self.losses
+    }
+
+    /// The setting `balance-load`.
+    pub fn balances_load(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.balances_load == Some(true))
+    }
+
+    pub fn shifts(&self) -> &Shifts {
+        &self.shifts
     }
 
     /// Whether all plain connections between nodes are closed and refused.
@@ -379,6 +393,12 @@ impl Topology {
                 Vec::new()
             }
             Entry::RequireTls(_) => vec![(None, Refusal::Stale)],
+            Entry::Shifts(shifts) => {
+                let refused = |&(shard, shift): &(Shard, Option<Shift>)| {
+                    self.apply_shift(shard, shift).err().map(|refusal| (Some(shard), refusal))
+                };
+                shifts.iter().filter_map(refused).collect()
+            }
             Entry::Settings(change) => {
                 let refusal = Settings::apply(&mut self.settings, *change).err();
                 refusal.map(|refusal| (None, refusal)).into_iter().collect()
@@ -409,7 +429,23 @@ impl Topology {
         if !self.speaks(3) {
             return Err(Refusal::NotThere);
         }
-        self.layout.apply(change, &mut self.rows, &|member| lanes_of(&self.nodes, member))
+        self.layout.apply(change, &mut self.rows, &|member| lanes_of(&self.nodes, member))?;
+        if self.is_single() {
+            self.shifts = Shifts::default();
+        }
+        Ok(())
+    }
+
+    fn apply_shift(&mut self, shard: Shard, shift: Option<Shift>) -> Result<(), Refusal> {
+        // The layout `single` has no other row than that of the first shard.
+        if shard == Shard::FIRST || self.row(shard).is_none() {
+            return Err(Refusal::NotThere);
+        }
+        if shift.is_some() && !self.balances_load() {
+            return Err(Refusal::Stale);
+        }
+        self.shifts.set(shard, shift);
+        Ok(())
     }
 
     fn apply_node(&mut self, node: NodeId, facts: &NodeFacts) -> Result<(), Refusal> {
@@ -523,6 +559,8 @@ impl Topology {
         if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
             self.nodes.values().for_each(|facts| facts.address.failover_ports.write(&mut out));
             self.losses.write(&mut out);
+            self.settings().and_then(|settings| settings.balances_load).write(&mut out);
+            self.shifts.write(&mut out);
         }
         out
     }
@@ -566,17 +604,21 @@ impl Topology {
                 facts.address.zone = Wire::read(&mut from)?;
             }
         }
-        let mut losses = Losses::default();
-        if format_version >= FORMAT_VERSION_OF_PROTOCOL_4 {
+        let (mut losses, mut shifts) = (Losses::default(), Shifts::default());
+        if format_version >= FORMAT_VERSION_OF_PROTOCOL_4
+            && let Some(settings) = &mut settings
+        {
             for (_, facts) in &mut nodes {
                 facts.address.failover_ports = Wire::read(&mut from)?;
             }
             losses = Wire::read(&mut from)?;
+            (settings.balances_load, shifts) = Wire::read(&mut from)?;
         }
         from.end()?;
         let count = nodes.len();
         let nodes = nodes.into_iter().collect();
-        let table = Self { nodes, rows, settings, layout, classes, users, requires_tls, losses };
+        let table =
+            Self { nodes, rows, settings, layout, classes, users, requires_tls, losses, shifts };
         let is_valid = table.nodes.len() == count && table.format_version() == format_version;
         is_valid.then_some(table).ok_or(Malformed::Meaningless)
     }
@@ -616,6 +658,9 @@ impl Entry {
             Self::Node { facts, .. } if facts.address.has_tls_part() => FORMAT_VERSION_WITH_ACCESS,
             Self::Node { .. } | Self::Rows(_) => FORMAT_VERSION,
             Self::Settings(SettingsChange::Set(Setting::Copies(_))) => FORMAT_VERSION_WITH_ZONES,
+            Self::Settings(SettingsChange::Set(Setting::BalanceLoad(_))) | Self::Shifts(_) => {
+                FORMAT_VERSION_OF_PROTOCOL_4
+            }
             Self::Settings(_) => FORMAT_VERSION_WITH_SETTINGS,
             Self::Layout(_) => FORMAT_VERSION_WITH_LAYOUT,
             Self::Classes(_) => FORMAT_VERSION_WITH_CLASSES,
@@ -665,6 +710,10 @@ impl Entry {
                 6u8.write(&mut out);
                 is_required.write(&mut out);
             }
+            Self::Shifts(shifts) => {
+                7u8.write(&mut out);
+                write_list(shifts, &mut out);
+            }
         }
         out
     }
@@ -691,6 +740,7 @@ impl Entry {
             4 => Self::Classes(Wire::read(&mut from)?),
             5 => Self::Users(Wire::read(&mut from)?),
             6 => Self::RequireTls(Wire::read(&mut from)?),
+            7 => Self::Shifts(from.list(SHARD_COUNT)?),
             _ => return Err(Malformed::Meaningless),
         };
         from.end()?;

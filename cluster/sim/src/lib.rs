@@ -7,6 +7,7 @@
 //! | `plan.rs`, `faults.rs` | the size of a run and its faults |
 //! | `operations.rs` | runs with many shards, in which nodes join, leave or fill up |
 //! | `zones.rs` | runs in which zones fail and `copies` changes |
+//! | `hot_shards.rs` | runs in which primaries are handed over to even out the load |
 //! | `large.rs` | a run with 100 nodes and all shards |
 //! | `access.rs` | runs in which users and `node-tls` change |
 //! | `bootstrap.rs`, `elections.rs` | the bootstrap and Raft elections |
@@ -21,6 +22,7 @@
 //! | `checks.rs` | the invariants that are checked after every step |
 
 pub mod access;
+pub mod hot_shards;
 pub mod large;
 pub mod linear;
 pub mod reads;

@@ -4,7 +4,7 @@
 use std::panic::catch_unwind;
 
 use ringlane_cluster_sim::zones::{self, Scenario};
-use ringlane_cluster_sim::{Rule, access, large, operate, reads, run, stream};
+use ringlane_cluster_sim::{Rule, access, hot_shards, large, operate, reads, run, stream};
 
 const SEEDS: u64 = 1000;
 /// Each operation eleven times, and so each eviction policy once.
@@ -113,6 +113,21 @@ fn many_nodes_survive_the_loss_of_a_zone() {
         (1024 / nodes.div_ceil(3), 0, 0)
     );
     assert!(node.served_ms < 8000 && zone.served_ms < 8000);
+}
+
+const LOAD_SEEDS: u64 = 6;
+
+#[test]
+fn the_load_is_evened_out_despite_faults_and_then_stays() {
+    let seeds = std::env::var("RINGLANE_SEEDS").map_or(LOAD_SEEDS, |it| it.parse().unwrap());
+    let failed: Vec<_> = (0..seeds).filter_map(|it| hot_shards::run(it, None).err()).collect();
+    assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn the_load_moves_primaries_back_and_forth_unless_they_count_at_home() {
+    let fault = hot_shards::run(0, Some(Rule::CountShiftsAtHome)).unwrap_err();
+    assert!(fault.starts_with("a new Raft leader"), "{fault}");
 }
 
 const STREAM_SEEDS: u64 = 300;

@@ -478,7 +478,6 @@ const NO_REPLICATION: &str = "no Redis replica can follow Ringlane; use `--join`
 const ABSENT: &[(&str, &str)] = &[
     ("ar*", "arrays are not supported"),
     ("cluster|migration", NO_MIGRATION),
-    ("cluster|slot-stats", "no statistics are kept per slot"),
     ("cluster|syncslots", NO_MIGRATION),
     (
         "clusterscan",
@@ -610,6 +609,11 @@ const DIFFERENT: &[(&str, &str)] = &[
     ),
     ("cluster|replicas", "The list is always empty, because replicas do not serve clients."),
     ("cluster|shards", SINGLE),
+    (
+        "cluster|slot-stats",
+        "The metrics are always `key-count`, `cpu-usec` and `requests`, and the last two are estimates on a busy \
+         server ([cluster.md](cluster.md#hot-shards)). Memory and network bytes are not counted.",
+    ),
     (
         "command|docs",
         "The texts are Ringlane's own. There is no `history`, and the only flag in `doc_flags` is `deprecated`.",

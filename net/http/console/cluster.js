@@ -1,8 +1,8 @@
-// Shows the cluster: its health, its nodes, and the primary of each shard.
+// Shows the cluster: its health, its nodes, the hottest shards, and the primary of each shard.
 
 import { toLenientText } from './bytes.js'
 import { element, shape, write } from './elements.js'
-import { bytes, count } from './forms.js'
+import { bytes, count, percent, perSecond } from './forms.js'
 import { Panel } from './panel.js'
 import { denial, document as ask, run } from './server.js'
 import { Table } from './table.js'
@@ -12,13 +12,16 @@ const SLOTS = 16384
 const SLOTS_OF_SHARD = 16
 const SHARDS = SLOTS / SLOTS_OF_SHARD
 const NODES_MAX = 100
+const HOT_SHARDS_MAX = 5
 /** The number of distinct colours. Further nodes reuse them. */
 const COLOURS = 8
 const CELL = 10
 
 /** @typedef {{ resident: number, maxmemory: number, 'primary-keys': number, 'replica-keys': number }} Memory */
-/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null }} NodeStatus */
-/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null }} Status */
+/** @typedef {{ requests: number, 'cpu-usec': number }} Load */
+/** @typedef {{ shard: number, slots: [number, number], primary: string | null, load: Load }} HotShard */
+/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null, load?: Load | null }} NodeStatus */
+/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null, 'hot-shards'?: HotShard[], 'balance-load'?: boolean, 'shards-shifted'?: number }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
 /** @param {NodeStatus} node */
@@ -108,17 +111,27 @@ export class Cluster {
       { title: 'Keys', isNumber: true, order: keys, show: row => row.memory ? count(keys(row)) : '' },
       { title: 'Memory', isNumber: true, order: row => row.memory?.resident ?? 0, show: memoryOf },
       { title: 'Lag', isNumber: true, show: row => row.behind },
+      { title: 'Requests', isNumber: true, order: row => row.load?.requests ?? 0, show: row => row.load ? perSecond(row.load.requests) : '' },
       { title: 'Raft', isMinor: true, show: row => row.isRaftLeader ? 'leader' : row.votes ? 'voter' : 'learner' },
       { title: 'Weight', isMinor: true, isNumber: true, order: row => row.weight, show: row => row.weight >= 1 << 20 ? bytes(row.weight) : count(row.weight) },
       number('Lanes', row => row.lanes, true),
       { title: 'Zone', isMinor: true, show: row => row.zone ?? '', order: row => row.zone ?? '' }
     ], { rowsMax: NODES_MAX, empty: 'No nodes are known yet.' })
+    this.hotShards = new Table('Hottest shards', [
+      { title: 'Shard', show: (/** @type {HotShard} */ { shard }) => String(shard) },
+      { title: 'Slots', show: ({ slots }) => slots.join(' to ') },
+      { title: 'Primary', show: ({ primary }) => primary ?? '' },
+      { title: 'Requests', isNumber: true, show: ({ load }) => perSecond(load.requests) },
+      { title: 'CPU', isNumber: true, show: ({ load }) => percent(load['cpu-usec'] / 1e6) }
+    ], { rowsMax: HOT_SHARDS_MAX, empty: 'The Raft leader knows of no recent requests.' })
+    this.balance = element('p', { class: 'hint' })
     this.map = shape('svg', { class: 'shards', role: 'img' })
     this.here = element('p', { class: 'hint' }, 'Each cell is a shard of 16 slots, in the colour of its primary\'s node.')
     this.map.addEventListener('pointermove', event => this.point(event))
     const nodes = new Panel('Nodes', { hint: 'Lag: changes on this server that the replicas on another node still lack' }, this.table.node, this.layout, this.redundancy, this.capacity)
+    const hot = new Panel('Hottest shards', { hint: 'CPU: the time of its commands, as a share of one core' }, this.hotShards.node, this.balance)
     const shards = new Panel('Primaries of the shards', {}, this.map, this.here)
-    this.parts = element('div', { hidden: true }, this.warnings, nodes.node, shards.node)
+    this.parts = element('div', { hidden: true }, this.warnings, nodes.node, hot.node, shards.node)
     this.node = element('div', { class: 'view' }, this.sentence, this.parts)
     /** The summary line in the overview. */
     this.line = element('p', { class: 'cluster', hidden: true })
@@ -159,6 +172,8 @@ export class Cluster {
     write(this.capacity, capacity ? `The cluster holds up to ${bytes(capacity.bytes)} of data; ${capacity['limited-by']} limits it.` : '')
     this.warnings.replaceChildren(...[...alone, ...status['zone-risks'] ?? [], ...status.troubles].map(text => element('li', {}, text)))
     this.table.update(this.rows)
+    this.hotShards.update(status['hot-shards'] ?? [])
+    write(this.balance, status['balance-load'] && layout === 'spread' ? `The setting balance-load is on, and has given ${count(status['shards-shifted'] ?? 0)} of the shards another primary.` : '')
     this.primaries = primaries(ranges)
     this.draw()
   }

@@ -5,9 +5,10 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use ringlane_base::{LaneId, Millis, Slot};
+use ringlane_base::{LaneId, Millis, Shard, Slot};
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::capacity::load::{Load, Work};
+use ringlane_cluster_core::hot_shards::Cost;
 use ringlane_cluster_core::interface::{self, Cipher, Link, Published, Report};
 use ringlane_cluster_core::referral::Referral;
 use ringlane_cluster_core::usage::{NodeMemory, Usage};
@@ -362,6 +363,10 @@ impl interface::Lanes for Lanes {
             other_database_keys,
         };
         Usage { memory, unreached }
+    }
+
+    fn take_traffic(&self) -> Vec<(Shard, Cost)> {
+        self.0.slot_costs.take_shards()
     }
 
     fn load(&self) -> Load {

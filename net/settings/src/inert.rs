@@ -103,7 +103,7 @@ inert! {
     "cluster-replica-no-failover" Live Flag, "no", "A failover always promotes the most up-to-date in-sync replica";
     "cluster-replica-validity-factor" Live Integer { min: 0, max: i64::MAX }, "10", "A failover always promotes the most up-to-date in-sync replica";
     "cluster-link-sendbuf-limit" Live Memory { min: 0, max: u64::MAX }, "0", "Nodes do not use Redis's cluster bus";
-    "cluster-slot-stats-enabled" Live Flag, "no", "No statistics are kept per slot";
+    "cluster-slot-stats-enabled" Live Flag, "no", "The requests and CPU time of each slot are always counted";
     "cluster-slot-migration-log-max-len" Live Integer { min: 0, max: i64::MAX }, "1000", "A cluster moves shards automatically, without Redis's slot migration";
     "cluster-slot-migration-handoff-max-lag-bytes" Live Memory { min: 0, max: u64::MAX }, "1mb", "A cluster moves shards automatically, without Redis's slot migration";
     "cluster-slot-migration-write-pause-timeout" Live Integer { min: 0, max: i64::MAX }, "10000", "A cluster moves shards automatically, without Redis's slot migration";

@@ -131,6 +131,7 @@ pub struct LiveSettings {
     pub link_compression: bool,
     /// 0 means never.
     pub forget_after_seconds: u32,
+    pub balances_load: bool,
     pub scale_hit_percent: u8,
     pub scale_window_seconds: u32,
     pub copies: u8,
@@ -561,6 +562,7 @@ impl LiveSettings {
             closes_when_down: values.flag(Id::ClusterCloseWhenDown),
             link_compression: values.flag(Id::LinkCompression),
             forget_after_seconds: values.integer(Id::ForgetAfter) as u32,
+            balances_load: values.flag(Id::BalanceLoad),
             scale_hit_percent: values.integer(Id::ScaleHitRatio) as u8,
             scale_window_seconds: values.integer(Id::ScaleWindow) as u32,
             copies: values.choice(Id::Copies).parse().expect("every choice is a number"),

@@ -21,7 +21,7 @@ current. A setting takes its value from these sources, each of which overrides t
 5. the command line: `--maxmemory 1gb`.
 
 `CONFIG SET` changes a *live* setting while the server runs. In a cluster it changes only the node that receives it,
-except for `copies`, `region`, `failure-timeout` and `forget-after`, and for `requirepass` once an ACL command has changed `default`.
+except for `copies`, `region`, `failure-timeout`, `forget-after` and `balance-load`, and for `requirepass` once an ACL command has changed `default`.
 `CONFIG REWRITE` writes the current values to the configuration file,
 and keeps its format and comments. Sizes use Redis's units: `1k` is 1000 bytes and `1kb` is 1024, and likewise for `m`
 and `g`.

@@ -296,6 +296,8 @@ settings! {
         "Sets the seconds over which the load is averaged for each update of `cluster_nodes_wanted`. The Raft leader's value applies";
     ForgetAfter "forget-after" Cluster Live Integer { min: 0, max: SECONDS_MAX }, Fixed("600"),
         "Removes a node from the cluster after it has been down for this many seconds, if at least three other nodes remain and it does not hold the last replica of a shard. 0 disables this. Like `failure-timeout`, it applies to the whole cluster";
+    BalanceLoad "balance-load" Cluster Live Flag, Fixed("no"),
+        "Lets the Raft leader hand primaries to in-sync replicas in the layout `spread`, to even out a lasting imbalance of load. No data is copied, but each handover flushes client-side caches. Turning it off hands these primaries back. Like `failure-timeout`, it applies to the whole cluster";
 
     Region "region" Regions Live Text, Fixed(""),
         "Names the region that this server or cluster forms, so that it can be linked with others. It can change only while there is no link. CONFIG SET at any node changes it for the whole cluster. A value given at startup applies only if the cluster has none yet";

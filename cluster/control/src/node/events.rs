@@ -62,6 +62,14 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
                 "the cluster no longer requires TLS between nodes, because a node has node-tls no"
             );
         }
+        Entry::Shifts(shifts) => {
+            let count = shifts.iter().filter(|(_, shift)| shift.is_some()).count();
+            if count > 0 {
+                tracing::info!(
+                    "the primaries of {count} shards are handed over to even out the load"
+                );
+            }
+        }
         Entry::Settings(
             SettingsChange::Upgrade { .. } | SettingsChange::LongLeasesEnded { .. },
         )

@@ -95,7 +95,8 @@ impl Node {
             for setting in self.settings.step(&*self.options.live, settings) {
                 self.step(ControlInput::Lane(ControlMessage::Set(setting))).await;
             }
-            self.step(ControlInput::Lane(ControlMessage::Usage(Box::new(usage)))).await;
+            let report = self.control.usage_report(usage, self.lanes.take_traffic(), now);
+            self.step(ControlInput::Lane(report)).await;
         }
         self.raise_protocol().await;
     }

@@ -33,6 +33,7 @@ mod dialer;
 mod events;
 mod generation;
 mod guests;
+mod hot_shards;
 mod joining;
 mod journals;
 mod lanes;

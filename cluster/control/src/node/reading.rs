@@ -40,7 +40,8 @@ impl Node {
                         | Entry::Layout(_)
                         | Entry::Classes(_)
                         | Entry::Users(_)
-                        | Entry::RequireTls(_) => {}
+                        | Entry::RequireTls(_)
+                        | Entry::Shifts(_) => {}
                     }
                 }
                 News::Table(id, table) => {

@@ -17,8 +17,8 @@ enum Desired {
 #[derive(Debug)]
 pub struct SettingsSync {
     /// This node's values when they were last looked at.
-    known: [Setting; 3],
-    desired_values: [Option<Desired>; 3],
+    known: [Setting; 4],
+    desired_values: [Option<Desired>; 4],
 }
 
 impl SettingsSync {
@@ -67,6 +67,7 @@ pub fn words(setting: Setting) -> String {
         Setting::FailureTimeout(timeout) => format!("failure-timeout {}", timeout.lease_ms()),
         Setting::ForgetAfter(seconds) => format!("forget-after {seconds}"),
         Setting::Copies(copies) => format!("copies {}", copies.count()),
+        Setting::BalanceLoad(is_on) => format!("balance-load {}", if is_on { "yes" } else { "no" }),
     }
 }
 

@@ -42,8 +42,7 @@ impl Node {
     /// What this node knows of the cluster.
     pub fn status(&self) -> Status {
         let (table, grants) = (self.control.table(), self.control.grants());
-        let who_votes = self.voters();
-        let hears_leader = self.raft_leader().is_some();
+        let (who_votes, hears_leader) = (self.voters(), self.raft_leader().is_some());
         // Without a Raft leader, it is unknown which other nodes are running.
         let is_there = |node| match grants {
             Some(grants) => grants.has_lease(node),
@@ -112,6 +111,7 @@ impl Node {
         };
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
         self.describe_journals(&mut status);
+        self.describe_load(&mut status);
         status.health = Some(status.judge());
         status
     }

@@ -5,6 +5,7 @@ mod bootstrap;
 mod classes;
 mod durable;
 mod gauge;
+mod hot_shards;
 mod layout;
 mod losses;
 mod topology;

@@ -121,6 +121,10 @@ commands! { CLUSTER;
     "cluster|shards" Exactly(2) Neither None Single => Serve(On::Cluster), ""
         [LOADING STALE] [] [] [VARIES]
         Cluster "7.0.0" "O(N) in the nodes" "Returns each primary with its slot ranges.";
+    "cluster|slot-stats" AtLeast(4) Neither None Single => Serve(On::Cluster),
+        "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>"
+        [LOADING STALE] [] [] [VARIES ALL_SHARDS]
+        Cluster "8.2.0" "O(N) in the slots" "Returns the keys, CPU time and requests of this node's slots.";
     "cluster|slots" Exactly(2) Neither None Single => Serve(On::Cluster), ""
         [LOADING STALE] [] [] [VARIES]
         Cluster "3.0.0" "O(N) in the nodes"

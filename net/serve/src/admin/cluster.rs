@@ -19,6 +19,7 @@ use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_settings::Advertise;
 
 use crate::admin::cluster_view::View;
+use crate::admin::slot_stats::slot_stats;
 use crate::execute::rights::carried_user;
 use crate::execute::served::{Served, Step, Subcommand, done, ok, session, sum};
 use crate::io::clock;
@@ -41,6 +42,7 @@ pub const SUBCOMMANDS: &[Subcommand] = &[
     ("nodes", nodes),
     ("replicas", replicas),
     ("shards", shards),
+    ("slot-stats", slot_stats),
     ("slots", slots),
 ];
 

@@ -176,14 +176,25 @@ pub fn on_keyspace_events(state: &mut LaneState, from: LaneId, value: &[u8]) {
     state.refresh_settings();
 }
 
-/// Settings of the whole cluster need protocol 3.
+/// Settings of the whole cluster need protocol 3, and `balance-load` needs protocol 4.
 fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
+    let is_balance_load =
+        |name: &str| row_named(name).is_some_and(|row| row.position == Id::BalanceLoad as usize);
+    if let Some((name, _)) = pairs.iter().find(|(name, _)| is_balance_load(name))
+        && state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3) && !nodes.speaks(4))
+    {
+        let reason = "some nodes run an older version. `ringlane cluster status` names them: upgrade or remove \
+                      them first";
+        let error = SetError::Refused { name: (*name).to_owned(), reason: reason.to_owned() };
+        return Err(one_line(&error.to_string()));
+    }
     let is_shared = |name: &&str| {
         let shared = [
             Id::FailureTimeout as usize,
             Id::ForgetAfter as usize,
             Id::Region as usize,
             Id::Copies as usize,
+            Id::BalanceLoad as usize,
         ];
         row_named(name).is_some_and(|row| shared.contains(&row.position))
     };

@@ -24,6 +24,7 @@ pub mod replica;
 mod role_port;
 pub mod script;
 pub mod server;
+mod slot_stats;
 pub mod slowlog;
 mod symfony;
 pub mod transaction;
@@ -166,6 +167,7 @@ impl LaneState {
             }
             Question::Listeners { kind, names } => pubsub::listeners(self, *kind, names),
             Question::SlotLength(slot) => Answer::Count(cluster::slot_length(self, *slot)),
+            Question::SlotLengths { first, last } => slot_stats::slot_lengths(self, *first, *last),
             Question::KillScripts { functions } => Answer::Kills(self.kill_scripts(*functions)),
             Question::RunningFunction => Answer::Function(self.running_function()),
             Question::SlotKeys(slot, max, user) => {

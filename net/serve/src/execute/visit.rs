@@ -71,6 +71,7 @@ impl LaneState {
                 return ran;
             }
         }
+        self.stats.slot_sampler().note_unsplit();
         connection.replies.answer_written(from);
         Self::mark_dirty(&mut self.dirty, connection);
         if options.user.is_some() {
@@ -125,9 +126,14 @@ impl LaneState {
                 self.observe_request(visit.from, request, ran, Some((out, from)));
             }
             Counted::Error => {}
-            // The parts of the client's own lane run within the time that is taken there.
-            Counted::Part if visit.from == self.lane => {}
-            Counted::Part => self.stats.add_time(visit.spec, ticks),
+            Counted::Part => {
+                let (costs, args) = (&self.shared.slot_costs, visit.args.from(0));
+                self.stats.slot_sampler().count(costs, visit.spec, ticks, args);
+                // The parts of the client's own lane run within the time that is taken there.
+                if visit.from != self.lane {
+                    self.stats.add_time(visit.spec, ticks);
+                }
+            }
             Counted::Nothing => return,
         }
         if ran == Outcome::Failed {

@@ -71,6 +71,11 @@ pub enum Question {
     },
     /// How many keys a slot has; 0 if it is another lane's.
     SlotLength(Slot),
+    /// How many keys each of the lane's slots in this range has.
+    SlotLengths {
+        first: u16,
+        last: u16,
+    },
     /// SCRIPT KILL, FUNCTION KILL: ends scripts of the lane, and answers how many.
     KillScripts {
         functions: bool,
@@ -87,6 +92,7 @@ pub enum Answer {
     Lines { lines: Bytes, rest: Option<Box<Question>> },
     Killed { count: u64, rest: Option<Box<Question>> },
     Names { names: Vec<Vec<u8>>, rest: Option<Box<Question>> },
+    SlotLengths { lengths: Vec<(Slot, u64)>, rest: Option<Box<Question>> },
     Count(u64),
     Counts(Vec<u64>),
     Client(Option<ConnectionId>),
@@ -104,9 +110,10 @@ impl Answer {
     /// The question that brings the rest of the answer from the same lane.
     pub fn take_rest(&mut self) -> Option<Box<Question>> {
         match self {
-            Self::Lines { rest, .. } | Self::Killed { rest, .. } | Self::Names { rest, .. } => {
-                rest.take()
-            }
+            Self::Lines { rest, .. }
+            | Self::Killed { rest, .. }
+            | Self::Names { rest, .. }
+            | Self::SlotLengths { rest, .. } => rest.take(),
             Self::Report(_)
             | Self::Count(_)
             | Self::Counts(_)
@@ -143,6 +150,7 @@ contents! {
     count -> u64: (Self::Count(count) | Self::Killed { count, .. }) => count;
     counts -> Vec<u64>: Self::Counts(counts) => counts;
     names -> Vec<Vec<u8>>: Self::Names { names, .. } => names;
+    slot_lengths -> Vec<(Slot, u64)>: Self::SlotLengths { lengths, .. } => lengths;
     keys -> Vec<Vec<u8>>: Self::Keys(keys) => keys;
     kills -> Kills: Self::Kills(kills) => kills;
     function -> Option<RunningFunction>: Self::Function(function) => function;

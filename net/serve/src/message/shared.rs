@@ -24,6 +24,7 @@ use crate::message::region_sessions::NewSessions;
 use crate::message::region_status::SharedRegionStatus;
 use crate::message::relays::Relays;
 use crate::metrics::hotkeys::Session;
+use crate::metrics::slot_costs::SlotCosts;
 
 /// One lane's line. On cache lines of its own.
 #[repr(align(128))]
@@ -171,6 +172,8 @@ pub struct Shared {
     pub monitors: AtomicUsize,
     /// What HOTKEYS counts; None before START and after RESET. Locked by that command alone.
     pub hotkeys: Mutex<Option<Session>>,
+    /// The requests and the CPU time of each slot.
+    pub slot_costs: SlotCosts,
     /// When `CLIENT PAUSE` ends, by the steady clock; 0: there is no pause.
     pub pause_until_ms: AtomicU64,
     /// Whether the pause is for writes alone.
@@ -274,6 +277,7 @@ impl Shared {
             relays: Relays::default(),
             monitors: AtomicUsize::new(0),
             hotkeys: Mutex::new(None),
+            slot_costs: SlotCosts::default(),
             pause_until_ms: AtomicU64::new(0),
             pause_writes_only: AtomicBool::new(false),
             running: AtomicU8::new(Running::Serving as u8),

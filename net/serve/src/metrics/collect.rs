@@ -97,6 +97,7 @@ pub fn reset(state: &mut LaneState) {
     if state.lane == LaneId(0) {
         state.shared.denials.reset_counts();
         state.shared.http.reset();
+        state.shared.slot_costs.reset();
         if let Some(file) = state.shared.lines[0].cold_file.get() {
             file.reset_stats();
         }
@@ -111,6 +112,7 @@ impl LaneState {
         let operations = operations(self);
         let stats = &mut self.stats;
         stats.full_ms.sample(now, is_full);
+        stats.slot_sampler.tick(now);
         let totals = Totals {
             operations,
             bytes_in: stats.bytes_in,

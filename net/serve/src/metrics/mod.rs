@@ -1,6 +1,7 @@
 //! This module holds the numbers behind INFO, `/metrics`, SLOWLOG, LATENCY, HOTKEYS and MRC. Each lane counts for
 //! itself (`stats`, `observe`, `slowlog`, `latency_events`) and reports on request (`collect`, `report`). The table of
-//! metrics (`table`, `rows`) defines each metric's name and how the lanes' values are combined.
+//! metrics (`table`, `rows`) defines each metric's name and how the lanes' values are combined. `slot_costs` counts by
+//! slot, in one table for all lanes.
 
 pub(crate) mod collect;
 pub(crate) mod hotkeys;
@@ -15,6 +16,7 @@ pub mod reference;
 pub mod report;
 pub mod rows;
 pub(crate) mod sampling;
+pub(crate) mod slot_costs;
 pub(crate) mod slowlog;
 pub(crate) mod stats;
 pub mod table;

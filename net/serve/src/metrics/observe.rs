@@ -26,6 +26,7 @@ impl LaneState {
         ticks: u64,
         args: &[&[u8]],
     ) {
+        self.stats.slot_sampler.count_unsplit(&self.shared.slot_costs, spec, ticks, args);
         if self.count(spec, ticks) {
             self.look_at(id, spec, ticks, args);
         }
@@ -71,6 +72,7 @@ impl LaneState {
         (ticks, args): (u64, &[&[u8]]),
         answer: Option<(&ReplyBuffer, Mark)>,
     ) {
+        self.stats.slot_sampler.count(&self.shared.slot_costs, request.spec, ticks, args);
         if self.count(request.spec, ticks) {
             let answer = answer.map_or(0, |(out, from)| out.len_since(from));
             self.note_hot_keys(request.spec, ticks, args, answer);

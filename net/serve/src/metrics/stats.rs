@@ -7,6 +7,7 @@ use ringlane_command::{Access, CommandSpec, CommandStats, ErrorCodes, table};
 
 use crate::metrics::latency_events::{Event, LatencyEvents};
 use crate::metrics::rates::Rates;
+use crate::metrics::slot_costs::SlotSampler;
 use crate::metrics::slowlog::SlowLog;
 
 /// Microseconds of CPU time that no turn should pass. Turns that do are counted.
@@ -149,6 +150,7 @@ pub struct LaneStats {
     pub(super) slowlog: SlowLog,
     pub(super) events: LatencyEvents,
     pub(super) rates: Rates,
+    pub(super) slot_sampler: SlotSampler,
     /// Background work that has had slices, by name.
     pub(super) activities: BTreeMap<&'static str, SliceCounts>,
 }
@@ -178,6 +180,7 @@ impl LaneStats {
             slowlog: SlowLog::default(),
             events: LatencyEvents::default(),
             rates: Rates::default(),
+            slot_sampler: SlotSampler::default(),
             activities: BTreeMap::new(),
         }
     }
@@ -193,6 +196,11 @@ impl LaneStats {
         let writes = ringlane_command::table::all_with_subcommands()
             .filter(|row| row.access == Access::Write && !row.runs_script());
         writes.map(|row| self.successes(row)).sum()
+    }
+
+    #[inline]
+    pub fn slot_sampler(&mut self) -> &mut SlotSampler {
+        &mut self.slot_sampler
     }
 
     pub fn slowlog(&self) -> &SlowLog {
