@@ -34,6 +34,7 @@ use crate::message::exec_options::{ExecOptions, Outcome};
 use crate::message::notes::Note;
 use crate::message::outbox::Outbox;
 use crate::message::parcel::{Request, ReturnTo};
+use crate::message::shared::Shared;
 use crate::metrics::stats::LaneStats;
 use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
@@ -239,7 +240,7 @@ impl LaneState {
             }
             // A command that is forwarded is counted where it runs.
             if here > 0 {
-                client.stats.count(spec, here, ticks, keeps_latency);
+                client.count(&self.shared, spec, (&rest[..done], here), (ticks, keeps_latency));
                 Self::mark_dirty(dirty, client.connection);
             }
             let slow_ticks = (here > 0 && ticks >= watch_ticks).then_some(ticks);
@@ -449,6 +450,21 @@ impl<'a> Client<'a> {
         Alike { done: commands.len(), here, end: End::OfAlike }
     }
 
+    /// Counts commands that were timed together. `here` of them have run on this lane.
+    #[inline(always)]
+    fn count(
+        &mut self,
+        shared: &Shared,
+        spec: &CommandSpec,
+        (commands, here): (&[Planned], u64),
+        (ticks, keeps_latency): (u64, bool),
+    ) {
+        self.stats.count(spec, here, ticks, keeps_latency);
+        if self.stats.slot_sampler().is_due(ticks) {
+            sample_slots(self.stats, shared, (commands, here), ticks);
+        }
+    }
+
     /// Forwards a command, unless a hot copy answers it. Returns true in that case.
     #[inline(always)]
     fn copy_or_forward(
@@ -477,6 +493,22 @@ impl<'a> Client<'a> {
         );
         false
     }
+}
+
+/// Adds a sample of such commands to the costs of their slots.
+#[cold]
+fn sample_slots(
+    stats: &mut LaneStats,
+    shared: &Shared,
+    (commands, here): (&[Planned], u64),
+    ticks: u64,
+) {
+    let slots = commands.iter().map(|command| {
+        let Action::Command { target, routed, .. } = command.action else { return None };
+        let has_run = matches!(target, Target::Here) || here == commands.len() as u64;
+        routed.filter(|_| has_run).map(|key| key.slot)
+    });
+    stats.slot_sampler().sample_run(&shared.slot_costs, ticks, slots);
 }
 
 /// See `Client::longest`.
