@@ -142,8 +142,12 @@ impl Run {
     fn change_leaders(&mut self) -> Result<(), String> {
         let before = self.epochs();
         for time in [10 * SECOND, 45 * SECOND] {
+            let old = self.world.log.leader().and_then(|it| self.world.find(it));
+            let old = old.ok_or("there is no Raft leader")?;
+            self.world.nodes[old].has_stepped_down = true;
             self.world.log.unseat();
             self.run_for(time)?;
+            self.world.nodes[old].has_stepped_down = false;
         }
         if self.epochs() != before {
             return Err("a new Raft leader has moved primaries".to_owned());
