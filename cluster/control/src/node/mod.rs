@@ -34,6 +34,7 @@ mod dialer;
 mod events;
 mod generation;
 mod guests;
+mod hot_shards;
 mod joining;
 mod journals;
 mod lanes;
