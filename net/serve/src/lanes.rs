@@ -21,6 +21,7 @@ use crate::io::address::SpeaksFor;
 use crate::io::clock;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
+use crate::io::shortcut::Courier;
 use crate::io::socket::Socket;
 use crate::memory::controller::resident_bytes;
 use crate::message::alerts::AlertState;
@@ -113,14 +114,23 @@ impl Lanes {
     /// HTTP clients, and its writes record their time.
     ///
     /// # Errors
-    /// The socket, if the lane with the fewest clients has no room for it.
+    /// The socket, if the lane has no room for it. That is the lane which the proxy prefers, or the one with the fewest
+    /// clients.
     pub fn serve(&self, socket: OwnedFd, speaks_for: Option<SpeaksFor>) -> Result<(), OwnedFd> {
-        self.post_socket(Message::Serve(socket, speaks_for))
+        let preferred = speaks_for.as_ref().and_then(|it| it.shortcut().lane());
+        let lane = preferred.unwrap_or_else(|| self.emptiest());
+        self.post_socket(lane, Message::Serve(socket, speaks_for))
     }
 
     /// The same for the server's own import, which needs no password and may write while other clients may not.
     pub fn serve_import(&self, socket: OwnedFd) -> Result<(), OwnedFd> {
-        self.post_socket(Message::Import(socket))
+        self.post_socket(self.emptiest(), Message::Import(socket))
+    }
+
+    /// Carries requests and wake-ups between the lanes and the proxies of the calling thread. It never ends.
+    pub async fn run_courier(&self, courier: &Courier) {
+        // Without room the requests are dropped, which sends them through their sockets.
+        courier.run(|lane, requests| drop(self.0.post(lane, Message::Requests(requests)))).await;
     }
 
     /// Publishes the state of `replicaof`. The server stays read-only until this is None.
@@ -140,10 +150,11 @@ impl Lanes {
         }
     }
 
-    fn post_socket(&self, message: Message) -> Result<(), OwnedFd> {
-        self.0.post(self.emptiest(), message).map_err(|message| match message {
+    fn post_socket(&self, lane: LaneId, message: Message) -> Result<(), OwnedFd> {
+        self.0.post(lane, message).map_err(|message| match message {
             Message::Serve(socket, _) | Message::Import(socket) => socket,
             Message::Run(_)
+            | Message::Requests(_)
             | Message::Tls(_)
             | Message::Linked(_)
             | Message::RelayOpened(..)
@@ -181,7 +192,7 @@ impl Lanes {
         &self.0.region_status
     }
 
-    /// Where the thread for HTTP counts what it does.
+    /// Where the threads for HTTP count what they do.
     pub fn http_numbers(&self) -> Arc<HttpNumbers> {
         Arc::clone(&self.0.http)
     }

@@ -57,6 +57,7 @@ pub use adoption::Adoption;
 pub use execute::scope::Scope;
 pub use io::address::SpeaksFor;
 pub use io::listeners::listen;
+pub use io::shortcut::{Courier, Found, Shortcut};
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};

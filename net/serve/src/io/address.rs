@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_access::UserId;
 
+use crate::io::shortcut::Shortcut;
+
 /// An end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Address {
@@ -80,7 +82,14 @@ pub struct Sender {
 /// The client on whose behalf a proxy connection acts. Lanes report it as the connection's address, and run commands as
 /// its user.
 #[derive(Clone, Debug, Default)]
-pub struct SpeaksFor(Arc<Mutex<Latest>>);
+pub struct SpeaksFor(Arc<Proxy>);
+
+/// What the two ends of a proxy connection share.
+#[derive(Debug, Default)]
+struct Proxy {
+    latest: Mutex<Latest>,
+    shortcut: Shortcut,
+}
 
 #[derive(Debug, Default)]
 struct Latest {
@@ -98,9 +107,14 @@ impl SpeaksFor {
         *self.lock() = Latest { sender: Some(Sender { client, user, is_composed }), is_new: true };
     }
 
+    pub fn shortcut(&self) -> &Shortcut {
+        &self.0.shortcut
+    }
+
     /// The sender that a relay has named at the primary.
     pub(crate) fn fixed(sender: Sender) -> Self {
-        Self(Arc::new(Mutex::new(Latest { sender: Some(sender), is_new: false })))
+        let latest = Mutex::new(Latest { sender: Some(sender), is_new: false });
+        Self(Arc::new(Proxy { latest, shortcut: Shortcut::default() }))
     }
 
     pub(crate) fn sender(&self) -> Option<Sender> {
@@ -114,6 +128,6 @@ impl SpeaksFor {
     }
 
     fn lock(&self) -> MutexGuard<'_, Latest> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

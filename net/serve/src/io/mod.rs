@@ -10,5 +10,6 @@ pub mod reply;
 pub mod reply_buffer;
 pub mod ring;
 pub mod session;
+pub mod shortcut;
 pub mod socket;
 pub mod written;

@@ -14,6 +14,7 @@ mod links;
 mod push_barrier;
 mod relay;
 mod sends;
+mod shortcuts;
 #[cfg(test)]
 mod simulation;
 mod sources;
@@ -53,6 +54,7 @@ use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Completion, ConnectionId, Ring, Token};
 use crate::io::session::{PortKind, PortRole, Session};
+use crate::io::shortcut::Courier;
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
@@ -116,6 +118,8 @@ pub struct Lane {
     tls: TlsWork,
     relays: Relays,
     dials: Dials,
+    /// The couriers of the threads that have got replies through shortcuts, and must be woken.
+    couriers: Vec<Arc<Courier>>,
     link_sends: LinkSends,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
@@ -172,6 +176,7 @@ impl Lane {
             tls: TlsWork::default(),
             relays: Relays::default(),
             dials: Dials::default(),
+            couriers: Vec::new(),
             link_sends: LinkSends::default(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),

@@ -1,4 +1,4 @@
-//! This module holds the counters of the HTTP thread. Lanes only read them, for the metrics.
+//! This module holds the counters of the HTTP threads. Lanes only read them, for the metrics.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 

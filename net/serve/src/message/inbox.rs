@@ -18,6 +18,7 @@ use ringlane_resp::Version;
 use crate::io::address::{Address, SpeaksFor};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::session::PortKind;
+use crate::io::shortcut::Request;
 use crate::io::socket::Socket;
 use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::returns::{Done, Written};
@@ -71,6 +72,8 @@ pub enum Message {
     Run(Box<Call>),
     /// A socket to serve as a main-port client, and the client on whose behalf it acts.
     Serve(OwnedFd, Option<SpeaksFor>),
+    /// Requests of such clients that bypass their sockets.
+    Requests(Vec<Request>),
     Tls(Box<TlsClient>),
     /// A socket of the server's own import.
     Import(OwnedFd),

@@ -172,6 +172,8 @@ activities! {
         "disk_waits" within 1 "check per waiting connection",
             due never,
             slice |lane| if lane.state.disk.is_active() { lane.end_disk_turn() };
+        "shortcuts" within 1 "wake-up per HTTP thread",
+            due |lane| !lane.couriers.is_empty(), slice Lane::wake_couriers;
         "connections" within CLOSED_A_TURN "closing connections",
             due Lane::has_changing_connections, slice Lane::close_connections;
     }

@@ -22,7 +22,7 @@ use crate::lane::state::LaneState;
 use crate::message::inbox::{Call, Message};
 use crate::metrics::report::LaneReport;
 
-/// Messages that are taken before the lane does other things.
+/// Messages that are taken before the lane does other things. Each request in a message counts as one more.
 pub(super) const MESSAGES_A_SLICE: usize = 64;
 
 const FULL: CommandError = CommandError::Fixed("ERR max number of clients reached");
@@ -32,9 +32,17 @@ impl Lane {
     /// Takes some messages; true if there may be more.
     pub(super) fn read_inbox(&mut self) -> bool {
         self.state.shared.lines[self.state.lane.index()].inbox.begin_look();
-        for _ in 0..MESSAGES_A_SLICE {
+        let mut taken = 0;
+        while taken < MESSAGES_A_SLICE {
             let Ok(message) = self.inbox.try_recv() else { return false };
+            taken += 1;
             match message {
+                Message::Requests(requests) => {
+                    taken += requests.len();
+                    for request in requests {
+                        self.take_request(request);
+                    }
+                }
                 Message::Outcome(done) => self.state.finish_order(*done),
                 Message::Written(written) => self.state.on_disk_job_done(*written),
                 // No new client is served any more.

@@ -1,7 +1,7 @@
 //! This module passes a connection's output to the kernel. A send is first tried at the next entry into the ring, and
 //! waits for space in the socket if bytes are left.
 
-use super::Lane;
+use super::{Lane, shortcuts};
 use crate::clients::connection::{Connection, Phase, SEND_BYTES_MAX, SEND_PIECES_MAX};
 use crate::clients::replies::SendState;
 use crate::io::ring::ConnectionId;
@@ -33,6 +33,9 @@ impl Lane {
         let Some(connection) = self.state.connections.get(id) else { return };
         if connection.is_encrypted() {
             return self.launch_encrypted(id, send_state);
+        }
+        if let Some(taken) = shortcuts::reply(connection, self.state.lane, &mut self.couriers) {
+            return self.completed(id, taken, send_state);
         }
         let socket = connection.socket();
         let waits = awaits_send(connection);

@@ -1,0 +1,64 @@
+//! This file is a lane's end of the shortcuts (`io/shortcut.rs`). What passes through them counts as if it had been
+//! received from the connection's socket or sent to it.
+
+use std::sync::Arc;
+
+use ringlane_base::LaneId;
+
+use super::Lane;
+use crate::clients::connection::{Connection, Phase};
+use crate::io::shortcut::{Courier, Request};
+
+impl Lane {
+    /// Makes a request the input of its connection, or refuses it.
+    pub(super) fn take_request(&mut self, request: Request) {
+        let (state, id) = (&mut self.state, request.connection);
+        let Some(connection) = state.connections.get(id).filter(|it| takes_requests(it)) else {
+            return;
+        };
+        let Connection { session, input, .. } = connection;
+        let Some(speaks_for) = &session.speaks_for else { return };
+        request.deliver(speaks_for.shortcut(), |bytes| {
+            input.push(bytes);
+            input.received_turn = state.stats.turns;
+            session.active_ms = state.store.now().steady.0;
+            session.bytes_in += bytes.len() as u64;
+            state.stats.bytes_in += bytes.len() as u64;
+            state.stats.reads += 1;
+        });
+        state.count_input(id);
+        state.mark_ready(id);
+    }
+
+    /// Wakes the threads that have got replies in this turn.
+    #[inline]
+    pub(super) fn wake_couriers(&mut self) {
+        while let Some(courier) = self.couriers.pop() {
+            courier.wake();
+        }
+    }
+}
+
+/// Passes a proxy's pending send through its shortcut, if that can take it. Returns the number of bytes.
+#[inline]
+pub(super) fn reply(
+    connection: &Connection,
+    lane: LaneId,
+    couriers: &mut Vec<Arc<Courier>>,
+) -> Option<usize> {
+    let shortcut = connection.session.speaks_for.as_ref()?.shortcut();
+    let send = &connection.pending_send;
+    // A client that receives pushes may have unread ones in its socket.
+    let is_plain = send.sent == 0 && !send.buffer.has_blobs() && !connection.is_bound();
+    let output = is_plain.then_some(&send.buffer.bytes[..]);
+    shortcut.reply((lane, connection.id), output, couriers).then_some(send.buffer.bytes.len())
+}
+
+/// Whether bytes that arrived at the socket now would go straight into the connection's input.
+fn takes_requests(connection: &Connection) -> bool {
+    connection.phase == Phase::Open
+        && connection.receiving
+        && connection.leaving_for.is_none()
+        && !connection.input.ended
+        && !connection.is_told()
+}
