@@ -1,25 +1,28 @@
-//! Accepts connections up to `http-connections-max`, and serves HTTP on them. With `http-tls`, the handshake threads
-//! accept them, and they count against the limit once they are established.
+//! Accepts connections up to `http-connections-max` on the first thread, and serves HTTP on each at the thread that it
+//! is given to. With `http-tls`, the handshake threads accept them, and they count against the limit once they are
+//! established.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use ringlane_tls::{Accepted, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::problem::CONTENT;
-use crate::routes;
-use crate::sender::{PEER, Peer};
+use crate::routes::Routes;
+use crate::sender::Peer;
 use crate::state::{Place, State, time_limit};
+use crate::threads::{Seat, Threads};
 use crate::watched::{Socket, Watched};
 
 /// The maximum number of concurrent requests on one HTTP/2 connection.
@@ -36,26 +39,19 @@ const FULL: &str = r#"{"type":"about:blank","title":"Service Unavailable","statu
 
 pub struct Acceptor {
     state: Arc<State>,
-    router: Router,
-    runtime: Handle,
+    threads: Arc<Threads>,
     turned_away: Arc<Semaphore>,
     ends: watch::Receiver<()>,
 }
 
 impl Acceptor {
-    /// It serves on the current runtime until `ends` changes, and drops `ends` when its last connection has closed.
-    pub fn new(state: Arc<State>, ends: watch::Receiver<()>) -> Arc<Self> {
+    /// It accepts until `ends` changes. `state` is that of the first thread.
+    pub fn new(state: Arc<State>, threads: Arc<Threads>, ends: watch::Receiver<()>) -> Arc<Self> {
         let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
-        Arc::new(Self {
-            router: routes::router(&state),
-            state,
-            runtime: Handle::current(),
-            turned_away,
-            ends,
-        })
+        Arc::new(Self { state, threads, turned_away, ends })
     }
 
-    /// Begins to accept connections on this socket.
+    /// Begins to accept connections on this socket. The current runtime must be that of the first thread.
     ///
     /// # Errors
     /// The socket cannot be polled.
@@ -65,12 +61,12 @@ impl Acceptor {
             return Ok(());
         }
         // The acceptor keeps the handshake threads alive, so they must not keep it alive.
-        let acceptor = Arc::downgrade(&self);
+        let (acceptor, runtime) = (Arc::downgrade(&self), Handle::current());
         let deliver = move |accepted: Accepted| {
             let certificate_name = accepted.certificate_name.as_deref().map(Arc::from);
             let peer = Peer { address: accepted.peer, is_tls: true, certificate_name };
             if let Some(acceptor) = acceptor.upgrade() {
-                acceptor.admit(peer, accepted.into_stream());
+                runtime.spawn(async move { acceptor.admit(peer, accepted.into_stream()) });
             }
         };
         let handshakes = self
@@ -95,18 +91,19 @@ impl Acceptor {
             };
             match accepted {
                 Ok((stream, address)) => {
-                    self.admit(Peer { address, is_tls: false, certificate_name: None }, async {
-                        Ok(stream)
-                    });
+                    // The socket leaves this runtime, and is registered with the one that serves it.
+                    let stream = stream.into_std();
+                    let peer = Peer { address, is_tls: false, certificate_name: None };
+                    self.admit(peer, async move { TcpStream::from_std(stream?) });
                 }
                 Err(_) => sleep(REST).await,
             }
         }
     }
 
-    /// Serves or refuses a connection. Any thread can call it.
+    /// Serves or refuses a connection.
     fn admit<S: Socket>(
-        self: &Arc<Self>,
+        &self,
         peer: Peer,
         stream: impl Future<Output = io::Result<S>> + Send + 'static,
     ) {
@@ -114,16 +111,16 @@ impl Acceptor {
         if let Some(place) =
             Place::take(&self.state.numbers, |it| &it.connections, limits.connections_max)
         {
-            let acceptor = Arc::clone(self);
-            self.runtime.spawn(async move {
+            let Seat { runtime, routes, ends } = self.threads.seat(&self.state);
+            runtime.spawn(async move {
                 if let Ok(stream) = stream.await {
-                    acceptor.serve(Box::new(stream), peer).await;
+                    serve(routes, Box::new(stream), peer, ends).await;
                 }
                 drop(place);
             });
         } else if let Ok(place) = Arc::clone(&self.turned_away).try_acquire_owned() {
             let time = time_limit(limits);
-            self.runtime.spawn(async move {
+            tokio::spawn(async move {
                 if let Ok(stream) = stream.await {
                     turn_away(Box::new(stream), peer.address, time).await;
                 }
@@ -131,39 +128,39 @@ impl Acceptor {
             });
         }
     }
+}
 
-    /// Serves one connection until it closes.
-    async fn serve(&self, stream: Box<dyn Socket>, peer: Peer) {
-        let (time, head_bytes_max) =
-            (self.state.time_limit(), self.state.live().http.head_bytes_max);
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder
-            .http1()
-            .timer(TokioTimer::new())
-            .header_read_timeout(time)
-            .max_buf_size(head_bytes_max);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX))
-            .max_concurrent_streams(REQUESTS_OF_ONE_MAX)
-            .keep_alive_interval(time)
-            .keep_alive_timeout(PING_TIME);
-        let stream = TokioIo::new(Watched::new(stream, peer.address, time));
-        let (state, router) = (Arc::clone(&self.state), self.router.clone());
-        let service = tower::service_fn(move |request| {
-            PEER.scope(peer.clone(), routes::answer(Arc::clone(&state), router.clone(), request))
-        });
-        let connection = builder.serve_connection(stream, TowerToHyperService::new(service));
-        let mut connection = std::pin::pin!(connection);
-        let mut ends = self.ends.clone();
-        // Errors are caused by the peer, which has disconnected or does not speak HTTP.
-        tokio::select! {
-            _ = connection.as_mut() => {}
-            _ = ends.changed() => {
-                connection.as_mut().graceful_shutdown();
-                let _ = connection.await;
-            }
+/// Serves one connection until it closes, or until `ends` changes.
+async fn serve(
+    routes: Arc<Routes>,
+    stream: Box<dyn Socket>,
+    peer: Peer,
+    mut ends: watch::Receiver<()>,
+) {
+    let (time, head_bytes_max) =
+        (routes.state.time_limit(), routes.state.live().http.head_bytes_max);
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(time).max_buf_size(head_bytes_max);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX))
+        .max_concurrent_streams(REQUESTS_OF_ONE_MAX)
+        .keep_alive_interval(time)
+        .keep_alive_timeout(PING_TIME);
+    let stream = TokioIo::new(Watched::new(stream, peer.address, time));
+    let service = service_fn(move |request| {
+        let (routes, peer) = (Arc::clone(&routes), peer.clone());
+        async move { Ok::<_, Infallible>(routes.answer(peer, request).await) }
+    });
+    let mut connection = std::pin::pin!(builder.serve_connection(stream, service));
+    // Errors are caused by the peer, which has disconnected or does not speak HTTP.
+    tokio::select! {
+        biased;
+        _ = connection.as_mut() => {}
+        _ = ends.changed() => {
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
         }
     }
 }

@@ -20,7 +20,7 @@ pub fn digest_of(value: &[u8]) -> String {
 
 /// The entity tag of a value's own bytes.
 pub fn tag_of(value: &[u8]) -> String {
-    format!("\"{}\"", digest_of(value))
+    ["\"", &digest_of(value), "\""].concat()
 }
 
 /// Whether `If-None-Match` says that the client has the representation with this tag. The comparison is weak.

@@ -1,15 +1,16 @@
-//! Serves the cache over HTTP, on one thread next to the lanes. Each request is translated into RESP commands, which
-//! reach the lanes over a socket pair as if a client had sent them to the main port. Permissions, transactions,
-//! consistency levels, routing, limits and metrics are therefore those of RESP, and are not implemented here again.
+//! Serves the cache over HTTP, on up to one thread for each lane. Each request is translated into RESP commands, which
+//! reach the lanes as if a client had sent them to the main port. Permissions, transactions, consistency levels,
+//! routing, limits and metrics are therefore those of RESP, and are not implemented here again.
 //!
 //! ```text
-//! TCP ─▶ accept ─▶ guard ─▶ routes ─▶ command │ cache │ events ─▶ pool ═ socket pair ═▶ lanes
-//!        limits    access             request handlers           commands and replies
+//! TCP ─▶ accept ─▶ threads ─▶ routes ─▶ guard ─▶ command │ cache │ events ─▶ pool ═ memory or socket ═▶ lanes
+//!        limits                         access   request handlers            commands and replies
 //! ```
 //!
 //! | file or directory | owns |
 //! |---|---|
-//! | `listen.rs`, `accept.rs`, `watched.rs` | the thread, its ports and connections, and timeouts for stalled peers |
+//! | `listen.rs`, `accept.rs`, `watched.rs` | the ports and their connections, and timeouts for stalled peers |
+//! | `threads.rs`, `state.rs`, `live.rs` | the threads, what each keeps, and its view of the settings |
 //! | `guard/` | authentication, cross-site requests and host names |
 //! | `sender.rs` | the client and the user of the request that is being served |
 //! | `routes.rs`, `openapi.rs` | the routing table and its OpenAPI description |
@@ -40,6 +41,7 @@ mod fields;
 mod guard;
 mod health;
 mod listen;
+mod live;
 mod memory;
 mod observe;
 #[cfg(test)]
@@ -49,6 +51,7 @@ mod problem;
 mod routes;
 mod sender;
 mod state;
+mod threads;
 mod unread;
 mod watched;
 

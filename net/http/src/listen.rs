@@ -1,31 +1,26 @@
-//! Opens the HTTP ports and runs the HTTP thread.
+//! Opens the HTTP ports, and starts and stops the server.
 
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::time::Duration;
 
 use ringlane_serve::Lanes;
 use ringlane_settings::{HttpPort, Settings};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use crate::accept::Acceptor;
 use crate::cluster::ClusterStatus;
 use crate::observe::Watcher;
 use crate::state::State;
-
-/// How long responses in progress may take to finish when the server shuts down.
-const ENDING_TIME_MAX: Duration = Duration::from_millis(100);
+use crate::threads::Threads;
 
 /// Why the HTTP server cannot start.
 #[derive(Debug)]
 pub enum StartError {
     /// Listening on this address failed. No socket stays open.
     Listen(SocketAddr, io::Error),
-    /// The thread could not be started.
+    /// The first thread could not be started.
     Thread(io::Error),
 }
 
@@ -51,7 +46,7 @@ pub struct HttpListeners {
 }
 
 impl HttpListeners {
-    /// No ports. The thread then only evaluates alerts.
+    /// No ports. The first thread then only evaluates alerts.
     pub fn none() -> Self {
         Self { listeners: Vec::new(), addresses: Vec::new() }
     }
@@ -94,37 +89,28 @@ impl HttpListeners {
         Ok(ports)
     }
 
-    /// Starts serving HTTP on a new thread. `cluster` provides the status if this server is part of a cluster.
+    /// Starts serving HTTP. `cluster` provides the status if this server is part of a cluster.
     ///
     /// # Errors
-    /// The thread could not be started.
+    /// The first thread could not be started.
     pub fn serve(
         self,
         settings: &Arc<Settings>,
         lanes: Lanes,
         cluster: Option<ClusterStatus>,
     ) -> Result<Http, StartError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(StartError::Thread)?;
         let (end, ends) = watch::channel(());
-        let (connections, context) = (watch::Sender::new(()), runtime.enter());
         let state = Arc::new(State::new(Arc::clone(settings), lanes, cluster));
+        let (threads, first) = Threads::start(&state, ends.clone()).map_err(StartError::Thread)?;
+        let _context = first.enter();
         tokio::spawn(Watcher::new(Arc::clone(&state)).watch(!self.listeners.is_empty()));
-        let acceptor = Acceptor::new(state, connections.subscribe());
+        let acceptor = Acceptor::new(state, Arc::clone(&threads), ends);
         for (listener, address) in self.listeners.into_iter().zip(&self.addresses) {
             Arc::clone(&acceptor)
                 .listen(listener)
                 .map_err(|error| StartError::Listen(*address, error))?;
         }
-        drop(context);
-        let serve = move || {
-            runtime.block_on(run(ends, connections));
-            // Do not wait for name lookups that are still running.
-            runtime.shutdown_background();
-        };
-        let thread = std::thread::Builder::new().name("http".to_owned()).spawn(serve);
-        let thread = thread.map_err(StartError::Thread)?;
-        Ok(Http { addresses: self.addresses, end, thread })
+        Ok(Http { addresses: self.addresses, end, threads })
     }
 }
 
@@ -139,7 +125,7 @@ fn listen(address: SocketAddr, backlog: u32) -> io::Result<(TcpListener, SocketA
 pub struct Http {
     addresses: Vec<SocketAddr>,
     end: watch::Sender<()>,
-    thread: JoinHandle<()>,
+    threads: Arc<Threads>,
 }
 
 impl Http {
@@ -148,19 +134,9 @@ impl Http {
         &self.addresses
     }
 
-    /// Stops accepting requests, lets responses in progress finish, and ends the thread.
+    /// Stops accepting requests, lets responses in progress finish, and ends the threads.
     pub fn end(self) {
         let _ = self.end.send(());
-        if self.thread.join().is_err() {
-            tracing::warn!("the HTTP thread did not stop cleanly");
-        }
+        self.threads.join();
     }
-}
-
-/// The main function of the thread. The channel of `connections` closes when the last connection has ended.
-async fn run(mut ends: watch::Receiver<()>, connections: watch::Sender<()>) {
-    // An error means that the `Http` handle was dropped.
-    let _ = ends.changed().await;
-    let _ = connections.send(());
-    let _ = timeout(ENDING_TIME_MAX, connections.closed()).await;
 }

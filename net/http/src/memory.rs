@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ringlane_serve::HttpNumbers;
-use ringlane_settings::Settings;
 
+use crate::live::LiveCache;
 use crate::problem::Problem;
 
-/// The memory account that all requests share.
+/// One thread's access to the memory account, which all requests of the node share.
 pub struct Memory {
-    settings: Arc<Settings>,
+    live: Arc<LiveCache>,
     numbers: Arc<HttpNumbers>,
 }
 
 impl Memory {
-    pub fn new(settings: Arc<Settings>, numbers: Arc<HttpNumbers>) -> Self {
-        Self { settings, numbers }
+    pub fn new(live: Arc<LiveCache>, numbers: Arc<HttpNumbers>) -> Self {
+        Self { live, numbers }
     }
 }
 
@@ -40,7 +40,7 @@ impl Hold {
         if more == 0 {
             return Ok(());
         }
-        let limit = self.memory.settings.live().http.memory_bytes_max;
+        let limit = self.memory.live.get().http.memory_bytes_max;
         let add = |held: usize| held.checked_add(more).filter(|held| *held <= limit);
         let numbers = &self.memory.numbers;
         if numbers.held_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use ringlane_access::{Denial, User};
 use ringlane_base::Database;
 use ringlane_command::table;
@@ -28,11 +29,20 @@ pub struct Peer {
     pub certificate_name: Option<Arc<[u8]>>,
 }
 
+/// What an admitted request may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    ReadWrite,
+    /// For a GET or HEAD that a browser may have sent because of a link or a redirect.
+    ReadOnly,
+}
+
 /// An authenticated client.
 #[derive(Clone)]
 pub struct Sender {
     pub address: SocketAddr,
     pub user: Arc<User>,
+    pub permission: Permission,
 }
 
 impl Sender {
@@ -48,7 +58,7 @@ impl Sender {
     /// The same sender with its user's latest rules, or `None` if that user has been deleted or disabled.
     pub fn updated(&self, live: &LiveSettings) -> Option<Self> {
         let user = live.users.successor(&self.user).filter(|user| user.is_enabled())?;
-        Some(Self { address: self.address, user: Arc::clone(user) })
+        Some(Self { user: Arc::clone(user), ..*self })
     }
 
     /// Checks a command that a route has built, under its original name.
@@ -79,6 +89,19 @@ impl Sender {
             Problem::of_command(denial.error(&self.user).as_bytes())
         })
     }
+}
+
+/// Whether the current request may change data.
+pub fn may_write() -> bool {
+    SENDER.try_with(|sender| sender.permission == Permission::ReadWrite).unwrap_or(false)
+}
+
+/// # Errors
+/// The current request may only read.
+pub fn check_write() -> Result<(), Problem> {
+    let text = "a GET from a browser's address bar, or with Basic credentials, may not change data; send a \
+                command by POST, or use a Bearer token";
+    if may_write() { Ok(()) } else { Err(Problem::new(StatusCode::FORBIDDEN, text)) }
 }
 
 /// Whether the sender of the current request may run a command that the route can do without.

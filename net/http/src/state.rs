@@ -1,50 +1,63 @@
-//! Holds the state that all HTTP requests share.
+//! Holds the state that the requests of one HTTP thread share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ringlane_base::LaneId;
 use ringlane_serve::{HttpNumbers, Lanes};
-use ringlane_settings::{HttpSettings, LiveSettings, Settings};
+use ringlane_settings::{HttpSettings, Settings};
 
 use crate::cluster::ClusterStatus;
+use crate::live::{Live, LiveCache};
 use crate::memory::Memory;
 use crate::observe::Observed;
 use crate::pool::Pool;
 use crate::problem::Problem;
 use crate::sender::Sender;
 
-/// The state that all HTTP connections share.
+/// The state of one thread. The limits in `numbers` and the history in `observed` are those of the whole node.
 pub struct State {
     pub settings: Arc<Settings>,
     pub lanes: Lanes,
     pub pool: Pool,
     pub memory: Arc<Memory>,
     pub numbers: Arc<HttpNumbers>,
-    pub observed: Observed,
+    pub observed: Arc<Observed>,
     pub cluster: Option<ClusterStatus>,
     /// Whether META is known to be accepted. A cluster never undoes its upgrade.
     pub has_metadata: AtomicBool,
+    live: Arc<LiveCache>,
 }
 
 impl State {
+    /// The state of the first thread.
     pub fn new(settings: Arc<Settings>, lanes: Lanes, cluster: Option<ClusterStatus>) -> Self {
         let numbers = lanes.http_numbers();
-        let memory = Arc::new(Memory::new(Arc::clone(&settings), Arc::clone(&numbers)));
+        let live = Arc::new(LiveCache::new(Arc::clone(&settings)));
+        let memory = Arc::new(Memory::new(Arc::clone(&live), Arc::clone(&numbers)));
         Self {
-            pool: Pool::new(Arc::clone(&settings), lanes.clone(), Arc::clone(&memory)),
+            pool: Pool::new(Arc::clone(&live), lanes.clone(), Arc::clone(&memory)),
             cluster,
             has_metadata: AtomicBool::new(false),
             numbers,
-            observed: Observed::default(),
+            observed: Arc::default(),
             settings,
             lanes,
             memory,
+            live,
         }
     }
 
-    pub fn live(&self) -> Arc<LiveSettings> {
-        self.settings.live()
+    /// The state of another lane's thread.
+    pub fn for_lane(&self, lane: LaneId) -> Self {
+        let own = Self::new(Arc::clone(&self.settings), self.lanes.clone(), self.cluster.clone());
+        let pool = self.pool.for_lane(lane, Arc::clone(&own.live), Arc::clone(&own.memory));
+        Self { pool, observed: Arc::clone(&self.observed), ..own }
+    }
+
+    pub fn live(&self) -> Arc<Live> {
+        self.live.get()
     }
 
     /// Checks that the sender of the current request may run a command, without running it.

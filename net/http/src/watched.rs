@@ -19,6 +19,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const LINGER_IDLE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Bytes that a closing connection discards with one read.
 const DISCARD_BYTES: usize = 16 << 10;
+/// The head and the body of a response are copied together if they have at most so many bytes.
+const JOINED_BYTES_MAX: usize = 1 << 10;
 
 /// A connection with or without TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -119,6 +121,15 @@ impl AsyncWrite for Watched {
         context: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        // To send one buffer is cheaper for the kernel than to write several.
+        if pieces.iter().map(|piece| piece.len()).sum::<usize>() <= JOINED_BYTES_MAX {
+            let (mut joined, mut length) = ([0; JOINED_BYTES_MAX], 0);
+            for piece in pieces {
+                joined[length..length + piece.len()].copy_from_slice(piece);
+                length += piece.len();
+            }
+            return self.poll_write(context, &joined[..length]);
+        }
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, pieces);
         self.watch(context, written)
     }

@@ -42,7 +42,8 @@ impl Accepted {
     /// # Errors
     /// The client accepts none of the media types.
     pub fn of(head: &HeaderMap) -> Result<Self, Problem> {
-        if !head.contains_key(ACCEPT) {
+        // Most clients send `*/*`.
+        if head.get_all(ACCEPT).iter().all(|line| line == "*/*") {
             return Ok(Self { preferred: MediaType::Raw, takes_raw: true });
         }
         let quality = |media| {

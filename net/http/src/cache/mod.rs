@@ -25,7 +25,7 @@ mod versioned;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State as With};
+use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::{any, get, post};
 
@@ -57,17 +57,22 @@ async fn no_key() -> Problem {
     Problem::bad("the URL has no key: add one after /cache/ or /api/v1/cache/")
 }
 
-/// `/cache/{key}`. The router knows only the standard methods, so they are told apart here.
-async fn by_method(With(state): With<Arc<State>>, request: Request) -> Result<Response, Problem> {
+/// Whether the path is `/cache/{key}`.
+pub fn is_value_path(path: &str) -> bool {
+    path.strip_prefix(value::PREFIX).is_some_and(|key| !key.is_empty())
+}
+
+/// Serves `/cache/{key}`. All but reads are boxed, because every connection keeps room for this future.
+pub async fn by_method(state: &State, request: Request) -> Result<Response, Problem> {
     let is_increment = value::is_increment(request.uri());
     match request.method().as_str() {
-        "POST" if is_increment => value::increment(&state, request).await,
+        "POST" if is_increment => Box::pin(value::increment(state, request)).await,
         _ if is_increment => Err(Problem::wrong_method("use POST to increment a number", "POST")),
-        "GET" | "HEAD" => value::get(&state, request).await,
-        "PUT" => value::put(&state, request).await,
-        "DELETE" => value::delete(&state, request).await,
-        "SET" => methods::set(&state, request).await,
-        "INCREMENT" => methods::increment(&state, request).await,
+        "GET" | "HEAD" => value::get(state, request).await,
+        "PUT" => Box::pin(value::put(state, request)).await,
+        "DELETE" => Box::pin(value::delete(state, request)).await,
+        "SET" => Box::pin(methods::set(state, request)).await,
+        "INCREMENT" => Box::pin(methods::increment(state, request)).await,
         _ => Err(Problem::wrong_method(
             "use PUT or SET to store a value; POST applies only to /cache/KEY/increment",
             "GET, HEAD, PUT, DELETE, SET, INCREMENT",
@@ -75,9 +80,9 @@ async fn by_method(With(state): With<Arc<State>>, request: Request) -> Result<Re
     }
 }
 
+/// All paths but `/cache/{key}`.
 pub fn routes() -> Router<Arc<State>> {
     Router::new()
-        .route("/cache/{*key}", any(by_method))
         .route("/cache", any(no_key))
         .route("/cache/", any(no_key))
         .route("/api/v1/cache/", any(no_key))

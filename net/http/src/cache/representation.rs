@@ -77,7 +77,7 @@ impl Representation {
     /// A strong tag differs whenever the bytes that are sent differ (RFC 9110, section 8.8.1).
     fn tag(&self, coding_hash: Option<u64>) -> String {
         if self.is_value && coding_hash.is_none() {
-            return format!("\"{}\"", self.value_digest);
+            return ["\"", &self.value_digest, "\""].concat();
         }
         let bytes = if self.is_value { &[][..] } else { &self.bytes };
         let variant = XxHash3_64::oneshot_with_seed(coding_hash.unwrap_or(0), bytes);

@@ -17,12 +17,12 @@ use crate::cache::operation::{Options, Told, key_of};
 use crate::cache::queries::{DeleteQuery, ReadQuery, WriteQuery};
 use crate::command::parse;
 use crate::conditions::{Preconditions, tag_of};
-use crate::guard::Permission;
 use crate::memory::Hold;
 use crate::problem::Problem;
+use crate::sender::check_write;
 use crate::state::State;
 
-const PREFIX: &str = "/cache/";
+pub const PREFIX: &str = "/cache/";
 const INCREMENT: &str = "/increment";
 
 /// Parses the query string.
@@ -33,6 +33,11 @@ pub fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
         let what = text.rsplit_once("query string: ").map_or(&*text, |(_, what)| what);
         Problem::bad(format!("the query string is invalid: {what}"))
     })
+}
+
+/// The same for a query whose parameters are all optional.
+fn optional_query<T: DeserializeOwned + Default>(uri: &Uri) -> Result<T, Problem> {
+    if uri.query().is_some() { query(uri) } else { Ok(T::default()) }
 }
 
 /// Whether the path is `/cache/{key}/increment`. A key that ends in `/increment` has its slash as `%2F`.
@@ -48,13 +53,9 @@ pub fn is_increment(uri: &Uri) -> bool {
 pub fn target_of_read(request: &Parts, prefix: &str, options: Options) -> Result<Target, Problem> {
     let key = key_of(&request.uri, prefix)?;
     if options.ttl.is_some() {
-        check_write(request)?;
+        check_write()?;
     }
     Ok(Target { key, options, preconditions: Preconditions::of_read(&request.headers) })
-}
-
-fn check_write(request: &Parts) -> Result<(), Problem> {
-    request.extensions.get().copied().unwrap_or(Permission::ReadOnly).check_write()
 }
 
 /// The target of a request that changes `/cache/{key}`.
@@ -80,7 +81,7 @@ pub fn target_of_write(request: &Parts, options: Options) -> Result<Target, Prob
 pub async fn get(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, _) = request.into_parts();
     let accepted = Accepted::of(&parts.headers)?;
-    let query: ReadQuery = query(&parts.uri)?;
+    let query: ReadQuery = optional_query(&parts.uri)?;
     let target = target_of_read(&parts, PREFIX, query.options())?;
     query.check(&target.preconditions)?;
     let respond = |value| {
@@ -90,8 +91,8 @@ pub async fn get(state: &State, request: Request) -> Result<Response, Problem> {
         Ok(response)
     };
     if let Some(lease) = query.lease {
-        check_write(&parts)?;
-        return leases::get(state, &target.key, lease, &query, respond).await;
+        check_write()?;
+        return Box::pin(leases::get(state, &target.key, lease, &query, respond)).await;
     }
     respond(target.read_value(state).await?)
 }
@@ -108,7 +109,7 @@ pub async fn get(state: &State, request: Request) -> Result<Response, Problem> {
 )))]
 pub async fn put(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
-    let query: WriteQuery = query(&parts.uri)?;
+    let query: WriteQuery = optional_query(&parts.uri)?;
     let target = target_of_write(&parts, query.options())?;
     body::check_whole(&parts)?;
     let (value, _hold) = body::read(state, &parts.headers, body).await?;
@@ -130,7 +131,7 @@ pub async fn put(state: &State, request: Request) -> Result<Response, Problem> {
 )))]
 pub async fn delete(state: &State, request: Request) -> Result<Response, Problem> {
     let (parts, _) = request.into_parts();
-    let query: DeleteQuery = query(&parts.uri)?;
+    let query: DeleteQuery = optional_query(&parts.uri)?;
     let target = target_of_write(&parts, query.options())?;
     query.check(&target.preconditions)?;
     match &query.lease {

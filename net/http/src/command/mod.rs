@@ -7,7 +7,6 @@ mod path;
 
 use std::sync::Arc;
 
-use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State as With};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -18,10 +17,10 @@ use serde::Deserialize;
 
 use crate::body::{self, Held};
 use crate::conditions::check_untagged;
-use crate::guard::Permission;
 use crate::memory::Hold;
 use crate::pool::{Batch, Words, may_change};
 use crate::problem::Problem;
+use crate::sender::{check_write, may_write};
 use crate::state::State;
 use format::Format;
 use json::Spelling;
@@ -32,22 +31,15 @@ const JSON: &str = "application/json";
 const RESP: &str = "application/octet-stream";
 
 /// `POST /` with `["SET", "key", "value"]`.
-pub async fn one(
-    With(state): With<Arc<State>>,
-    head: HeaderMap,
-    body: Body,
-) -> Result<Response, Problem> {
-    let (bytes, _hold) = body::read(&state, &head, body).await?;
+pub async fn one(state: &State, request: Request) -> Result<Response, Problem> {
+    let (parts, body) = request.into_parts();
+    let (bytes, _hold) = body::read(state, &parts.headers, body).await?;
     let words: Words = parse(&bytes, "a command: [\"SET\", \"key\", \"value\"]")?;
-    run(&state, &head, &words).await
+    run(state, &parts.headers, &words).await
 }
 
 /// `GET /set/key/value`, or `POST /set/key` with the value as the body.
-pub async fn by_path(
-    With(state): With<Arc<State>>,
-    Extension(permission): Extension<Permission>,
-    request: Request,
-) -> Result<Response, Problem> {
+pub async fn by_path(With(state): With<Arc<State>>, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     if !matches!(parts.method, Method::GET | Method::HEAD | Method::POST | Method::PUT) {
         let text = "use GET, POST or PUT to send a command";
@@ -56,8 +48,8 @@ pub async fn by_path(
     body::check_whole(&parts)?;
     let (bytes, _hold) = body::read(&state, &parts.headers, body).await?;
     let words = path::command_of(&parts.uri, &bytes)?;
-    if permission == Permission::ReadOnly && may_change(&words) {
-        permission.check_write()?;
+    if !may_write() && may_change(&words) {
+        check_write()?;
     }
     run(&state, &parts.headers, &words).await
 }

@@ -1,5 +1,7 @@
 //! Decodes commands and keys in URL paths. Words are separated by `/`, and may contain any byte as a percent escape.
 
+use std::borrow::Cow;
+
 use axum::http::Uri;
 use percent_encoding::percent_decode_str;
 
@@ -20,7 +22,7 @@ pub fn decode(text: &str) -> Result<Vec<u8>, Problem> {
              `%25`";
         return Err(Problem::bad(text));
     }
-    Ok(percent_decode_str(text).collect())
+    Ok(Cow::from(percent_decode_str(text)).into_owned())
 }
 
 /// A name or a value of a query, in which `+` is a space.

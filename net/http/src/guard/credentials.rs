@@ -1,5 +1,6 @@
 //! Reads the password of a request from `Authorization` or from Upstash's query parameter `_token`. Never checks it.
 
+use axum::extract::Request;
 use axum::http::header::AUTHORIZATION;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, Uri};
@@ -37,9 +38,9 @@ impl Credentials {
 ///
 /// # Errors
 /// The token has a malformed percent escape.
-pub fn take(head: &HeaderMap, uri: &mut Uri) -> Result<Option<Credentials>, Problem> {
-    let token = take_token(uri)?;
-    Ok(of_header(head).or(token.map(Credentials::token)))
+pub fn take(request: &mut Request) -> Result<Option<Credentials>, Problem> {
+    let token = take_token(request.uri_mut())?;
+    Ok(of_header(request.headers()).or(token.map(Credentials::token)))
 }
 
 /// Whether the request has a Bearer token, right or wrong.
@@ -61,7 +62,8 @@ fn of_header(head: &HeaderMap) -> Option<Credentials> {
 }
 
 fn take_token(uri: &mut Uri) -> Result<Option<Vec<u8>>, Problem> {
-    let pairs = uri.query().unwrap_or_default().split('&');
+    let Some(query) = uri.query() else { return Ok(None) };
+    let pairs = query.split('&');
     let Some(token) = pairs.clone().find_map(token_of) else { return Ok(None) };
     let token = decode_query(token)?;
     let others: Vec<&str> = pairs.filter(|pair| token_of(pair).is_none()).collect();

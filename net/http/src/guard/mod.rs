@@ -14,7 +14,6 @@ use axum::http::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ACCESS_CONTROL_REQUEST_HEADERS, ORIGIN,
     VARY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -22,7 +21,7 @@ use ringlane_settings::LiveSettings;
 
 use crate::pool::reads;
 use crate::problem::Problem;
-use crate::sender::{PEER, Peer, SENDER, Sender};
+use crate::sender::{PEER, Peer, Permission, SENDER, Sender};
 use crate::state::State;
 use credentials::Scheme;
 use login::Proof;
@@ -44,56 +43,37 @@ const UNVERIFIED: &str = "this request comes from a browser and does not show wh
 const STATUS_PAGES: [&str; 5] =
     ["/metrics", "/alerts", "/openapi.json", "/api/v1/history", "/api/v1/cluster"];
 
-/// What an admitted request may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Permission {
-    ReadWrite,
-    /// For a GET or HEAD that a browser may have sent because of a link or a redirect.
-    ReadOnly,
+/// `guard` as a layer of the router.
+pub async fn layer(With(state): With<Arc<State>>, request: Request, next: Next) -> Response {
+    guard(&state, PEER.get(), request, |request| next.run(request)).await
 }
 
-impl Permission {
-    /// # Errors
-    /// The request may only read.
-    pub fn check_write(self) -> Result<(), Problem> {
-        let text = "a GET from a browser's address bar, or with Basic credentials, may not change data; send a \
-                    command by POST, or use a Bearer token";
-        match self {
-            Self::ReadWrite => Ok(()),
-            Self::ReadOnly => Err(Problem::new(StatusCode::FORBIDDEN, text)),
-        }
-    }
-}
-
-/// Passes a request on with its `Sender` and `Permission`, or refuses it.
-pub async fn guard(With(state): With<Arc<State>>, request: Request, next: Next) -> Response {
+/// Passes a request on to `serve` with its `Sender`, or refuses it.
+pub async fn guard<Serving: Future<Output = Response>>(
+    state: &State,
+    peer: Peer,
+    mut request: Request,
+    serve: impl FnOnce(Request) -> Serving,
+) -> Response {
     state.numbers.requests.fetch_add(1, Ordering::Relaxed);
     login::await_users(&state.lanes).await;
     let live = state.live();
-    let (mut parts, body) = request.into_parts();
-    let peer = PEER.get();
-    let source = match site::source(&live.http, &parts.headers, &parts.uri, peer.is_tls) {
+    let source = match site::source(&live.http, request.headers(), request.uri(), peer.is_tls) {
         Ok(source) => source,
         Err(problem) => return problem.into_response(),
     };
-    let origin = parts.headers.get(ORIGIN).filter(|_| source == Source::AllowedOrigin).cloned();
-    let mut response = if parts.method == Method::OPTIONS {
-        preflight(&parts.headers)
+    let origin = request.headers().get(ORIGIN).filter(|_| source == Source::AllowedOrigin).cloned();
+    let mut response = if request.method() == Method::OPTIONS {
+        preflight(request.headers())
     } else {
-        match admit(&state, &live, &mut parts, peer, source) {
-            Ok((sender, permission)) => {
-                parts.extensions.insert(permission);
-                let preparation = reads::preparation(&parts.headers);
-                let serve = next.run(Request::from_parts(parts, body));
-                match preparation {
-                    Some(preparation) => {
-                        SENDER
-                            .scope(sender, Box::pin(state.pool.serve_prepared(preparation, serve)))
-                            .await
-                    }
-                    None => SENDER.scope(sender, serve).await,
+        match admit(state, &live, &mut request, peer, source) {
+            Ok(sender) => match reads::preparation(request.headers()) {
+                Some(preparation) => {
+                    let serving = Box::pin(state.pool.serve_prepared(preparation, serve(request)));
+                    SENDER.scope(sender, serving).await
                 }
-            }
+                None => SENDER.scope(sender, serve(request)).await,
+            },
             Err(problem) => problem.into_response(),
         }
     };
@@ -127,14 +107,15 @@ fn preflight(request: &HeaderMap) -> Response {
 fn admit(
     state: &State,
     live: &LiveSettings,
-    request: &mut Parts,
+    request: &mut Request,
     mut peer: Peer,
     source: Source,
-) -> Result<(Sender, Permission), Problem> {
-    if source == Source::Unverified && !STATUS_PAGES.contains(&request.uri.path()) {
+) -> Result<Sender, Problem> {
+    if source == Source::Unverified && !STATUS_PAGES.contains(&request.uri().path()) {
         return Err(Problem::new(StatusCode::FORBIDDEN, UNVERIFIED));
     }
-    let credentials = credentials::take(&request.headers, &mut request.uri)?;
+    let credentials = credentials::take(request)?;
+    let head = request.headers();
     let default = live.users.default_user();
     if live.protected_mode
         && default.is_enabled()
@@ -144,20 +125,20 @@ fn admit(
         return Err(Problem::new(StatusCode::FORBIDDEN, PROTECTED));
     }
     // A browser presents its certificate whichever page has sent the request, so other sites need a token.
-    peer.certificate_name.take_if(|_| site::is_other_site(source, &request.headers));
+    peer.certificate_name.take_if(|_| site::is_other_site(source, head));
     let (user, proof) = login::authenticate(&state.lanes, live, &peer, credentials.as_ref())?;
     let is_deliberate = match proof {
         // Browsers remember these credentials and add them to requests by themselves.
         Proof::Password(Scheme::Basic) => false,
         Proof::Password(Scheme::Token) => true,
-        Proof::Certificate => !site::is_browser(&request.headers) && source != Source::Link,
+        Proof::Certificate => !site::is_browser(head) && source != Source::Link,
         Proof::None => {
-            site::check_host(&live.http, site::host(&request.headers, &request.uri).as_deref())?;
+            site::check_host(&live.http, site::host(head, request.uri()).as_deref())?;
             source != Source::Link
         }
     };
-    let is_safe_method = matches!(request.method, Method::GET | Method::HEAD);
+    let is_safe_method = matches!(*request.method(), Method::GET | Method::HEAD);
     let permission =
         if is_safe_method && !is_deliberate { Permission::ReadOnly } else { Permission::ReadWrite };
-    Ok((Sender { address: peer.address, user }, permission))
+    Ok(Sender { address: peer.address, user, permission })
 }

@@ -6,11 +6,13 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 
 use axum::http::header::{HOST, ORIGIN, REFERER, USER_AGENT};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use ringlane_settings::HttpSettings;
 
 use crate::guard::credentials::has_bearer_token;
 use crate::problem::Problem;
+
+static FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// What caused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +58,7 @@ pub fn source(
         };
     }
     // Images, scripts, frames and links come without an origin.
-    Ok(match head.get("sec-fetch-site").map(HeaderValue::as_bytes) {
+    Ok(match head.get(&FETCH_SITE).map(HeaderValue::as_bytes) {
         _ if is_open_to_all => Source::Trusted,
         Some(b"same-origin") => Source::Trusted,
         // A page cannot send a Bearer token to another origin without a preflight, which names its origin.
@@ -78,7 +80,7 @@ pub fn source(
 /// Whether an admitted request comes from another origin's page, which `http-origins` must then have allowed.
 pub fn is_other_site(source: Source, head: &HeaderMap) -> bool {
     source == Source::AllowedOrigin
-        || head.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none")
+        || head.get(&FETCH_SITE).is_some_and(|site| site != "same-origin" && site != "none")
 }
 
 /// The scheme and authority of a URL, in lower case.

@@ -1,18 +1,20 @@
-//! Implements one connection to the lanes, which treat it as a client of the main port.
+//! Implements one connection to the lanes, which treat it as a client of the main port. It is a socket pair, but short
+//! requests and replies take its shortcut through memory.
 
-use std::convert::Infallible;
-use std::future::pending;
+use std::future::poll_fn;
 use std::io::ErrorKind;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use ringlane_base::LaneId;
 use ringlane_command::renames;
 use ringlane_resp::{ReplyEnd, Value};
-use ringlane_serve::{Lanes, SpeaksFor};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use ringlane_serve::{Courier, Found, Lanes, SpeaksFor};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::net::UnixStream;
-use tokio::net::unix::ReadHalf;
 
 use crate::memory::{Hold, Memory};
 use crate::pool::{Answers, Batch};
@@ -46,12 +48,23 @@ pub struct LaneConnection {
     /// Tells the lanes who has sent the next commands.
     speaks_for: SpeaksFor,
     sender: Sender,
+    /// The courier of the thread that uses the connection.
+    courier: Arc<Courier>,
+}
+
+/// A request that is being sent.
+#[derive(Default)]
+struct Outgoing<'a> {
+    whole: &'a [u8],
+    /// The bytes that still have to be written to the socket.
+    unwritten: &'a [u8],
 }
 
 impl LaneConnection {
     /// Connects on behalf of a client that the guard has authenticated.
     pub async fn open(
-        lanes: &Lanes,
+        (lanes, lane): (&Lanes, LaneId),
+        courier: Arc<Courier>,
         sender: Sender,
         memory: &Arc<Memory>,
     ) -> Result<Self, Problem> {
@@ -65,10 +78,11 @@ impl LaneConnection {
         let stream = UnixStream::from_std(ours).map_err(no_file)?;
         let speaks_for = SpeaksFor::default();
         speaks_for.set(sender.address, sender.user.id(), false);
+        speaks_for.shortcut().prefer(lane);
         lanes
             .serve(theirs.into(), Some(speaks_for.clone()))
             .map_err(|_| Problem::busy("the server cannot accept clients at the moment"))?;
-        let mut connection = Self { stream, input: Vec::new(), speaks_for, sender };
+        let mut connection = Self { stream, input: Vec::new(), speaks_for, sender, courier };
         // A refusal, as at `maxclients`, then answers the greeting and not one of the request's commands.
         let mut greeting = Batch::default();
         if let Some(client) = renames::current_name("CLIENT") {
@@ -89,6 +103,12 @@ impl LaneConnection {
         self.sender = sender;
     }
 
+    /// Takes the connection over from another thread. It is closed if that fails.
+    pub fn move_here(self, courier: &Arc<Courier>) -> Option<Self> {
+        let stream = self.stream.into_std().and_then(UnixStream::from_std).ok()?;
+        Some(Self { stream, courier: Arc::clone(courier), ..self })
+    }
+
     /// Whether the lanes have not closed it.
     pub fn is_open(&self) -> bool {
         let looked = self.stream.try_read(&mut [0]);
@@ -106,18 +126,13 @@ impl LaneConnection {
         memory: &Arc<Memory>,
     ) -> Result<Answers, Problem> {
         batch.check_available()?;
+        let mut hold = Hold::nothing(memory);
+        hold.grow_to(FIRST_READ_BYTES)?;
         self.speaks_for.set(self.sender.address, self.sender.user.id(), batch.is_composed());
-        let Self { stream, input, .. } = self;
-        let (mut reader, mut writer) = stream.split();
-        let write = async {
-            // If the write fails, the read gets an error reply or the end of the stream.
-            let _ = writer.write_all(batch.bytes()).await;
-            pending::<Infallible>().await
-        };
-        tokio::select! {
-            answers = read(&mut reader, input, batch.commands(), memory) => answers,
-            never = write => match never {},
-        }
+        let whole = batch.bytes();
+        let is_sent = self.speaks_for.shortcut().ask(&self.courier, whole, &mut self.input);
+        let request = Outgoing { whole, unwritten: if is_sent { &[] } else { whole } };
+        self.read(request, batch.commands(), hold).await
     }
 
     /// Receives the next message on a subscribed connection. A partly received message is kept if the future is
@@ -126,40 +141,66 @@ impl LaneConnection {
     /// # Errors
     /// The lanes have closed the connection.
     pub async fn hear(&mut self, memory: &Arc<Memory>) -> Result<Value, Problem> {
-        let (mut reader, _) = self.stream.split();
-        read(&mut reader, &mut self.input, 1, memory).await?.get(0)
+        self.read(Outgoing::default(), 1, Hold::nothing(memory)).await?.get(0)
     }
-}
 
-/// Reads `count` replies, or fewer if the connection closes.
-async fn read(
-    reader: &mut ReadHalf<'_>,
-    input: &mut Vec<u8>,
-    count: usize,
-    memory: &Arc<Memory>,
-) -> Result<Answers, Problem> {
-    let mut hold = Hold::nothing(memory);
-    let (mut ends, mut begin) = (Vec::new(), 0);
-    let (mut end, mut is_cut_short) = (ReplyEnd::new(), false);
-    while ends.len() < count {
-        if let Some(length) = end.find(&input[begin..]).map_err(|_| broken())? {
-            // The mark stays in the input, so that it also ends later exchanges.
-            is_cut_short = input[begin..begin + length] == *SpeaksFor::END_MARK;
-            if is_cut_short {
+    /// Reads `count` replies, or fewer if the connection closes.
+    async fn read(
+        &mut self,
+        mut request: Outgoing<'_>,
+        count: usize,
+        mut hold: Hold,
+    ) -> Result<Answers, Problem> {
+        let (mut ends, mut begin) = (Vec::new(), 0);
+        let (mut end, mut is_cut_short) = (ReplyEnd::new(), false);
+        while ends.len() < count {
+            if let Some(length) = end.find(&self.input[begin..]).map_err(|_| broken())? {
+                // The mark stays in the input, so that it also ends later exchanges.
+                is_cut_short = self.input[begin..begin + length] == *SpeaksFor::END_MARK;
+                if is_cut_short {
+                    break;
+                }
+                begin += length;
+                ends.push(begin);
+                end = ReplyEnd::new();
+            } else if !poll_fn(|context| self.poll_input(context, &mut request, &mut hold)).await? {
                 break;
             }
-            begin += length;
-            ends.push(begin);
-            end = ReplyEnd::new();
-            continue;
         }
-        input.reserve(if input.is_empty() { FIRST_READ_BYTES } else { READ_BYTES });
-        hold.grow_to(input.capacity())?;
-        match reader.read_buf(input).await {
-            Ok(0) | Err(_) => break,
-            Ok(_) => {}
-        }
+        let rest = self.input.split_off(begin);
+        Ok(Answers::new(std::mem::replace(&mut self.input, rest), ends, is_cut_short, hold))
     }
-    let rest = input.split_off(begin);
-    Ok(Answers::new(std::mem::replace(input, rest), ends, is_cut_short, hold))
+
+    /// Sends the request until more input has arrived. The result is false if the connection has closed.
+    fn poll_input(
+        &mut self,
+        context: &mut Context<'_>,
+        request: &mut Outgoing<'_>,
+        hold: &mut Hold,
+    ) -> Poll<Result<bool, Problem>> {
+        loop {
+            while !request.unwritten.is_empty()
+                && let Poll::Ready(written) =
+                    Pin::new(&mut self.stream).poll_write(context, request.unwritten)
+            {
+                // If the write fails, the read gets an error reply or the end of the stream.
+                request.unwritten = written.map_or(&[][..], |bytes| &request.unwritten[bytes..]);
+            }
+            let is_readable = self.stream.poll_read_ready(context).is_ready();
+            let waiter = (context.waker(), &self.courier);
+            match self.speaks_for.shortcut().take(&mut self.input, is_readable, waiter) {
+                Found::Replies => {
+                    hold.grow_to(self.input.capacity())?;
+                    return Poll::Ready(Ok(true));
+                }
+                Found::Refusal => request.unwritten = request.whole,
+                Found::Nothing if is_readable => break,
+                Found::Nothing => return Poll::Pending,
+            }
+        }
+        self.input.reserve(if self.input.is_empty() { FIRST_READ_BYTES } else { READ_BYTES });
+        hold.grow_to(self.input.capacity())?;
+        let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(context));
+        Poll::Ready(Ok(read.is_ok_and(|bytes| bytes > 0)))
+    }
 }

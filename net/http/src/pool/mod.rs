@@ -1,4 +1,4 @@
-//! Keeps a pool of connections to the lanes. Each connection carries one request at a time, so a blocked or slow
+//! Keeps a thread's pool of connections to the lanes. Each connection carries one request at a time, so a blocked or slow
 //! command delays no other request. A connection whose state is unchanged is kept for reuse, up to a limit. The others
 //! are closed. A connection never changes its user, so nothing that one user leaves on it, or that ends that user's
 //! connections, affects another.
@@ -6,73 +6,62 @@
 mod answers;
 mod batch;
 mod connection;
+mod idle;
 pub mod reads;
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use axum::response::Response;
+use ringlane_base::LaneId;
 use ringlane_resp::Value;
-use ringlane_serve::Lanes;
-use ringlane_settings::Settings;
-use tokio::time::{sleep, timeout};
+use ringlane_serve::{Courier, Lanes};
+use ringlane_settings::LiveSettings;
+use tokio::time::timeout;
 
 pub use answers::Answers;
 pub use batch::{Batch, Words, may_change};
 pub use connection::LaneConnection;
 
+use crate::live::LiveCache;
 use crate::memory::Memory;
 use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::state::time_limit;
-
-/// The maximum number of idle connections in each list.
-const IDLE_MAX: usize = 64;
-/// How long an idle connection is kept, unless `timeout` would make the lanes close it earlier.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
+use idle::{Idle, Kind};
 
 /// How often a request moves to a new connection because the cluster's primary has changed.
 const MOVES_MAX: usize = 4;
 
-/// The idle connections, with the most recently used last.
+/// The connections of one thread.
 pub struct Pool {
-    settings: Arc<Settings>,
+    live: Arc<LiveCache>,
     lanes: Lanes,
+    /// The lane to which new connections are handed, so that the thread's requests travel together.
+    lane: LaneId,
     memory: Arc<Memory>,
-    idle: Arc<Mutex<Idle>>,
-    /// The connections for commands about this node. They are kept apart, because the others may be relayed.
-    idle_local: Arc<Mutex<Idle>>,
-    /// The connections for requests that choose their kind of reads. Those that only read are kept apart for the same
-    /// reason.
-    idle_prepared: Arc<Mutex<Idle>>,
-    idle_readers: Arc<Mutex<Idle>>,
-}
-
-#[derive(Default)]
-struct Idle {
-    connections: Vec<(Instant, LaneConnection)>,
-    /// Whether a task is running that closes expired connections.
-    is_watched: bool,
-}
-
-impl Idle {
-    fn take(&mut self, sender: &Sender) -> Option<(Instant, LaneConnection)> {
-        let latest =
-            self.connections.iter().rposition(|(_, connection)| connection.suits(sender))?;
-        Some(self.connections.remove(latest))
-    }
-}
-
-fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
-    idle.lock().unwrap_or_else(PoisonError::into_inner)
+    courier: Arc<Courier>,
+    idle: Arc<Idle>,
 }
 
 impl Pool {
-    pub fn new(settings: Arc<Settings>, lanes: Lanes, memory: Arc<Memory>) -> Self {
-        let (idle, idle_local, idle_prepared, idle_readers) = Default::default();
-        Self { settings, lanes, memory, idle, idle_local, idle_prepared, idle_readers }
+    /// The pool of the first thread.
+    pub fn new(live: Arc<LiveCache>, lanes: Lanes, memory: Arc<Memory>) -> Self {
+        let idle = Idle::first(lanes.count());
+        Self { live, lanes, lane: LaneId(0), memory, courier: Arc::default(), idle }
+    }
+
+    /// The pool of another lane's thread.
+    pub fn for_lane(&self, lane: LaneId, live: Arc<LiveCache>, memory: Arc<Memory>) -> Self {
+        let idle = self.idle.sibling(lane.index());
+        Self { live, lanes: self.lanes.clone(), lane, memory, courier: Arc::default(), idle }
+    }
+
+    /// The task that must run on the pool's thread.
+    pub fn courier(&self) -> impl Future<Output = ()> + use<> {
+        let (lanes, courier) = (self.lanes.clone(), Arc::clone(&self.courier));
+        async move { lanes.run_courier(&courier).await }
     }
 
     /// Runs the commands in order and returns their replies.
@@ -81,39 +70,43 @@ impl Pool {
     /// There was no connection, it broke, or the answers took too long or too much memory. Some of the commands may
     /// have run.
     pub async fn ask(&self, batch: &Batch) -> Result<Answers, Problem> {
-        let preparation =
-            reads::PREPARATION.try_with(Arc::clone).ok().filter(|_| batch.needs_primary());
-        let idle = match preparation {
-            Some(_) if batch.only_reads() => &self.idle_readers,
-            Some(_) => &self.idle_prepared,
-            None if batch.needs_primary() => &self.idle,
-            None => &self.idle_local,
-        };
+        let live = self.live.get();
+        let time = time_limit(&live.http);
         let asking = async {
-            let mut connection = if batch.needs_new_connection() {
-                self.open().await?
-            } else {
-                self.take(idle).await?
-            };
-            let answers = self.exchange(&mut connection, preparation.as_deref(), batch).await?;
-            if answers.count() < batch.commands() {
-                return Box::pin(self.go_on(preparation.as_deref(), batch, answers)).await;
-            }
-            if batch.leaves_no_trace() {
-                self.keep(idle, connection);
-            }
-            Ok(answers)
-        };
-        self.in_time(async {
-            let result = asking.await;
+            let result = self.ask_untimed(batch, &live).await;
             let is_answered = result.as_ref().is_ok_and(|it| it.count() == batch.commands());
             if !is_answered && self.lanes.are_in_cluster() && !self.lanes.serve_on() {
                 // The node is stopping. The client's connection closes, which sends it to another node.
                 pending::<()>().await;
             }
             result
-        })
-        .await
+        };
+        timeout(time, asking).await.unwrap_or_else(|_| Err(connection::too_late(time)))
+    }
+
+    async fn ask_untimed(&self, batch: &Batch, live: &LiveSettings) -> Result<Answers, Problem> {
+        let _busy = self.idle.begin_request();
+        let preparation =
+            reads::PREPARATION.try_with(Arc::clone).ok().filter(|_| batch.needs_primary());
+        let kind = match preparation {
+            Some(_) if batch.only_reads() => Kind::Reader,
+            Some(_) => Kind::Prepared,
+            None if batch.needs_primary() => Kind::Usual,
+            None => Kind::Local,
+        };
+        let mut connection = if batch.needs_new_connection() {
+            Box::pin(self.open()).await?
+        } else {
+            self.take(kind, live).await?
+        };
+        let answers = self.exchange(&mut connection, preparation.as_deref(), batch).await?;
+        if answers.count() < batch.commands() {
+            return Box::pin(self.go_on(preparation.as_deref(), batch, answers)).await;
+        }
+        if batch.leaves_no_trace() {
+            self.idle.keep(kind, connection, live);
+        }
+        Ok(answers)
     }
 
     async fn exchange(
@@ -176,9 +169,10 @@ impl Pool {
 
     /// A token covers everything that its node has answered, on any connection.
     async fn token(&self) -> Result<Value, Problem> {
-        let mut connection = self.take(&self.idle_local).await?;
+        let live = self.live.get();
+        let mut connection = self.take(Kind::Local, &live).await?;
         let answers = connection.exchange(&Batch::of(&[b"CLIENT", b"TOKEN"]), &self.memory).await?;
-        self.keep(&self.idle_local, connection);
+        self.idle.keep(Kind::Local, connection, &live);
         answers.success(1)
     }
 
@@ -190,7 +184,7 @@ impl Pool {
         &self,
         exchanges: impl Future<Output = Result<T, Problem>>,
     ) -> Result<T, Problem> {
-        let time = time_limit(&self.settings.live().http);
+        let time = time_limit(&self.live.get().http);
         timeout(time, exchanges).await.unwrap_or_else(|_| Err(connection::too_late(time)))
     }
 
@@ -199,52 +193,33 @@ impl Pool {
     /// # Errors
     /// No connection can be opened.
     pub async fn open(&self) -> Result<LaneConnection, Problem> {
-        LaneConnection::open(&self.lanes, Sender::current(&self.settings.live())?, &self.memory)
-            .await
+        let (sender, courier) = (Sender::current(&self.live.get())?, Arc::clone(&self.courier));
+        LaneConnection::open((&self.lanes, self.lane), courier, sender, &self.memory).await
     }
 
-    async fn take(&self, idle: &Mutex<Idle>) -> Result<LaneConnection, Problem> {
-        let (time, sender) = (self.idle_time(), Sender::current(&self.settings.live())?);
-        loop {
-            let last = lock(idle).take(&sender);
-            match last {
-                Some((since, mut connection)) if since.elapsed() < time && connection.is_open() => {
-                    connection.pass_to(sender);
-                    return Ok(connection);
-                }
-                Some(_) => {}
-                None => return self.open().await,
-            }
-        }
+    async fn take(&self, kind: Kind, live: &LiveSettings) -> Result<LaneConnection, Problem> {
+        let sender = Sender::current(live)?;
+        let mut connection = match self.idle.take(kind, &sender, live) {
+            Some(connection) => connection,
+            None => Box::pin(self.take_over_or_open(kind, &sender, live)).await?,
+        };
+        connection.pass_to(sender);
+        Ok(connection)
     }
 
-    fn keep(&self, list: &Arc<Mutex<Idle>>, connection: LaneConnection) {
-        let mut idle = lock(list);
-        if idle.connections.len() >= IDLE_MAX {
-            // The oldest may belong to a user who has gone.
-            idle.connections.remove(0);
-        }
-        idle.connections.push((Instant::now(), connection));
-        if !std::mem::replace(&mut idle.is_watched, true) {
-            tokio::spawn(watch(Arc::clone(list), self.idle_time()));
-        }
-    }
-
-    fn idle_time(&self) -> Duration {
-        let closed_after = self.settings.live().timeout_seconds.map(u64::from);
-        closed_after.map_or(IDLE_TIME_MAX, |it| IDLE_TIME_MAX.min(Duration::from_secs(it) / 2))
-    }
-}
-
-/// Closes connections that were not used for some time, until none is left.
-async fn watch(idle: Arc<Mutex<Idle>>, time: Duration) {
-    loop {
-        sleep(time).await;
-        let mut idle = lock(&idle);
-        idle.connections.retain(|(since, _)| since.elapsed() < time);
-        if idle.connections.is_empty() {
-            idle.is_watched = false;
-            return;
+    async fn take_over_or_open(
+        &self,
+        kind: Kind,
+        sender: &Sender,
+        live: &LiveSettings,
+    ) -> Result<LaneConnection, Problem> {
+        let take_over = |is_urgent| {
+            self.idle.take_over((kind, sender), live, is_urgent)?.move_here(&self.courier)
+        };
+        match take_over(false) {
+            Some(connection) => Ok(connection),
+            // Idle connections count towards `maxclients`, and must not keep a request out.
+            None => self.open().await.or_else(|problem| take_over(true).ok_or(problem)),
         }
     }
 }
