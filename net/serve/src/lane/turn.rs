@@ -18,6 +18,7 @@ mod push_barrier;
 mod relay;
 mod rest;
 mod sends;
+mod shortcuts;
 #[cfg(test)]
 mod simulation;
 mod sources;
@@ -60,6 +61,7 @@ use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Completion, ConnectionId, Ring, Token};
 use crate::io::session::{PortKind, PortRole, Session};
+use crate::io::shortcut::Courier;
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
 use crate::memory::accounts::SMALL_BYTES;
@@ -123,6 +125,8 @@ pub struct Lane {
     relays: Relays,
     rest: Rest,
     dials: Dials,
+    /// The couriers of the threads that have got replies through shortcuts, and must be woken.
+    couriers: Vec<Arc<Courier>>,
     link_sends: LinkSends,
     /// Connections whose output waits for other lanes' replies, until the next tick at most.
     withheld: Vec<ConnectionId>,
@@ -181,6 +185,7 @@ impl Lane {
             relays: Relays::default(),
             rest: Rest::default(),
             dials: Dials::default(),
+            couriers: Vec::new(),
             link_sends: LinkSends::default(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),
