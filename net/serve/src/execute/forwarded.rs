@@ -68,13 +68,14 @@ pub(super) fn run_alike<'a>(
 ) -> bool {
     // The words of the last request that has run are kept for the slow log.
     let mut words = [Slices::new(), Slices::new()];
-    let (mut count, mut last) = (0, None::<Request>);
+    let (mut count, mut last, mut slots) = (0, None::<Request>, [None; TIMED_TOGETHER_MAX]);
     while count < TIMED_TOGETHER_MAX
         && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
         && last.as_ref().is_none_or(|last| is_alike(last, &request))
         && !needs_more(state, from, &request, &words[count % 2])
         && run_one(state, requests, &request, Args::new(&words[count % 2], &[]))
     {
+        slots[count] = request.routed.map(|key| key.slot);
         (count, last) = (count + 1, Some(request));
         if state.key_watchers.is_touched(&state.store) {
             break;
@@ -82,10 +83,15 @@ pub(super) fn run_alike<'a>(
     }
     state.store.set_traces(Traces::default());
     let Some(last) = &last else { return false };
+    let begun = std::mem::replace(ticks, clock::ticks());
+    let taken = ticks.wrapping_sub(begun);
+    // A slow request is sampled by `observe_request`.
+    if (is_part(last) || taken < state.watch_ticks) && state.stats.slot_sampler().is_due(taken) {
+        let (costs, slots) = (&state.shared.slot_costs, slots[..count].iter().copied());
+        state.stats.slot_sampler().sample_run(costs, taken, slots);
+    }
     // The parts of the client's own lane run within the time that is taken there.
     if !(is_part(last) && from == state.lane) {
-        let begun = std::mem::replace(ticks, clock::ticks());
-        let taken = ticks.wrapping_sub(begun);
         count_run(state, from, (last, &words[(count - 1) % 2]), (count as u64, taken));
     }
     state.hand_out_changes();
@@ -110,14 +116,18 @@ fn run_one<'a>(
     request: &Request,
     args: Args<'_>,
 ) -> bool {
-    let LaneState { store, outbox, stats, handler_limits, .. } = state;
+    let LaneState { store, outbox, stats, handler_limits, is_spread, .. } = state;
     let Request { spec, routed, return_to, .. } = *request;
     let options = ExecOptions { waiting: Waiting::Later, ..request.options(*handler_limits) };
     store.set_traces(options.traces);
     requests.answer(outbox, return_to, |out| {
         let start = out.bytes.len();
         let outcome = if is_part(request) {
-            run_key(store, spec, args, routed, &options, out)
+            // On one node, a command in parts was admitted as a whole.
+            store.set_admitted(!*is_spread);
+            let outcome = run_key(store, spec, args, routed, &options, out);
+            store.set_admitted(false);
+            outcome
         } else {
             run_here(store, spec, args, routed, &options, None, out)
         };

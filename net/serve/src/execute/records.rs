@@ -85,7 +85,7 @@ pub fn deliver_answers(state: &mut LaneState, block: &Block, cursor: &mut Cursor
 pub(super) fn run_own(state: &mut LaneState) {
     let (from, mut lookahead) = (state.lane, std::mem::take(&mut state.own_lookahead));
     while let Some(mut block) = state.outbox.take_own() {
-        let (mut cursor, mut ticks) = (Cursor::default(), 0);
+        let (mut cursor, mut ticks) = (Cursor::default(), clock::ticks());
         lookahead.add(&block, &cursor, &state.store);
         loop {
             match block.next(&mut cursor) {
