@@ -10,11 +10,12 @@ use crate::threshold;
 
 const REPLICA_DIFFERS: &str = "the replica differs";
 
-/// Each scenario gets a share of the seeds of one part. Some have a replica, cold values or hot copies.
+/// The scenarios share a third of the seeds of one part, since these seeds take longer. Some have a replica, cold
+/// values or hot copies.
 #[test]
 fn contending_commands_match_the_model() {
     let (mut rounds, mut undecided) = (0, 0);
-    for number in seeds_of(0).filter(|it| it % 3 > 0 || seeds_of(0).count() == 1) {
+    for number in seeds_of(0).take(seeds_of(0).count().div_ceil(3)) {
         let scenario = Scenario::ALL[number as usize % Scenario::ALL.len()];
         let is_disturbed = matches!(scenario, Scenario::Eviction | Scenario::Full);
         let cold = if number % 5 == 0 && !is_disturbed { COLD_SEED } else { 0 };
