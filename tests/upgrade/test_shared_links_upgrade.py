@@ -3,7 +3,7 @@
 import pytest
 
 from cluster import until
-from links import sockets_between, writing
+from links import CONTROL_CONNECTIONS_MAX, sockets_between, writing
 from nodes import Cluster, connect
 
 # Two nodes have 25 pairs of lanes.
@@ -34,7 +34,7 @@ def test_links_become_shared_under_load_without_an_error(released, tmp_path):
             cluster.start(last)
             until(lambda: cluster.status()["protocol"] >= 4)
             # The writers keep these links busy, so they do not close for being idle.
-            until(lambda: not direct & sockets_between(cluster, first, second))
+            until(lambda: len(direct & sockets_between(cluster, first, second)) <= CONTROL_CONNECTIONS_MAX)
             cluster.wait_until_replicated(last)
             with connect(last) as client:
                 client.rpush(key, "job")

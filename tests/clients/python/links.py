@@ -15,6 +15,8 @@ from nodes import connect
 # So many keys reach every lane of a small cluster.
 KEYS = 150
 ESTABLISHED = "01"
+# Two nodes have up to so many connections besides the links of their lanes.
+CONTROL_CONNECTIONS_MAX = 4
 
 
 def inodes(server):

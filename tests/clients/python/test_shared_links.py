@@ -11,14 +11,13 @@ import pytest
 
 from certificates import Authority
 from cluster import free_port, until
-from links import KEYS, sockets_between, wait_for_rounds, writing
+from links import CONTROL_CONNECTIONS_MAX, KEYS, sockets_between, wait_for_rounds, writing
 from nodes import PASSWORD, Cluster, connect
 from server import BINARY, PATIENCE_SECONDS
 
 LANES = [8, 5, 3]
 # The request links between the first and second node, the first and third, and the second and third.
 LINKS = [8, 8, 5 * 3]
-CONTROL_CONNECTIONS_MAX = 4
 
 
 def total(port, field):
