@@ -41,7 +41,7 @@ const LEFT_OUT: &str = "spop";
 
 /// What a node of a cluster refuses, and a server alone does not.
 const REFUSALS: [&str; 3] =
-    ["CROSSSLOT", "ERR Commands on whole databases", "ERR In a cluster, CLIENT TRACKING"];
+    ["CROSSSLOT", "ERR Commands on whole databases", "ERR CLIENT TRACKING is not available"];
 
 const SCRIPT: &[u8] = b"return redis.pcall(unpack(ARGV))";
 
