@@ -5,7 +5,7 @@ use ringlane_cluster_control::capacity::links::NodeLinks;
 use super::costs::Costs;
 
 /// The CPU that each further lane adds to that of an idle node with one lane.
-const IDLE_LANE_CORES: f64 = 0.002;
+const IDLE_LANE_CORES: f64 = 0.001;
 
 /// The buffers that an idle lane keeps for messages to the other lanes of its node.
 const POOL_BYTES: f64 = 256.0 * 1024.0;

@@ -45,7 +45,7 @@ def refusal(options, costs=SAMPLE):
         ("--copies 1", 200, 0.91, (12, 0, 0)),
         ("--expiring 50% --pipeline 8", 501, 0.29, (12, 2.4, 0)),
         ("--clients plain", 480, 1.19, (12, 10.4, 0)),
-        ("--clients plain --layout single --node-cpus 2", 496.575936, 1.221, (12, 10.4, 0)),
+        ("--clients plain --layout single --node-cpus 2", 496.575936, 1.218, (12, 10.4, 0)),
         ("--requests 0.3m --regions 3", 528, 1.21, (12, 7.2, 2.4)),
         ("--requests 0.3m --regions 3 --region-mode invalidate", 504, 1.21, (12, 3.2, 0.4)),
         ("--requests 0.3m --regions 3 --region-mode local", 480, 0.99, (12, 2.4, 0)),
@@ -63,10 +63,10 @@ def test_the_figures_are_rates_times_costs(changes, megabytes, cores, traffic):
 @pytest.mark.parametrize(
     ("changes", "links", "files", "cores"),
     [
-        ("--nodes 3 --node-cpus 4", (32, 32), 264, 0.006),
-        ("--nodes 3 --node-cpus 8", (16, 128), 472, 0.014),
-        ("--nodes 20 --node-cpus 32", (608, 308), 2080, 0.062),
-        ("--nodes 3 --node-cpus 32 --layout single", (64, 2), 1162, 0.062),
+        ("--nodes 3 --node-cpus 4", (32, 32), 264, 0.003),
+        ("--nodes 3 --node-cpus 8", (16, 128), 472, 0.007),
+        ("--nodes 20 --node-cpus 32", (608, 308), 2080, 0.031),
+        ("--nodes 3 --node-cpus 32 --layout single", (64, 2), 1162, 0.031),
     ],
 )
 def test_the_plan_names_what_each_node_takes(changes, links, files, cores):
