@@ -512,7 +512,8 @@ pub fn write_answers(parcel: &Parcel, out: &mut Vec<u8>) {
 fn read_answers(from: &mut Reader<'_>, mut parcel: Box<Parcel>) -> Result<Box<Parcel>, Malformed> {
     let count = u32::read(from)?;
     let (start, all) = (parcel.replies.mark(), from.left());
-    parcel.replies.bytes.extend_from_slice(from.clone().take(all)?);
+    let mut rest = *from;
+    parcel.replies.bytes.extend_from_slice(rest.take(all)?);
     for _ in 0..count {
         let id = RequestId::read(from)?;
         let length = from.bytes(usize::MAX)?.len();

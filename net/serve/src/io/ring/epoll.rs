@@ -107,7 +107,7 @@ impl Epoll {
             has_doorbell: false,
             has_alarm: false,
             listeners: Vec::new(),
-            sockets: Default::default(),
+            sockets: [const { Vec::new() }; 4],
             readable: [VecDeque::new(), VecDeque::new()],
             free: [Brings::Usual, Brings::LongValues]
                 .map(|brings| brings.numbers().rev().collect()),
