@@ -29,7 +29,7 @@ use crate::message::alerts::AlertState;
 use crate::message::cluster_state::{LaneUsage, SharedClusterState};
 use crate::message::disk::{ImportLink, ImportStatus};
 use crate::message::http_numbers::HttpNumbers;
-use crate::message::inbox::{Asked, Call, Caller, Message};
+use crate::message::inbox::{Asked, Call, Caller, MESSAGES_MAX, Message};
 use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::region_sessions::RegionSession;
 use crate::message::region_status::SharedRegionStatus;
@@ -130,8 +130,13 @@ impl Lanes {
 
     /// Carries requests and wake-ups between the lanes and the proxies of the calling thread. It never ends.
     pub async fn run_courier(&self, courier: &Courier) {
-        // Without room the requests are dropped, which sends them through their sockets.
-        courier.run(|lane, requests| drop(self.0.post(lane, Message::Requests(requests)))).await;
+        // Half of an inbox is left to other messages. Requests that are dropped go through their sockets instead.
+        let post = |lane: LaneId, requests| {
+            if self.0.lines[lane.index()].inbox.waiting() < MESSAGES_MAX / 2 {
+                drop(self.0.post(lane, Message::Requests(requests)));
+            }
+        };
+        courier.run(post).await;
     }
 
     /// Publishes the state of `replicaof`. The server stays read-only until this is None.

@@ -118,3 +118,14 @@ def test_an_mset_over_several_lanes_is_all_or_nothing(port):
         assert client.execute_command("MSET", *pairs)
         assert client.mget(keys[:4]) == [b"first", b"first", large, b"last"]
         assert client.ttl(keys[0]) == -1
+
+
+def test_an_empty_transaction_may_watch_keys_of_several_lanes(port):
+    keys = [f"watched:{number}" for number in range(20)]
+    with redis.Redis(port=port, single_connection_client=True) as client, redis.Redis(port=port) as other:
+        for is_touched in (False, True):
+            client.execute_command("WATCH", *keys)
+            if is_touched:
+                other.set(keys[7], 1)
+            client.execute_command("MULTI")
+            assert client.execute_command("EXEC") == (None if is_touched else [])

@@ -390,7 +390,7 @@ impl Connection {
         self.has_nothing_pending() && !self.is_on_channel()
     }
 
-    fn has_nothing_pending(&self) -> bool {
+    pub fn has_nothing_pending(&self) -> bool {
         self.phase == Phase::Open
             && self.input.parser.is_idle()
             && self.input.is_empty()

@@ -743,7 +743,7 @@ impl LaneState {
     /// that lane may then be read before the next turn.
     pub fn finish_cut_parcel(&mut self, from: LaneId) -> bool {
         if let Some(at) = self.cut_parcels.iter().position(|(of, ..)| *of == from) {
-            let (from, parcel, next) = self.cut_parcels.swap_remove(at);
+            let (from, parcel, next) = self.cut_parcels.remove(at);
             self.run_requests(from, parcel, next);
         }
         !self.has_cut_parcel(from)

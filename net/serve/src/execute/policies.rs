@@ -1,21 +1,19 @@
 //! This module decides the consistency level of a command from its connection, its row and the classes of its keys. It also
 //! makes the checks that must precede queuing or splitting a command, so that a refusal changes nothing.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
 use ringlane_command::caching::{Job, check_key_count, check_write_across_lanes};
 use ringlane_command::{Access, CommandError, Flags, Keys};
 use ringlane_settings::LiveSettings;
-use ringlane_store::{ClassSet, ClassUses, Store};
+use ringlane_store::Store;
 
 use crate::caching::policy::{class_level, writes_through};
 use crate::execute::call::{Call, Target};
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
-use crate::message::shared::{LaneLine, Shared};
+use crate::message::shared::{LaneLine, Shared, full_classes};
 use crate::nodes::required_acks::NO_REPLICAS;
 use crate::rule::{Rule, holds};
 
@@ -110,12 +108,7 @@ fn admit(
     database: Database,
 ) -> Result<(), CommandError> {
     let Call { spec, args, .. } = *call;
-    let mut full = ClassSet(0);
-    // Each lane has its own part of `outbox-max`.
-    if store.classes().uses(ClassUses::ORIGIN_WRITES) {
-        full.0 = lanes.iter().fold(0, |all, it| all | it.full_classes.load(Ordering::Relaxed));
-    }
-    check_write_across_lanes(store, full, spec, args, database)?;
+    check_write_across_lanes(store, full_classes(lanes, store), spec, args, database)?;
     if !spec.flags.contains(Flags::SETS_NEXT) {
         return Ok(());
     }

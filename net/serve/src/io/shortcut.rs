@@ -70,7 +70,8 @@ impl Shortcut {
         let mut slot = lock(&self.0);
         slot.move_replies(input);
         slot.takes_replies = true;
-        let address = slot.lane.zip(slot.connection).filter(|_| request.len() <= BYTES_MAX);
+        let address =
+            slot.lane.zip(slot.connection).filter(|_| (1..=BYTES_MAX).contains(&request.len()));
         let Some((lane, connection)) = address else { return false };
         slot.bytes.reserve(request.len().max(USUAL_BYTES));
         slot.bytes.extend_from_slice(request);

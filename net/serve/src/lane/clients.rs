@@ -49,7 +49,7 @@ fn is_long_polling(connection: &Connection) -> bool {
 
 /// When `check_idle` may next have to close a connection that stays silent, by the steady clock.
 pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
-    if connection.is_quiet() && WaitsFor::PRIMARY.contains(connection.waits_for) {
+    if connection.has_nothing_pending() && WaitsFor::PRIMARY.contains(connection.waits_for) {
         let is_exempt = connection.is_restricted() || connection.session.is_own_import;
         let seconds = timeout_seconds.filter(|_| !is_exempt);
         return seconds.map_or(u64::MAX, |it| connection.session.active_ms + u64::from(it) * 1000);

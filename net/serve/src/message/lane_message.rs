@@ -35,6 +35,8 @@ pub struct RemoteTransaction {
     pub touched: bool,
     /// The transaction has run, but it is unknown whether its changes will survive a failover.
     pub is_unknown: bool,
+    /// Nothing has run, because a lane of the same node had no memory left.
+    pub is_refused: bool,
     /// The number of this share, if several lanes run parts of one transaction, which holds all its
     /// slots.
     pub share: Option<usize>,
@@ -61,7 +63,15 @@ impl Abandoned {
 impl RemoteTransaction {
     /// A transaction whose keys are all of one lane.
     pub fn new(coordinator: u32, watch: Option<WatchId>, commands: Box<Parcel>) -> Self {
-        Self { coordinator, commands, watch, touched: false, is_unknown: false, share: None }
+        Self {
+            coordinator,
+            commands,
+            watch,
+            touched: false,
+            is_unknown: false,
+            is_refused: false,
+            share: None,
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
-use ringlane_store::{Classes, Dictionaries, Ledger, MEMORY_FACTORS};
+use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, MEMORY_FACTORS, Store};
 
 use crate::io::ring::Waker;
 use crate::message::alerts::SharedAlerts;
@@ -90,6 +90,13 @@ impl LaneLine {
         let looked = self.taken_at_look.load(Ordering::Relaxed);
         self.taken.load(Ordering::Relaxed).wrapping_sub(looked)
     }
+}
+
+/// The classes in which one of these lanes refuses writes because its part of `outbox-max` is full.
+#[inline]
+pub fn full_classes(lanes: &[LaneLine], store: &Store) -> ClassSet {
+    let lanes = if store.classes().uses(ClassUses::ORIGIN_WRITES) { lanes } else { &[] };
+    ClassSet(lanes.iter().fold(0, |all, it| all | it.full_classes.load(Ordering::Relaxed)))
 }
 
 /// Why a doorbell was rung, from the count of its eventfd: 1 is added for messages, and `LOOK` if

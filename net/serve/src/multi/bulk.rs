@@ -8,7 +8,7 @@
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
-use ringlane_command::caching::check_write;
+use ringlane_command::caching::check_write_across_lanes;
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, Flags, Merge, RoutedKey};
 use ringlane_store::KEY_BYTES_MAX;
@@ -30,6 +30,7 @@ use crate::message::exec_options::ExecOptions;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::shared::full_classes;
 use crate::message::slots::keys::KeyList;
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
@@ -445,7 +446,8 @@ fn survey_keys(
 ) -> Result<bool, CommandError> {
     let (spec, database) = (bulk.spec, bulk.options.database);
     let (end, first) = ((bulk.next + SURVEY_KEYS.get()).min(bulk.keys()), Slot::of(bulk.key(0)));
-    let mut key_bytes = 0;
+    let lanes = if state.is_spread { &[][..] } else { &state.shared.lines };
+    let (full, mut key_bytes) = (full_classes(lanes, &state.store), 0);
     while bulk.next < end && key_bytes < SLICE_BYTES_MAX.get() {
         let words = bulk.words_of(bulk.next);
         let (args, slot) = (Args::new(&words, &[]), Slot::of(words[1]));
@@ -456,7 +458,7 @@ fn survey_keys(
         if words[1].len() > KEY_BYTES_MAX && bulk.needs_full_survey() {
             return Err(CommandError::KeyTooLong);
         }
-        check_write(&state.store, spec, args, database)?;
+        check_write_across_lanes(&state.store, full, spec, args, database)?;
         let needs_origin = is_scattered(state.store.classes(), spec, args, database);
         let bytes: usize = words[1..].iter().map(|word| word.len()).sum();
         key_bytes += words[1].len();

@@ -43,6 +43,7 @@ use crate::message::slots::{Ask, Holder, LockRequest, Release};
 use crate::message::waits::{Attempted, Number, Waits};
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::slot_acquire::Next;
+use crate::multi::transaction::discarded;
 use crate::rule::{self, Rule};
 use crate::threshold::Threshold;
 
@@ -531,7 +532,7 @@ fn refuse_if_full(state: &mut LaneState, coordinator: &mut Coordinator) -> bool 
     }
     let mut error = CommandError::OutOfMemory;
     if std::mem::take(&mut coordinator.is_transaction) {
-        error = CommandError::Text(format!("EXECABORT Transaction discarded because of: {error}"));
+        error = discarded(&error);
     }
     state.store.note_refused();
     state.stats.note_error(&error.text());

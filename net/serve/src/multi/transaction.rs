@@ -38,6 +38,13 @@ const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LONG: &str = "ERR Transaction is too long: it exceeds transaction-commands-max or \
     transaction-bytes-max";
 
+/// The reply to an EXEC that is refused for this reason.
+pub(super) fn discarded(error: &CommandError) -> CommandError {
+    let text = error.to_string();
+    let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+    CommandError::Text(format!("EXECABORT Transaction discarded because of: {reason}"))
+}
+
 impl LaneState {
     /// Keeps a command until EXEC.
     #[cold]
@@ -105,9 +112,7 @@ impl LaneState {
             return error;
         }
         self.leave_transaction(id);
-        let text = error.to_string();
-        let reason = text.strip_prefix("ERR ").unwrap_or(&text);
-        CommandError::Text(format!("EXECABORT Transaction discarded because of: {reason}"))
+        discarded(&error)
     }
 
     /// DISCARD, RESET, or the end of the connection: nothing is queued or watched any more.
@@ -359,6 +364,7 @@ impl LaneState {
         }
         if self.lacks_memory_for(&remote_transaction.commands) {
             self.store.note_refused();
+            remote_transaction.is_refused = !self.is_spread;
             return self.refuse_remote_transaction(
                 from,
                 remote_transaction,
@@ -496,6 +502,12 @@ impl LaneState {
         }
         if remote_transaction.is_unknown {
             return self.fail_remote_transaction(&remote_transaction, &UNCONFIRMED);
+        }
+        if remote_transaction.is_refused
+            && self.coordinators.under_way.get(remote_transaction.coordinator).bulk.is_none()
+        {
+            let error = discarded(&CommandError::OutOfMemory);
+            return self.fail_remote_transaction(&remote_transaction, &error);
         }
         let mut coordinator = self.coordinators.under_way.remove(remote_transaction.coordinator);
         if let Some(index) = coordinator.bulk {

@@ -38,6 +38,8 @@ pub(super) struct Inbound {
     senders: Vec<LaneId>,
     /// The lanes that were sent a block in this turn.
     recipients: Vec<LaneId>,
+    /// The last call of `read_blocks` has continued a cut parcel.
+    has_continued: bool,
 }
 
 impl Inbound {
@@ -48,6 +50,7 @@ impl Inbound {
             lookahead: Lookahead::default(),
             senders: Vec::new(),
             recipients: Vec::new(),
+            has_continued: false,
         }
     }
 
@@ -65,16 +68,17 @@ impl Lane {
             || self.peers.iter().flatten().any(|peer| !peer.receiver.is_empty())
     }
 
-    /// Reads the blocks of other lanes for as long as a batch may take, and then continues one parcel that was cut.
+    /// Reads the blocks of other lanes for as long as a batch may take. While parcels of theirs are cut, every second
+    /// call continues the one that has waited longest instead.
     pub(super) fn read_blocks(&mut self) {
         let mut cut = self.state.cut_parcels.iter().map(|(from, ..)| *from);
         let cut = cut.find(|from| from.index() < self.peers.len());
+        self.inbound.has_continued = cut.is_some() && !self.inbound.has_continued;
         self.take_blocks();
-        if !self.inbound.arrived.is_empty() {
-            self.read_arrived();
-        }
-        if let Some(from) = cut {
+        if let Some(from) = cut.filter(|_| self.inbound.has_continued) {
             self.state.finish_cut_parcel(from);
+        } else if !self.inbound.arrived.is_empty() {
+            self.read_arrived();
         }
     }
 

@@ -165,8 +165,7 @@ impl Coordinator {
 
     /// True for a command that may wait for something to take.
     pub fn may_wait(&self) -> bool {
-        let spec = self.commands.requests[0].spec;
-        !self.is_transaction && spec.flags.contains(Flags::BLOCKING)
+        !self.is_transaction && self.commands.requests[0].spec.flags.contains(Flags::BLOCKING)
     }
 
     pub(super) fn is_on_databases(&self, position: usize) -> bool {

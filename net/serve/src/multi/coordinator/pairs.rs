@@ -17,20 +17,15 @@ pub(super) fn can_travel(spec: &CommandSpec, args: Args<'_>, store: &Store) -> b
 
 /// Writes the pairs of a list. The command has been answered, so they may exceed the memory limit.
 pub(super) fn write(store: &mut Store, keys: &KeyList, traces: Traces) {
-    let passed = store.passes_limit();
+    let was_admitted = store.is_admitted();
+    let is_admitted = rule::holds(Rule::ReleaseIsNeverRefused);
+    store.set_admitted(is_admitted);
     store.set_traces(traces);
     for (key, value) in keys.pairs() {
-        // The first attempt keeps to the limit as far as evictions can.
-        if store.set(&key, value, Expiry::Never).is_err()
-            && rule::holds(Rule::ReleaseIsNeverRefused)
-        {
-            store.set_passes_limit(true);
-            store
-                .set(&key, value, Expiry::Never)
-                .expect("the system is out of memory for a slab cell");
-        }
+        let is_written = store.set(&key, value, Expiry::Never).is_ok();
+        assert!(is_written || !is_admitted, "the system is out of memory for a slab cell");
         store.queue_for_origin(&key, Some(value));
     }
     store.set_traces(Traces::default());
-    store.set_passes_limit(passed);
+    store.set_admitted(was_admitted);
 }

@@ -171,6 +171,7 @@ impl LaneState {
             let (lane, commands) = (*lane, std::mem::take(commands));
             let remote_transaction = RemoteTransaction {
                 is_unknown: false,
+                is_refused: false,
                 coordinator: index,
                 commands,
                 watch: None,
