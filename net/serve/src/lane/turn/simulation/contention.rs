@@ -9,6 +9,8 @@ use super::model::{Call, Request, Word, Words};
 const SCENARIO_SHIFT: u32 = 35;
 /// Hash tags whose slots are on two or more lanes if there are that many, and on three lanes of four.
 const TAGS: [&str; 3] = ["b", "a", "c"];
+/// A pipeline ends once it has so many requests. All clients overlap, so longer ones are often too hard to check.
+const REQUESTS_MIN: usize = 5;
 
 /// What happens besides the contention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,9 +79,9 @@ impl Contention {
         (self.slots.concat(), vec![self.list.clone()])
     }
 
-    pub fn pipeline(&mut self, requests_max: usize) -> Vec<Request> {
+    pub fn pipeline(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();
-        while requests.len() + 1 < requests_max {
+        while requests.len() < REQUESTS_MIN {
             if self.scenario == Scenario::Watching && self.random.u8(..3) > 0 {
                 let key = self.key();
                 requests.push(single(&format!("WATCH {key}")));

@@ -150,7 +150,7 @@ impl Workload {
     pub fn pipeline(&mut self) -> Vec<Request> {
         if let Some(contention) = &mut self.contention {
             if !self.kinds.contains(&Kind::Get) || self.random.bool() {
-                return contention.pipeline(REQUESTS_MAX);
+                return contention.pipeline();
             }
             // Repeated reads make lanes lend each other copies.
             let (key, _) = two_of(&mut self.random, &self.strings);
