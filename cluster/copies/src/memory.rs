@@ -469,7 +469,7 @@ mod tests {
         ] {
             let demand = |mebibytes: u64| Demand { room: mebibytes << 20, ..Demand::default() };
             let (sent, supply) = (Some((demand(900), Millis(0))), Some(Supply::default()));
-            let primary = Primary { sent, supply, has_spoken, ..Primary::default() };
+            let primary = Primary { supply, sent, has_spoken, ..Primary::default() };
             assert_eq!(
                 primary.is_due(demand(after), Millis(after_ms)),
                 is_due,

@@ -192,7 +192,7 @@ impl Settings {
                 return Err(Refusal::NotThere);
             }
             SettingsChange::Set(Setting::BalanceLoad(is_on)) => {
-                settings.balances_load = Some(is_on)
+                settings.balances_load = Some(is_on);
             }
             SettingsChange::LongLeasesEnded { version } if version != settings.version => {
                 return Err(Refusal::Stale);

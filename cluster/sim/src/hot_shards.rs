@@ -158,7 +158,7 @@ impl Run {
     fn switch_off(&mut self) -> Result<(), String> {
         self.world.set(Setting::BalanceLoad(false));
         self.run_for(20 * SECOND)?;
-        let counts = self.counts(&Vec::from_iter(self.shards()));
+        let counts = self.counts(&self.shards().collect::<Vec<_>>());
         let shifts = self.world.log.table().shifts();
         if shifts.iter().next().is_some() || counts.iter().any(|count| *count != counts[0]) {
             return Err(format!("the primaries have not returned: {counts:?}, {shifts:?}"));

@@ -54,10 +54,9 @@ impl NodeLinks {
         };
         let requests = match layout {
             Layout::Spread if !are_shared([lanes; 2]) => pairs,
-            Layout::Spread => lanes,
             // Lanes send only changes of scripts, users and settings, to the first lanes of the other nodes.
             Layout::Single if !are_shared([lanes; 2]) => 2 * lanes - 1,
-            Layout::Single => lanes,
+            Layout::Spread | Layout::Single => lanes,
         };
         Self { requests: others * requests, replication, control: others * CONTROL_CONNECTIONS }
     }

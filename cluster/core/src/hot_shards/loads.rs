@@ -135,7 +135,7 @@ impl Loads {
         let (before, fair) = (self.hosts.clone(), mean(&self.fair));
         let mut open = std::mem::take(&mut self.movable[giver]);
         open.retain(|it| mean(&it.load) >= SHARD_LOAD_MIN * fair * before[giver].lanes);
-        let mut given = Vec::new();
+        let mut handovers = Vec::new();
         while self.hosts[giver].level_with(0.0) > RELIEVED * fair
             && let Some((at, taker)) = self.best_handover(giver, &open)
         {
@@ -144,14 +144,14 @@ impl Loads {
                 self.hosts[giver].load[at] -= load;
                 self.hosts[taker].load[at] += load;
             }
-            given.push((shard, taker));
+            handovers.push((shard, taker));
         }
         let is_lower = |host: usize| {
             (0..LASTING_WINDOWS)
                 .all(|at| self.hosts[host].level_in(at) <= PEAK_MAX * before[giver].level_in(at))
         };
-        if is_lower(giver) && given.iter().all(|(_, taker)| is_lower(*taker)) {
-            return given;
+        if is_lower(giver) && handovers.iter().all(|(_, taker)| is_lower(*taker)) {
+            return handovers;
         }
         self.hosts = before;
         Vec::new()

@@ -90,6 +90,11 @@ impl LaneLine {
         let looked = self.taken_at_look.load(Ordering::Relaxed);
         self.taken.load(Ordering::Relaxed).wrapping_sub(looked)
     }
+
+    /// Whether the lane refuses writes for want of memory.
+    pub fn is_full(&self) -> bool {
+        self.full.load(Ordering::Relaxed)
+    }
 }
 
 /// The classes in which one of these lanes refuses writes because its part of `outbox-max` is full.

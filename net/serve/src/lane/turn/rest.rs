@@ -125,15 +125,14 @@ impl Lane {
 
     /// A number that changes with any traffic other than probes and reports, and all the time without a lease.
     fn activity(&self) -> u64 {
-        let (state, stats) = (&self.state, &self.state.stats);
-        let of_cluster = state
-            .nodes
-            .as_ref()
-            .map_or(0, |nodes| nodes.activity() + if nodes.may_write() { 0 } else { stats.turns });
+        let state = &self.state;
+        let of_cluster = state.nodes.as_ref().map_or(0, |nodes| {
+            nodes.activity() + if nodes.may_write() { 0 } else { state.stats.turns }
+        });
         self.rest.calls
             + self.brought()
-            + stats.writes
-            + stats.connections_received
+            + state.stats.writes
+            + state.stats.connections_received
             + state.connections.len() as u64
             + state.store.stats().evicted
             + state.live_version

@@ -383,13 +383,13 @@ impl LaneState {
         let removed = &mut self.coordinators.keys_removed;
         *removed += coordinator.groups.iter().map(|group| group.keys.len()).sum::<usize>();
         // The removal of a key that travels between regions would leave a tombstone.
-        let removes =
+        let removes_keys =
             *removed < KEYS_BETWEEN_FLUSHES.get() && !store.classes().uses(ClassUses::REGIONS);
         for (key, listed) in coordinator.groups.iter_mut().flat_map(|group| group.keys.iter_mut()) {
             if listed.check_out {
                 listed.set_outcome(store.check_out(&key));
             }
-            if removes {
+            if removes_keys {
                 store.remove(&key, Removal::Expired);
             }
         }

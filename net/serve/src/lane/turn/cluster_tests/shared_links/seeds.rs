@@ -112,7 +112,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         world.is_encrypted = seed % 2 == 1;
         world.come_to_rest();
         let owner = member(2, world.random.u16(..lanes[2]));
-        let [list, watched, cached] =
+        let [list, guarded, cached] =
             ["list", "watched", "cached"].map(|it| world.key_at(owner, it));
         let [blocked, watcher, tracker, publisher] = [(); 4].map(|()| {
             let lane = world.random.u16(..lanes[0]);
@@ -120,7 +120,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         });
         let [subscriber, changer] = [1, 2].map(|lane| world.client(member(2, lane)));
         assert_eq!(world.ask(blocked, &format!("BLPOP {list} 0")), "");
-        assert_eq!(world.ask(watcher, &format!("WATCH {watched}")), "+OK");
+        assert_eq!(world.ask(watcher, &format!("WATCH {guarded}")), "+OK");
         world.ask(subscriber, "SUBSCRIBE news");
         world.ask(tracker, "HELLO 3");
         assert_eq!(world.ask(tracker, "CLIENT TRACKING ON"), "+OK");
@@ -142,13 +142,13 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         assert_eq!(unknown, 0);
         assert_links_are_shared(&mut world, lanes);
 
-        let published: Vec<usize> =
+        let received: Vec<usize> =
             world.hear(subscriber).iter().filter_map(|it| it.parse().ok()).collect();
         // A node drops messages of other nodes while its lanes are behind, and the limit for that may be tiny too.
         let lanes_there = world.nodes.nodes[2].lanes.iter();
         let dropped: u64 = lanes_there.map(|lane| lane.state.stats.notices_dropped).sum();
-        assert!(published.is_sorted_by(|a, b| a < b), "{published:?}");
-        assert_eq!(published.len() + dropped as usize, ROUNDS);
+        assert!(received.is_sorted_by(|a, b| a < b), "{received:?}");
+        assert_eq!(received.len() + dropped as usize, ROUNDS);
         let pushes = world.hear(tracker).join(" ");
         assert!(!pushes.contains("invalidate _"), "the cache was flushed: {pushes}");
         assert!(
@@ -159,7 +159,7 @@ fn the_change_to_shared_links_is_not_noticed_by_any_client() {
         world.ask(changer, &format!("RPUSH {list} job"));
         assert_eq!(world.hear(blocked).pop().as_deref(), Some("job"));
         world.send(watcher, "MULTI");
-        world.send(watcher, &format!("INCR {watched}"));
+        world.send(watcher, &format!("INCR {guarded}"));
         assert_eq!(world.ask(watcher, "EXEC"), "+OK +QUEUED *1 :1");
         for lane in world.nodes.lanes() {
             assert_eq!(lane.state.nodes.as_ref().map(|it| it.counts().links_lost), Some(0));

@@ -34,7 +34,7 @@ impl World {
                 lane.clock.begin();
                 lane.serve();
                 send_grants(&mut lane.state);
-                lane.send_parcels();
+                lane.send_blocks();
             }
         }
         self.turns(FIRST);
