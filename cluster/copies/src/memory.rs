@@ -26,7 +26,7 @@ pub const AGAIN_MS: u64 = 100;
 const SILENT_MS: u64 = 1000;
 
 /// A change of less than the room divided by `ROOM_DIVISOR` is slight. The room of an idle node changes slightly all the
-/// time, so only primaries that send changes are told. With at least this much room, they are told every `SLIGHT_MS`.
+/// time. With at least this much room, only primaries that send changes are told of that, and only every `SLIGHT_MS`.
 const AMPLE_ROOM_BYTES: u64 = 64 << 20;
 const ROOM_DIVISOR: u64 = 64;
 const SLIGHT_MS: u64 = 1000;
@@ -330,7 +330,9 @@ impl MemoryLinks {
             let is_due = holder.reported.is_none_or(|(supply, at)| {
                 supply.done != done || (holder.wants_report && now.since(at) >= AGAIN_MS)
             });
-            let supply = (is_due || reviews).then(|| evictor.supply(holder.id)).flatten();
+            let is_reviewed =
+                reviews && holder.reported.is_some_and(|(_, at)| now.since(at) >= PROBE_MS);
+            let supply = (is_due || is_reviewed).then(|| evictor.supply(holder.id)).flatten();
             if let Some(supply) = supply.map(|supply| Supply { done, ..supply })
                 && (is_due || holder.reported.is_some_and(|(reported, _)| reported != supply))
             {
@@ -364,11 +366,12 @@ impl Primary {
         let is_urgent =
             Demand { room: sent.room, ..demand } != sent || (demand.room == 0) != (sent.room == 0);
         let is_unanswered = self.supply.is_none_or(|supply| supply.done != demand.laps);
-        let is_room_due = if demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR {
-            let is_ample = !demand.is_nearly_full && demand.room >= AMPLE_ROOM_BYTES;
-            self.has_sent_changes && (!is_ample || now.since(at) >= SLIGHT_MS)
+        let is_slight = demand.room.abs_diff(sent.room) < demand.room / ROOM_DIVISOR;
+        let is_ample = !demand.is_nearly_full && demand.room >= AMPLE_ROOM_BYTES;
+        let is_room_due = if is_slight && is_ample {
+            self.has_sent_changes && now.since(at) >= SLIGHT_MS
         } else {
-            self.has_spoken || now.since(at) >= PROBE_MS
+            self.has_spoken || (!is_slight && now.since(at) >= PROBE_MS)
         };
         is_urgent
             || self.wants_demand
