@@ -44,11 +44,13 @@ stage_simulation() {
     "$target/$profile/ringlane-cluster-sim" --regions --seeds "$simulation_seeds" --from "$from" &&
         pass "$simulation_seeds simulations of three regions from seed $from" || code=1
     TEST_NODES=100 RINGLANE_SEEDS=$((simulation_seeds / 50)) rust_tests "${workspace[@]}" --test seeds -- zones_fail many_nodes || code=1
+    RINGLANE_SEEDS=$((simulation_seeds / 50)) rust_tests "${workspace[@]}" --test seeds -- the_load_is || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --test recovery -- random_faults || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- journal::tests::crashes || code=1
     RINGLANE_SEEDS=$simulation_seeds rust_tests "${workspace[@]}" --lib -- lane::turn::stepped || code=1
     RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- cluster_tests::caching::no_seed || code=1
     RINGLANE_SEEDS=$((simulation_seeds * 4)) rust_tests "${workspace[@]}" --lib -- lane::turn::simulation::{the_,hot_,cold_} || code=1
+    RINGLANE_SEEDS=$((simulation_seeds / 10)) rust_tests "${workspace[@]}" --lib -- contending_commands shared_links::seeds || code=1
     RINGLANE_SEEDS=$((simulation_seeds / 25)) rust_tests "${workspace[@]}" --lib -- {cold,compression}::tests::model read_ahead:: || code=1
     return $code
 }

@@ -123,7 +123,7 @@ stage_lint() {
     from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
     local python=(tests/clients/python tests/packages tests/upgrade packaging) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
-        scripts/{chaos,cluster,package,release,run,soak,test} packaging/root packaging/debian/p* &&
+        scripts/{chaos,cluster,package,release,run,soak,test} perf/{http,scaling} packaging/root packaging/debian/p* &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging &&

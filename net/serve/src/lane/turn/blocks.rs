@@ -202,3 +202,6 @@ impl Lane {
         self.state.outbox.can_deliver(&self.peers)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,7 @@ use ringlane_cluster_core::wire::Malformed;
 
 use super::Transport;
 use crate::io::ring::ConnectionId;
-use crate::message::carried::{Address, Carried, Content, weight_of};
+use crate::message::carried::{Address, Carried, Content, UNSENT_BYTES_MAX, weight_of};
 use crate::message::outbox::Outbox;
 use crate::nodes::carrier::Event;
 use crate::nodes::channel::Channel;
@@ -104,7 +104,9 @@ impl Transport {
                 let peer = self.peers.add(address.peer(), now);
                 outbox.make_room(self.peers.end());
                 // The direct link may have been lost, or may still be on its way from the control plane.
-                let peer = peer.filter(|it| takes_over == self.request_link(*it).is_some());
+                let peer = peer.filter(|it| {
+                    takes_over == self.request_link(*it).is_some() && !self.has_backlog(*it)
+                });
                 let answer = if peer.is_some() { Content::Accept } else { Content::Reset };
                 self.signal(address, answer, outbox);
                 self.add_channel(peer?, Channel::new(address, flow?), address, now)
@@ -134,6 +136,9 @@ impl Transport {
 impl Transport {
     /// Asks for a peer's request link: its carrier for a channel, or else the control plane through the returned output.
     pub(super) fn connect(&mut self, to: LaneId, outbox: &mut Outbox) -> Option<Output> {
+        if self.has_backlog(to) {
+            return None;
+        }
         let peer = self.peers.get_mut(to)?;
         // A direct link that has been asked for may still arrive. A channel then takes over from it.
         let Some(path) = peer.path.filter(|_| !peer.demand.is_dialing()) else {
@@ -153,6 +158,12 @@ impl Transport {
             self.signal(address, Content::Open { takes_over }, outbox);
         }
         None
+    }
+
+    /// Whether much output waits on a direct link. A channel that took over now would stay silent behind it, and be lost.
+    fn has_backlog(&mut self, peer: LaneId) -> bool {
+        self.link_to(peer, Carries::Requests)
+            .is_some_and(|it| it.waiting() >= UNSENT_BYTES_MAX.get())
     }
 
     /// Whether a channel of this node waits for a shared link of this lane to open.
