@@ -393,7 +393,7 @@ impl LaneState {
                 store.remove(&key, Removal::Expired);
             }
         }
-        if !removes && !store.is_empty() {
+        if !removes_keys && !store.is_empty() {
             *removed = 0;
         }
         self.store.add_notices(store.take_notices());
