@@ -11,7 +11,7 @@ const IDLE_LANE_CORES: f64 = 0.001;
 const POOL_BYTES: f64 = 256.0 * 1024.0;
 
 /// The mailbox from one lane to another.
-const MAILBOX_BYTES: f64 = 512.0;
+const MAILBOX_BYTES: f64 = 1024.0;
 
 /// The most that a link keeps after it has been busy: three buffers of 64 KiB. The kernel's buffers are not included.
 const LINK_BYTES_MAX: f64 = 3.0 * 64.0 * 1024.0;

@@ -30,7 +30,7 @@ use crate::message::cluster_state::SharedClusterState;
 use crate::message::disk::Stage;
 use crate::message::mailbox;
 use crate::message::origins::OriginQueue;
-use crate::message::outbox::{MAILBOX_MESSAGES_MAX, Peer};
+use crate::message::outbox::{MAILBOX_BLOCKS_MAX, Peer};
 use crate::message::shared::{Running, Shared};
 use crate::metrics::process::allocator;
 use crate::offload::backer::Backer;
@@ -580,7 +580,7 @@ pub(crate) fn mailboxes(lanes: usize) -> Vec<Vec<Option<Peer>>> {
         let mut ends = Vec::new();
         for (to, inbox) in receivers.iter_mut().enumerate() {
             let (sender, receiver) =
-                (from != to).then(|| mailbox::channel(MAILBOX_MESSAGES_MAX)).unzip();
+                (from != to).then(|| mailbox::channel(MAILBOX_BLOCKS_MAX)).unzip();
             ends.push(sender);
             inbox.push_back(receiver);
         }

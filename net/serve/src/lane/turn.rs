@@ -40,8 +40,6 @@ use links::LinkSends;
 use push_barrier::PushBarrier;
 use relay::Relays;
 use rest::Rest;
-#[cfg(any(test, fuzzing))]
-use ringlane_base::LaneId;
 use ringlane_store::Budget;
 use sends::Tried;
 use sources::{Arrival, DeferredInput};

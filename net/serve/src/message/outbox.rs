@@ -17,7 +17,7 @@ use crate::message::relays::Relays;
 use crate::threshold::Threshold;
 
 /// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender goes on filling its next block.
-pub const MAILBOX_MESSAGES_MAX: usize = 8;
+pub const MAILBOX_BLOCKS_MAX: usize = 8;
 /// Requests in one parcel; the next opens another. As many as a batch: a lane looks at the time
 /// between two parcels.
 pub const PARCEL_REQUESTS_MAX: usize = 128;

@@ -28,7 +28,7 @@ use crate::lane::state::SLICE_US;
 use crate::memory::budget::EVICTION_UNITS;
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
 use crate::memory::trainer;
-use crate::message::outbox::MAILBOX_MESSAGES_MAX;
+use crate::message::outbox::MAILBOX_BLOCKS_MAX;
 use crate::message::scan::SLICE_KEYS;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
@@ -167,7 +167,7 @@ activities! {
         // Before other lanes learn what this turn did: they look at whether this lane is full.
         "memory" within 1 "check", due |lane| lane.state.pacer.must_update_account(), slice Lane::look_at_memory;
         "demands" within 1 "message per lane", due never, slice |lane| lane.state.exchange_demands();
-        "letters" within MAILBOX_MESSAGES_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
+        "letters" within MAILBOX_BLOCKS_MAX "blocks per lane", due Lane::can_send, slice Lane::send_blocks;
         "links" within 1 "send per link", due Lane::has_link_output, slice Lane::drive_links;
         "relays" within 1 "send per relay", due |lane| !lane.relays.due.is_empty(), slice Lane::drive_relays;
         "replies" within LISTENERS_A_TURN_MAX "subscribed connections",

@@ -13,13 +13,13 @@ use crate::io::clock;
 use crate::message::block::{Block, Cursor, Next};
 use crate::message::lane_message::{Envelope, LaneMessage};
 use crate::message::mailbox;
-use crate::message::outbox::MAILBOX_MESSAGES_MAX;
+use crate::message::outbox::MAILBOX_BLOCKS_MAX;
 use crate::threshold::Threshold;
 
 /// No further block is prepared once the blocks before it have this many requests. They take longer than a batch may.
 const REQUESTS_AHEAD_MAX: Threshold = Threshold::new(2048, 8);
 /// The most blocks of one lane that have left its mailbox and have not been read to their end.
-const OPEN_BLOCKS_MAX: Threshold = Threshold::new(MAILBOX_MESSAGES_MAX, 2);
+const OPEN_BLOCKS_MAX: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 2);
 
 struct Arrived {
     from: LaneId,

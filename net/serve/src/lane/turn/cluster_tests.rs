@@ -17,7 +17,7 @@ mod waits;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use ringlane_base::Shard;
+use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::topology::Entry;
 use ringlane_cluster_core::{Member, NodeFacts, Standing, Step, Topology};

@@ -23,13 +23,13 @@ use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::mailbox;
-use crate::message::outbox::{MAILBOX_MESSAGES_MAX, Peer};
+use crate::message::outbox::{MAILBOX_BLOCKS_MAX, Peer};
 use crate::message::shared::Shared;
 use crate::offload::helpers::OffloadHelpers;
 use crate::offload::offloads::Offloads;
 use crate::threshold::Threshold;
 
-const MAILBOX_MESSAGES: Threshold = Threshold::new(MAILBOX_MESSAGES_MAX, 4);
+const MAILBOX_BLOCKS: Threshold = Threshold::new(MAILBOX_BLOCKS_MAX, 4);
 
 /// By which way lanes reach the kernel in tests: by `io_uring`, unless the variable of the setting `io` says
 /// otherwise.
@@ -85,7 +85,7 @@ impl Node {
         alter(&mut shared);
         let shared = Arc::new(shared);
         let helpers = helpers(&shared, settings.live().databases);
-        let messages_max = MAILBOX_MESSAGES.get().next_power_of_two();
+        let messages_max = MAILBOX_BLOCKS.get().next_power_of_two();
         let mut peers: Vec<Vec<Option<Peer>>> =
             (0..count).map(|_| (0..count).map(|_| None).collect()).collect();
         for (one, other) in (0..count).flat_map(|one| (0..one).map(move |other| (one, other))) {

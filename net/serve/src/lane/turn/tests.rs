@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use ringlane_base::{HashSeed, Now};
+use ringlane_base::{HashSeed, LaneId, Now};
 use ringlane_command::Args;
 use ringlane_settings::{Machine, Settings, Sources};
 
@@ -20,7 +20,7 @@ use crate::message::block::testing::{block_of, messages_of};
 use crate::message::exec_options::ExecOptions;
 use crate::message::inbox::{Caller, MESSAGES_MAX};
 use crate::message::mailbox;
-use crate::message::outbox::MAILBOX_MESSAGES_MAX;
+use crate::message::outbox::MAILBOX_BLOCKS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::shared::Shared;
 use crate::message::slots::Release;
@@ -50,8 +50,8 @@ impl Bench {
         // More than this lane will have, so that it hands over no connection unless a test says so.
         shared.lines[1].main_connections.store(CONNECTIONS_ELSEWHERE, Ordering::Relaxed);
         let state = LaneState::new(LaneId(0), Arc::new(shared), settings, clock::now());
-        let (to_other, from_lane) = mailbox::channel(MAILBOX_MESSAGES_MAX);
-        let (to_lane, from_other) = mailbox::channel(MAILBOX_MESSAGES_MAX);
+        let (to_other, from_lane) = mailbox::channel(MAILBOX_BLOCKS_MAX);
+        let (to_lane, from_other) = mailbox::channel(MAILBOX_BLOCKS_MAX);
         let peers = vec![None, Some(Peer { sender: to_other, receiver: from_other })];
         let listeners = Listeners { listeners: Vec::new() };
         let ring = Ring::new(harness::way()).expect("the kernel allows it");

@@ -21,5 +21,5 @@ pub const HTTP: &[Metric] = metrics! {
     "alert_notices_dropped" Counter Count Process(|it| it.shared.http.notices_dropped.load(Relaxed).into()),
         "Alert notifications dropped because `alert-webhook` did not accept them or their queue was full.";
     "lane_reports_missed" Counter Count Process(|it| it.shared.http.reports_missed.load(Relaxed).into()),
-        "Number of times that a lane did not report its metrics to the HTTP thread within 4 seconds.";
+        "Number of times that a lane did not report its metrics to the HTTP server within 4 seconds.";
 };

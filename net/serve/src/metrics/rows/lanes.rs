@@ -35,8 +35,8 @@ pub const LANES: &[Metric] = metrics! {
     "requests_received" Counter Count Sum(|lane| lane.stats.requests_received),
         "Commands that other lanes have forwarded to this lane.";
     "parcels_sent" Counter Count Sum(|lane| lane.outbox.parcels_sent()),
-        "Messages sent to other lanes. A parcel of commands or replies counts as one.";
-    "parcels_received" Counter Count Sum(|lane| lane.stats.parcels_received), "Messages received from other lanes.";
+        "Blocks sent to other lanes. A block holds the commands, replies and other messages of a turn for one lane.";
+    "parcels_received" Counter Count Sum(|lane| lane.stats.parcels_received), "Blocks received from other lanes.";
     "moved" Counter Count Sum(|lane| lane.stats.moved), "MOVED replies sent by the lane.";
     "turns" Counter Count Sum(|lane| lane.stats.turns), "Turns (event loop iterations) of the lane.";
     "longest_turn_us" Gauge Microseconds Greatest(|lane| lane.stats.longest_turn_us),
@@ -83,7 +83,7 @@ pub const QUEUES: &[Metric] = metrics! {
     "inbox_refused" Counter Count Sum(|lane| line(lane).inbox.refused()),
         "Messages from other threads that were refused because a lane's inbox was full.";
     "letters_waiting" Gauge Count Sum(|lane| lane.outbox.waiting() as u64),
-        "Messages between lanes that are waiting for space in the receiver's mailbox.";
+        "Blocks between lanes that are waiting for space in the receiver's mailbox.";
     "mailboxes_full" Counter Count Sum(|lane| lane.outbox.mailboxes_full()),
         "Number of times that a lane found another lane's mailbox full.";
     "arriving_bytes" Gauge Bytes Sum(|lane| lane.intake.bytes() as u64),

@@ -8,7 +8,7 @@ use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Setup};
 use crate::message::exec_options::ExecOptions;
 use crate::message::lane_message::LaneMessage;
-use crate::message::outbox::MAILBOX_MESSAGES_MAX;
+use crate::message::outbox::MAILBOX_BLOCKS_MAX;
 use crate::message::parcel::{Request, ReturnTo};
 
 /// No lane has this connection, so answers to it are dropped.
@@ -29,7 +29,7 @@ fn turn(lane: &mut Lane) {
 fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
     let Node { shared, mut lanes } = node(2);
     let [sender, receiver] = &mut lanes[..] else { unreachable!("there are two") };
-    for _ in 0..MAILBOX_MESSAGES_MAX + 5 {
+    for _ in 0..MAILBOX_BLOCKS_MAX + 5 {
         sender.state.outbox.post(LaneId(1), LaneMessage::Late(NOBODY));
         turn(sender);
     }
@@ -39,7 +39,7 @@ fn a_lane_may_sleep_at_a_full_mailbox_and_is_woken_when_there_is_room() {
     shared.lines[0].doze.prepare_sleep();
 
     turn(receiver);
-    assert_eq!(receiver.state.stats.parcels_received, MAILBOX_MESSAGES_MAX as u64);
+    assert_eq!(receiver.state.stats.parcels_received, MAILBOX_BLOCKS_MAX as u64);
     assert!(!shared.lines[0].doze.sender_should_wake(), "the receiver has not woken it");
     assert!(sender.can_send());
     turn(sender);
