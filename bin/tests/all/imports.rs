@@ -426,7 +426,7 @@ fn the_parts_of_a_lane_keep_their_fields_to_their_modules() {
 
 /// The number of methods of `LaneState`, and of calls to them from a lower module than their own. Lower a limit when
 /// its number falls. Do not raise it: write a new feature as a type with private state (ARCHITECTURE.md).
-const LANE_METHODS_MAX: usize = 459;
+const LANE_METHODS_MAX: usize = 456;
 const UPWARD_CALLS_MAX: usize = 135;
 
 /// The position of each file's module in `WORK_MODULES`, and the file's text without its tests.

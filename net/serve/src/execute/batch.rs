@@ -23,6 +23,10 @@ const FEW_ARGS: usize = 8;
 /// as long as many commands.
 const BATCH_ARGS_MAX: Threshold = Threshold::new(384, 16);
 
+/// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
+/// a tenth of a GET.
+pub(super) const TIMED_TOGETHER_MAX: usize = 8;
+
 /// Keys of one batch whose memory is fetched ahead; more would push each other out again.
 const KEYS_FETCHED_MAX: usize = 4 * BATCH_COMMANDS_MAX;
 

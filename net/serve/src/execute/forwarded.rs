@@ -7,11 +7,12 @@ use ringlane_command::{Args, Flags, RoutedKey, Waiting};
 use ringlane_store::{Asked, KEYS_AHEAD, Store, Traces};
 
 use crate::caching::policy::writes_through;
+use crate::execute::batch::TIMED_TOGETHER_MAX;
 use crate::execute::checks::LaneChecks;
-use crate::execute::plain::TIMED_TOGETHER_MAX;
 use crate::execute::run::{run_here, run_key};
+use crate::execute::visit::Visit;
 use crate::io::clock;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
+use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use crate::lane::state::LaneState;
 use crate::message::block::is_simple;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
@@ -81,8 +82,10 @@ pub(super) fn run_alike<'a>(
             break;
         }
     }
-    state.store.set_traces(Traces::default());
-    let Some(last) = &last else { return false };
+    let Some(last) = &last else {
+        state.store.set_traces(Traces::default());
+        return false;
+    };
     let begun = std::mem::replace(ticks, clock::ticks());
     let taken = ticks.wrapping_sub(begun);
     // A slow request is sampled by `observe_request`.
@@ -94,7 +97,7 @@ pub(super) fn run_alike<'a>(
     if !(is_part(last) && from == state.lane) {
         count_run(state, from, (last, &words[(count - 1) % 2]), (count as u64, taken));
     }
-    state.hand_out_changes();
+    state.end_access();
     true
 }
 
@@ -154,7 +157,8 @@ fn count_run(
         if count > 1 {
             state.stats.count(last.spec, count - 1, 0, state.live.latency_tracking);
         }
-        state.observe_request(from, last, (ticks, words), None);
+        let visit = Visit::of(from, last, Args::new(words, &[]), state.handler_limits);
+        state.count_run(&visit, Outcome::Fine, (&ReplyBuffer::default(), Mark::default()), ticks);
     }
 }
 

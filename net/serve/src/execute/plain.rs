@@ -17,7 +17,7 @@ use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::queues::QueueId;
 use crate::cold::writers::Write;
-use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned};
+use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned, TIMED_TOGETHER_MAX};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::dispatch::options_of;
@@ -41,10 +41,6 @@ use crate::nodes::role::Role;
 use crate::nodes::state::Nodes;
 use crate::rule::{self, Rule};
 use crate::wait::key_watchers::KeyWatchers;
-
-/// Commands of one row that are timed together at most where they follow each other: reading the clock takes as long as
-/// a tenth of a GET.
-pub(super) const TIMED_TOGETHER_MAX: usize = 8;
 
 /// The cached result of the checks on the current client. It is valid until a command may have changed the client.
 struct Looked {
@@ -265,7 +261,7 @@ impl LaneState {
     #[cold]
     fn go_on_behind(&mut self, course: &Course<'_>, interrupted: &Interrupted<'_>) {
         let Interrupted { command, spec, slow_ticks } = *interrupted;
-        self.hand_out_changes();
+        self.end_access();
         if let Some(ticks) = slow_ticks {
             let mut room = ArgumentRoom::new();
             let (slices, _) = course.batch.arguments(command, course.ring, &mut room);

@@ -158,13 +158,19 @@ impl LaneState {
     /// group, unless they belong to a larger one (`visit_as_one`).
     #[inline]
     fn leave(&mut self, visit: &Visit<'_>) -> bool {
-        self.store.set_traces(Traces::default());
         self.store.set_replica_full(false);
-        self.hand_out_changes();
+        self.end_access();
         let Some(mark) = visit.options.mark else { return false };
         self.tracking.set_writer(None);
         self.remember_reads(visit.from, mark, visit.options.database, visit.spec, visit.args);
         true
+    }
+
+    /// Ends a client's access to the store, and notifies the watchers of the keys that it has changed.
+    #[inline]
+    pub(super) fn end_access(&mut self) {
+        self.store.set_traces(Traces::default());
+        self.hand_out_changes();
     }
 
     /// Finishes a command that will run again, on a helper thread or when it is unblocked. It may have removed expired
@@ -212,8 +218,7 @@ impl LaneState {
     ) -> Option<Bytes> {
         self.store.set_traces(traces);
         let found = look_up(&mut self.store, key, field);
-        self.store.set_traces(Traces::default());
-        self.hand_out_changes(); // The key may have been found to have expired.
+        self.end_access(); // The key may have been found to have expired.
         found
     }
 }
