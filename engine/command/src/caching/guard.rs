@@ -39,15 +39,19 @@ pub fn check_write_across_lanes(
     args: Args<'_>,
     database: Database,
 ) -> Result<(), CommandError> {
-    if store
-        .classes()
-        .uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES | ClassUses::SUMS | ClassUses::HOME)
-        && spec.access == Access::Write
-        && !is_unrestricted(store, spec, args)
-    {
+    if may_refuse(store, spec) && !is_unrestricted(store, spec, args) {
         return check_keys(store, full_elsewhere, spec, args, database);
     }
     Ok(())
+}
+
+/// Whether some class could make `check_write` refuse this command.
+#[inline(always)]
+pub fn may_refuse(store: &Store, spec: &CommandSpec) -> bool {
+    store
+        .classes()
+        .uses(ClassUses::ORIGIN_WRITES | ClassUses::SHARES | ClassUses::SUMS | ClassUses::HOME)
+        && spec.access == Access::Write
 }
 
 /// A quick test that spares most commands the search for their keys.

@@ -11,7 +11,7 @@ pub(crate) mod rows;
 mod throttle;
 
 pub use arguments::{NOT_UPGRADED, check_tags, no_such_class};
-pub use guard::{check_write, check_write_across_lanes};
+pub use guard::{check_write, check_write_across_lanes, may_refuse};
 pub(crate) use invalidate::refuse_job;
 pub use invalidate::{Job, check_key_count};
 pub use leases::origin_error;

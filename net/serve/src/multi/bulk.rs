@@ -8,7 +8,7 @@
 use ringlane_access::LogContext;
 use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
-use ringlane_command::caching::check_write_across_lanes;
+use ringlane_command::caching::{check_write_across_lanes, may_refuse};
 use ringlane_command::slow::FIRST_ARGS;
 use ringlane_command::{Access, Args, CommandError, CommandSpec, Flags, Merge, RoutedKey};
 use ringlane_store::KEY_BYTES_MAX;
@@ -468,7 +468,7 @@ fn survey_keys(
         bulk.survey.has_several_slots |= slot != first;
         bulk.survey.bytes += bytes;
         bulk.next += 1;
-        if slot != first && !bulk.needs_full_survey() {
+        if slot != first && !bulk.needs_full_survey() && !may_refuse(&state.store, spec) {
             return Ok(true);
         }
     }
