@@ -15,6 +15,9 @@ const PING_MS: u64 = 100;
 /// The pause between other pings. Even at a calm lane, all links to a silent node are then pinged within two seconds.
 pub const PROBE_MS: u64 = 2000 - CALM_TURN_MS_MAX - TURN_MS_MAX - PING_MS;
 
+/// The pause between pings on a link whose replies show that it works.
+const BUSY_PROBE_MS: u64 = 2000;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Probes {
     /// When one idle link to each node was last pinged.
@@ -37,6 +40,8 @@ impl Probes {
         for (member, link) in links {
             let is_due = if is_late(link) || link.is_strained() {
                 now.since(link.asked_at) >= PING_MS
+            } else if link.is_used && now.since(link.heard_at) < PROBE_MS {
+                now.since(link.asked_at) >= BUSY_PROBE_MS
             } else if link.is_used || doubted.contains(&member.node) {
                 now.since(link.asked_at) >= PROBE_MS
             } else {
