@@ -130,7 +130,9 @@ impl LaneState {
             groups::add_watched(&mut groups, &self.owners, watched);
         }
         if coordinator.writes_pairs || !watched.is_empty() {
-            groups.iter_mut().for_each(|group| group.keys.sort());
+            for group in &mut groups {
+                group.keys.sort();
+            }
         }
         if !coordinator.claims {
             let others =

@@ -51,6 +51,8 @@ pub struct SlotAcquire {
     /// The next lane to ask: the slots of those before it are taken.
     next: usize,
     ask: Ask,
+    /// How it asks at each fresh start. A command that only tried again would lose to those that queue for its slots.
+    first_ask: Ask,
     rounds: usize,
     permission: Permission,
     /// `Ask::Try` goes to all remaining lanes at once.
@@ -69,6 +71,7 @@ impl SlotAcquire {
             lanes,
             next: 0,
             ask,
+            first_ask: ask,
             rounds: 0,
             permission: Permission::None,
             is_at_once: false,
@@ -173,7 +176,7 @@ impl SlotAcquire {
             (Ask::Look, Answer::Free) => {
                 self.next = 0;
                 if self.rounds < ROUNDS_MAX.get() {
-                    self.ask = Ask::Try;
+                    self.ask = self.first_ask;
                 } else {
                     (self.ask, self.permission) = (Ask::Wait, Permission::Wanted);
                     self.is_at_once = false;
@@ -731,6 +734,6 @@ mod tests {
         assert_eq!(slot_acquire.answered(Answer::NotFree), 0..1);
         assert_eq!((slot_acquire.next(), slot_acquire.taken()), (Next::Ask(1, Ask::Look), 0..0));
         assert_eq!(slot_acquire.answered(Answer::Free), 0..0);
-        assert_eq!(slot_acquire.next(), Next::Ask(0, Ask::Try));
+        assert_eq!(slot_acquire.next(), Next::Ask(0, Ask::Wait));
     }
 }

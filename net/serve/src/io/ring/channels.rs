@@ -111,7 +111,7 @@ enum Probe {
 #[derive(Default)]
 pub struct Channels {
     bundles: Slab<Bundle>,
-    channels: Slab<Channel>,
+    table: Slab<Channel>,
     places: HashMap<ConnectionId, usize>,
     /// The place of the trunk that takes new channels.
     current: Option<usize>,
@@ -219,7 +219,7 @@ impl Channels {
     }
 
     fn add_channel(&mut self, trunk: usize, number: u32) -> Socket {
-        let place = self.channels.insert(Channel {
+        let place = self.table.insert(Channel {
             id: None,
             trunk: Some(trunk),
             number,
@@ -263,7 +263,7 @@ impl Channels {
     /// Returns the ids of the channels whose trunks are not encrypted.
     pub fn plain(&self) -> impl Iterator<Item = ConnectionId> {
         let plain = self.bundles.iter().filter(|(_, it)| !it.trunk.socket().is_encrypted());
-        plain.flat_map(|(_, it)| it.places.values()).filter_map(|place| self.channels[*place].id)
+        plain.flat_map(|(_, it)| it.places.values()).filter_map(|place| self.table[*place].id)
     }
 
     /// Whether the kernel has everything that the channels have sent.
@@ -276,7 +276,7 @@ impl Channels {
 /// the id of a channel.
 impl Channels {
     pub(super) fn register(&mut self, id: ConnectionId, place: usize) {
-        self.channels[place].id = Some(id);
+        self.table[place].id = Some(id);
         self.places.insert(id, place);
     }
 
@@ -288,21 +288,21 @@ impl Channels {
 
     fn remove_channel(&mut self, place: usize) {
         self.write(place, Frame::Close);
-        let Channel { trunk, number, .. } = self.channels.remove(place);
+        let Channel { trunk, number, .. } = self.table.remove(place);
         if let Some(trunk) = trunk {
             self.bundles[trunk].places.remove(&number);
         }
     }
 
     pub(super) fn receive(&mut self, place: usize) {
-        self.channels[place].is_receiving = true;
+        self.table[place].is_receiving = true;
         self.granting.push(place);
         self.report_end(place);
     }
 
     pub(super) fn cancel_receive(&mut self, id: ConnectionId) -> bool {
         let Some(&place) = self.places.get(&id) else { return false };
-        if std::mem::take(&mut self.channels[place].is_receiving) {
+        if std::mem::take(&mut self.table[place].is_receiving) {
             self.complete(Token::Receive(id), -libc::ECANCELED);
         }
         true
@@ -322,7 +322,7 @@ impl Channels {
         pieces: impl IntoIterator<Item = &'a [u8]>,
         waits: bool,
     ) {
-        let channel = &mut self.channels[place];
+        let channel = &mut self.table[place];
         let bundle = channel.trunk.map(|trunk| &mut self.bundles[trunk]);
         let Some(bundle) = bundle.filter(|it| it.trunk.can_send()) else {
             return self.complete(Token::Send(id), -libc::EPIPE);
@@ -364,7 +364,7 @@ impl Channels {
     }
 
     fn write(&mut self, place: usize, frame: Frame<'_>) {
-        let Channel { trunk, number, .. } = self.channels[place];
+        let Channel { trunk, number, .. } = self.table[place];
         if let Some(trunk) = trunk {
             self.bundles[trunk].trunk.write(number, frame);
         }
@@ -376,7 +376,7 @@ impl Channels {
 
     /// Ends a send that waits, if the channel still exists and has one.
     fn end_send(&mut self, place: usize, error: i32) {
-        if let Some(channel) = self.channels.get_mut(place)
+        if let Some(channel) = self.table.get_mut(place)
             && std::mem::take(&mut channel.is_sending)
             && let Some(id) = channel.id
         {
@@ -386,7 +386,7 @@ impl Channels {
 
     /// Ends the receive of a channel to which no more data comes.
     fn report_end(&mut self, place: usize) {
-        let channel = &mut self.channels[place];
+        let channel = &mut self.table[place];
         if let (Some(id), Some(result)) = (channel.id, channel.end)
             && std::mem::take(&mut channel.is_receiving)
         {
@@ -396,7 +396,7 @@ impl Channels {
 
     /// Separates a channel from its trunk. Its receive ends with this result, and its sends fail.
     fn detach(&mut self, place: usize, result: i32) {
-        let channel = &mut self.channels[place];
+        let channel = &mut self.table[place];
         channel.trunk = None;
         channel.end.get_or_insert(result);
         self.report_end(place);
@@ -439,7 +439,7 @@ impl Channels {
     }
 
     fn grant(&mut self, place: usize) {
-        let Some(channel) = self.channels.get_mut(place).filter(|it| it.is_receiving) else {
+        let Some(channel) = self.table.get_mut(place).filter(|it| it.is_receiving) else {
             return;
         };
         let wanted = std::mem::take(&mut channel.wanted);
@@ -544,20 +544,20 @@ impl Channels {
             }
             // The channel has been closed here, which its peer did not know yet.
             (Frame::Pong, _) | (_, None) => {}
-            (_, Some(place)) if self.channels[place].id.is_none() => return Ok(false),
+            (_, Some(place)) if self.table[place].id.is_none() => return Ok(false),
             (Frame::Data(bytes), Some(place)) => return self.deliver(place, bytes),
             (Frame::Credit(bytes), Some(place)) => {
-                let channel = &mut self.channels[place];
+                let channel = &mut self.table[place];
                 channel.credit = channel.credit.saturating_add(bytes as usize);
                 channel.has_asked = false;
                 self.end_send(place, libc::EAGAIN);
             }
             (Frame::Wants(bytes), Some(place)) => {
-                self.channels[place].wanted = bytes as usize;
+                self.table[place].wanted = bytes as usize;
                 self.granting.push(place);
             }
             (Frame::End, Some(place)) => {
-                self.channels[place].end.get_or_insert(0);
+                self.table[place].end.get_or_insert(0);
                 self.report_end(place);
             }
             (Frame::Close, Some(place)) => {
@@ -577,7 +577,7 @@ impl Channels {
         if !self.has_buffer() {
             return Ok(false);
         }
-        let channel = &mut self.channels[place];
+        let channel = &mut self.table[place];
         let (Some(id), None, Some(granted)) =
             (channel.id, channel.end, channel.granted.checked_sub(bytes.len()))
         else {

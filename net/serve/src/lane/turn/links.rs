@@ -253,7 +253,7 @@ impl Lane {
         for (id, due) in due.unwrap_or_default() {
             match due {
                 Due::Probe => {
-                    self.state.nodes.iter_mut().for_each(|nodes| nodes.transport_mut().probe(id))
+                    self.state.nodes.iter_mut().for_each(|nodes| nodes.transport_mut().probe(id));
                 }
                 Due::End => self.lose_link(id),
             }

@@ -210,7 +210,9 @@ impl LaneState {
         if rule::holds(Rule::CopyAtLastRelease) {
             self.stream.release_part(held, freed, release.ticket, &mut self.store);
         } else {
-            held.iter().for_each(|slot| self.store.unpin(*slot));
+            for slot in held {
+                self.store.unpin(*slot);
+            }
             self.stream.release(held, release.ticket, &mut self.store);
             held.iter().filter(|slot| !freed.contains(slot)).for_each(|slot| self.store.pin(*slot));
         }

@@ -162,9 +162,10 @@ fn every_stream_arrives_whole_beside_one_that_is_not_read() {
             }
             end.accept();
             end.channels.set_room([Room::Ample, Room::Crowded, Room::Short][random.usize(..3)]);
-            for place in 0..end.channels.channels.len() {
+            let open = end.channels.table.len();
+            for (place, stream) in streams[side].iter_mut().enumerate().take(open) {
                 let reads = place > 0 && random.u8(..8) > 0;
-                streams[side][place].act(&mut end.channels, place, text(place), reads);
+                stream.act(&mut end.channels, place, text(place), reads);
             }
             ends[1 - side].wire = arriving;
         }

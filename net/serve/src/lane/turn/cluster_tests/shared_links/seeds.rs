@@ -183,7 +183,8 @@ fn a_write_runs_at_most_once_and_in_order_when_links_break_before_during_and_aft
             }
             if world.random.u8(..3) == 0 {
                 let member = world.any_member();
-                let links: Vec<_> = world.links(member).iter().map(|it| it.id()).collect();
+                let links: Vec<_> =
+                    world.links(member).iter().map(crate::nodes::link::Link::id).collect();
                 if let Some(id) = world.random.choice(links) {
                     world.lane(member).lose_link(id);
                 }
