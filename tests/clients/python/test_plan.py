@@ -45,7 +45,7 @@ def refusal(options, costs=SAMPLE):
         ("--copies 1", 200, 0.91, (12, 0, 0)),
         ("--expiring 50% --pipeline 8", 501, 0.29, (12, 2.4, 0)),
         ("--clients plain", 480, 1.19, (12, 10.4, 0)),
-        ("--clients plain --layout single --node-cpus 2", 496.575936, 1.218, (12, 10.4, 0)),
+        ("--clients plain --layout single --node-cpus 2", 496.579008, 1.218, (12, 10.4, 0)),
         ("--requests 0.3m --regions 3", 528, 1.21, (12, 7.2, 2.4)),
         ("--requests 0.3m --regions 3 --region-mode invalidate", 504, 1.21, (12, 3.2, 0.4)),
         ("--requests 0.3m --regions 3 --region-mode local", 480, 0.99, (12, 2.4, 0)),
@@ -74,7 +74,7 @@ def test_the_plan_names_what_each_node_takes(changes, links, files, cores):
     node, lanes = found["each-node"], found["lanes-per-node"]
     assert (node["request-links"], node["replication-links"], node["open-files"]) == (*links, files)
     assert node["idle-cpu-cores"] == pytest.approx(cores)
-    assert node["idle-memory-bytes"] == 15e6 + lanes * (5e6 + 256 * 1024 + 512 * (lanes - 1))
+    assert node["idle-memory-bytes"] == 15e6 + lanes * (5e6 + 256 * 1024 + 1024 * (lanes - 1))
     assert node["link-memory-bytes"] == 1024 * (192 * sum(links) + lanes**2 * (found["nodes"] - 1))
 
 
