@@ -35,8 +35,28 @@ def use_all_pairs_of_lanes(port, lanes):
             assert client.mget(values) == list(values.values())
 
 
-@pytest.mark.parametrize("is_plain", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_unequal_nodes_share_links_and_keep_each_write_through_a_kill(tmp_path, is_plain):
+def use_all_lanes(cluster):
+    for port, lanes in zip(cluster.ports, LANES, strict=True):
+        use_all_pairs_of_lanes(port, lanes)
+
+
+def check_numbers_of_links(cluster):
+    """This takes a minute, after which the replication links of the bootstrap have closed."""
+
+    def has_all_links():
+        use_all_lanes(cluster)
+        return [total(port, "links") for port in cluster.ports] == [16, 23, 23]
+
+    until(has_all_links)
+    for pair, links in zip(itertools.combinations(cluster.ports, 2), LINKS, strict=True):
+        assert 0 <= len(sockets_between(cluster, *pair)) - links <= CONTROL_CONNECTIONS_MAX
+
+
+@pytest.mark.parametrize(
+    ("is_plain", "counts_links"),
+    [(True, False), *(pytest.param(is_plain, True, marks=pytest.mark.long) for is_plain in (True, False))],
+)
+def test_unequal_nodes_share_links_and_keep_each_write_through_a_kill(tmp_path, is_plain, counts_links):
     # With one copy there are no replication links.
     settings = {"copies": 1, "maxmemory": "512mb"}
     if not is_plain:
@@ -49,14 +69,9 @@ def test_unequal_nodes_share_links_and_keep_each_write_through_a_kill(tmp_path, 
             cluster.wait_until_replicated(port)
         until(lambda: cluster.status()["protocol"] >= 4)
 
-        def has_all_links():
-            for port, lanes in zip(cluster.ports, LANES, strict=True):
-                use_all_pairs_of_lanes(port, lanes)
-            return [total(port, "links") for port in cluster.ports] == [16, 23, 23]
-
-        until(has_all_links)
-        for pair, links in zip(itertools.combinations(cluster.ports, 2), LINKS, strict=True):
-            assert 0 <= len(sockets_between(cluster, *pair)) - links <= CONTROL_CONNECTIONS_MAX
+        use_all_lanes(cluster)
+        if counts_links:
+            check_numbers_of_links(cluster)
 
         with connect(large) as client:
             client.flushall()
