@@ -116,6 +116,8 @@ pub struct Connection {
     pub tracking: Option<Box<Tracking>>,
     /// Another connection has its invalidations sent here.
     pub pinned: bool,
+    /// The client has published to other nodes. From another lane, its next messages could overtake those on their way.
+    pub has_published: bool,
     /// Set once the client is relayed to the primary.
     pub upstream: Option<Box<Upstream>>,
 }
@@ -153,6 +155,7 @@ impl Connection {
             monitor: false,
             tracking: None,
             pinned: false,
+            has_published: false,
             upstream: None,
         }
     }
@@ -387,7 +390,7 @@ impl Connection {
 
     /// True if the connection may move to another lane now.
     pub fn is_quiet(&self) -> bool {
-        self.has_nothing_pending() && !self.is_on_channel()
+        self.has_nothing_pending() && !self.is_on_channel() && !self.has_published
     }
 
     pub fn has_nothing_pending(&self) -> bool {

@@ -95,6 +95,7 @@ pub fn publish(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'
     post_to_other_nodes(state.nodes.as_deref(), &message, &mut state.outbox);
     let sequencer = state.pubsub.sequencer_of(&message);
     let connection = state.connections.get(id).expect("its command is running");
+    connection.has_published |= state.is_spread;
     // A publisher that is also a subscriber must get its reply before the message, so it reserves a place first.
     if sequencer == state.lane
         && connection.listening.is_none()

@@ -7,7 +7,8 @@ use ringlane_cluster_core::interface::Carries;
 use super::world::World;
 use crate::lane::turn::harness::member;
 
-const SEEDS: u64 = 6;
+/// In seed 12, the lane of the publisher has too many connections.
+const SEEDS: u64 = 13;
 const ROUNDS: usize = 120;
 const STEPS_A_ROUND: usize = 25;
 const WRITERS: usize = 8;
