@@ -163,7 +163,7 @@ impl Transport {
     /// Whether much output waits on a direct link. A channel that took over now would stay silent behind it, and be lost.
     fn has_backlog(&mut self, peer: LaneId) -> bool {
         self.link_to(peer, Carries::Requests)
-            .is_some_and(|it| it.waiting() >= UNSENT_BYTES_MAX.get())
+            .is_some_and(|it| it.waiting() >= UNSENT_BYTES_MAX.usual())
     }
 
     /// Whether a channel of this node waits for a shared link of this lane to open.
