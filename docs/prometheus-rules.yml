@@ -155,6 +155,38 @@ groups:
         annotations:
           summary: "A TLS certificate expires soon or has expired; the value is the seconds left."
           description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneOrigins
+        expr: ringlane_origins_failing >= 1
+        for: 10s
+        labels:
+          severity: warning
+        annotations:
+          summary: "An origin fails or refuses all calls; CLASS ORIGINS gives the cause."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneOutbox
+        expr: ringlane_oldest_undelivered_seconds_seconds >= 30
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes are piling up for an origin; the value is the seconds for which the oldest has waited."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneOriginRefusals
+        expr: ringlane_origin_refused_writes >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "An origin has refused acknowledged writes; CLASS REFUSED lists them, to be retried or discarded."
+          description: "{{ $labels.instance }}: {{ $value }}"
+      - alert: RinglaneDroppedWrites
+        expr: increase(ringlane_origin_dropped_writes_total[5m]) >= 1
+        for: 0s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Acknowledged writes will never reach their origin, because the list of refused writes was full or a flush removed them."
+          description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneRegionLinks
         expr: ringlane_region_links_down >= 1
         for: 30s

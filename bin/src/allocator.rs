@@ -3,7 +3,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::ffi::{c_char, c_int};
+use std::ffi::{CStr, c_char, c_int};
 use std::sync::OnceLock;
 
 use ringlane_serve::{Allocator, AllocatorUsage};
@@ -26,13 +26,18 @@ const OPTIONS: &[u8] = b"background_thread:true,dirty_decay_ms:500,muzzy_decay_m
 pub static MALLOC_CONF: Option<&'static c_char> = Some(unsafe { &*OPTIONS.as_ptr().cast() });
 
 /// The pseudo-index of jemalloc's `arena.<i>.purge` that means every arena (`MALLCTL_ARENAS_ALL`).
-const PURGE_ALL: &[u8] = b"arena.4096.purge\0";
+const PURGE_ALL: &CStr = c"arena.4096.purge";
 
 /// Tells the store and the statistics how this process allocates. Called once, first of all.
 pub fn introduce() {
     ringlane_store::set_size_class(size_class);
     ringlane_store::set_defrag(DefragHooks { is_sparse, bypass_cache });
-    ringlane_serve::set_allocator(Allocator { name: "jemalloc-5.3.1", usage, purge });
+    ringlane_serve::set_allocator(Allocator {
+        name: "jemalloc-5.3.1",
+        usage,
+        purge,
+        flush_thread_cache,
+    });
 }
 
 /// Restarts the allocator's background threads, which do not survive a fork.
@@ -237,18 +242,18 @@ fn usage() -> AllocatorUsage {
 }
 
 fn purge() {
+    control(PURGE_ALL);
+}
+
+fn flush_thread_cache() {
+    control(c"thread.tcache.flush");
+}
+
+/// Runs a control of jemalloc that neither reads nor writes a value. If it fails, free memory stays where it is.
+fn control(name: &CStr) {
     let (none, no_length) = (std::ptr::null_mut(), std::ptr::null_mut());
-    // SAFETY: the name ends in a zero byte; this control neither reads nor writes a value. A
-    // failure leaves the pages to the background thread.
-    unsafe {
-        tikv_jemalloc_sys::mallctl(
-            PURGE_ALL.as_ptr().cast(),
-            none,
-            no_length,
-            std::ptr::null_mut(),
-            0,
-        );
-    }
+    // SAFETY: the name ends in a zero byte, and no value is passed.
+    unsafe { tikv_jemalloc_sys::mallctl(name.as_ptr(), none, no_length, std::ptr::null_mut(), 0) };
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use ringlane_settings::Settings;
 use crate::background::Background;
 use crate::cluster::node::{self, Node};
 use crate::ending::{PidFile, SignalHandler};
+use crate::lane_count;
 use crate::limits;
 use crate::logs::Destination;
 use crate::mapped;
@@ -37,6 +38,7 @@ pub fn serve(
     let origins = Origins::new(start.origins)?;
     log_ineffective_settings(settings);
     limits::check_machine(settings)?;
+    lane_count::warn_if_too_many(settings);
     limits::raise(settings, start.lanes)?;
     // Before any thread starts, since threads inherit what is blocked.
     let signals = Signals::block();

@@ -12,7 +12,8 @@ pub fn probe(root: &Path) -> Machine {
     let groups = Groups::of(root);
     // A lane that has less than a CPU is put to sleep for the rest of each period, so parts of CPUs get no lane.
     let cpus = (usable_cores(root) as usize).max(1);
-    let memory_bytes = groups.memory_limit().into_iter().chain(host_memory(root)).min();
+    let host_bytes = bytes_in(&root.join("proc/meminfo"), "MemTotal");
+    let memory_bytes = groups.memory_limit().into_iter().chain(host_bytes).min();
     Machine { cores, cpus, memory_bytes: memory_bytes.unwrap_or(MEMORY_UNKNOWN) }
 }
 
@@ -32,10 +33,10 @@ fn allowed_cores() -> Vec<usize> {
     if cores.is_empty() { vec![0] } else { cores }
 }
 
-/// `MemTotal` in bytes.
-fn host_memory(root: &Path) -> Option<u64> {
-    let text = fs::read_to_string(root.join("proc/meminfo")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+/// A field of a file such as `/proc/meminfo`, in bytes.
+pub fn bytes_in(path: &Path, field: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     kibibytes.checked_mul(1024)
 }
@@ -153,16 +154,16 @@ fn mount_of<'a>(mounts: &'a str, controller: Option<&str>) -> Option<(&'a str, &
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use super::*;
 
     /// A made-up host in a directory of its own.
-    struct Host(PathBuf);
+    pub struct Host(pub PathBuf);
 
     impl Host {
-        fn new(files: &[(&str, &str)]) -> Self {
+        pub fn new(files: &[(&str, &str)]) -> Self {
             static COUNT: AtomicU32 = AtomicU32::new(0);
             let number = COUNT.fetch_add(1, Ordering::Relaxed);
             let name = format!("ringlane-machine-{}-{number}", std::process::id());

@@ -5,6 +5,7 @@
 //! line on standard error and exits with 1.
 
 mod address;
+mod address_space;
 mod allocator;
 mod arguments;
 mod background;
@@ -15,6 +16,7 @@ mod cluster;
 mod columns;
 mod ending;
 mod import;
+mod lane_count;
 mod limits;
 mod logs;
 mod machine;
@@ -37,6 +39,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use address_space::AddressSpace;
 use arguments::{Given, Request};
 use background::Background;
 use ringlane_settings::{Settings, Sources};
@@ -97,18 +100,19 @@ fn run() -> Result<(), String> {
     if let Some(name) = sources.unknown_variables().first() {
         return Err(format!("the variable {name} is not a setting; see `ringlane --help`"));
     }
-    let settings = load(&sources)?;
+    let mut machine = machine::probe(Path::new("/"));
+    let address_space = AddressSpace::probe(&mut machine, &sources)?;
+    let settings = Settings::load(machine, &sources).map_err(|error| error.to_string())?;
     // systemd follows the process that it started.
     let background = (settings.start().daemonize && !systemd::waits())
         .then(Background::enter)
         .transpose()
         .map_err(|error| format!("cannot daemonize: {error}"))?;
     let logs = logs::install(&settings)?;
+    if let Some(address_space) = address_space {
+        address_space.apply(&settings);
+    }
     boot::serve(&Arc::new(settings), logs, background)
-}
-
-fn load(sources: &Sources) -> Result<Settings, String> {
-    Settings::load(machine::probe(Path::new("/")), sources).map_err(|error| error.to_string())
 }
 
 /// Collects the sources of settings, and reads the settings file if one is named.

@@ -88,6 +88,19 @@ fn give_back_all() {
     }
 }
 
+/// Maps memory. If the system refuses, the mappings that wait may be in the way, so it tries again without them.
+fn with_retry(map: impl Fn() -> *mut libc::c_void) -> *mut libc::c_void {
+    let start = map();
+    if start != libc::MAP_FAILED {
+        return start;
+    }
+    while WAITING_BYTES.load(Ordering::Relaxed) > 0 {
+        give_back_all();
+        std::thread::yield_now();
+    }
+    map()
+}
+
 /// # Safety
 /// The mapping is no longer in use.
 unsafe fn unmap(header: NonNull<Header>, bytes: usize) {
@@ -116,7 +129,7 @@ pub fn allocate(layout: Layout) -> *mut u8 {
     debug_assert!(is_mapped(layout));
     let bytes = mapping_bytes(layout.size());
     // SAFETY: a private anonymous mapping at an address of the kernel's choice.
-    let start = unsafe {
+    let start = with_retry(|| unsafe {
         libc::mmap(
             std::ptr::null_mut(),
             bytes,
@@ -125,7 +138,7 @@ pub fn allocate(layout: Layout) -> *mut u8 {
             -1,
             0,
         )
-    };
+    });
     if start == libc::MAP_FAILED {
         return std::ptr::null_mut();
     }
@@ -190,7 +203,8 @@ pub unsafe fn resize(pointer: *mut u8, bytes: usize) -> *mut u8 {
         if wanted == held {
             return pointer;
         }
-        let moved = libc::mremap(header.as_ptr().cast(), held, wanted, libc::MREMAP_MAYMOVE);
+        let moved =
+            with_retry(|| libc::mremap(header.as_ptr().cast(), held, wanted, libc::MREMAP_MAYMOVE));
         if moved == libc::MAP_FAILED {
             return std::ptr::null_mut();
         }

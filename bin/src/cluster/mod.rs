@@ -12,6 +12,7 @@
 pub mod arguments;
 pub mod command;
 pub mod node;
+mod origins;
 mod report;
 mod settings;
 mod target;

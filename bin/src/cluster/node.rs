@@ -14,6 +14,7 @@ use ringlane_http::ClusterStatus;
 use ringlane_serve::{Adoption, Lanes, Server, Stopper};
 use ringlane_settings::{ClusterSettings, Settings, StartSettings};
 
+use super::origins::NodeOrigins;
 use super::settings::{NodeSettings, derived_hash_seed};
 
 /// How often the progress of a handover is checked.
@@ -67,6 +68,7 @@ pub fn options(
         weight: cluster.weight,
         layout: Layout::named(cluster.layout).filter(|_| settings.was_layout_given()),
         standalone_keys: None,
+        origins: None,
     };
     let has_cluster = has_cluster(&options).map_err(|error| error.to_string())?;
     let facts = find_start_facts(&options).map_err(|error| error.to_string())?;
@@ -122,6 +124,7 @@ impl Node {
         options.address.lane_port = first_of_run(server.lane_ports());
         options.address.tls_lane_port = first_of_run(server.tls_lane_ports());
         let lanes = server.lanes();
+        options.origins = Some(Arc::new(NodeOrigins(lanes.clone())));
         let handle = ringlane_cluster_control::start(options, Arc::new(lanes.clone()))
             .map_err(|error| error.to_string())?;
         let (leadership, observer) = (handle.leadership(), handle.observer());

@@ -1,6 +1,7 @@
 //! Formats the status of a cluster as text: a summary line, a table of the nodes, notes, the hottest shards and warnings.
 //! `docs/cluster.md` explains this output to operators and must follow any change to it.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use ringlane_cluster_control::{
@@ -62,7 +63,8 @@ fn warnings(status: &Status) -> Vec<String> {
     all.map(|warning| format!("! {warning}")).collect()
 }
 
-/// Returns the cluster's id, its layout, copies, zones and capacity, its plain links, and the nodes that its upgrade waits for.
+/// Returns the cluster's id, its layout, copies, zones and capacity, the state of its origins, its plain links, and the
+/// nodes that its upgrade waits for.
 fn notes(status: &Status) -> Vec<String> {
     let id = status.cluster.iter().map(|id| format!("The cluster's id is {id}."));
     let capacity = status.capacity.iter().map(|capacity| {
@@ -82,6 +84,7 @@ fn notes(status: &Status) -> Vec<String> {
         .chain(zone_note(status))
         .chain(balance_note(status))
         .chain(capacity)
+        .chain(origin_notes(status))
         .chain(plain)
         .chain(upgrade)
         .collect()
@@ -130,6 +133,21 @@ fn zone_note(status: &Status) -> Option<String> {
         "not survive the loss of a zone"
     };
     Some(format!("The cluster would {verdict} ({}).", names.join(", ")))
+}
+
+/// Names the failing origins, and counts the writes of all nodes that origins have not taken.
+fn origin_notes(status: &Status) -> impl Iterator<Item = String> {
+    let of_nodes = || status.nodes.iter().map(|node| &node.origins);
+    let failing: BTreeSet<&str> =
+        of_nodes().flat_map(|it| &it.failing).map(String::as_str).collect();
+    let failing: Vec<&str> = failing.into_iter().collect();
+    let failing = (!failing.is_empty())
+        .then(|| format!("These origins are failing: {}.", failing.join(", ")));
+    let undelivered: u64 = of_nodes().map(|it| it.undelivered_writes).sum();
+    let refused: u64 = of_nodes().map(|it| it.refused_writes).sum();
+    let writes = (undelivered + refused > 0)
+        .then(|| format!("Writes to origins: {undelivered} undelivered, {refused} refused."));
+    failing.into_iter().chain(writes)
 }
 
 fn balance_note(status: &Status) -> Option<String> {
@@ -258,6 +276,8 @@ fn problems(status: &Status) -> Vec<String> {
     let links = links.map(|[one, other]| format!("{one} and {other} cannot reach each other."));
     let journals = status.nodes_without_journal.iter();
     let journals = journals.map(|address| format!("{address} runs without its journal."));
+    let alerts = status.alerts.iter().filter(|alert| alert.degrades);
+    let alerts = alerts.map(|alert| format!("The alert {} is firing.", alert.name));
     let ShardsStatus { total, led, whole, moving, down } = status.shards;
     let counts = [
         (down.max(total.saturating_sub(led)), ["has", "have"], "no primary"),
@@ -270,7 +290,7 @@ fn problems(status: &Status) -> Vec<String> {
     });
     let leader = (!status.is_from_leader()).then(|| SILENT_LEADER.to_owned());
     let causes = leader.into_iter().chain(nodes).chain(links).chain(journals);
-    causes.chain(shards).chain(stale_reads(status)).collect()
+    causes.chain(shards).chain(stale_reads(status)).chain(alerts).collect()
 }
 
 /// Says what a node without a lease still answers.

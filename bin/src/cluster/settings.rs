@@ -13,7 +13,7 @@ use ringlane_cluster_control::{
 use ringlane_settings::{
     Catalog, Id, LiveSettings, OriginKind, OriginSettings, ROWS, Secret, Settings,
 };
-use ringlane_store::Classes;
+use ringlane_store::{Class, Classes};
 use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
 
@@ -31,6 +31,8 @@ pub struct NodeSettings {
     classes: Classes,
     encoded_catalog: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
+    /// See `LiveOptions::configured_protocols`.
+    protocols: [u16; 2],
     /// The origins as nodes compare them.
     origins: String,
     cores: f64,
@@ -56,7 +58,11 @@ impl NodeSettings {
             .map(|users| UsersChange::of_all(0, users).ok_or_else(too_large));
         let cores = machine::usable_cores(Path::new("/"));
         let (users, origins) = (users.transpose()?, describe(&settings.start().origins));
-        Ok(Self { settings, last, classes, encoded_catalog, users, origins, cores })
+        let protocols = [
+            classes.all().iter().map(Class::protocol).fold(3, u16::max),
+            settings.live().users.iter().map(|user| user.protocol()).fold(3, u16::max),
+        ];
+        Ok(Self { settings, last, classes, encoded_catalog, users, protocols, origins, cores })
     }
 }
 
@@ -145,6 +151,10 @@ impl LiveOptions for NodeSettings {
 
     fn configured_users(&self) -> Option<UsersChange> {
         self.users.clone()
+    }
+
+    fn configured_protocols(&self) -> [u16; 2] {
+        self.protocols
     }
 
     fn differing_users(&self, cluster: &ClusterUsers) -> Vec<String> {

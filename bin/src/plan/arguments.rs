@@ -7,7 +7,8 @@ use ringlane_cluster_control::Layout;
 use ringlane_cluster_control::capacity::{LANES_MAX, Resources};
 
 use super::Planning;
-use super::model::{Deployment, RegionMode, Workload};
+use super::model::Deployment;
+use super::workload::{RegionMode, Workload};
 
 const AFTER_HELP: &str = "\
 Prints the fewest nodes that stay below 80% of their memory and 60% of their CPU and bandwidth after the loss of a node \
@@ -16,7 +17,8 @@ end in kb, mb, gb or tb for powers of 1024. docs/capacity.md describes the model
 
 Examples:
   ringlane plan --items 50m --value-size 300 --requests 200k
-  ringlane plan --data 1tb --value-size 1kb --requests 100k --zones 3 --node-memory 200gb";
+  ringlane plan --data 1tb --value-size 1kb --requests 100k --zones 3 --node-memory 200gb
+  ringlane plan --data 4tb --value-size 100kb --requests 5k --compression 6 --cold-size 200gb";
 
 /// An option with a number: its name, placeholder, smallest and greatest value, default, and help.
 type Row = (&'static str, &'static str, [&'static str; 2], Option<&'static str>, &'static str);
@@ -27,7 +29,7 @@ const SIZE: &str = "SIZE";
 const PERCENT: &str = "PERCENT";
 
 #[rustfmt::skip]
-const WORKLOAD: [Row; 8] = [
+const WORKLOAD: [Row; 10] = [
     ("items", COUNT, ["0", "1000t"], None, "The number of items, all of which each region holds"),
     ("data", SIZE, ["0", "1000000tb"], None, "The size of all values together, instead of --items"),
     ("key-size", SIZE, ["1", "1mb"], Some("32"), "The mean size of a key"),
@@ -36,13 +38,16 @@ const WORKLOAD: [Row; 8] = [
     ("requests", "RATE", ["0", "1t"], None, "The requests per second at the peak, in all regions together"),
     ("writes", PERCENT, ["0", "100"], Some("10"), "The percentage of the requests that are writes"),
     ("pipeline", "DEPTH", ["1", "100k"], Some("1"), "The requests that a client sends together on one connection"),
+    ("compression", "RATIO", ["1", "1000"], None, "The keys' class compresses, with this compression_ratio in CLASS STATS"),
+    ("cold-reads", PERCENT, ["0", "100"], None, "The percentage of the reads that need the disk; by default that of the items on it"),
 ];
 
 #[rustfmt::skip]
-const CLUSTER: [Row; 6] = [
+const CLUSTER: [Row; 7] = [
     ("zones", COUNT, ["1", "1000"], Some("1"), "The availability zones of each region"),
     ("regions", COUNT, ["1", "8"], Some("1"), "The regions, which share the requests equally"),
     ("node-memory", SIZE, ["1", "1000tb"], Some("32gb"), "The maxmemory of a node"),
+    ("cold-size", SIZE, ["0", "1000tb"], Some("0"), "The cold-size of a node"),
     ("node-cpus", "CORES", ["0.1", "256"], Some("4"), "The cores of a node. It has a lane for each whole one"),
     ("node-bandwidth", "BITS", ["1m", "100t"], Some("10g"), "The bits per second that a node can send and receive"),
     ("nodes", COUNT, ["3", "1000"], None, "Evaluate this many nodes in each region, instead of finding the fewest"),
@@ -99,6 +104,7 @@ pub fn read(matches: &ArgMatches) -> Result<Planning, String> {
             cpu: number("node-cpus"),
             network: number("node-bandwidth") / 8.0,
         },
+        cold_bytes: number("cold-size"),
         nodes: given("nodes").map(|nodes| nodes as usize),
     };
     check_nodes(&deployment)?;
@@ -120,6 +126,8 @@ pub fn read(matches: &ArgMatches) -> Result<Planning, String> {
             ("invalidate", 2..) => RegionMode::Invalidate,
             _ => RegionMode::Local,
         },
+        compression_ratio: given("compression"),
+        cold_read_share: given("cold-reads").map(|percent| percent / 100.0),
     };
     let costs = matches.get_one::<PathBuf>("costs").cloned();
     Ok(Planning { workload, deployment, costs, json: matches.get_flag("json") })

@@ -6,11 +6,14 @@ mod costs;
 mod model;
 mod node;
 mod report;
+mod storage;
+mod workload;
 
 use std::path::PathBuf;
 
 use costs::Costs;
-use model::{Deployment, Workload};
+use model::Deployment;
+use workload::Workload;
 
 /// What the command line asks for.
 #[derive(Debug)]

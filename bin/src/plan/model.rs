@@ -5,10 +5,11 @@ use ringlane_base::SHARD_COUNT;
 use ringlane_cluster_control::Layout;
 use ringlane_cluster_control::capacity::links::NodeLinks;
 use ringlane_cluster_control::capacity::{Limit, Resources, Shape, Sizing};
-use ringlane_store::string_entry_bytes;
 
 use super::costs::{Cost, Costs, Steps};
 use super::node::{NodeCosts, idle_bytes, idle_cores};
+use super::storage::{Item, Room, buffer_bytes};
+use super::workload::{RegionMode, Workload};
 
 /// The share of `maxmemory` that the replication logs take once enough has been written.
 const LOG_SHARE: f64 = 1.0 / 16.0;
@@ -22,29 +23,14 @@ const TURN_REQUESTS: f64 = 64.0;
 /// The costs are measured on three nodes with one lane each. They include the messages of a lane to so many peers.
 const MEASURED_PEERS: f64 = 2.0;
 
-/// What a class sends to other regions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RegionMode {
-    Local,
-    Invalidate,
-    Copy,
-}
+/// With more lanes than the first number, fewer requests share a block between two of them. The CPU time for each
+/// request that crosses then grows by its own amount for each so many further lanes.
+const CROSSING_LANES: (usize, f64) = (8, 26.0);
 
-#[derive(Debug)]
-pub struct Workload {
-    /// The items that each region holds.
-    pub items: f64,
-    pub key_bytes: usize,
-    pub value_bytes: usize,
-    pub expiring_share: f64,
-    /// The requests per second in all regions together.
-    pub requests: f64,
-    pub write_share: f64,
-    pub pipeline_depth: f64,
-    /// Whether clients send each request to the lane of its key.
-    pub has_cluster_clients: bool,
-    pub region_mode: RegionMode,
-}
+/// The CPU time of zstd for each value and for each of its plain bytes, and that of a read from a cold file.
+const COMPRESSION_NS: (f64, f64) = (350.0, 2.7);
+const DECOMPRESSION_NS: (f64, f64) = (430.0, 0.8);
+const COLD_READ_NS: f64 = 35_000.0;
 
 #[derive(Debug)]
 pub struct Deployment {
@@ -54,6 +40,8 @@ pub struct Deployment {
     pub regions: usize,
     /// A node's `maxmemory`, cores and bandwidth.
     pub node: Resources,
+    /// A node's `cold-size`, or 0.
+    pub cold_bytes: f64,
     /// A given size to evaluate, instead of the smallest sufficient one.
     pub nodes: Option<usize>,
 }
@@ -67,8 +55,14 @@ impl Deployment {
 #[derive(Debug)]
 pub struct Plan {
     pub sizing: Sizing,
-    /// The memory of one copy of one item.
-    pub item_bytes: f64,
+    pub item: Item,
+    /// The items that a node holds before it evicts.
+    pub node_items: f64,
+    /// The share of the items that are cold, and their bytes in the files of all nodes.
+    pub cold_share: f64,
+    pub cold_bytes: f64,
+    /// Whether the workload asks for compression of values that are not compressed.
+    pub misses_compression: bool,
     /// The resident memory of all nodes.
     pub memory_bytes: f64,
     pub cpu: Cpu,
@@ -110,9 +104,10 @@ pub enum Refusal {
 
 pub fn plan(workload: &Workload, deployment: &Deployment, costs: &Costs) -> Result<Plan, Refusal> {
     let Deployment { layout, copies, zones, node, .. } = *deployment;
-    let (model, lanes) = (Model { workload, deployment, costs }, deployment.lanes());
-    let item_bytes = model.item_bytes();
-    let empty_bytes = idle_bytes(lanes, costs);
+    let (item, lanes) = (Item::new(workload, &costs.memory_bytes), deployment.lanes());
+    let item_bytes = item.bytes;
+    let buffers = if deployment.cold_bytes > 0.0 { buffer_bytes(node.memory, lanes) } else { 0.0 };
+    let empty_bytes = idle_bytes(lanes, costs) + buffers;
     let overhead_bytes = empty_bytes + LOG_SHARE * node.memory;
     let memory = node.memory - overhead_bytes;
     if memory <= item_bytes {
@@ -120,7 +115,9 @@ pub fn plan(workload: &Workload, deployment: &Deployment, costs: &Costs) -> Resu
             bytes_min: (empty_bytes + item_bytes) / (1.0 - LOG_SHARE),
         });
     }
-    let cpu = node.cpu.min(lanes as f64);
+    let room = Room { memory, file: deployment.cold_bytes };
+    let model = Model { workload, deployment, costs, item, room };
+    let (memory, cpu) = (room.capacity_bytes(item), node.cpu.min(lanes as f64));
     let shape = Shape { layout, copies, zones, lanes, node: Resources { memory, cpu, ..node } };
     let need = |nodes| Resources {
         memory: workload.items * item_bytes,
@@ -133,10 +130,18 @@ pub fn plan(workload: &Workload, deployment: &Deployment, costs: &Costs) -> Resu
         None => shape.fewest_nodes(need).map_err(too_large)?,
     };
     let nodes = sizing.nodes;
+    let (items, cold_share) = (copies as f64 * workload.items, model.cold_share(nodes));
+    let (saved_bytes, file_bytes) =
+        item.cold.map_or((0.0, 0.0), |cold| (item_bytes - cold.memory_bytes, cold.file_bytes));
     Ok(Plan {
         sizing,
-        item_bytes,
-        memory_bytes: copies as f64 * workload.items * item_bytes + nodes as f64 * overhead_bytes,
+        item,
+        node_items: memory / item_bytes,
+        cold_share,
+        cold_bytes: items * cold_share * file_bytes,
+        misses_compression: workload.compression_ratio.is_some() && !item.is_compressed,
+        memory_bytes: items * (item_bytes - cold_share * saved_bytes)
+            + nodes as f64 * overhead_bytes,
         cpu: model.cpu(nodes),
         traffic: model.traffic(nodes),
         each_node: NodeCosts::new(NodeLinks::of(layout, nodes, lanes, copies), nodes, lanes, costs),
@@ -149,6 +154,8 @@ struct Model<'a> {
     workload: &'a Workload,
     deployment: &'a Deployment,
     costs: &'a Costs,
+    item: Item,
+    room: Room,
 }
 
 /// How often each step happens in a second, or what that costs.
@@ -166,20 +173,29 @@ struct Flow {
 }
 
 impl Model<'_> {
-    fn item_bytes(&self) -> f64 {
-        let Workload { key_bytes, value_bytes, expiring_share, region_mode, .. } = *self.workload;
-        let costs = &self.costs.memory_bytes;
-        let metadata_bytes = match region_mode {
-            RegionMode::Local => 0.0,
-            RegionMode::Invalidate => costs.invalidate,
-            RegionMode::Copy => costs.copy,
+    /// The share of the items that are cold on so many nodes.
+    fn cold_share(&self, nodes: usize) -> f64 {
+        let held = match self.deployment.layout {
+            Layout::Spread => self.deployment.copies.min(nodes) as f64 / nodes as f64,
+            Layout::Single => 1.0,
         };
-        let entry = |expires| {
-            string_entry_bytes(key_bytes + metadata_bytes as usize, value_bytes, expires) as f64
+        self.room.cold_share(self.item, held * self.workload.items)
+    }
+
+    /// The nanoseconds in each second that compression and cold values take at primaries, and at replicas.
+    fn storage_ns(&self, nodes: usize, rates: &Flow) -> (f64, f64) {
+        let Workload { value_bytes, region_mode, cold_read_share, .. } = *self.workload;
+        let each = |(value, byte): (f64, f64)| {
+            if self.item.is_compressed { value + byte * value_bytes as f64 } else { 0.0 }
         };
-        costs.item
-            + expiring_share * (entry(true) + costs.expiry)
-            + (1.0 - expiring_share) * entry(false)
+        let copied = f64::from(region_mode == RegionMode::Copy);
+        let cold_share = self.cold_share(nodes);
+        let cold_reads = cold_read_share.filter(|_| cold_share > 0.0).unwrap_or(cold_share);
+        // A value for another region is read from the store.
+        let primaries = (rates.reads + copied * rates.sent) * each(DECOMPRESSION_NS)
+            + (rates.writes + copied * rates.received) * each(COMPRESSION_NS)
+            + rates.reads * cold_reads * COLD_READ_NS;
+        (primaries, (rates.replicated + copied * rates.replicated_remote) * each(COMPRESSION_NS))
     }
 
     fn rates(&self, nodes: usize) -> Flow {
@@ -220,11 +236,14 @@ impl Model<'_> {
         let each = |cost: Cost, bytes| {
             cost.request + cost.pipeline / pipeline_depth + cost.byte * bytes as f64
         };
+        let further_lanes = self.deployment.lanes().saturating_sub(CROSSING_LANES.0) as f64;
+        let crossing = each(steps.cross_lanes, bytes)
+            + steps.cross_lanes.request * further_lanes / CROSSING_LANES.1;
         Flow {
             reads: rates.reads * each(own.read, bytes),
             writes: rates.writes * each(own.write, bytes),
             forwarded: rates.forwarded * each(own.forward, bytes),
-            across_lanes: rates.across_lanes * each(steps.cross_lanes, bytes),
+            across_lanes: rates.across_lanes * crossing,
             replicated: rates.replicated * each(own.replicate, bytes),
             replicated_remote: rates.replicated_remote * each(own.replicate, remote_bytes),
             sent: rates.sent * each(own.region_send, remote_bytes),
@@ -250,10 +269,12 @@ impl Model<'_> {
     }
 
     fn cpu(&self, nodes: usize) -> Cpu {
-        let Self { workload, deployment, costs } = self;
+        let Self { workload, deployment, costs, .. } = self;
         let (rates, ns) = (self.rates(nodes), self.spent(nodes, &costs.cpu_ns));
-        let serving = (ns.reads + ns.writes + ns.across_lanes + ns.sent + ns.received) / 1e9;
-        let passing = (ns.forwarded + ns.replicated + ns.replicated_remote) / 1e9;
+        let (at_primaries, at_replicas) = self.storage_ns(nodes, &rates);
+        let serving =
+            (ns.reads + ns.writes + ns.across_lanes + ns.sent + ns.received + at_primaries) / 1e9;
+        let passing = (ns.forwarded + ns.replicated + ns.replicated_remote + at_replicas) / 1e9;
         // A message between busy lanes is one send and one receive, as a client's pipeline is.
         let (idle_messages, busy_messages) = self.messages(nodes, &rates);
         let sending = busy_messages * costs.cpu_ns.spread.read.pipeline / 1e9;

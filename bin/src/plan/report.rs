@@ -22,12 +22,15 @@ pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
     flows.extend(
         (regions > 1).then(|| format!("{} to other regions", bandwidth(traffic.to_regions))),
     );
+    let cold_size = (deployment.cold_bytes > 0.0)
+        .then(|| format!("cold-size {}, ", size(deployment.cold_bytes)));
     let loss = if zones > 1 { "after losing a zone or node" } else { "after losing a node" };
     let mut lines = vec![
         format!("{}. {}", head.join(" "), verdict(plan, deployment)),
         format!(
-            "Each has maxmemory {}, {} CPU and {}.\n",
+            "Each has maxmemory {}, {}{} CPU and {}.\n",
             size(node.memory),
+            cold_size.unwrap_or_default(),
             node.cpu,
             bandwidth(node.network)
         ),
@@ -35,8 +38,11 @@ pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
         format!(
             "  memory   {}, with {copies} x {:.0} bytes per item",
             size(plan.memory_bytes),
-            plan.item_bytes
+            plan.item.bytes
         ),
+    ];
+    lines.extend((deployment.cold_bytes > 0.0).then(|| cold_text(plan)));
+    lines.extend([
         format!("  CPU      {:.2} cores", plan.cpu.total),
         format!("  network  {}\n", flows.join(", ")),
         node_text(&plan.each_node),
@@ -45,9 +51,17 @@ pub fn text(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
         shares_row(loss, plan.utilisation_after_loss),
         shares_row("limit", UTILISATION_MAX),
         format!("\nThe costs were measured on {machine}."),
-    ];
-    lines.extend(warnings(deployment).map(|warning| format!("! {warning}")));
+    ]);
+    lines.extend(warnings(plan, deployment).map(|warning| format!("! {warning}")));
     lines.join("\n") + "\n"
+}
+
+fn cold_text(plan: &Plan) -> String {
+    format!(
+        "  disk     {}, for {:.0}% of the items",
+        size(plan.cold_bytes),
+        100.0 * plan.cold_share
+    )
 }
 
 fn node_text(node: &NodeCosts) -> String {
@@ -79,8 +93,10 @@ pub fn json(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
         "lanes-per-node": deployment.lanes(),
         "decided-by": plan.sizing.decided_by.map_or(unlimited.to_owned(), key),
         "exceeds": plan.utilisation_after_loss.exceeded().map(key),
-        "item-bytes": plan.item_bytes,
+        "item-bytes": plan.item.bytes,
         "memory-bytes": plan.memory_bytes as u64,
+        "cold-bytes": plan.cold_bytes as u64,
+        "cold-share": plan.cold_share,
         "cpu-cores": plan.cpu.total,
         "cpu-cores-saturated": plan.cpu.saturated,
         "bytes-per-second": {
@@ -89,6 +105,7 @@ pub fn json(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
             "to-regions": plan.traffic.to_regions as u64,
         },
         "each-node": {
+            "items": plan.node_items as u64,
             "idle-memory-bytes": plan.each_node.idle_bytes as u64,
             "idle-cpu-cores": plan.each_node.idle_cores,
             "request-links": plan.each_node.links.requests,
@@ -99,7 +116,7 @@ pub fn json(plan: &Plan, deployment: &Deployment, machine: &str) -> String {
         "utilisation": shares(plan.utilisation),
         "utilisation-after-loss": shares(plan.utilisation_after_loss),
         "measured-on": machine,
-        "warnings": warnings(deployment).collect::<Vec<_>>(),
+        "warnings": warnings(plan, deployment).collect::<Vec<_>>(),
     });
     format!("{plan}\n")
 }
@@ -115,6 +132,7 @@ pub fn refusal(refusal: Refusal, deployment: &Deployment) -> String {
         }
     };
     let remedy = match (limit, deployment.layout) {
+        (Limit::Memory, _) if deployment.cold_bytes > 0.0 => "raise --node-memory or --cold-size",
         (Limit::Memory, _) => "raise --node-memory",
         (Limit::Network, _) => "raise --node-bandwidth",
         (Limit::Cpu, Layout::Single) => "raise --node-cpus",
@@ -142,12 +160,17 @@ fn verdict(plan: &Plan, deployment: &Deployment) -> String {
     }
 }
 
-fn warnings(deployment: &Deployment) -> impl Iterator<Item = &'static str> {
+fn warnings(plan: &Plan, deployment: &Deployment) -> impl Iterator<Item = &'static str> {
     let all = [
         (deployment.copies == 1, "With one copy, the keys of a node that fails are lost."),
         (
             deployment.zones == 2,
             "One of two zones has the Raft majority, and its loss stops the cluster.",
+        ),
+        (plan.misses_compression, "Values of this size, or with this ratio, are not compressed."),
+        (
+            deployment.cold_bytes > 0.0 && plan.item.cold.is_none(),
+            "Items of this size cannot be spilled, so the cold files stay empty.",
         ),
     ];
     all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))

@@ -90,7 +90,9 @@ impl<'a> Session<'a> {
                 let words = args.iter().map(|arg| arg.resolve(&self.input, &blobs).to_vec());
                 (consumed, look_up(words.collect(), out))
             }
-            Ok(Step::Empty { consumed }) => (consumed, Next::Nothing),
+            Ok(Step::Empty { consumed } | Step::Discarded { consumed }) => {
+                (consumed, Next::Nothing)
+            }
             Ok(Step::Incomplete { consumed }) => (consumed, Next::Incomplete),
             Err(error) => {
                 out.error(format!("ERR Protocol error: {error}").as_bytes());

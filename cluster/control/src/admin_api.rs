@@ -2,6 +2,7 @@
 //! `layout` and `watch`. They are sent as JSON, so that a command line of another version can read the fields that it
 //! knows.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +53,11 @@ pub enum Question {
     NoJournal {
         node: String,
         problem: String,
+    },
+    /// Tells the Raft leader how this node fares with its origins. Only nodes send it, and only under protocol 4.
+    Origins {
+        node: String,
+        report: OriginsReport,
     },
 }
 
@@ -123,6 +129,42 @@ pub struct Status {
     /// The setting `balance-load`, and the shards to which it has given another primary.
     pub balance_load: bool,
     pub shards_shifted: usize,
+    /// The alerts about origins that fire on any node. `warnings` has a sentence for each.
+    pub alerts: Vec<AlertStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct AlertStatus {
+    pub name: String,
+    /// The addresses of the nodes on which it fires.
+    pub nodes: Vec<String>,
+    /// The earliest time and the greatest value among those nodes.
+    pub since_unix_ms: u64,
+    pub value: u64,
+    pub threshold: u64,
+    pub summary: String,
+    /// Whether it makes the cluster `DEGRADED`.
+    pub degrades: bool,
+}
+
+/// How one node fares with its origins. It counts the writes of the shards of which it is the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct OriginsStatus {
+    /// The names of the origins that are failing.
+    pub failing: Vec<String>,
+    pub undelivered_writes: u64,
+    /// Only the classes that have any.
+    pub undelivered_by_class: BTreeMap<String, u64>,
+    pub refused_writes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct OriginsReport {
+    pub origins: OriginsStatus,
+    pub alerts: Vec<AlertStatus>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,8 +201,8 @@ pub struct ZoneStatus {
 #[serde(rename_all = "UPPERCASE")]
 pub enum Health {
     Ok,
-    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, or the Raft
-    /// leader did not answer.
+    /// Every key is served, but a replica, a node, a link or a journal is missing, a node is loading, an origin
+    /// does not keep up, or the Raft leader did not answer.
     Degraded,
     /// Some or all keys are not served.
     Down,
@@ -226,6 +268,8 @@ pub struct NodeStatus {
     pub memory: Option<MemoryStatus>,
     /// None if the node has not reported to the Raft leader lately, or another node answers.
     pub load: Option<LoadStatus>,
+    /// Only the Raft leader knows this of other nodes.
+    pub origins: OriginsStatus,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -271,6 +315,7 @@ impl Status {
             || self.nodes.iter().any(|node| is_missing(node) || node.loading)
             || !self.broken_links.is_empty()
             || !self.nodes_without_journal.is_empty()
+            || self.alerts.iter().any(|alert| alert.degrades)
         {
             Health::Degraded
         } else {

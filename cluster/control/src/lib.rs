@@ -48,8 +48,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::{mpsc, oneshot};
 
 pub use admin_api::{
-    CapacityStatus, Health, HotShardStatus, LoadStatus, MemoryStatus, NodeStatus, Question, Reply,
-    ShardsStatus, StandingStatus, Status, ZoneStatus, ask, ask_with,
+    AlertStatus, CapacityStatus, Health, HotShardStatus, LoadStatus, MemoryStatus, NodeStatus,
+    OriginsReport, OriginsStatus, Question, Reply, ShardsStatus, StandingStatus, Status,
+    ZoneStatus, ask, ask_with,
 };
 pub use common_settings::CommonSettings;
 pub use disk::{DiskError, directory};
@@ -98,6 +99,12 @@ pub struct Options {
     pub layout: Option<Layout>,
     /// It is set with `adopt-keys yes`.
     pub standalone_keys: Option<Arc<dyn StandaloneKeys>>,
+    pub origins: Option<Arc<dyn OriginsSource>>,
+}
+
+/// Tells the control plane how this node fares with its origins. It must not wait.
+pub trait OriginsSource: fmt::Debug + Send + Sync {
+    fn report(&self) -> OriginsReport;
 }
 
 /// Why a node cannot start. Each message is one line that says what to change.

@@ -113,6 +113,11 @@ pub trait LiveOptions: Debug + Send + Sync {
     /// The users that this node was started with, if there were any, as a change of version 0.
     fn configured_users(&self) -> Option<UsersChange>;
 
+    /// The oldest protocols whose nodes can read the configured classes, and the configured users.
+    fn configured_protocols(&self) -> [u16; 2] {
+        [3, 3]
+    }
+
     /// The names of the users in which the configured ones, if there are any, differ from these.
     fn differing_users(&self, _: &ClusterUsers) -> Vec<String> {
         Vec::new()

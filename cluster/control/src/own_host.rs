@@ -84,6 +84,7 @@ mod tests {
         let options = Options {
             layout: None,
             standalone_keys: None,
+            origins: None,
             dir: "/nowhere".into(),
             listen: listen.collect(),
             source: None,

@@ -162,6 +162,27 @@ impl Replicas {
         self.outgoing.slice_bytes = bytes;
     }
 
+    /// See `Lane::wait_for_replicas`.
+    pub fn wait_for_replicas(&mut self) {
+        self.lane.wait_for_replicas();
+    }
+
+    /// See `Lane::is_backed_up`.
+    #[inline]
+    pub fn is_backed_up(&self) -> bool {
+        self.lane.is_backed_up()
+    }
+
+    /// The memory of the changes that are kept for replicas, or are arriving in parts.
+    pub fn backlog_bytes(&self) -> usize {
+        self.lane.log_bytes() + self.links.part_bytes()
+    }
+
+    /// The memory of full syncs: the slices on their way, and the shadow copies.
+    pub fn sync_bytes(&self) -> usize {
+        self.shadow.bytes() + self.replicas().map(|(_, it)| it.slice_bytes()).sum::<usize>()
+    }
+
     /// The table has changed.
     pub fn read_table(
         &mut self,

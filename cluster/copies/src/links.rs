@@ -278,6 +278,10 @@ impl Links {
         if bytes.len() > GROUP_BYTES_MAX { Err(Malformed::TooLong) } else { Ok(()) }
     }
 
+    pub fn part_bytes(&self) -> usize {
+        self.peers.values().map(|link| link.parts.1.len()).sum()
+    }
+
     /// Fills a message with the parts that were sent ahead. Returns false if some are missing.
     pub fn complete(&mut self, from: Member, number: u32, message: &mut Message<Group>) -> bool {
         let (of, bytes) = std::mem::take(&mut self.peers.entry(from).or_default().parts);

@@ -41,6 +41,10 @@ impl ShadowCopies {
         self.store.is_some()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.store.as_ref().map_or(0, |store| store.memory().total())
+    }
+
     /// Whether a shadow copy is moving into the main store.
     pub fn moves(&self) -> bool {
         !self.moves.is_empty()

@@ -25,6 +25,8 @@ const SLICE_BYTES: usize = 128 << 10;
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 /// Above this many, the sessions give less credit.
 const QUEUED_BYTES_CROWDED: usize = 4 << 20;
+/// Neither those bytes nor the credit of a session may exceed this part of the lane's memory.
+const MEMORY_PART: usize = 16;
 
 /// A lane's part in the replication between regions. `T` identifies a `REGION PULL` that waits for its reply.
 ///
@@ -44,6 +46,7 @@ pub struct Regions<T> {
     codec: Codec,
     random: Rng,
     slice_units: usize,
+    answer_bytes_max: usize,
     /// Counts the steps, so that the sender and the links take turns in going first.
     steps: usize,
     due: Option<Millis>,
@@ -66,6 +69,7 @@ impl<T> Regions<T> {
             codec: Codec::default(),
             random,
             slice_units: SLICE_UNITS,
+            answer_bytes_max: usize::MAX,
             steps: 0,
             due: None,
         }
@@ -74,6 +78,11 @@ impl<T> Regions<T> {
     /// Makes the steps smaller, for a lane on which they take too long, or for a simulation with few keys.
     pub fn set_slice_units(&mut self, units: usize) {
         self.slice_units = units.clamp(1, SLICE_UNITS);
+    }
+
+    /// Sets this lane's part of `maxmemory`.
+    pub fn set_memory(&mut self, bytes: Option<usize>) {
+        self.answer_bytes_max = bytes.map_or(usize::MAX, |it| it / MEMORY_PART);
     }
 
     /// Sets whether this lane compresses its answers. It always reads compressed ones.
@@ -178,7 +187,8 @@ impl<T> Regions<T> {
         }
         let writable = self.primaries - self.paused;
         let mut turn = Turn {
-            is_crowded: self.queued_bytes() > QUEUED_BYTES_CROWDED,
+            is_crowded: self.queued_bytes() > QUEUED_BYTES_CROWDED.min(self.answer_bytes_max),
+            credit_bytes_max: self.answer_bytes_max,
             store,
             codec: &mut self.codec,
             now: now.steady,

@@ -21,6 +21,8 @@ pub struct Turn<'a> {
     pub writable: ShardSet,
     /// Many answers wait at this lane.
     pub is_crowded: bool,
+    /// The lane has memory for this many bytes on their way in one session.
+    pub credit_bytes_max: usize,
     /// The shards that a link has just reset.
     pub reset: ShardSet,
 }

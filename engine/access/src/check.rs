@@ -213,6 +213,8 @@ impl Request<'_> {
         match spec.needs {
             Some(Needs::NamedDatabases) => (1..words.len())
                 .try_for_each(|at| check(parse::database(words[at], DATABASES_MAX).ok(), at)),
+            // A tag belongs to no database.
+            Some(Needs::Tags) => require(!selector.tags.is_empty(), Reason::Database, 0),
             Some(
                 Needs::AllDatabases | Needs::ReadAllKeys | Needs::WriteAllKeys | Needs::WriteClass,
             ) => Err(Refusal(Reason::Database, 0)),
@@ -246,7 +248,12 @@ impl Request<'_> {
             Needs::Channels => channels(usize::MAX, false),
             Needs::ChannelPatterns => channels(usize::MAX, true),
             Needs::ReadAllKeys => keys(b"", Rights::READ),
-            Needs::WriteAllKeys => keys(b"", Rights::WRITE),
+            Needs::Tags if !selector.tags.is_empty() && !selector.covers(b"", Rights::WRITE) => {
+                self.words.iter().enumerate().skip(2).try_for_each(|(at, tag)| {
+                    require(selector.tags.allows(tag, || Rights::NONE), Reason::Key, at)
+                })
+            }
+            Needs::WriteAllKeys | Needs::Tags => keys(b"", Rights::WRITE),
             Needs::WriteClass => {
                 self.class_prefix().map_or(Ok(()), |prefix| keys(prefix, Rights::WRITE))
             }
@@ -268,6 +275,9 @@ impl Request<'_> {
             Refusal(Reason::Command, _) => Denial::command(self.spec),
             Refusal(Reason::Key, 0) => {
                 Denial::key(&[self.class_prefix().unwrap_or_default(), b"*"].concat())
+            }
+            Refusal(Reason::Key, position) if self.spec.needs == Some(Needs::Tags) => {
+                Denial::tag(self.words[position])
             }
             Refusal(reason, position) => {
                 Denial::new(reason, self.words.get(position).copied().unwrap_or_default())

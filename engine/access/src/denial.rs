@@ -35,6 +35,8 @@ impl Reason {
 pub struct Denial {
     reason: Reason,
     object: Box<[u8]>,
+    /// The object is a tag, which the log and the counters treat as a key.
+    is_tag: bool,
 }
 
 impl Denial {
@@ -56,8 +58,12 @@ impl Denial {
         Self::new(Reason::Key, key)
     }
 
+    pub fn tag(tag: &[u8]) -> Self {
+        Self { is_tag: true, ..Self::key(tag) }
+    }
+
     pub fn new(reason: Reason, object: &[u8]) -> Self {
-        Self { reason, object: object[..object.len().min(SHOWN_BYTES_MAX)].into() }
+        Self { reason, object: object[..object.len().min(SHOWN_BYTES_MAX)].into(), is_tag: false }
     }
 
     pub fn reason(&self) -> Reason {
@@ -98,6 +104,7 @@ impl Denial {
         let (before, after) = match self.reason {
             Reason::Database => ("access database ", ""),
             Reason::Command => ("run the '", "' command"),
+            Reason::Key if self.is_tag => ("invalidate the '", "' tag"),
             Reason::Key => ("access the '", "' key"),
             Reason::Channel => ("access the '", "' channel"),
             Reason::Auth => ("log in with ", ""),
@@ -117,6 +124,7 @@ impl Denial {
     fn summary(&self, user: &User) -> String {
         match self.reason {
             Reason::Database => "No permissions to access database".to_owned(),
+            Reason::Key if self.is_tag => "No permissions to invalidate a tag".to_owned(),
             Reason::Key => "No permissions to access a key".to_owned(),
             Reason::Channel => "No permissions to access a channel".to_owned(),
             Reason::Command | Reason::Auth | Reason::Certificate => shown(&self.explanation(user)),

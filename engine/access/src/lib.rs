@@ -4,7 +4,7 @@
 //! ```text
 //! Users ── User ─┬─ Passwords
 //!                └─ Selector ─┬─ Commands   a bitmap by `CommandSpec::id`
-//!                             ├─ Patterns   one list for keys, and one for channels
+//!                             ├─ Patterns   one list each for keys, tags and channels
 //!                             └─ Databases
 //! ```
 

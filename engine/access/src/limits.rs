@@ -9,7 +9,7 @@ pub const PASSWORDS_MAX: usize = 32;
 pub const TOKEN_BYTES_MIN: usize = 32;
 /// The most selectors in parentheses that one user has.
 pub const SELECTORS_MAX: usize = 32;
-/// The most key patterns of one selector, and the most channel patterns.
+/// The most key patterns of one selector, and the most patterns for tags and for channels.
 pub const PATTERNS_MAX: usize = 512;
 /// The most rules about commands and categories that one selector keeps.
 pub const COMMAND_RULES_MAX: usize = 512;

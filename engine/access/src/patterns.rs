@@ -1,4 +1,4 @@
-//! Keeps the key patterns or the channel patterns of a selector, and matches names against them in bounded time.
+//! Keeps the patterns for the keys, the tags or the channels of a selector, and matches names against them in bounded time.
 
 use ringlane_base::glob;
 
@@ -6,7 +6,7 @@ use crate::error::{Cause, check_limit};
 use crate::syntax::is_one_word;
 use crate::{MATCH_STEPS_MAX, PATTERNS_MAX};
 
-/// What a pattern grants, or what a command needs. A channel pattern grants both.
+/// What a pattern grants, or what a command needs. A pattern for tags or channels grants both.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Rights {
     read: bool,
@@ -69,6 +69,10 @@ impl Patterns {
         if self.is_all { Err(Cause::AfterAllChannels) } else { self.add(pattern, Rights::BOTH) }
     }
 
+    pub fn add_tag(&mut self, pattern: &[u8]) -> Result<(), Cause> {
+        self.add(pattern, Rights::BOTH)
+    }
+
     fn add(&mut self, text: &[u8], rights: Rights) -> Result<(), Cause> {
         if !is_one_word(text) {
             return Err(Cause::Syntax);
@@ -78,6 +82,10 @@ impl Patterns {
             None => self.list.push(Pattern::new(text, rights)),
         }
         check_limit(self.list.len(), PATTERNS_MAX, "patterns")
+    }
+
+    pub fn is_empty(&self) -> bool {
+        !self.is_all && self.list.is_empty()
     }
 
     pub fn is_all(&self) -> bool {

@@ -10,6 +10,7 @@ use crate::syntax::{self, PubsubDefault, Source};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectorDescription {
     pub commands: Vec<u8>,
+    /// The rules for tags follow those for keys, because clients expect no other fields.
     pub keys: Vec<u8>,
     pub channels: Vec<u8>,
     pub databases: Vec<u8>,
@@ -19,6 +20,8 @@ pub struct SelectorDescription {
 pub struct Selector {
     pub commands: Commands,
     pub keys: Patterns,
+    /// The tags that it may invalidate without the right to write all keys.
+    pub tags: Patterns,
     pub channels: Patterns,
     pub databases: Databases,
 }
@@ -29,6 +32,7 @@ impl Selector {
         Self {
             commands: Commands::none(),
             keys: Patterns::default(),
+            tags: Patterns::default(),
             channels: if has_channels { Patterns::all() } else { Patterns::default() },
             databases: Databases::All,
         }
@@ -51,7 +55,7 @@ impl Selector {
     pub fn apply(&mut self, rule: &[u8], source: Source) -> Result<(), Cause> {
         match &rule.to_ascii_lowercase()[..] {
             b"allkeys" | b"~*" => self.keys = Patterns::all(),
-            b"resetkeys" => self.keys = Patterns::default(),
+            b"resetkeys" => (self.keys, self.tags) = Default::default(),
             b"allchannels" | b"&*" => self.channels = Patterns::all(),
             b"resetchannels" => self.channels = Patterns::default(),
             b"allcommands" | b"+@all" => self.commands = Commands::all(),
@@ -59,6 +63,7 @@ impl Selector {
             b"alldbs" => self.databases = Databases::All,
             b"resetdbs" => self.databases = Databases::Only(Vec::new()),
             [b'd', b'b', b'=', list @ ..] => self.databases = Databases::parse(list)?,
+            [b'%', b't', b'~', ..] => self.tags.add_tag(&rule[3..])?,
             [b'~' | b'%', ..] => self.keys.add_key_rule(rule)?,
             [b'&', ..] => self.channels.add_channel(&rule[1..])?,
             lower_case @ [b'+' | b'-', ..] => self.commands.apply(lower_case, source)?,
@@ -77,9 +82,12 @@ impl Selector {
     }
 
     pub fn describe(&self) -> SelectorDescription {
+        let mut keys = vec![self.keys.describe(b'~')];
+        keys.retain(|rules| !rules.is_empty());
+        keys.extend(self.tags.granting(Rights::NONE).map(|pattern| [b"%T~", pattern].concat()));
         SelectorDescription {
             commands: self.commands.describe(),
-            keys: self.keys.describe(b'~'),
+            keys: keys.join(&b' '),
             channels: self.channels.describe(b'&'),
             databases: self.databases.describe(),
         }

@@ -103,6 +103,11 @@ impl User {
         self.is_unrestricted
     }
 
+    /// The oldest protocol of a cluster whose nodes can all read its rules.
+    pub fn protocol(&self) -> u16 {
+        if self.selectors.iter().all(|selector| selector.tags.is_empty()) { 3 } else { 4 }
+    }
+
     /// Its line in ACL LIST and in the ACL file: `user NAME RULES`.
     pub fn line(&self) -> Vec<u8> {
         [b"user", self.name(), self.rules()].join(&b' ')

@@ -14,6 +14,24 @@ impl LaneId {
     }
 }
 
+/// The connection that has sent a command, as the lane of the command's key knows it. Its number may be reused once it has
+/// closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientId {
+    pub lane: LaneId,
+    pub number: u16,
+}
+
+impl ClientId {
+    /// Stands for a client that cannot be told from others.
+    pub const NOBODY: Self = Self { lane: LaneId::NOBODY, number: u16::MAX };
+
+    #[inline]
+    pub fn is_known(self) -> bool {
+        self.number != Self::NOBODY.number
+    }
+}
+
 /// A logical database as `SELECT` counts them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Database(pub u8);

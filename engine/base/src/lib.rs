@@ -1,6 +1,7 @@
 //! This crate holds what every layer shares: slots, shards and their owners, lane and database ids, time, the two key
-//! hashes, number parsing, glob patterns, and the binary encoding. It has no state, reads no clock and does no I/O.
+//! hashes, number parsing, glob patterns, counts of bytes, and the binary encoding. It has no state, reads no clock and does no I/O.
 
+pub mod charge;
 pub mod glob;
 pub mod hash;
 pub mod ids;
@@ -8,14 +9,17 @@ pub mod number;
 pub mod owners;
 pub mod shard;
 pub mod shard_set;
+pub mod share;
 pub mod slot;
 pub mod time;
 pub mod wire;
 
+pub use charge::Charge;
 pub use hash::{HashSeed, KeyHash};
-pub use ids::{Database, LaneId};
+pub use ids::{ClientId, Database, LaneId};
 pub use owners::Owners;
 pub use shard::{SHARD_COUNT, SLOTS_PER_SHARD, Shard};
 pub use shard_set::ShardSet;
+pub use share::Share;
 pub use slot::{SLOT_COUNT, Slot};
 pub use time::{Clock, Due, Millis, Now, Soonest};

@@ -1,4 +1,5 @@
-//! Decides whether a command needs cold values, before its handler runs. The caller fetches them.
+//! Decides whether a command needs cold values, before its handler runs. The caller fetches them. Long compressed values
+//! count as cold here, because they are decompressed behind the same tickets.
 
 use ringlane_base::Database;
 use ringlane_store::{Key, Store};
@@ -6,7 +7,7 @@ use ringlane_store::{Key, Store};
 use crate::{Args, CommandError, CommandSpec, Flags, HandlerLimits, Keys, RoutedKey};
 
 pub const TOO_MUCH_COLD_DATA: CommandError = CommandError::Fixed(
-    "OOM The command needs more cold data than fits into memory at once. Use fewer keys in one command or transaction.",
+    "OOM The command needs more cold data or long compressed values than fit into memory at once. Use fewer keys in one command or transaction.",
 );
 
 /// What a command reads of the values of its keys.
@@ -77,14 +78,14 @@ impl Reading<'_> {
     /// The length of the cold values that the command reads.
     pub fn cold_bytes(&self, store: &mut Store) -> usize {
         let mut bytes = 0;
-        self.visit(store, |store, key| bytes += store.cold_len(key).unwrap_or(0));
+        self.visit(store, |store, key| bytes += store.fetch_len(key).unwrap_or(0));
         bytes
     }
 
     pub fn availability(&self, store: &mut Store) -> Availability {
         let (mut bytes, mut is_readable) = (0, true);
         self.visit(store, |store, key| {
-            if let Some(length) = store.cold_len(key) {
+            if let Some(length) = store.fetch_len(key) {
                 bytes += length;
                 is_readable = is_readable && store.is_readable(key);
             }

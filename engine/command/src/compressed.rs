@@ -9,7 +9,7 @@ use crate::{Args, CommandSpec, HandlerLimits, Keys, Merge};
 /// The store's units of work that take as long as one element of `HandlerLimits::claim`.
 pub(crate) const UNITS_AN_ELEMENT: usize = 2;
 
-/// A command with one key is never offloaded for this reason.
+/// A command with one key is never offloaded for this reason, because a long value has been decompressed before it runs.
 #[inline(always)]
 pub fn decompresses_much(
     store: &Store,

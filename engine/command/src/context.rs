@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_base::{ClientId, Database, KeyHash, Slot};
 use ringlane_store::{KEY_BYTES_MAX, Key, NoticeClasses, Store};
 
 use crate::lookups::Lookups;
@@ -256,6 +256,8 @@ pub struct Context<'a> {
     pub database: Database,
     pub limits: HandlerLimits,
     pub waiting: Waiting,
+    /// The connection, for its leases. In transactions and scripts it is `ClientId::NOBODY`.
+    pub client: ClientId,
     /// The lane's interpreter, for the commands that run scripts. None inside a script.
     pub scripts: Scripts<'a>,
     /// For a command that names keys by patterns: how far it has come, if the caller looks them up.

@@ -6,7 +6,6 @@
 const STEPS_LOG: u32 = 7;
 /// Longer durations, beyond some minutes, are counted as this one.
 const TICKS_MAX: u64 = (1 << 40) - 1;
-const STEPS: usize = step_of(TICKS_MAX) + 1;
 
 /// The step that counts a duration.
 #[inline]
@@ -24,33 +23,48 @@ fn last_of(step: usize) -> u64 {
 }
 
 /// How often each duration was recorded, by steps.
-#[derive(Clone, Debug)]
-pub struct Durations(Box<[u64; STEPS]>);
-
-impl Default for Durations {
-    fn default() -> Self {
-        let counts = vec![0; STEPS].into_boxed_slice();
-        Self(counts.try_into().expect("as many as there are steps"))
-    }
+#[derive(Clone, Debug, Default)]
+pub struct Durations {
+    /// The step of the first count. There are counts only from the shortest recorded doubling to the longest.
+    first: usize,
+    counts: Vec<u64>,
 }
 
 impl Durations {
     /// Records a duration so many times.
     #[inline]
     pub fn record(&mut self, ticks: u64, count: u64) {
-        self.0[step_of(ticks)] += count;
+        let step = step_of(ticks);
+        match self.counts.get_mut(step.wrapping_sub(self.first)) {
+            Some(counted) => *counted += count,
+            None => self.widen(step, count),
+        }
+    }
+
+    /// Records a step that has no count yet.
+    #[cold]
+    fn widen(&mut self, step: usize, count: u64) {
+        let doubling = step >> STEPS_LOG << STEPS_LOG;
+        let old_first = if self.counts.is_empty() { doubling } else { self.first };
+        let end = (old_first + self.counts.len()).max(doubling + (1 << STEPS_LOG));
+        self.first = old_first.min(doubling);
+        let mut counts = vec![0; end - self.first];
+        counts[old_first - self.first..][..self.counts.len()].copy_from_slice(&self.counts);
+        counts[step - self.first] = count;
+        self.counts = counts;
     }
 
     /// Takes back what was recorded of one call.
     pub fn take_back(&mut self, ticks: u64) {
-        let count = &mut self.0[step_of(ticks)];
-        *count = count.saturating_sub(1);
+        if let Some(count) = self.counts.get_mut(step_of(ticks).wrapping_sub(self.first)) {
+            *count = count.saturating_sub(1);
+        }
     }
 
     /// For each recorded step, ascending: the longest duration that it stands for, in ticks, and
     /// how often.
     pub fn recorded(&self) -> impl Iterator<Item = (u64, u64)> {
-        let counted = self.0.iter().enumerate().filter(|(_, count)| **count > 0);
+        let counted = (self.first..).zip(&self.counts).filter(|(_, count)| **count > 0);
         counted.map(|(step, count)| (last_of(step), *count))
     }
 }
@@ -77,7 +91,7 @@ mod tests {
     #[test]
     fn what_was_recorded_is_told_in_order() {
         let mut durations = Durations::default();
-        for ticks in [5, 1_000_000, 5, u64::MAX] {
+        for ticks in [1_000_000, 5, 5, u64::MAX] {
             durations.record(ticks, 1);
         }
         let recorded: Vec<_> = durations.recorded().collect();

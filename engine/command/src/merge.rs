@@ -90,6 +90,7 @@ fn run_by_key(
             // What one key is about is little, and is done once.
             limits: context.limits.unbounded(),
             waiting: Waiting::Never,
+            client: context.client,
             scripts: None,
             lookups: None,
             reply: if is_array { &mut *context.reply } else { &mut sum },

@@ -217,6 +217,8 @@ bitflags! {
         const LONG_POLL = 1 << 40;
         /// A job in which each lane only reports its links to other regions. The reply is the sum of these reports.
         const REPORTS_LINKS = 1 << 48;
+        /// A job on the writes that origins have refused. It needs protocol 4.
+        const ON_REFUSED_WRITES = 1 << 47;
         /// It never reads the values of its keys, so cold values are not fetched for it. See `cold::value_use`.
         const NO_VALUE = 1 << 49;
         /// It reads only the size of a value, which a cold entry knows.
@@ -358,6 +360,8 @@ pub enum Needs {
     ReadAllKeys,
     /// The right to write all keys of all databases.
     WriteAllKeys,
+    /// The tags from argument 2 on, or else `WriteAllKeys`.
+    Tags,
     /// The right to write the whole prefix of the class in argument 2, in all databases.
     WriteClass,
     /// The right to write the key that it reads, because it makes the key's writers wait.

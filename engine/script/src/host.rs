@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::BuildHasher;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -125,9 +125,22 @@ impl PausedScript {
 /// Interpreters that are kept though no script runs on them, beside the lane's own.
 const SPARES_MAX: usize = 1;
 /// Scripts of a lane that may be paused; each holds an interpreter of its own.
-const PAUSED_MAX: usize = 32;
+pub const PAUSED_MAX: usize = 32;
 const TOO_MANY_PAUSED: &str =
     "BUSY This lane is already running its limit of 32 scripts. Try again later.";
+const NO_ROOM_FOR_PAUSED: &str = "BUSY This lane is already running as many scripts as the limit on the \
+    process's memory mappings allows. Try again later.";
+
+static PAUSED_LIMIT: OnceLock<usize> = OnceLock::new();
+
+/// Lets each lane pause fewer scripts than `PAUSED_MAX`. Call it once, before the first script runs.
+pub fn limit_paused(scripts: usize) {
+    PAUSED_LIMIT.get_or_init(|| scripts.min(PAUSED_MAX));
+}
+
+fn paused_max() -> usize {
+    PAUSED_LIMIT.get().map_or(PAUSED_MAX, |scripts| *scripts)
+}
 
 /// The scripts of one lane.
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
@@ -407,6 +420,16 @@ impl LaneScripts {
         }
     }
 
+    /// Gives back the memory that the interpreters keep for speed; not in the middle of a script. Their garbage is left
+    /// to `collect_some`.
+    pub fn return_memory(&mut self) {
+        let all = self.spares.iter_mut().chain([&mut self.interpreter]);
+        for vm in all.filter_map(|it| it.vm.as_mut()) {
+            vm.return_memory();
+            self.has_garbage |= vm.has_garbage();
+        }
+    }
+
     /// The script that was just left, after a command that has answered `CommandError::Offload`. It is none if
     /// that was another command.
     pub fn take_paused(&mut self) -> Option<Box<PausedScript>> {
@@ -421,7 +444,7 @@ impl LaneScripts {
 
     /// Whether so many scripts are paused that further ones may soon be refused.
     pub fn is_crowded(&self) -> bool {
-        self.paused_count >= PAUSED_MAX / 2
+        self.paused_count >= paused_max() / 2
     }
 
     /// How many scripts of this lane are paused.
@@ -746,8 +769,9 @@ impl LaneScripts {
                 "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
             );
         }
-        if self.paused_count >= PAUSED_MAX {
-            return refuse(TOO_MANY_PAUSED);
+        if self.paused_count >= paused_max() {
+            let is_lowered = paused_max() < PAUSED_MAX;
+            return refuse(if is_lowered { NO_ROOM_FOR_PAUSED } else { TOO_MANY_PAUSED });
         }
         Ok(())
     }

@@ -41,7 +41,7 @@ mod number;
 mod pattern;
 mod rights;
 
-pub use host::{LaneScripts, PausedScript, ScriptLimits};
+pub use host::{LaneScripts, PAUSED_MAX, PausedScript, ScriptLimits, limit_paused};
 pub use isolation::IDLE_USERS_MAX;
 pub use no_writes::writes_nothing;
 pub use registry::{Registry, sha1_hex};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringlane_base::Database;
+use ringlane_base::{ClientId, Database};
 use ringlane_command::{
     Args, CommandError, CommandSpec, Context, HandlerLimits, Run, ScriptCommand, ScriptHost,
     ScriptSource, Waiting,
@@ -29,6 +29,7 @@ pub fn writes_nothing(
         database: Database(0),
         limits: HandlerLimits::default(),
         waiting: Waiting::Never,
+        client: ClientId::NOBODY,
         scripts: Some(&mut no_writes),
         lookups: None,
         reply: &mut Tape::default(),

@@ -4,7 +4,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
-use ringlane_base::{Database, Slot};
+use ringlane_base::{ClientId, Database, Slot};
 use ringlane_command::caching::check_write;
 use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
 use ringlane_command::compressed::decompresses_much;
@@ -288,7 +288,7 @@ impl Run<'_> {
             Runs::Store(handler) => {
                 let routed = self.check_keys(spec, args).map_err(Refused)?;
                 check_write(self.store, spec, args, self.state.database).map_err(Refused)?;
-                if self.store.has_cold_values() {
+                if self.store.has_values_to_fetch() {
                     let reading = Reading {
                         spec,
                         args,
@@ -456,7 +456,7 @@ impl Run<'_> {
                     }
                 }
                 let has_stubs = self.on_scratch.is_some_and(|it| it.has_stubs);
-                if (self.store.has_cold_values() && self.store.is_cold(&key))
+                if (self.store.has_values_to_fetch() && self.store.fetch_len(&key).is_some())
                     || (has_stubs && self.store.has_stub(&key))
                 {
                     // The lanes look the keys up, and can wait for the disk meanwhile.
@@ -591,6 +591,7 @@ impl Handling<'_> {
             database: self.database,
             limits: self.limits,
             waiting: Waiting::Never,
+            client: ClientId::NOBODY,
             scripts: None,
             lookups: self.lookups.as_deref_mut(),
             reply,

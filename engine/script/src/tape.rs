@@ -3,6 +3,8 @@
 //! afterwards, when nothing is left to drop, because a Lua error jumps over Rust frames. This module does not
 //! depend on Lua.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use ringlane_command::{CommandError, Reply};
 
@@ -56,7 +58,15 @@ pub struct Tape {
 /// What is kept of a tape's memory between uses, in bytes and in items.
 const KEEP_MAX: usize = 64 << 10;
 
+static REPLY_BYTES_MAX: OnceLock<usize> = OnceLock::new();
+
 impl Tape {
+    /// Makes a command's reply take an error in place of each further string once it has so many bytes. Call it once,
+    /// before the first script runs.
+    pub fn limit_replies(bytes: usize) {
+        REPLY_BYTES_MAX.get_or_init(|| bytes);
+    }
+
     pub fn clear(&mut self) {
         self.items.clear();
         self.bytes.clear();
@@ -173,6 +183,10 @@ impl Reply for Tape {
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
+        let used = self.bytes.len();
+        if used > KEEP_MAX && REPLY_BYTES_MAX.get().is_some_and(|max| used >= *max) {
+            return self.error(&CommandError::Fixed("OOM reply too large"));
+        }
         self.push_text(bytes);
     }
 

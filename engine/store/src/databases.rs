@@ -17,6 +17,8 @@ pub struct Counts {
     steady: usize,
     /// Hashes with fields that expire.
     fielded: usize,
+    /// Those whose names begin with `OUTBOX_PREFIX`.
+    pub outboxes: usize,
     /// Sum of the expiries in milliseconds, each on its own clock, for their average.
     expiry_sum: u128,
 }
@@ -51,6 +53,7 @@ impl Counts {
         self.expiring += others.expiring;
         self.steady += others.steady;
         self.fielded += others.fielded;
+        self.outboxes += others.outboxes;
         self.expiry_sum += others.expiry_sum;
     }
 
@@ -59,6 +62,7 @@ impl Counts {
         self.expiring -= others.expiring;
         self.steady -= others.steady;
         self.fielded -= others.fielded;
+        self.outboxes -= others.outboxes;
         self.expiry_sum -= others.expiry_sum;
     }
 }
@@ -110,6 +114,14 @@ impl Databases {
 
     pub fn keys(&self, database: Database) -> usize {
         self.counts(database).keys
+    }
+
+    pub fn outboxes(&self, database: Database) -> usize {
+        self.counts(database).outboxes
+    }
+
+    pub fn outboxes_mut(&mut self, physical: u8) -> &mut usize {
+        &mut self.counts[usize::from(physical)].outboxes
     }
 
     pub fn expiring(&self, database: Database) -> usize {

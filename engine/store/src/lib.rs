@@ -59,7 +59,7 @@ pub use caching::class::{
 pub use caching::classes::{CLASSES_MAX, ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX};
 pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
 pub use caching::leases::{Holder, LEASES_MAX};
-pub use caching::outbox::{Undelivered, outbox_name};
+pub use caching::outbox::{Refused, Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event, WritePolicy};
 pub use caching::tags::Usage;
 pub use caching::url_path::UrlPath;
@@ -75,7 +75,7 @@ pub use cold::state::COPY_STALL_TIMEOUTS_MAX;
 pub use cold::status::{ColdHealth, ColdStats, ColdUsage, Spill, SpillRoom};
 pub use cold::test_disk::{DiskFaults, TestDisk};
 pub use compression::owned::OwnedCompressed;
-pub use compression::ratio::CompressedSizes;
+pub use compression::ratio::{CompressedSizes, compressed_bytes};
 pub use compression::shared::Dictionaries;
 pub use compression::state::CompressionStats;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
@@ -115,7 +115,8 @@ pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
 pub use stats::{Reads, Stats};
 pub use store::Store;
-pub use table::entry::string_entry_bytes;
+pub use table::entry::{cold_entry_bytes, compressed_entry_bytes, string_entry_bytes};
+pub use table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX};
 pub use types::{
     Body, BodyView, Collection, CollectionType, Edit, End, PACKED_BYTES_MAX, PackLimits,
 };

@@ -230,6 +230,7 @@ impl Store {
         self.now = now;
         self.wheels.advance(now);
         self.compression.begin_turn();
+        self.plain_buffer.release();
     }
 
     #[inline]

@@ -1,5 +1,8 @@
 //! This module defines the server as loading and saving see it.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
 use ringlane_base::{LaneId, Now, Owners};
 use ringlane_store::{Classes, Store, TaskStatus};
 
@@ -17,6 +20,11 @@ pub trait Host: Sync {
     fn owners(&self) -> &Owners;
 
     fn now(&self) -> Now;
+
+    fn maxmemory(&self) -> Option<u64>;
+
+    /// The total in which a load counts the keys that are on their way to the lanes.
+    fn scratch_bytes(&self) -> Arc<AtomicUsize>;
 
     /// Queues a task behind the lane's earlier ones, and waits while that queue is full. A lane that ends drops its tasks.
     fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped>;

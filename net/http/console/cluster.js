@@ -20,8 +20,10 @@ const CELL = 10
 /** @typedef {{ resident: number, maxmemory: number, 'primary-keys': number, 'replica-keys': number }} Memory */
 /** @typedef {{ requests: number, 'cpu-usec': number }} Load */
 /** @typedef {{ shard: number, slots: [number, number], primary: string | null, load: Load }} HotShard */
-/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null, load?: Load | null }} NodeStatus */
-/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null, 'hot-shards'?: HotShard[], 'balance-load'?: boolean, 'shards-shifted'?: number }} Status */
+/** @typedef {{ failing: string[], 'undelivered-writes': number, 'undelivered-by-class': Record<string, number>, 'refused-writes': number }} Origins */
+/** @typedef {{ name: string, nodes: string[], 'since-unix-ms': number, value: number, threshold: number, summary: string, degrades: boolean }} ClusterAlert */
+/** @typedef {{ node: string, address: string, zone?: string | null, standing: string, lives: boolean | null, loading?: boolean, votes: boolean, lanes: number, weight: number, leads: number, copies: number, takes: number, gives: number, keeps: number, alone: number, memory?: Memory | null, load?: Load | null, origins: Origins }} NodeStatus */
+/** @typedef {{ cluster: string | null, leader: string | null, nodes: NodeStatus[], shards: { total: number, led: number, whole: number, moving: number, down?: number }, troubles: string[], health?: string | null, layout?: string | null, copies?: number | null, 'survives-zone-loss'?: boolean | null, 'zone-risks'?: string[], capacity?: { bytes: number, 'limited-by': string } | null, 'hot-shards'?: HotShard[], 'balance-load'?: boolean, 'shards-shifted'?: number, alerts?: ClusterAlert[] }} Status */
 /** @typedef {NodeStatus & { number: number, behind: string, isRaftLeader: boolean }} Row */
 
 /** @param {NodeStatus} node */
@@ -37,7 +39,7 @@ function state ({ standing, lives, loading }) {
  * The cluster's health in one sentence.
  * @param {Status} status
  */
-export function sentence ({ cluster, leader, nodes, shards, troubles, health }) {
+export function sentence ({ cluster, leader, nodes, shards, troubles, health, alerts = [] }) {
   if (!cluster) return `No cluster yet: ${troubles[0] ?? 'its nodes are still looking for each other'}.`
   const { total, led, whole, moving } = shards
   const down = Math.max(total - led, shards.down ?? 0)
@@ -53,7 +55,8 @@ export function sentence ({ cluster, leader, nodes, shards, troubles, health }) 
   const there = nodes.filter(node => state(node) !== 'removed')
   // A Raft leader of protocol 2 reports no health.
   const verdict = health ? `${health}: ` : ''
-  return `${verdict}${there.length} nodes, ${count(total)} shards: ${parts.join(', ') || 'all are fully replicated'}.`
+  const firing = alerts.filter(({ degrades }) => degrades).map(({ name }) => ` The alert ${name} is firing.`)
+  return `${verdict}${there.length} nodes, ${count(total)} shards: ${parts.join(', ') || 'all are fully replicated'}.${firing.join('')}`
 }
 
 /** The keys on a node, as primary and as replica. @param {NodeStatus} node */
@@ -139,6 +142,8 @@ export class Cluster {
     this.primaries = []
     /** @type {Row[]} */
     this.rows = []
+    /** The latest status, which other views show parts of. @type {Status | null} */
+    this.status = null
     this.askedAt = -REST
   }
 
@@ -149,6 +154,7 @@ export class Cluster {
     // A node that is cut off from its cluster gives no map, and the status says why.
     const slots = run('CLUSTER', 'SLOTS').catch(error => denial(error) || error.message.includes('CLUSTERDOWN') ? [] : Promise.reject(error))
     const [status, ranges] = await Promise.all([/** @type {Promise<Status | null>} */ (ask('api/v1/cluster')), slots])
+    this.status = status
     this.parts.hidden = !status
     if (!status) return write(this.sentence, 'This server is not part of a cluster. Start it with --join to make it one of the nodes.')
     const replicas = info.rows('replication', 'slave').filter(({ ip }) => ip)

@@ -22,7 +22,7 @@ import { Failure, Refusal, ask, denial } from './server.js'
 import { Settings } from './settings.js'
 import { listen } from './shortcuts.js'
 import { Slow } from './slow.js'
-import { ColdValues, Compression } from './storage.js'
+import { ColdValues, Compression, ResidentMemory } from './storage.js'
 
 /** The polling interval in milliseconds. */
 const INTERVAL = 2000
@@ -37,7 +37,7 @@ const openKey = key => {
 }
 const overview = new Overview({
   cluster: cluster.line,
-  main: [new ColdValues(), new Compression(), new Regions(), new Lanes(), new Slow(8)],
+  main: [new ColdValues(), new Compression(), new Regions(), new Lanes(), new ResidentMemory(), new Slow(8)],
   aside: [new Curve(), new Prefixes(), new HotKeys(openKey)]
 })
 
@@ -50,10 +50,10 @@ const views = {
   slow: new Slow(),
   settings: new Settings(),
   command: new CommandLine(),
-  classes: new Classes()
+  classes: new Classes(cluster)
 }
 
-const alerts = new Alerts()
+const alerts = new Alerts(cluster)
 const banner = element('p', { class: 'banner', role: 'alert', hidden: true })
 const denied = element('p', { class: 'note', role: 'status' })
 const place = element('div', { id: 'view' })

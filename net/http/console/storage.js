@@ -1,4 +1,4 @@
-// Shows the panels for cold values and compression, each only on a server that uses the feature.
+// Shows what the resident memory is used for, and the panels for cold values and compression on a server that has them.
 
 import { element, reading } from './elements.js'
 import { bytes, count, factor, microseconds } from './forms.js'
@@ -7,6 +7,29 @@ import { Panel } from './panel.js'
 /** @typedef {import('./info.js').Info} Info */
 /** A title, a field of INFO and its format. @typedef {[string, string, (value: number) => string]} Fact */
 /** @typedef {{ isShown: (info: Info) => boolean, facts: Fact[] }} Group */
+
+/** @type {Fact[]} */
+const CONSUMERS = Object.entries({
+  keys: 'Keys and values',
+  tables: 'Tables',
+  free_cells: 'Free space in pages',
+  clients: 'Clients',
+  http: 'HTTP bodies',
+  messages: 'Messages between lanes',
+  links: 'Links',
+  relays: 'Relays',
+  backlogs: 'Backlogs',
+  full_syncs: 'Full syncs',
+  outboxes: 'Outboxes',
+  regions: 'Regions',
+  cold_buffers: 'Cold buffers',
+  saves: 'Saves and journal',
+  compression: 'Compression',
+  scripts: 'Scripts',
+  other: 'Other allocations',
+  allocator: 'Allocator',
+  program: 'Program'
+}).map(([name, title]) => [title, `resident_${name}`, bytes])
 
 /** @type {Group[]} */
 const COLD = [{
@@ -65,6 +88,13 @@ class Facts extends Panel {
       for (const { field, set } of readings) set(info.number(field))
     }
     this.node.hidden = this.groups.every(({ list }) => list.hidden)
+  }
+}
+
+export class ResidentMemory extends Facts {
+  constructor () {
+    const hint = 'What the memory of this node is used for; maxmemory limits the sum'
+    super('Resident memory', { id: 'resident', hint }, [{ isShown: () => true, facts: CONSUMERS }])
   }
 }
 

@@ -57,6 +57,7 @@ pub async fn read(state: &State, head: &HeaderMap, body: Body) -> Result<(Bytes,
             if bytes.len() + piece.len() > longest {
                 return Err(too_long());
             }
+            hold.wait_for_room().await?;
             bytes.reserve(piece.len());
             hold.grow_to(bytes.capacity())?;
             bytes.extend_from_slice(&piece);

@@ -60,6 +60,7 @@ const FILES: &[File] = &files! {
     "panel.js"
     "password.js"
     "prefixes.js"
+    "refused.js"
     "regions.js"
     "server.js"
     "settings.js"

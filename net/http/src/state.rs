@@ -35,7 +35,8 @@ impl State {
     pub fn new(settings: Arc<Settings>, lanes: Lanes, cluster: Option<ClusterStatus>) -> Self {
         let numbers = lanes.http_numbers();
         let live = Arc::new(LiveCache::new(Arc::clone(&settings)));
-        let memory = Arc::new(Memory::new(Arc::clone(&live), Arc::clone(&numbers)));
+        let memory =
+            Arc::new(Memory::new(Arc::clone(&live), Arc::clone(&numbers), lanes.account()));
         Self {
             pool: Pool::new(Arc::clone(&live), lanes.clone(), Arc::clone(&memory)),
             cluster,

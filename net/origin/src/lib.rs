@@ -3,13 +3,14 @@
 
 mod dispatch;
 mod failure;
+mod growth;
 mod http;
 mod invalidation;
+mod load_memory;
 mod postgres;
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringlane_serve::Lanes;
 use ringlane_settings::{OriginKind, OriginSettings, Settings};
@@ -18,10 +19,8 @@ use tokio::task::{LocalSet, spawn_local};
 use crate::dispatch::{Backend, Dispatcher};
 use crate::http::HttpOrigin;
 use crate::invalidation::Invalidator;
-use crate::postgres::{Endpoint, PostgresOrigin};
-
-/// A connection that has been idle for this long is not reused, because a firewall may have dropped it.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+use crate::load_memory::LoadMemory;
+use crate::postgres::{Endpoint, PostgresOrigin, Statements};
 
 /// The origins in the settings, before any of them has been called.
 pub struct Origins(Vec<(OriginSettings, Backend)>);
@@ -29,7 +28,8 @@ pub struct Origins(Vec<(OriginSettings, Backend)>);
 impl Origins {
     /// Checks the settings without connecting, so that a server can start while an origin is down.
     pub fn new(origins: Vec<OriginSettings>) -> Result<Self, String> {
-        let check = |origin: OriginSettings| match backend(&origin) {
+        let listened_to: Vec<String> = origins.iter().filter_map(url_of_listen).collect();
+        let check = |origin: OriginSettings| match backend(&origin, &listened_to) {
             Ok(backend) => Ok((origin, backend)),
             Err(reason) => Err(format!("origin {}: {reason}", origin.name)),
         };
@@ -51,6 +51,7 @@ impl Origins {
     }
 
     async fn serve(self, settings: &Arc<Settings>, lanes: &Lanes) {
+        let count = self.0.len();
         for (position, (origin, backend)) in self.0.into_iter().enumerate() {
             if let Backend::Postgres(database) = &backend
                 && let OriginKind::Postgres { listen: Some(channel), .. } = &origin.kind
@@ -65,14 +66,24 @@ impl Origins {
                     invalidator,
                 ));
             }
-            let dispatcher = Rc::new(Dispatcher::new(&origin, backend, lanes));
+            let dispatcher =
+                Rc::new(Dispatcher::new(&origin, backend, LoadMemory::new(settings, count), lanes));
+            spawn_local(Rc::clone(&dispatcher).close_idle_connections());
             spawn_local(dispatcher.run(lanes.origin_jobs(position)));
         }
         std::future::pending::<()>().await;
     }
 }
 
-fn backend(origin: &OriginSettings) -> Result<Backend, String> {
+fn url_of_listen(origin: &OriginSettings) -> Option<String> {
+    match &origin.kind {
+        OriginKind::Postgres { url, listen, .. } => listen.is_some().then(|| url.clone()),
+        OriginKind::Http { .. } => None,
+    }
+}
+
+/// `listened_to` has the URLs of the origins with `listen`. One of them may get the notifications for several tables.
+fn backend(origin: &OriginSettings, listened_to: &[String]) -> Result<Backend, String> {
     match &origin.kind {
         OriginKind::Http { url, headers } => {
             let service = HttpOrigin::new(url, headers, origin)?;
@@ -80,8 +91,9 @@ fn backend(origin: &OriginSettings) -> Result<Backend, String> {
         }
         OriginKind::Postgres { url, load, store, delete, .. } => {
             let endpoint = Endpoint::new(url, origin)?;
-            let database =
-                PostgresOrigin::new(endpoint, load.clone(), store.clone(), delete.clone());
+            let sql =
+                Statements { load: load.clone(), store: store.clone(), delete: delete.clone() };
+            let database = PostgresOrigin::new(endpoint, sql, listened_to.contains(url));
             Ok(Backend::Postgres(Box::new(database)))
         }
     }

@@ -1,6 +1,7 @@
 //! This module speaks RESP2 on an open connection. It does not trust the replies.
 
 use std::future::pending;
+use std::time::{Duration, Instant};
 
 use ringlane_cluster_regions::ANSWER_BYTES_MAX;
 use ringlane_resp::{Value, write_command};
@@ -14,6 +15,11 @@ use crate::failure::Failure;
 
 /// The limit for the reply to the login, and for the first line of any other reply.
 const HEAD_BYTES_MAX: u64 = 4096;
+
+/// How often an answer that waits for memory checks for it, and when it becomes overdue. The wait ends with its session, which
+/// restarts after a long silence.
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -59,9 +65,8 @@ pub async fn carry(stream: impl Stream, session: &RegionSession) -> Failure {
     let read = async {
         let mut input = BufReader::new(input);
         loop {
-            match read_answer(&mut input).await {
-                Ok(answer) => session.deliver(answer.into()).await,
-                Err(failure) => return failure,
+            if let Err(failure) = pass_answer(&mut input, session).await {
+                return failure;
             }
         }
     };
@@ -78,7 +83,22 @@ async fn send(output: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
     }
 }
 
-async fn read_answer(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>, Failure> {
+async fn pass_answer(
+    input: &mut (impl AsyncBufRead + Unpin),
+    session: &RegionSession,
+) -> Result<(), Failure> {
+    let (length, since) = (read_length(input).await?, Instant::now());
+    let reserved = loop {
+        match session.reserve(length, since.elapsed() >= OVERDUE_AFTER) {
+            Some(reserved) => break reserved,
+            None => tokio::time::sleep(RETRY_INTERVAL).await,
+        }
+    };
+    session.deliver(read_answer(input, length).await?.into(), reserved).await;
+    Ok(())
+}
+
+async fn read_length(input: &mut (impl AsyncBufRead + Unpin)) -> Result<usize, Failure> {
     let mut line = Vec::new();
     input.take(HEAD_BYTES_MAX).read_until(b'\n', &mut line).await?;
     let length = match &line[..] {
@@ -90,9 +110,13 @@ async fn read_answer(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<u8>,
         _ => None,
     };
     let length: usize = length.ok_or(Failure::NotResp)?;
-    if length > ANSWER_BYTES_MAX {
-        return Err(Failure::TooLarge);
-    }
+    if length > ANSWER_BYTES_MAX { Err(Failure::TooLarge) } else { Ok(length) }
+}
+
+async fn read_answer(
+    input: &mut (impl AsyncBufRead + Unpin),
+    length: usize,
+) -> Result<Vec<u8>, Failure> {
     let mut answer = Vec::with_capacity(length + 2);
     let mut rest = input.take(length as u64 + 2);
     while rest.limit() > 0 {

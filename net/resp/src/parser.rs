@@ -79,6 +79,20 @@ pub enum Step {
     Incomplete { consumed: usize },
     /// No command, but something to pass over: a blank line, `*0`, `*-1`.
     Empty { consumed: usize },
+    /// The end of a command that `Parser::discard` has given up.
+    Discarded { consumed: usize },
+}
+
+impl Step {
+    /// The bytes at the start of the input that the caller drops.
+    #[inline]
+    pub fn consumed(self) -> usize {
+        let (Self::Command { consumed }
+        | Self::Incomplete { consumed }
+        | Self::Empty { consumed }
+        | Self::Discarded { consumed }) = self;
+        consumed
+    }
 }
 
 /// How a command begins that is like an earlier one up to the end of its name.
@@ -196,6 +210,8 @@ struct Spill {
     growing: Vec<u8>,
     /// Bytes of the command in inputs that are gone.
     taken: usize,
+    /// The command has been given up, so its arguments are skipped.
+    discards: bool,
 }
 
 /// One connection's parser.
@@ -237,6 +253,21 @@ impl Parser {
                 + spill.blobs.iter().map(Bytes::len).sum::<usize>()
         });
         self.args.capacity() * size_of::<Arg>() + spilled
+    }
+
+    /// Gives up the unfinished command and frees its memory. Later calls of `parse` skip the rest of it, and end with
+    /// `Step::Discarded`. Returns false if the parser is not within the arguments of a command, or skips them already.
+    pub fn discard(&mut self) -> bool {
+        let (taken, discards) =
+            self.spill.as_ref().map_or((0, false), |it| (it.taken, it.discards));
+        match self.progress.state {
+            State::Start | State::Inline | State::Count => return false,
+            State::Body => self.progress.state = State::Blob,
+            State::Length | State::Blob | State::BlobEnd => {}
+        }
+        self.args = Vec::new();
+        self.spill = Some(Box::new(Spill { taken, discards: true, ..Spill::default() }));
+        !discards
     }
 
     /// Parses at most one command at the start of `input`. On `Step::Command` its arguments, its
@@ -315,9 +346,11 @@ impl Parser {
         let mut spill = self.spill.take();
         let taken = spill.as_ref().map_or(0, |spill| spill.taken);
         let window_bytes = input.len().min(limits.command_bytes_max.saturating_sub(taken));
+        let discards = spill.as_ref().is_some_and(|spill| spill.discards);
         let mut run = Run {
             input: &input[..window_bytes],
             limits,
+            discards,
             taken,
             growing: spill
                 .as_mut()
@@ -335,6 +368,9 @@ impl Parser {
         let growing = std::mem::take(&mut run.growing);
         match outcome {
             Outcome::Empty => return Ok(Step::Empty { consumed: progress.position as usize }),
+            Outcome::Finished if discards => {
+                return Ok(Step::Discarded { consumed: progress.position as usize });
+            }
             Outcome::Finished => {
                 // A hundred thousand arguments change hands without being moved.
                 if args.is_empty() {
@@ -407,6 +443,8 @@ enum Outcome {
 struct Run<'a> {
     input: &'a [u8],
     limits: &'a Limits,
+    /// Every argument is read as a blob, and dropped.
+    discards: bool,
     /// Bytes of the command that are no longer in the input.
     taken: usize,
     growing: Vec<u8>,
@@ -433,7 +471,7 @@ impl Run<'_> {
                     None => false,
                 },
                 State::Length => {
-                    if progress.line_bytes == 0 {
+                    if progress.line_bytes == 0 && !self.discards {
                         let from = (progress.position as usize, progress.remaining as usize);
                         let (position, remaining) =
                             small_arguments(self.input, self.limits, from, args);
@@ -532,7 +570,7 @@ impl Run<'_> {
         if bytes > self.limits.command_bytes_max as u64 {
             return Err(ProtocolError::TooBigCommand);
         }
-        let is_blob = length >= self.limits.blob_bytes_min as u64;
+        let is_blob = length >= self.limits.blob_bytes_min as u64 || self.discards;
         progress.state = if is_blob { State::Blob } else { State::Body };
         Ok(true)
     }
@@ -600,7 +638,8 @@ impl Run<'_> {
     fn blob(&mut self, progress: &mut Progress) -> Result<bool, ProtocolError> {
         let rest = &self.input[progress.position as usize..];
         let piece = &rest[..rest.len().min(progress.number as usize)];
-        let needed = self.growing.len() + piece.len();
+        let kept = if self.discards { &[] } else { piece };
+        let needed = self.growing.len() + kept.len();
         if needed > self.growing.capacity() {
             let length = self.growing.len() + progress.number as usize;
             // Never much more than has come, whatever is announced; doubling keeps the cost linear.
@@ -613,7 +652,7 @@ impl Run<'_> {
                 .map_err(|_| ProtocolError::OutOfMemory)?;
         }
         probe::looked_at(piece.len());
-        self.growing.extend_from_slice(piece);
+        self.growing.extend_from_slice(kept);
         progress.position += piece.len() as u32;
         progress.number -= piece.len() as u64;
         if progress.number > 0 {
@@ -631,9 +670,11 @@ impl Run<'_> {
         if !self.line_end(progress.position as usize)? {
             return Ok(false);
         }
-        let index = self.blob_offset + self.blobs.len() - self.blobs_before;
-        args.push(Arg::Blob(index as u32));
-        self.blobs.push(Bytes::from(std::mem::take(&mut self.growing)));
+        if !self.discards {
+            let index = self.blob_offset + self.blobs.len() - self.blobs_before;
+            args.push(Arg::Blob(index as u32));
+            self.blobs.push(Bytes::from(std::mem::take(&mut self.growing)));
+        }
         progress.position += 2;
         progress.remaining -= 1;
         progress.next_argument();

@@ -25,12 +25,13 @@ use crate::io::session::PortKind;
 use crate::io::shortcut::Courier;
 use crate::io::socket::Socket;
 use crate::memory::controller::resident_bytes;
-use crate::message::alerts::AlertState;
+use crate::message::account::Account;
+use crate::message::alerts::{AlertState, OriginsSample};
 use crate::message::cluster_state::{LaneUsage, SharedClusterState};
 use crate::message::disk::{ImportLink, ImportStatus};
 use crate::message::http_numbers::HttpNumbers;
 use crate::message::inbox::{Asked, Call, Caller, MESSAGES_MAX, Message};
-use crate::message::origins::{OriginAnswer, OriginJob};
+use crate::message::origins::{OriginAnswer, OriginJob, OriginState, failing};
 use crate::message::region_sessions::RegionSession;
 use crate::message::region_status::SharedRegionStatus;
 use crate::message::shared::{Running, Shared};
@@ -198,6 +199,11 @@ impl Lanes {
         &self.0.region_status
     }
 
+    /// The account from which other threads reserve the memory that they take for clients.
+    pub fn account(&self) -> Arc<Account> {
+        Arc::clone(&self.0.account)
+    }
+
     /// Where the threads for HTTP count what they do.
     pub fn http_numbers(&self) -> Arc<HttpNumbers> {
         Arc::clone(&self.0.http)
@@ -235,6 +241,20 @@ impl Lanes {
     /// Has INFO and `/metrics` tell of these alerts.
     pub fn publish_alerts(&self, alerts: &[AlertState]) {
         self.0.alerts.publish(alerts);
+    }
+
+    /// The numbers and alerts about origins as they were last published.
+    pub fn origins_sample(&self) -> Arc<OriginsSample> {
+        self.0.alerts.read_origins()
+    }
+
+    pub fn publish_origins_sample(&self, sample: OriginsSample) {
+        self.0.alerts.publish_origins(sample);
+    }
+
+    /// The names of the origins that are failing, and have shown that lately.
+    pub fn failing_origins(&self) -> Vec<String> {
+        failing(&self.0.origins).map(str::to_owned).collect()
     }
 
     /// Whether the server has not been told to end.
@@ -440,10 +460,16 @@ impl Lanes {
         self.0.origins[origin].jobs().clone()
     }
 
-    /// Returns a job to its lane. This blocks while the lane's inbox is full.
-    pub fn finish_origin_job(&self, job: OriginJob, answer: OriginAnswer) {
-        self.0.origins[job.origin].count(&answer);
+    /// Returns a job to its lane. This blocks while the lane's inbox is full. The result is the origin's new state.
+    pub fn finish_origin_job(&self, job: OriginJob, answer: OriginAnswer) -> OriginState {
+        let state = self.0.origins[job.origin].count(&job.action, &answer);
         self.0.send_back(job.lane, Message::Origin(Box::new((job, answer))));
+        state
+    }
+
+    /// A number that tells this cluster or standalone server from others.
+    pub fn identity(&self) -> u64 {
+        self.0.region_identity()
     }
 
     /// Whether this node is the primary of shard 0, as a standalone server always is.

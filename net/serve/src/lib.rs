@@ -57,22 +57,26 @@ pub use adoption::Adoption;
 pub use execute::scope::Scope;
 pub use io::address::SpeaksFor;
 pub use io::listeners::listen;
+pub use io::reply::limit_replies;
 pub use io::shortcut::{Courier, Found, Shortcut};
 pub use lane::turn::in_memory;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};
-pub use message::alerts::{AlertState, Phase};
+pub use message::account::{Account, Standing};
+pub use message::alerts::{AlertState, OriginAlert, OriginsSample, Phase};
 pub use message::disk::{ImportLink, ImportStatus};
 pub use message::http_numbers::HttpNumbers;
 pub use message::inbox::Caller;
-pub use message::origins::{OriginAction, OriginAnswer, OriginJob};
+pub use message::origins::{OriginAction, OriginAnswer, OriginJob, OriginState};
 pub use message::region_sessions::RegionSession;
 pub use message::region_status::SharedRegionStatus;
 pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
+pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;
+pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limit_paused_scripts};
 pub use server::{
     LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_unloaded, start_with_hash_seed,
 };

@@ -33,6 +33,8 @@ pub enum Rule {
     LocksNeedMajority,
     /// A write is delivered from its outbox, even if its key has left the cache.
     ValueInOutbox,
+    /// A write is sent to its origin only when all in-sync replicas have it.
+    DeliveryAwaitsReplicas,
     /// Two commands cannot claim the same key.
     ClaimsExcludeEachOther,
     /// A request waits for a slot with claims.

@@ -330,7 +330,7 @@ fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
             if std::mem::replace(&mut *before, live.maxmemory) != live.maxmemory {
                 controller::warn_if_too_small(&shared, live.maxmemory);
             }
-            shared.wake_keeper();
+            shared.account.wake_keeper();
             shared.disk.wake_thread();
             shared.ring_doorbells();
         }

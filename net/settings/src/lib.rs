@@ -9,6 +9,7 @@
 //! ```
 
 mod catalog;
+mod ceilings;
 mod cold;
 mod conf;
 mod definitions;

@@ -12,6 +12,7 @@ use ringlane_store::{Classes, NoticeClasses};
 use ringlane_tls::Certificates;
 
 use crate::catalog::Catalog;
+use crate::ceilings::Ceiling;
 use crate::cold::TestValues;
 use crate::definitions::Definitions;
 use crate::file::{self, Part, RewriteError};
@@ -165,6 +166,7 @@ pub struct Settings {
     differing: Differing,
     configured_regions: Regions,
     values: Mutex<Values>,
+    ceilings: Mutex<Vec<Ceiling>>,
     rewriting: Mutex<()>,
     certificates: Option<Arc<Certificates>>,
     /// This is held while certificates are read, so that those in use always match the settings.
@@ -216,6 +218,7 @@ impl Settings {
             differing,
             configured_regions,
             values: Mutex::new(values),
+            ceilings: Mutex::default(),
             rewriting: Mutex::default(),
             certificates: None,
             loading_tls: Mutex::default(),
@@ -270,6 +273,17 @@ impl Settings {
         Ok(())
     }
 
+    /// Makes `set` refuse a size above `bytes` for this setting, which must allow that size. If the setting is above it
+    /// now, it is lowered and its name is returned. `reason` is a clause that names the machine's limit.
+    pub fn set_ceiling(&self, id: Id, bytes: u64, reason: &str) -> Option<&'static str> {
+        let (ceiling, name) =
+            (Ceiling { id, bytes, reason: reason.to_owned() }, ROWS[id as usize].name);
+        let lowered = ceiling.lowered(lock(&self.values).value(id));
+        lock(&self.ceilings).push(ceiling);
+        self.set(&[(name, &lowered?)]).expect("the setting allows its ceiling");
+        Some(name)
+    }
+
     /// When `set` was last given `import-mode`, even with the value that it had. A running import keeps setting it.
     pub fn import_mode_set_at(&self) -> Option<Instant> {
         *lock(&self.import_mode_set_at)
@@ -303,6 +317,10 @@ impl Settings {
             }
             seen.push(row.position);
             changed.put(row, text, &self.machine).map_err(|Invalid(reason)| refused(reason))?;
+            let refusal = |ceiling: &Ceiling| ceiling.refusal(row, changed.of_row(row));
+            if let Some(reason) = lock(&self.ceilings).iter().find_map(refusal) {
+                return Err(refused(reason));
+            }
             if row.is(Id::Region) {
                 changed.definitions.regions.set_name(text).map_err(refused)?;
             }

@@ -490,6 +490,14 @@ settings! {
         "Raises an alert when the mean latency of reading cold values over five minutes reaches this many microseconds. 0 disables the alert";
     AlertCertificate "alert-certificate-days" Alerts Live Integer { min: 0, max: 3650 }, Fixed("14"),
         "Raises an alert when a TLS certificate of this server expires within this many days. 0 disables the alert";
+    AlertOrigins "alert-origins" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many origins are failing. 0 disables the alert";
+    AlertOutbox "alert-outbox" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("30"),
+        "Raises an alert when a write has waited for its origin for this many seconds. 0 disables the alert";
+    AlertOriginRefusals "alert-origin-refusals" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many writes are in the list of those that origins have refused. 0 disables the alert";
+    AlertDroppedWrites "alert-dropped-writes" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
+        "Raises an alert when this many acknowledged writes were dropped within five minutes without reaching their origins. 0 disables the alert";
     AlertRegionLinks "alert-region-links" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("1"),
         "Raises an alert when this many links to other regions are down. 0 disables the alert";
     AlertRegionLag "alert-region-lag" Alerts Live Integer { min: 0, max: i64::MAX }, Fixed("30000"),

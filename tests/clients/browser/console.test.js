@@ -57,7 +57,7 @@ const readings = page => page.evaluate(() => ({
 }))
 
 /** These fields can fall. All others in INFO only grow. */
-const GAUGES = ['instantaneous_ops_per_sec', 'used_memory', 'used_memory_rss', 'ops_per_sec', 'memory', 'keys']
+const GAUGES = ['instantaneous_ops_per_sec', 'used_memory', 'used_memory_rss', 'ops_per_sec', 'memory', 'keys', 'resident_keys']
 
 function within (name, shown, earlier, later) {
   const slack = GAUGES.includes(name) ? 0.5 : 0
@@ -71,7 +71,8 @@ test('every number is that of INFO, under load and after it', async () => {
     // The server looks at its latencies every five seconds.
     await page.waitForFunction(() => Number(document.querySelector('[data-field=latency_p99_us]')?.value) > 0)
     await page.waitForFunction(() => document.querySelector('[data-field=instantaneous_ops_per_sec]').value > 100)
-    const isOfInfo = name => !/_per_second$|_us$|^hit_ratio$|^name$/.test(name)
+    // The memory of buffers can be anything between two readings.
+    const isOfInfo = name => !/_per_second$|_us$|^hit_ratio$|^name$|^resident_(?!keys)/.test(name)
     const earlier = await info(server)
     const moment = await page.evaluate(() => document.querySelector('data[data-field=total_commands_processed]').value)
     await page.waitForFunction(moment => document.querySelector('data[data-field=total_commands_processed]').value !== moment, moment)

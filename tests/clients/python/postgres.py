@@ -1,4 +1,4 @@
-"""Runs a real PostgreSQL on loopback, in a temporary directory."""
+"""Runs a real PostgreSQL and PgBouncer on loopback, in a temporary directory."""
 
 import contextlib
 import glob
@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 
 from cluster import PATIENCE_SECONDS, free_port, until
+from nodes import is_listening
 
 PASSWORD = "database-secret"
 # Variables such as PGHOSTADDR would lead to another database.
@@ -81,4 +82,36 @@ class Postgres:
     def sql(self, text):
         """Returns a line for each row, with `|` between the columns."""
         command = [program("psql"), "-XqAt", *self.address, "-c", text]
+        return subprocess.check_output(command, env=ENVIRONMENT, text=True).splitlines()
+
+
+class PgBouncer:
+    """Runs in transaction mode in front of a `Postgres`. Use it in a `with`."""
+
+    def __init__(self, postgres, **settings):
+        self.postgres, self.port = postgres, free_port()
+        self.url = f"postgres://cache:{PASSWORD}@127.0.0.1:{self.port}/postgres"
+        self.settings = {"listen_addr": "127.0.0.1", "listen_port": self.port, "unix_socket_dir": ""}
+        self.settings |= {"auth_file": "users.txt", "pool_mode": "transaction"} | settings
+
+    def __enter__(self):
+        binary = shutil.which("pgbouncer", path=f"/usr/sbin:{os.environ['PATH']}")
+        assert binary, "PgBouncer is not installed; scripts/test installs it"
+        lines = ["[databases]", f"postgres = host=127.0.0.1 port={self.postgres.port}", "[pgbouncer]"]
+        lines += [f"{name} = {value}" for name, value in self.settings.items()]
+        for name, text in {"pgbouncer.ini": "\n".join(lines), "users.txt": f'"cache" "{PASSWORD}"'}.items():
+            path = pathlib.Path(self.postgres.directory, name)
+            path.write_text(text + "\n")
+            path.chmod(0o644)
+        self.process = subprocess.Popen([binary, "pgbouncer.ini"], **self.postgres.options)
+        until(lambda: self.process.poll() is not None or is_listening(self.port))
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+    def sql(self, text):
+        """Runs a statement as another program behind the pooler."""
+        command = [program("psql"), "-XqAt", self.url, "-c", text]
         return subprocess.check_output(command, env=ENVIRONMENT, text=True).splitlines()

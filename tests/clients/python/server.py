@@ -22,7 +22,7 @@ class Server:
     With `tls`, an identity from certificates.py, it has a TLS port, and no plain port unless `port` is given.
     """
 
-    def __init__(self, *arguments, binary=BINARY, environment=None, tls=None, **settings):
+    def __init__(self, *arguments, binary=BINARY, environment=None, tls=None, prepare=None, **settings):
         if tls:
             files = {"tls_cert_file": tls.cert, "tls_key_file": tls.key, "tls_ca_cert_file": tls.ca}
             settings = {"tls_port": free_port()} | files | settings
@@ -36,7 +36,7 @@ class Server:
         self.environment = inherited | (environment or {})
         self.expected_code = 0
         # Called in the server's process before it begins.
-        self.prepare = None
+        self.prepare = prepare
 
     def __enter__(self):
         self.launch()

@@ -1,5 +1,6 @@
 """The class option `compression` on real servers. A key determines its value, so every reply can be checked."""
 
+import contextlib
 import hashlib
 
 import pytest
@@ -12,7 +13,7 @@ from regions import Regions
 from server import Server
 
 MB = 1 << 20
-LONGEST = 64 << 10
+BLOCK = 64 << 10
 CLASS = "CLASS SET web web: compression yes"
 SESSION = (
     '{"cookie":{"originalMaxAge":86400000,"secure":true,"httpOnly":true,"path":"/"},"csrf":"%s",'
@@ -94,7 +95,7 @@ def client(port):
 
 def test_the_statistics_count_only_compressed_values(client, port):
     assert stats(port)["compression_ratio"] == 1
-    plain = {"web:short": value("", 63), "web:long": value("", LONGEST + 1), "other": value("")}
+    plain = {"web:short": value("", 63), "web:long": value("", 4 * MB + 1), "other": value("")}
     data = values(300) | plain | {"web:random": hashlib.shake_128().digest(1000)}
     write(client, data)
     wait_for_compressed([port], 300)
@@ -139,7 +140,7 @@ def test_every_way_of_writing_compresses(client, port):
 
 @pytest.mark.parametrize(("prefix", "count"), [("web:", 40), ("web:{slot}", 40), ("web:", 600)])
 def test_reads_of_many_long_values_keep_their_order(client, port, prefix, count):
-    data = values(20, LONGEST, prefix=prefix)
+    data = values(20, BLOCK, prefix=prefix)
     keys, expected = (list(it) + [it[0]] * 20 for it in (list(data), list(data.values())))
     keys, expected = keys + ["missing"] * (count - 40), expected + [None] * (count - 40)
     for is_transaction in (False, True):
@@ -153,7 +154,7 @@ def test_reads_of_many_long_values_keep_their_order(client, port, prefix, count)
 
 
 def test_long_writes_that_wait_for_compression_keep_their_pipeline(client):
-    data, pipeline = values(40, LONGEST), client.pipeline(transaction=False)
+    data, pipeline = values(40, BLOCK), client.pipeline(transaction=False)
     pipeline.mset(data)
     for key in data:
         data[key] = data[key][:20_000]
@@ -163,14 +164,14 @@ def test_long_writes_that_wait_for_compression_keep_their_pipeline(client):
 
 
 def test_a_read_of_many_long_values_is_offloaded(client, port):
-    data = values(8, LONGEST, prefix="web:{slot}")
+    data = values(8, BLOCK, prefix="web:{slot}")
     client.mset(data)
     wait_for_compressed([port], len(data))
     before = info(port, "commands_run_aside")
     assert client.mget(list(data)[:2]) == list(data.values())[:2] and client.exists(*data) == len(data)
     assert info(port, "commands_run_aside") == before
     assert client.mget(data) == list(data.values())
-    assert client.bitop("OR", "{slot}", *data) == LONGEST
+    assert client.bitop("OR", "{slot}", *data) == BLOCK
     assert info(port, "commands_run_aside") == before + 2
     client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in data))
     assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values())
@@ -178,9 +179,12 @@ def test_a_read_of_many_long_values_is_offloaded(client, port):
     assert info(port, "commands_run_aside") == before + 2
     slices = client.info("work").get("work_several_lanes", {"slices": 0})["slices"]
     client.rpush("{slot}list", *(key.removeprefix("web:{slot}") for key in list(data) * 31))
-    assert client.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values()) * 32
+    # These slices are counted only for a client of the keys' own lane. Open connections are spread over all lanes.
+    with contextlib.ExitStack() as stack:
+        for other in (stack.enter_context(connect(port)) for _ in range(9)):
+            assert other.sort("{slot}list", by="nosort", get="web:{slot}*") == list(data.values()) * 32
     assert info(port, "work_several_lanes")["slices"] > slices
-    assert info(port, "commands_run_aside") == before + 3
+    assert info(port, "commands_run_aside") == before + 2 + 9
 
 
 def test_changed_values_get_a_new_dictionary_and_outlive_their_class(instance):
@@ -214,7 +218,7 @@ def test_a_small_class_from_the_settings_file_is_compressed(instance, tmp_path):
     check(instance.client, values(20))
 
 
-@pytest.mark.parametrize("size", [4000, *(pytest.param(it, marks=pytest.mark.long) for it in (750, LONGEST))])
+@pytest.mark.parametrize("size", [4000, *(pytest.param(it, marks=pytest.mark.long) for it in (750, BLOCK))])
 @pytest.mark.parametrize("kind", FORMATS)
 def test_a_file_of_three_times_the_memory_is_loaded_whole(instance, kind, size):
     instance.start(maxmemory=8 * MB, **FORMATS[kind])

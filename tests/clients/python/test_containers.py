@@ -2,7 +2,6 @@
 
 import ctypes
 import os
-import pathlib
 import resource
 import shutil
 import struct
@@ -12,6 +11,7 @@ import tempfile
 import pytest
 import redis
 
+from control_group import control_group, join
 from server import BINARY, PATIENCE_SECONDS, Server
 
 # What the default profiles of Docker and containerd answer with EPERM to a process without capabilities, by the
@@ -102,30 +102,16 @@ def test_under_the_seccomp_filter_of_containers(binary):
 @pytest.fixture
 def group():
     """A control group with half a CPU and 128 MB; its directories, one for each hierarchy."""
-    root, name = pathlib.Path("/sys/fs/cgroup"), f"ringlane-test-{os.getpid()}"
-    limits = {"cpu.max": "50000 100000", "memory.max": "128M"}
-    if not (root / "cgroup.controllers").exists():
-        limits = {"cpu/cpu.cfs_quota_us": "50000", "memory/memory.limit_in_bytes": "128M"}
-    files = [(root / path).parent / name / pathlib.Path(path).name for path in limits]
-    directories = sorted({file.parent for file in files})
     try:
-        for directory in directories:
-            directory.mkdir()
-        for file, limit in zip(files, limits.values(), strict=True):
-            file.write_text(limit)
-        yield directories
+        with control_group(128 << 20, half_a_cpu=True) as directories:
+            yield directories
     except OSError as error:
         pytest.skip(f"no control group may be made here: {error}")
-    finally:
-        for directory in directories:
-            if directory.exists():
-                directory.rmdir()
 
 
 def test_with_little_locked_memory_half_a_cpu_and_128_mb(binary, group):
     def prepare():
-        for directory in group:
-            (directory / "cgroup.procs").write_text(str(os.getpid()))
+        join(group, os.getpid())
         lock_little()
 
     server = Server(io="auto")

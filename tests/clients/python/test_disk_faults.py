@@ -133,7 +133,7 @@ def test_a_stalled_write_holds_back_writers_but_not_readers(instance, disk, io):
         until(lambda: client.dbsize() > len(KEYS))
         time.sleep(0.5)
         assert client.ping() and set(client.mget(KEYS)) == {b"1"}
-        # The limit is 32 MiB, and writes that are under way when it is reached still complete.
+        # The limit is 2 MiB here, and writes that are under way when it is reached still complete.
         assert client.dbsize() - len(KEYS) <= 48
         assert not any(write.done() for write in writes)
     assert all(write.result() for write in writes)

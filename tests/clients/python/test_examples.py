@@ -52,6 +52,7 @@ def run(server, kind, text, tmp_path):
     return done.stdout
 
 
+# The README's example in Python needs the client library, so tests/libraries runs it.
 @pytest.mark.parametrize(("kind", "text"), README[:1] + CLIENTS)
 def test_an_example(server, kind, text, tmp_path):
     printed = run(server, kind, text, tmp_path)
@@ -95,7 +96,7 @@ def caching_settings(tmp_path_factory):
         origin.shutdown()
 
 
-@pytest.mark.parametrize(("kind", "text"), README[1:] + CACHING, ids=lambda it: it if it.isalpha() else "")
+@pytest.mark.parametrize(("kind", "text"), CACHING, ids=lambda it: it if it.isalpha() else "")
 def test_a_caching_example_prints_what_its_comments_say(caching_settings, kind, text, tmp_path):
     expected = re.findall(r"^ *(?:print|console\.log)\(.* (?:#|//) (.*)$", text, re.M)
     with Server(caching_settings) as server:

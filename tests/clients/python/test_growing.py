@@ -100,6 +100,16 @@ def fill_everything(client):
     client.function_load(LIBRARY)
 
 
+def has_outbox(cluster, key):
+    """Whether a running node has an outbox in the key's slot. KEYS omits outboxes."""
+    names = []
+    for port in cluster.servers:
+        with connect(port) as client:
+            names += client.execute_command("CLUSTER", "GETKEYSINSLOT", redis.crc.key_slot(key.encode()), 9)
+    assert key.encode() in names
+    return any(name.startswith(b"ringlane:outbox:") for name in names)
+
+
 @pytest.mark.parametrize(
     ("layout", "kind"),
     [
@@ -135,7 +145,8 @@ def test_a_new_cluster_adopts_all_that_the_standalone_server_had(tmp_path, layou
             origin.status = None
             until(lambda: origin.values == {"1": b"undelivered"})
             with connect(cluster.ports[1]) as client:
-                until(lambda: not attempt(client.keys, "ringlane:outbox:*"))
+                until(lambda: attempt(client.keys, "api:*"))
+                until(lambda: not has_outbox(cluster, "api:1"))
                 assert content(client) == values | {b"api:1": b"undelivered"}
                 assert describe(client) == description
                 assert client.fcall("read", 1, "text") == b"hello"

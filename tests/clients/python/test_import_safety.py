@@ -8,6 +8,7 @@ import pytest
 import redis
 
 from cluster import free_port, until
+from origins import undelivered
 from peers import running_peer
 from server import BINARY, Server
 from test_backup import SAMPLE, fail, run, succeed
@@ -37,7 +38,7 @@ def test_an_imported_key_does_not_reach_an_origin(tmp_path, writing, name, conte
     target, client = writing
     (tmp_path / name).write_bytes(content)
     fail("writes to an origin", "import", "--from", tmp_path / name, "--to", target)
-    assert client.keys("ringlane:outbox:*") == []
+    assert undelivered(client) == 0
 
 
 def test_a_backup_is_refused_before_it_empties_a_target_that_writes_to_an_origin(tmp_path, writing):

@@ -107,7 +107,8 @@ def test_only_large_frames_that_shrink_are_compressed(instance):
 def test_a_writer_that_lags_does_not_compress(disk):
     value = b"v" * (1 << 20)
     with Instance(disk.data, disk.environment) as instance:
-        client = instance.start(appendonly="yes")
+        # The backlog that writes may build up is a part of the limit.
+        client = instance.start(appendonly="yes", maxmemory="8gb")
         with disk.stalled("write"):
             for key in range(16):
                 instance.caller().connection.send_command("SET", key, value)

@@ -433,7 +433,9 @@ def test_origins_are_left_alone(tmp_path):
         assert run_import(url(writing.port), url(other.port)).stdout.startswith("2 keys copied")
         assert sorted(call(other.port, "KEYS", "*")) == [b"user:1", b"user:2"]
         undelivered = lambda: {key: call(writing.port, "DUMP", key) for key in outboxes}
-        outboxes = call(writing.port, "KEYS", "ringlane:outbox:*")
+        slots = [call(writing.port, "CLUSTER", "KEYSLOT", key) for key in ["user:1", "user:2"]]
+        names = [key for slot in slots for key in call(writing.port, "CLUSTER", "GETKEYSINSLOT", slot, 9)]
+        outboxes = [name for name in names if name.startswith(b"ringlane:outbox:")]
         before = undelivered()
         assert len(before) == 2
         # Removing a key from a target must not queue its deletion at the origin.

@@ -17,6 +17,7 @@ import redis
 from cluster import PATIENCE_SECONDS, free_port, until
 from nodes import PASSWORD, Cluster, cluster_command, connect
 from server import BINARY, Server
+from web import Web, bearer
 
 
 @pytest.fixture
@@ -208,6 +209,27 @@ def test_a_pause_shorter_than_failure_timeout_causes_no_failover(tmp_path):
             assert client.set(key, 1)
         assert "primaries fail over" not in cluster.logs()
         assert "has stopped serving" not in cluster.logs()
+
+
+def test_a_raft_leader_that_was_frozen_does_not_call_its_old_view_settled(cluster):
+    status = cluster.status()
+    (leader,) = (node for node in status["nodes"] if node["node"] == status["leader"])
+    frozen = cluster.servers[int(leader["address"].split(":")[1])]
+    other = next(server for server in cluster.servers.values() if server is not frozen)
+    webs = [Web(frozen, bearer(PASSWORD)) for _ in range(8)]
+    for web in webs:
+        assert web.json("GET /api/v1/cluster")["leader"] == leader["node"]
+    frozen.process.send_signal(signal.SIGSTOP)
+    try:
+        until(lambda: "primaries fail over" in cluster.logs())
+        version = Web(other, bearer(PASSWORD)).json("GET /api/v1/cluster")["version"]
+        for web in webs:
+            web.connection.request("GET", "/api/v1/cluster", headers=web.headers)
+    finally:
+        frozen.process.send_signal(signal.SIGCONT)
+    for web in webs:
+        told = json.load(web.connection.getresponse())
+        assert told["version"] >= version or not told["is-settled"]
 
 
 def accepts(port, password):

@@ -14,7 +14,7 @@ import pytest
 from cluster import until
 from nodes import connect
 from origins import ClusterWithOrigins, HttpOrigin, attempt, cache, fails, health, undelivered, write_settings
-from postgres import PASSWORD, Postgres
+from postgres import PASSWORD, PgBouncer, Postgres
 from server import BINARY, PATIENCE_SECONDS, ROOT
 
 # The table, the trigger and the statements are those of the manual.
@@ -162,6 +162,130 @@ def test_notifications_invalidate_keys_and_tags(database, tmp_path):
         assert client.get("db:3") == b"old"
 
 
+def test_a_changed_column_type_costs_no_write_and_no_error(database, tmp_path):
+    database.sql("ALTER TABLE items ALTER id TYPE integer USING id::integer, ALTER value TYPE varchar")
+    database.sql("CREATE TYPE colour AS ENUM ('red', '\\x41'); CREATE TYPE shade AS ENUM ('red', '\\x41')")
+    with cache(tmp_path, example(database, connections=1), write="through") as (_, client):
+        key = 1
+        for change in ["varchar", "text", "bytea", "colour", "shade", "text"]:
+            database.sql(f"TRUNCATE items; ALTER TABLE items ALTER value TYPE {change} USING NULL")
+            for value in [b"red", b"\\x41"]:
+                client.set(f"db:{key}", value)
+                client.execute_command("INVALIDATE", "CLASS", "db")
+                assert client.get(f"db:{key}") == value
+            database.sql("ALTER TABLE items ALTER id TYPE bigint")
+            key = 3_000_000_000
+        assert health(client, "db")["last_error"] is None
+
+
+def test_a_procedure_may_commit(database, tmp_path):
+    body = "BEGIN INSERT INTO items VALUES ($1, $2); COMMIT; END"
+    database.sql(f"CREATE PROCEDURE put(text, text) LANGUAGE plpgsql AS $${body}$$")
+    with cache(tmp_path, example(database, store="CALL put($1, $2)"), write="through") as (_, client):
+        client.set("db:1", "Ada")
+    assert database.sql("SELECT value FROM items") == ["Ada"]
+
+
+def test_a_row_that_overtakes_its_parent_is_delivered_later(database, tmp_path):
+    database.sql("ALTER TABLE items ADD FOREIGN KEY (value) REFERENCES items")
+    with cache(tmp_path, example(database), write="behind") as (_, client):
+        client.set("db:child", "parent")
+        until(lambda: b"23503" in (health(client, "db")["last_error"] or b""))
+        database.sql("INSERT INTO items VALUES ('parent')")
+        until(lambda: database.sql("SELECT value FROM items WHERE id = 'child'") == ["parent"])
+
+
+def test_wrong_credentials_fail_a_write_through_at_once(database, tmp_path):
+    with PgBouncer(database) as pooler:
+        urls = {"db": database.url, "pooled": pooler.url}
+        origins = {name: EXAMPLE | {"url": url.replace(PASSWORD, "wrong")} for name, url in urls.items()}
+        with cache(tmp_path, origins, write="through") as (_, client):
+            for name in origins:
+                for _ in range(3):
+                    with fails("authentication failed"):
+                        client.set(f"{name}:1", "Ada")
+                assert not health(client, name)["healthy"]
+
+
+def sessions(database):
+    return len(database.sql(f"SELECT pid {SESSIONS}"))
+
+
+def test_connections_open_only_when_calls_wait(database, tmp_path):
+    with cache(tmp_path, example(database, load="SELECT $1::text FROM pg_sleep(0.02)")) as (_, client):
+        for number in range(5):
+            client.get(f"db:alone{number}")
+        assert sessions(database) == 1
+        assert client.mget([f"db:{number}" for number in range(40)]) == [b"%d" % it for it in range(40)]
+        assert 1 < sessions(database) < 25
+
+
+@pytest.mark.long
+def test_slow_calls_get_all_connections_and_idle_ones_close(database, tmp_path):
+    origins = example(database, load="SELECT $1::text FROM pg_sleep(length($1) - 1)", connections=8)
+    with cache(tmp_path, origins) as (_, client):
+        client.mget([f"db:{number}" for number in range(100, 116)])
+        assert sessions(database) == 8
+        # A trickle of calls keeps only one of them.
+        until(lambda: client.delete("db:1") + len(client.get("db:1")) and sessions(database) == 1)
+        until(lambda: sessions(database) == 0)
+        assert client.get("db:2") == b"2"
+
+
+def test_a_pooler_in_transaction_mode_keeps_nothing_of_a_call(database, tmp_path):
+    database.sql("CREATE TYPE colour AS ENUM ('red', 'rosé'); CREATE DOMAIN blob AS bytea")
+    database.sql("CREATE TABLE colours (id text, value colour); CREATE TABLE blobs (id text, value blob)")
+    values = {"db": [b"plain", "é".encode()], "colours": [b"red", "rosé".encode()], "blobs": [b"a", b"\0\\"]}
+    # Each transaction gets another server connection.
+    with (
+        PgBouncer(database, default_pool_size=3, server_round_robin=1) as pooler,
+        ThreadPoolExecutor() as pool,
+    ):
+        list(pool.map(pooler.sql, ["SELECT pg_sleep(0.2)"] * 3))
+        origins = example(pooler)
+        for name in ["colours", "blobs"]:
+            load, store = f"SELECT value FROM {name} WHERE id = $1", f"INSERT INTO {name} VALUES ($1, $2)"
+            origins[name] = {"url": pooler.url, "load": load, "store": store}
+        expected = {f"{name}:{at}": pair[at % 2] for name, pair in values.items() for at in range(30)}
+        with cache(tmp_path, origins, write="through") as (_, client):
+            client.mset(expected)
+            client.execute_command("INVALIDATE", "KEYS", *expected)
+            assert client.mget(expected) == list(expected.values())
+            assert [health(client, name)["last_error"] for name in origins] == [None] * 3
+            left = "SELECT current_setting('statement_timeout'), count(*) FROM pg_prepared_statements"
+            assert [pooler.sql(left) for _ in range(3)] == [["0|0"]] * 3
+
+
+@pytest.mark.long
+def test_listen_says_what_it_needs_of_a_pooler(database, tmp_path):
+    for mode, line in [("session", LISTENING), ("transaction", "listen needs a direct connection")]:
+        with (
+            PgBouncer(database, pool_mode=mode) as pooler,
+            cache(tmp_path, example(pooler, listen="ringlane", timeout="2s")) as (server, _),
+        ):
+            until(lambda line=line: line in server.logged())
+
+
+def test_a_write_invalidates_other_caches_but_not_its_own(database, tmp_path):
+    database.sql(f"INSERT INTO items VALUES ('1', 'old'), ('last', 'old'); {TRIGGER}")
+    origins = example(database, listen="ringlane")
+    with (
+        cache(tmp_path, origins, write="through") as (server, client),
+        cache(tmp_path, origins) as (other_server, other),
+    ):
+        until(lambda: LISTENING in server.logged() and LISTENING in other_server.logged())
+        assert (other.get("db:1"), client.get("db:last")) == (b"old", b"old")
+        version = client.execute_command("SET", "db:1", "new", "VERSIONED", get=True)
+        until(lambda: other.get("db:1") == b"new")
+        # Notifications are applied in order.
+        database.sql("UPDATE items SET value = 'new' WHERE id = 'last'")
+        until(lambda: not client.exists("db:last"))
+        assert client.exists("db:1")
+        assert client.execute_command("SET", "db:1", "newer", "IFVERSION", version, get=True)
+        database.sql("UPDATE items SET value = 'changed' WHERE id = '1'")
+        until(lambda: client.get("db:1") == b"changed")
+
+
 def write_until(is_over, port, acknowledged):
     """Writes each key twice, and repeats every write until it is acknowledged."""
 
@@ -228,6 +352,14 @@ def test_acknowledged_writes_and_listen_survive_the_kill_of_a_node(database, tmp
         until(lambda: attempt(client.get, f"db:{key}") == expected[key])
         database.sql(f"{TRIGGER} UPDATE items SET value = 'changed'")
         until(lambda: attempt(client.get, f"db:{key}") == b"changed")
+
+        # The node that listens recognises the writes of all nodes.
+        written = {f"db:own{number}": "own" for number in range(20)}
+        until(lambda: attempt(client.mset, written))
+        until(lambda: database.sql("SELECT count(*) FROM items WHERE value = 'own'") == ["20"])
+        database.sql("UPDATE items SET value = 'last' WHERE value <> 'own'")
+        until(lambda: attempt(client.get, f"db:{key}") == b"last")
+        assert client.exists(*written) == 20
 
 
 def primary_of_first_slot(cluster):

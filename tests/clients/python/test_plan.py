@@ -8,6 +8,10 @@ import subprocess
 import pytest
 import redis
 
+import cold
+from cluster import until
+from nodes import Cluster, connect
+from pages import CLASS, flood, needs_pages, pages, total_bytes
 from server import BINARY, ROOT, Server
 
 # A file of format version 1, with round numbers.
@@ -103,6 +107,75 @@ def test_an_item_takes_as_much_as_in_a_server(value_bytes):
             client.mset({f"{number:020}": b"v" * value_bytes for number in range(first, items, 100)})
         taken = client.info("lanes")["lane0"]["memory"] - before
     assert plan(f"--value-size {value_bytes}", None)["item-bytes"] == pytest.approx(taken / items, rel=0.15)
+
+
+@needs_pages
+def test_a_compressed_page_takes_as_much_as_in_a_server():
+    numbers = range(len(pages()))
+    with Server(lanes=1) as server, redis.Redis(port=server.port) as client:
+        client.execute_command(CLASS)
+        flood(lambda: redis.Redis(port=server.port), numbers)
+        until(lambda: client.info("everything")["compressed_keys"] == len(numbers))
+        ratio = client.info("everything")["compression_ratio"]
+        taken = sum(client.memory_usage(f"page:{number}") for number in numbers)
+    found = plan(f"--value-size {total_bytes(numbers) // len(numbers)} --compression {ratio}", None)
+    assert found["item-bytes"] == pytest.approx(taken / len(numbers), rel=0.15)
+
+
+@pytest.mark.long
+def test_nodes_with_cold_files_hold_as_many_items_as_planned(tmp_path):
+    size, settings = 12_000, {"maxmemory": "128mb", "cold_size": "192mb", "lanes": 1}
+    options = (
+        f"--value-size {size} --key-size 12 --nodes 3 --node-cpus 1 --node-memory 128mb --cold-size 192mb"
+    )
+    items = plan(options, None)["each-node"]["items"]
+    with Cluster(tmp_path, **cold.COLD | settings) as cluster:
+        cluster.start_all()
+        with connect(cluster.ports[0]) as client:
+            cold.fill(client, items * 5 // 4, size)
+            held, on_disk = client.dbsize(), client.info("cold")["cold_bytes"]
+    assert held == pytest.approx(items, rel=0.15)
+    assert 3 * on_disk == pytest.approx(plan(f"{options} --items {held}", None)["cold-bytes"], rel=0.15)
+
+
+def test_compression_and_cold_files_save_nodes_and_cost_cpu():
+    large = "--items 100m --value-size 4000 --requests 10k"
+    plans = [plan(f"{large} {it}") for it in ("", "--compression 4", "--compression 4 --cold-size 64gb")]
+    assert plans[0]["nodes"] > 3 * plans[1]["nodes"] > 6 * plans[2]["nodes"]
+    assert [it["cold-bytes"] > 0 for it in plans] == [False, False, True]
+    assert plans[2]["memory-bytes"] <= plans[2]["nodes"] * (32 << 30)
+    cores = [
+        plan(f"{large} --nodes 5 {it}")["cpu-cores-saturated"]
+        for it in ("", "--cold-size 1tb --cold-reads 0", "--cold-size 1tb --cold-reads 50", "--compression 4")
+    ]
+    # Of 9,000 reads and 3,000 stored copies a second.
+    added = [0, 0, 4500 * 35e-6, 9000 * 3630e-9 + 3000 * 11_150e-9]
+    assert [it - cores[0] for it in cores] == pytest.approx(added)
+
+
+@pytest.mark.parametrize(
+    ("changes", "warning"),
+    [
+        ("--value-size 5mb --items 100 --requests 1 --compression 4", "not compressed"),
+        ("--compression 1.1", "not compressed"),
+        ("--cold-size 1tb", "cannot be spilled"),
+    ],
+)
+def test_the_plan_warns_of_values_that_gain_nothing(changes, warning):
+    assert warning in "".join(plan(changes)["warnings"])
+
+
+def test_passing_a_request_on_costs_what_the_comparisons_with_valkey_have_measured():
+    def times_direct(changes):
+        options = f"--key-size 16 --writes 0 --pipeline 16 --requests 10m {changes}"
+        cores = [
+            plan(f"{options} --clients {it}", None)["cpu-cores-saturated"] for it in ("plain", "cluster")
+        ]
+        return cores[0] / cores[1]
+
+    # A GET at the primary of the layout single takes 0.47 of Valkey's CPU time. Two of three requests are relayed.
+    relayed = 1 + (times_direct("--nodes 3 --node-cpus 1 --layout single") - 1) * 3 / 2
+    assert 0.47 * relayed == pytest.approx(1.1, rel=0.05)
 
 
 @pytest.mark.parametrize(

@@ -34,4 +34,4 @@ def test_the_setup_gives_tls_and_users(tmp_path):
             os.kill(int(file.read_text()), signal.SIGKILL)
     assert done.returncode == 0, done.stderr
     replies = [line.split()[0] for line in done.stdout.splitlines() if line and not line.startswith("ready ")]
-    assert replies == re.findall(r" # (\w+)$", script, re.M) == ["OK", "NOPERM", "hello"]
+    assert replies == re.findall(r" # (\w+)$", script, re.M) == ["OK", "NOPERM", "OK", "NOPERM", "hello"]

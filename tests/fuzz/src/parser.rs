@@ -39,6 +39,7 @@ fn hear<'a>(limits: &Limits, pieces: impl Iterator<Item = &'a [u8]>) -> Heard {
                     assert!(consumed > 0 && parser.is_idle() && parser.pending_bytes() == 0);
                     start += consumed;
                 }
+                Ok(Step::Discarded { .. }) => unreachable!("nothing was discarded"),
                 Ok(Step::Empty { consumed }) => {
                     assert!(consumed > 0 && parser.is_idle() && args.is_empty());
                     start += consumed;

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use ringlane_base::{Database, HashSeed, Millis, Now};
+use ringlane_base::{ClientId, Database, HashSeed, Millis, Now};
 use ringlane_command::{Args, CommandError, Context, HandlerLimits, Reply, Waiting, dump};
 use ringlane_store::{Budget, Options, Removal, Store};
 
@@ -48,6 +48,7 @@ pub(crate) fn run(
         database: Database(0),
         limits: HandlerLimits::default(),
         waiting: Waiting::Never,
+        client: ClientId::NOBODY,
         scripts: None,
         lookups: None,
         reply: &mut reply,

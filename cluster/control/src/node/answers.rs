@@ -36,6 +36,9 @@ pub const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// ... and how long a node waits for the Raft leader to confirm it. The command line waits longer.
 const CHANGED_MAX: Duration = Duration::from_secs(7);
 
+const NOT_UNDERSTOOD: &str =
+    "the node does not understand this request: use the same version of Ringlane as the node";
+
 const IN_CLUSTER: &str = "the node is already in a cluster";
 
 /// The error for a change that may still be committed.
@@ -54,6 +57,11 @@ pub fn send_reply(answer: oneshot::Sender<Answer>, reply: &Reply) {
     let _ = answer.send(Answer::Admin(write(reply)));
 }
 
+/// Answers a node's report. The node does not depend on the answer.
+fn acknowledge(answer: oneshot::Sender<Answer>) {
+    let _ = answer.send(Answer::Taken);
+}
+
 impl Node {
     pub async fn admin_request(
         &mut self,
@@ -61,8 +69,7 @@ impl Node {
         answer: oneshot::Sender<Answer>,
     ) -> Result<(), String> {
         let Ok(Asked { question, passed_on }) = serde_json::from_slice(question) else {
-            send_reply(answer, &Err("the node does not understand this request: use the same version of Ringlane as \
-                 the node".to_owned()));
+            send_reply(answer, &Err(NOT_UNDERSTOOD.to_owned()));
             return Ok(());
         };
         let is_leader =
@@ -76,8 +83,12 @@ impl Node {
             Question::Takeover => return self.request_takeover(answer).await,
             Question::NoJournal { node, problem } => {
                 self.note_journal_problem(&node, problem);
-                // The node does not depend on the answer.
-                let _ = answer.send(Answer::Taken);
+                acknowledge(answer);
+                return Ok(());
+            }
+            Question::Origins { node, report } => {
+                self.note_origins(&node, report);
+                acknowledge(answer);
                 return Ok(());
             }
             Question::Watch { version } if version >= self.control.read().0 => {

@@ -33,8 +33,10 @@ impl Node {
     pub fn offer_configuration(&mut self) {
         let (live, is_wanted) = (&self.options.live, self.old_nodes(3).is_empty());
         let classes = self.adopted_classes().or_else(|| live.configured_classes());
-        self.control.offer_classes(classes.filter(|_| is_wanted));
-        self.control.offer_users(live.configured_users().filter(|_| is_wanted));
+        let [offers_classes, offers_users] =
+            live.configured_protocols().map(|protocol| self.old_nodes(protocol).is_empty());
+        self.control.offer_classes(classes.filter(|_| offers_classes));
+        self.control.offer_users(live.configured_users().filter(|_| offers_users));
         self.control.offer_tls(live.tls().offers());
         self.control.set_zone(live.zone());
         self.control.await_tls_ports(is_wanted && self.options.address.tls_port != 0);

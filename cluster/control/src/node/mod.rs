@@ -41,6 +41,7 @@ mod lanes;
 mod layout;
 mod leading;
 mod members;
+mod origins;
 mod reading;
 mod recovery;
 mod scaling;
@@ -81,6 +82,7 @@ pub use joining::names as names_of_join;
 use journals::Journals;
 use layout::LayoutRequest;
 use leading::StepDown;
+use origins::Origins;
 use scaling::Scaling;
 use settings::SettingsSync;
 use ticks::{Tick, Ticks};
@@ -120,6 +122,7 @@ pub struct Node {
     reported_at: Millis,
     scaling: Scaling,
     journals: Journals,
+    origins: Origins,
     /// Whether it had a lease at the last check.
     hears_majority: bool,
     /// When it last had a lease, or last reconnected to the Raft leader for lack of one.
@@ -192,6 +195,7 @@ impl Node {
             reported_at: Millis(0),
             scaling: Scaling::default(),
             journals: Journals::default(),
+            origins: Origins::default(),
             hears_majority: false,
             leased_at: clock::now(),
             was_drained: false,
@@ -318,6 +322,7 @@ impl Node {
             self.report_load();
             self.compare_common_settings();
             self.report_journal();
+            self.report_origins();
         }
         self.look_at_lease();
         if reports || !self.control.is_settled() {

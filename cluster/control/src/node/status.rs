@@ -95,7 +95,6 @@ impl Node {
             nodes: nodes.collect(),
             shards: ShardsStatus { total, led, whole, moving, down: total - served },
             warnings,
-            health: None,
             capacity: capacity
                 .map(|it| CapacityStatus { bytes: it.bytes, limited_by: address(it.limited_by) }),
             broken_links: obstacles.broken_links.iter().map(addresses).collect(),
@@ -112,6 +111,7 @@ impl Node {
         super::zones::describe(&zones::exposures(table, &who_votes, is_there), &mut status);
         self.describe_journals(&mut status);
         self.describe_load(&mut status);
+        self.describe_origins(&mut status);
         status.health = Some(status.judge());
         status
     }
@@ -126,7 +126,9 @@ impl Node {
 
     fn is_settled(&self, old_nodes: &[String]) -> bool {
         let is_up_to_date = self.control.table().speaks(PROTOCOL_NEWEST) && self.has_settled_tls();
-        self.control.is_settled() && !self.is_founding() && (is_up_to_date || !old_nodes.is_empty())
+        // A Raft leader that was frozen may have been replaced without knowing it. Its lease has then expired.
+        let is_current = self.control.may_write(clock::now()) && !self.is_founding();
+        self.control.is_settled() && is_current && (is_up_to_date || !old_nodes.is_empty())
     }
 
     /// Why this node or its new cluster has not begun to serve.

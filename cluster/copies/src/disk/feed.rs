@@ -4,11 +4,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::wire::{Reader, Wire, bytes_of};
-use ringlane_base::{LaneId, SHARD_COUNT, Shard, ShardSet};
+use ringlane_base::{Charge, LaneId, SHARD_COUNT, Shard, ShardSet};
 use ringlane_cluster_core::interface::Published;
 use ringlane_journal::Record;
 
 use crate::stream::{Changes, Counter, Number, Sequencer, Ticket};
+
+/// The slices that wait for the disk may take this part of `maxmemory`, within these bounds.
+const SLICES_PART: usize = 1024;
+const SLICES_BYTES_MIN: usize = 2 * SLICE_BYTES_EXPECTED;
+const SLICES_BYTES_MAX: usize = 2 << 20;
+/// A slice counts for this size until it has been read.
+const SLICE_BYTES_EXPECTED: usize = 64 << 10;
 
 #[derive(Debug)]
 pub enum Piece {
@@ -32,6 +39,8 @@ pub struct Slice {
     pub lane: LaneId,
     pub changes: Changes,
     pub end: Option<CopyEnd>,
+    /// Counts the slice from before it is read until it has been written.
+    pub charge: Option<Charge>,
 }
 
 /// How a lane's part of a copy has ended.
@@ -78,6 +87,9 @@ pub struct Feed {
     counter: Arc<Counter>,
     queue: Mutex<Queue>,
     bytes: AtomicUsize,
+    slice_bytes: Arc<AtomicUsize>,
+    /// `maxmemory`, or 0 if there is none.
+    memory_bytes: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -99,6 +111,40 @@ impl Feed {
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets `maxmemory`, from which the limits of everything that waits for the disk follow.
+    pub fn set_memory(&self, bytes: Option<u64>) {
+        let bytes = bytes.map_or(0, |it| usize::try_from(it).unwrap_or(usize::MAX));
+        // Every lane reads this cache line in each turn.
+        if self.memory_bytes.load(Ordering::Relaxed) != bytes {
+            self.memory_bytes.store(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// One of this many parts of `maxmemory`, within these bounds.
+    #[inline]
+    pub fn memory_part(&self, parts: usize, (bytes_min, bytes_max): (usize, usize)) -> usize {
+        match self.memory_bytes.load(Ordering::Relaxed) {
+            0 => bytes_max,
+            bytes => (bytes / parts).clamp(bytes_min, bytes_max),
+        }
+    }
+
+    fn slice_bytes_max(&self) -> usize {
+        self.memory_part(SLICES_PART, (SLICES_BYTES_MIN, SLICES_BYTES_MAX))
+    }
+
+    /// How many further slices the lanes may read now.
+    pub(crate) fn room_for_slices(&self) -> usize {
+        let taken = self.slice_bytes.load(Ordering::SeqCst);
+        self.slice_bytes_max().saturating_sub(taken) / SLICE_BYTES_EXPECTED
+    }
+
+    /// Counts a slice that is about to be read. Unless it `is_due`, there has to be room for it.
+    pub(crate) fn charge_slice(&self, is_due: bool) -> Option<Charge> {
+        let bytes_max = if is_due { usize::MAX } else { self.slice_bytes_max() };
+        Charge::within(&self.slice_bytes, SLICE_BYTES_EXPECTED, bytes_max)
     }
 
     /// Moves whole numbers into `pieces` until they have about this size, and returns the last number that has left.

@@ -19,6 +19,8 @@ pub struct Found {
     states: BTreeMap<(Version, Shard), Option<ReplicaState>>,
     /// The keys are those of a standalone server, and the shards of a new cluster begin with them.
     is_supplied: AtomicBool,
+    /// The load has left keys out.
+    is_partial: bool,
 }
 
 impl Found {
@@ -38,6 +40,12 @@ impl Found {
             ((Version(layout), row), state)
         });
         Self { cluster, states: states.collect(), ..Self::default() }
+    }
+
+    /// Notes whether the load has left keys out. See `ReplicaState::mark_partial`.
+    #[must_use]
+    pub fn partial_if(self, is_partial: bool) -> Self {
+        Self { is_partial, ..self }
     }
 
     /// Stands for the keys of a standalone server, with which this node is going to bootstrap a cluster.
@@ -82,6 +90,11 @@ impl Found {
         } else {
             Vec::new()
         };
+        if self.is_partial {
+            for (_, state) in &mut found {
+                state.mark_partial();
+            }
+        }
         if !table.table.is_single() {
             store.end_whole();
             found.retain(|(shard, _)| store.role(*shard) != Role::Absent);

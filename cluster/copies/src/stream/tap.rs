@@ -27,9 +27,6 @@ const CHECKPOINTS_MAX: usize = 64;
 /// The interval of checkpoints while nothing waits for them.
 const CHECKPOINT_MS: u64 = 100;
 
-/// A copy pauses while this many bytes wait for the disk.
-const COPY_AHEAD_BYTES_MAX: usize = 1 << 20;
-
 /// What the disk thread wants from the lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TapOrders {
@@ -60,6 +57,8 @@ pub(super) struct Tap {
     last: Number,
     /// The last number that was drawn for a slice of another lane.
     asked: Number,
+    /// The lane that is asked for a slice next.
+    next_lane: u16,
     checkpoints: VecDeque<(Number, Checkpoint)>,
     next_checkpoint_ms: u64,
 }
@@ -252,6 +251,7 @@ impl Stream {
                 lane,
                 changes: Changes::default(),
                 end: Some(CopyEnd::Nothing),
+                charge: None,
             };
             self.tap.feed.append(disk::Piece::Slice(Box::new(slice)));
         }
@@ -288,7 +288,9 @@ impl Stream {
             && self.tap.orders.copy.is_some()
             && self.tap.feed.taken() >= self.tap.asked
         {
-            for lane in (0..self.outbox.lanes).map(LaneId) {
+            for _ in 0..self.tap.feed.room_for_slices().clamp(1, self.outbox.lanes.into()) {
+                let lane = LaneId(self.tap.next_lane);
+                self.tap.next_lane = (lane.0 + 1) % self.outbox.lanes;
                 let ticket = self.tap.feed.counter().draw(1);
                 self.tap.asked = ticket.number();
                 self.outbox.ask_for_slice(lane, ticket);
@@ -326,7 +328,7 @@ impl Stream {
             copy.walk.is_some()
                 && !copy.is_blocked
                 && !store.is_passive()
-                && self.tap.feed.bytes() < COPY_AHEAD_BYTES_MAX
+                && self.tap.feed.room_for_slices() > 0
         })
     }
 
@@ -364,6 +366,12 @@ impl Stream {
     fn read_disk_slice(&mut self, store: &mut Store) -> Option<Box<Slice>> {
         let copy = self.tap.copy.as_mut()?;
         let (term, walk) = copy.walk.as_mut()?;
+        // The first lane asks for as many slices of a passive store as there is room for.
+        let Some(mut charge) = self.tap.feed.charge_slice(store.is_passive()) else {
+            // From now on it waits for room, and the disk thread wakes the lane when there is some.
+            copy.is_blocked = false;
+            return None;
+        };
         let (changes, copied) = if *term != self.outbox.term {
             (Changes::default(), Copied::Lost)
         } else if copy.locked.is_empty() {
@@ -381,7 +389,9 @@ impl Stream {
             Copied::All => Some(copy.end),
             Copied::Lost => Some(CopyEnd::Lost),
         };
-        let slice = Slice { copy: copy.order.id, lane: self.outbox.lane, changes, end };
+        charge.set(changes.len());
+        let (lane, charge) = (self.outbox.lane, Some(charge));
+        let slice = Slice { copy: copy.order.id, lane, changes, end, charge };
         if end.is_some() {
             self.tap.end_copy(store);
         }

@@ -126,7 +126,8 @@ fn a_lagging_replica_reaches_a_lower_limit_within_a_few_round_trips() {
     cluster.world.nodes[REPLICA].storage.limit = Some((POOL / 2, Policy::AllkeysLru));
     // The replica is an eighth of its former memory behind.
     cluster.write(4 * POOL / 8, 100);
+    let fixed = cluster.world.nodes[REPLICA].lane.store.memory().fixed;
     for bytes in [PRIMARY, REPLICA].map(|at| cluster.value_bytes(at)) {
-        assert!((POOL / 3..POOL / 2).contains(&bytes), "{bytes}");
+        assert!(bytes >= POOL / 3 && bytes + fixed < POOL / 2 + POOL / 32, "{bytes} and {fixed}");
     }
 }

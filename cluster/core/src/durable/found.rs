@@ -27,8 +27,9 @@ impl FoundReplicas {
         self.0.insert(shard, Found { state, unneeded_since: None });
     }
 
-    pub fn get(&self, shard: Shard) -> Option<&ReplicaState> {
-        self.0.get(&shard).map(|found| &found.state)
+    /// The state of a replica that is not partial.
+    pub fn get_whole(&self, shard: Shard) -> Option<&ReplicaState> {
+        self.0.get(&shard).map(|found| &found.state).filter(|state| !state.is_partial)
     }
 
     pub fn take(&mut self, shard: Shard) -> Option<ReplicaState> {

@@ -32,7 +32,7 @@ use crate::replication::History;
 use crate::row::Row;
 use crate::rules::{Rule, holds};
 use crate::topology::Topology;
-use crate::wire::{choices, fields};
+use crate::wire::{Malformed, Reader, Wire, choices};
 
 /// What a node does with the writes that it acknowledges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,11 +56,31 @@ pub struct ReplicaState {
     /// See `Row::born`.
     pub(crate) born: Version,
     pub(crate) history: History,
+    /// The load has left keys out, so the data no longer equals that of any other replica. No journal gets such a state.
+    pub(crate) is_partial: bool,
 }
 
-fields! { ReplicaState { holder, born, history } }
+impl Wire<'_> for ReplicaState {
+    fn write(&self, out: &mut Vec<u8>) {
+        debug_assert!(!self.is_partial, "a later start would take the replica for complete");
+        self.holder.write(out);
+        self.born.write(out);
+        self.history.write(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (holder, born, history) = (Wire::read(from)?, Wire::read(from)?, Wire::read(from)?);
+        Ok(Self { holder, born, history, is_partial: false })
+    }
+}
 
 impl ReplicaState {
+    /// Notes that keys which may be evicted were left out. The shard can still continue with this replica, but then all
+    /// others get a full sync, and otherwise this one does. The journal from which it was loaded must have been set aside.
+    pub fn mark_partial(&mut self) {
+        self.is_partial = true;
+    }
+
     /// Applies `StateChange::Advanced`. A number that cannot follow the last group is ignored.
     pub fn advance(&mut self, number: u64) {
         self.history.advance(number);
@@ -75,7 +95,12 @@ impl ReplicaState {
 /// The states of the replicas that a supplier has loaded from a standalone server's files, once the shards of a new
 /// cluster have begun on it.
 pub fn supplied_by(holder: Identity, table: &Topology) -> Vec<(Shard, ReplicaState)> {
-    let state = |row: &Row| ReplicaState { holder, born: row.born, history: History::default() };
+    let state = |row: &Row| ReplicaState {
+        holder,
+        born: row.born,
+        history: History::default(),
+        is_partial: false,
+    };
     table.rows().map(|(shard, row)| (shard, state(row))).collect()
 }
 
@@ -98,6 +123,7 @@ pub fn found_for(
         holder,
         born: since,
         history: History::default(),
+        is_partial: false,
     });
     let found = |(shard, row): (Shard, &Row)| {
         let state = states.get(&(since, shard)).unwrap_or(&inherited).as_ref()?;

@@ -115,7 +115,7 @@ impl<P: Payload> Lane<P> {
             if self.replicas.get_mut(shard).is_some_and(Replica::take_replacement) {
                 changes.note_replacement(shard);
             }
-            let (replica, found) = (self.replicas.get(shard), found.get(shard));
+            let (replica, found) = (self.replicas.get(shard), found.get_whole(shard));
             if replica.is_some_and(Replica::wants_sync) {
                 urgent.insert(shard);
             } else {
@@ -131,7 +131,7 @@ impl<P: Payload> Lane<P> {
 
     /// The state of a complete or found replica.
     pub fn state_of(&self, shard: Shard) -> Option<ReplicaState> {
-        let found = || self.journal.found.get(shard).cloned();
+        let found = || self.journal.found.get_whole(shard).cloned();
         self.replicas.get(shard).map_or_else(found, Replica::state)
     }
 

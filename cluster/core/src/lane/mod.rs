@@ -2,6 +2,7 @@
 //! of the shard table, applies flow control, and detects peers that have fallen silent.
 
 mod journal;
+mod logs;
 mod probes;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,8 @@ use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
 use crate::zones::Zone;
 use journal::Journaling;
+pub use logs::LAG_WAIT_MS_MAX;
+use logs::{LogSizes, Patience};
 pub use probes::PROBE_MS;
 use probes::Probes;
 
@@ -38,6 +41,10 @@ const SHARDS_A_TURN_MAX: usize = 64;
 
 /// The backlog may always use the limit of the replication logs divided by this, and whatever else they leave.
 const BACKLOG_DIVISOR: usize = 4;
+
+/// The logs are trimmed before that time is up if they exceed their limit by this part of it, and by this many bytes.
+const SLACK_DIVISOR: usize = 8;
+const SLACK_BYTES_MIN: usize = 256 << 10;
 
 /// The number of logs that are pruned every `TURN_MS_MAX`.
 const PRUNED_LOGS_MAX: usize = 32;
@@ -125,8 +132,8 @@ pub struct Lane<P> {
     known: Known,
     /// For each lane, the number of local replicas whose shard it is a member of.
     peers: BTreeMap<Member, usize>,
-    /// The size of each replica's replication log, as of its last turn.
-    log_bytes: Vec<usize>,
+    log_sizes: LogSizes,
+    patience: Patience,
     /// The replicas that have changed.
     touched: ShardSet,
     /// Some of those have not had a turn yet.
@@ -221,7 +228,8 @@ impl<P: Payload> Lane<P> {
                 copies: Copies::DEFAULT,
             },
             peers: BTreeMap::new(),
-            log_bytes: vec![0; SHARD_COUNT],
+            log_sizes: LogSizes::new(),
+            patience: Patience::default(),
             touched: ShardSet::default(),
             has_more: false,
             waits: ShardSet::default(),
@@ -244,8 +252,25 @@ impl<P: Payload> Lane<P> {
         *self = Self {
             resigns: self.resigns,
             journal: self.journal.successor(),
+            patience: self.patience,
             ..Self::new(self.me, limits)
         };
+    }
+
+    /// Promises that writes wait while the lane `is_backed_up`. The lane then keeps the groups that replicas need.
+    pub fn wait_for_replicas(&mut self) {
+        self.patience.is_on = true;
+    }
+
+    /// Whether the logs are full of groups that reachable replicas have not acknowledged.
+    #[inline]
+    pub fn is_backed_up(&self) -> bool {
+        self.patience.is_backed_up()
+    }
+
+    /// The size of the replication logs and the backlog.
+    pub fn log_bytes(&self) -> usize {
+        self.backlog.bytes() + self.log_sizes.total()
     }
 
     /// Whether primaries must log their changes even in a row without other members, because another node may return
@@ -262,6 +287,7 @@ impl<P: Payload> Lane<P> {
     /// Whether nothing waits for a time or a reply, so that a turn every `CALM_TURN_MS_MAX` is enough.
     pub fn is_calm(&self) -> bool {
         !self.has_news
+            && !self.is_backed_up()
             && (self.touched | self.waits | self.appended | self.unpruned).is_empty()
             && !self.has_new_inventory()
             && self.links.values().all(|link| link.owed_since.is_none() && !link.is_strained())
@@ -510,7 +536,7 @@ impl<P: Payload> Lane<P> {
     fn forget_if_over(&mut self, shard: Shard) {
         let is_over = self.replicas.get(shard).is_some_and(Replica::is_over);
         let Some(replica) = is_over.then(|| self.replicas.remove(shard)).flatten() else { return };
-        self.log_bytes[shard.index()] = 0;
+        self.log_sizes.set(shard, 0);
         self.journal.note_removal(shard);
         for assignment in &replica.row().assignments {
             leave(&mut self.peers, assignment.member);
@@ -539,20 +565,29 @@ impl<P: Payload> Lane<P> {
             self.look_after_links(now, out);
             self.report_inventory(now, out);
             let has_news = std::mem::take(&mut self.has_news);
-            if has_news || !self.unpruned.is_empty() {
-                self.trim_backlog();
-                self.trim();
+            if has_news || !self.unpruned.is_empty() || self.is_backed_up() {
+                self.trim(now);
             }
         }
         if !self.touched.is_empty() {
             self.send(now, out);
+        }
+        let limit = self.limits.log_bytes;
+        if self.is_backed_up() {
+            if self.log_bytes() <= limit - limit / BACKLOG_DIVISOR {
+                self.patience.end_wait();
+            }
+        } else if self.log_bytes().saturating_sub(limit)
+            > (limit / SLACK_DIVISOR).max(SLACK_BYTES_MIN)
+        {
+            self.trim(now);
         }
     }
 
     /// Lets the changed replicas send what is due, within the limits of flow control.
     fn send(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
         self.has_news = true;
-        let Self { replicas, links, held_up, waits, log_bytes, backlog, .. } = self;
+        let Self { replicas, links, held_up, waits, log_sizes, backlog, patience, .. } = self;
         let is_full = |(to, link): (&Member, &Link)| (link.room == 0).then_some(*to);
         let mut full: Vec<Member> = links.iter().filter_map(is_full).collect();
         let mut left = std::mem::take(&mut self.touched);
@@ -568,7 +603,10 @@ impl<P: Payload> Lane<P> {
             let mut wait: Vec<Member> = gets_long.map(|(to, _)| *to).collect();
             wait.extend(&full);
             replica.step(Input::Turn { full: &wait, backlog }, now, &mut out.shards);
-            log_bytes[shard.index()] = replica.log_bytes();
+            if patience.is_backed_up() {
+                replica.trim_acknowledged(0);
+            }
+            log_sizes.set(shard, replica.log_bytes());
             if replica.awaits_disks() {
                 self.awaits_disks.insert(shard);
             }
@@ -616,8 +654,8 @@ impl<P: Payload> Lane<P> {
 
     fn trim_backlog(&mut self) {
         let limit = self.limits.log_bytes;
-        let bytes_max =
-            limit.saturating_sub(self.log_bytes.iter().sum()).max(limit / BACKLOG_DIVISOR);
+        let left = limit.saturating_sub(self.log_sizes.total());
+        let bytes_max = (if self.is_backed_up() { 0 } else { left }).max(limit / BACKLOG_DIVISOR);
         if self.backlog.bytes() > bytes_max && self.unpruned.is_empty() {
             self.unpruned = ShardSet::ALL;
         }
@@ -626,37 +664,57 @@ impl<P: Payload> Lane<P> {
             self.unpruned.remove(shard);
             if let Some(replica) = self.replicas.get_mut(shard) {
                 replica.prune(&self.backlog);
-                self.log_bytes[shard.index()] = replica.log_bytes();
+                self.log_sizes.set(shard, replica.log_bytes());
             }
         }
     }
 
-    /// Trims the largest replication logs until their total fits the limit. Groups that replicas have yet to acknowledge
-    /// go last, unless they take much of the limit, because their loss causes a full sync.
-    fn trim(&mut self) {
-        let mut bytes = self.backlog.bytes() + self.log_bytes.iter().sum::<usize>();
+    /// Trims the largest replication logs until their total fits the limit. The loss of a group that a replica has yet to
+    /// acknowledge causes a full sync. So writes wait instead, or such groups go last unless they take much of the limit.
+    fn trim(&mut self, now: Millis) {
+        self.trim_backlog();
+        let (limit, is_patient) = (self.limits.log_bytes, self.patience.lasts(now));
+        if self.is_backed_up() {
+            return self.trim_all_acknowledged();
+        }
         let mut needed = ShardSet::default();
-        while bytes > self.limits.log_bytes {
+        while self.log_bytes() > limit {
             let largest = Shard::all().max_by_key(|shard| {
-                let bytes = self.log_bytes[shard.index()];
+                let bytes = self.log_sizes.of(*shard);
                 (bytes > 0 && !needed.has(*shard), bytes)
             });
             let Some(shard) = largest else { return };
+            if is_patient && (needed.has(shard) || needed.len() >= SHARDS_A_TURN_MAX) {
+                self.trim_all_acknowledged();
+                if self.log_bytes() > limit {
+                    self.patience.begin_wait(now);
+                }
+                return;
+            }
+            let (before, excess) = (self.log_sizes.of(shard), self.log_bytes() - limit);
             let Some(replica) = self.replicas.get_mut(shard) else { return };
-            let kept = &mut self.log_bytes[shard.index()];
-            let before = *kept;
             // Only the excess goes, because one log may be the whole backlog, as it is in `single`.
-            let bytes_max = before.saturating_sub(bytes - self.limits.log_bytes).max(before / 4);
-            if needed.has(shard) || before > self.limits.log_bytes / BACKLOG_DIVISOR {
+            let bytes_max = before.saturating_sub(excess).max(before / 4);
+            if needed.has(shard) || (before > limit / BACKLOG_DIVISOR && !is_patient) {
                 replica.trim(bytes_max);
             } else {
                 replica.trim_acknowledged(bytes_max);
             }
-            *kept = replica.log_bytes();
-            if *kept > bytes_max {
+            self.log_sizes.set(shard, replica.log_bytes());
+            if replica.log_bytes() > bytes_max {
                 needed.insert(shard);
             }
-            bytes = bytes - before + *kept;
+        }
+    }
+
+    fn trim_all_acknowledged(&mut self) {
+        for shard in Shard::all() {
+            if self.log_sizes.of(shard) > 0
+                && let Some(replica) = self.replicas.get_mut(shard)
+            {
+                replica.trim_acknowledged(0);
+                self.log_sizes.set(shard, replica.log_bytes());
+            }
         }
     }
 }

@@ -145,7 +145,7 @@ impl<P: Payload> Replica<P> {
         let is_steady = self.primary.is_none()
             && self.building.is_none()
             && self.rests
-            && !(self.has_diverged || self.resigns || has_failed);
+            && !(self.differs() || self.resigns || has_failed);
         self.last().filter(|last| is_steady && last.epoch == self.seen && last.number > 0)
     }
 }

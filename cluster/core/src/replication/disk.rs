@@ -132,7 +132,7 @@ impl<P: Payload> Replica<P> {
 
     /// Gives a new replica the data that its node has found, for its first assignment.
     pub(crate) fn adopt(&mut self, found: ReplicaState) {
-        self.held = Some(Log::new(found.history));
+        (self.held, self.is_partial) = (Some(Log::new(found.history)), found.is_partial);
     }
 
     pub(crate) fn set_durability(&mut self, durability: Durability) {
@@ -154,12 +154,17 @@ impl<P: Payload> Replica<P> {
 
     /// The history, if it describes the data in the store.
     pub(crate) fn sound_history(&self) -> Option<&History> {
-        self.history().filter(|_| !self.has_diverged && self.clears.is_none())
+        self.history().filter(|_| !self.differs() && self.clears.is_none())
     }
 
     pub(crate) fn state(&self) -> Option<ReplicaState> {
         let history = self.sound_history()?.clone();
-        Some(ReplicaState { holder: self.me.identity(), born: self.born, history })
+        Some(ReplicaState {
+            holder: self.me.identity(),
+            born: self.born,
+            history,
+            is_partial: false,
+        })
     }
 
     /// Whether an orphaned shard could continue with this replica.

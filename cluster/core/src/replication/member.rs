@@ -47,7 +47,7 @@ impl<P: Payload> Replica<P> {
         groups: Vec<Group<P>>,
         out: &mut Outputs<P>,
     ) {
-        let may_take = self.may_change() && !self.has_diverged;
+        let may_take = self.may_change() && !self.differs();
         let (log, shadow, may_lack) = match (&mut self.building, &mut self.held) {
             (Some(building), _) => (&mut building.log, building.shadow, true),
             (None, Some(held)) if may_take => (held, false, false),
@@ -82,7 +82,7 @@ impl<P: Payload> Replica<P> {
             // Discard any unfinished sync, and the old data too unless this sync goes into a shadow copy.
             self.stop_building(out);
             if !slice.shadow {
-                (self.held, self.has_diverged) = (None, false);
+                (self.held, self.has_diverged, self.is_partial) = (None, false, false);
                 self.disk.note_replacement();
             }
             out.push((self.shard, Output::Empty { shadow: slice.shadow }));
@@ -103,7 +103,7 @@ impl<P: Payload> Replica<P> {
             && let Some(building) = self.building.take()
         {
             self.held_sync = building.id();
-            (self.held, self.has_diverged) = (Some(building.log), false);
+            (self.held, self.has_diverged, self.is_partial) = (Some(building.log), false, false);
             self.disk.note_replacement();
             if building.shadow {
                 out.push((self.shard, Output::Adopt));
@@ -143,7 +143,7 @@ impl<P: Payload> Replica<P> {
                 (building.sync, Stage::Slices(building.slices), Some(&building.log))
             }
             (None, held_log) if failed > held => (failed, Stage::Lost, held_log.as_ref()),
-            (None, Some(log)) if self.has_diverged => (held, Stage::Lost, Some(log)),
+            (None, Some(log)) if self.differs() => (held, Stage::Lost, Some(log)),
             // Work in progress may still make this replica diverge. It stays silent for a while, and reports itself as
             // diverged if the work does not finish.
             (None, Some(log)) if !self.may_change() => {

@@ -175,6 +175,8 @@ pub struct Replica<P> {
     has_diverged: bool,
     /// When the primary was last told so without having asked.
     divergence_told_at: Option<Millis>,
+    /// See `ReplicaState::mark_partial`.
+    is_partial: bool,
     primary: Option<Primary<P>>,
     /// The epoch under which it served last.
     served: Epoch,
@@ -221,6 +223,7 @@ impl<P: Payload> Replica<P> {
             failed_sync: Default::default(),
             has_diverged: false,
             divergence_told_at: None,
+            is_partial: false,
             primary: None,
             served: Epoch::default(),
             handed_over: None,
@@ -275,6 +278,12 @@ impl<P: Payload> Replica<P> {
             out.push((self.shard, output));
             self.tell_part(now, out);
         }
+    }
+
+    /// Whether the data is not what its history says, so that no primary can continue it.
+    #[inline]
+    fn differs(&self) -> bool {
+        self.has_diverged || self.is_partial
     }
 
     /// Whether the shard may be emptied, or changed by another primary.
@@ -432,6 +441,11 @@ impl<P: Payload> Replica<P> {
         self.primary.as_ref().is_some_and(|primary| primary.gives(to, sync))
     }
 
+    /// The size of the slices of full syncs that have not been acknowledged.
+    pub fn slice_bytes(&self) -> usize {
+        self.primary.as_ref().map_or(0, Primary::slice_bytes)
+    }
+
     /// The size of the replication logs.
     pub fn log_bytes(&self) -> usize {
         let building = self.building.as_ref().map_or(0, |building| building.log.bytes());
@@ -477,6 +491,7 @@ impl<P: Payload> Replica<P> {
             let is_inherited = assignment.since == self.layout_since;
             let is_first = self.assignment == Version::default();
             let found = self.held.take().filter(|_| is_first);
+            self.is_partial &= found.is_some();
             self.clears = (!is_inherited && found.is_none()).then_some(Clear::Empty);
             self.born = row.born;
             self.disk.note_replacement();
@@ -504,7 +519,8 @@ impl<P: Payload> Replica<P> {
         match &mut self.primary {
             Some(primary) if primary.epoch() == row.epoch => primary.read(row, self.me),
             primary => {
-                if std::mem::take(&mut self.has_diverged) {
+                if self.has_diverged || self.is_partial {
+                    (self.has_diverged, self.is_partial) = (false, false);
                     log.part(row.epoch);
                     self.disk.note_replacement();
                 }

@@ -275,6 +275,14 @@ impl<P: Payload> Primary<P> {
         receivers.map(|it| it.got).min().unwrap_or(u64::MAX)
     }
 
+    pub fn slice_bytes(&self) -> usize {
+        let bytes = |other: &Other<P>| match &other.progress {
+            Progress::Syncing(it) => it.unacknowledged.iter().map(|it| it.payload.bytes()).sum(),
+            Progress::Unknown | Progress::Streaming | Progress::NeedsSync => 0,
+        };
+        self.others.iter().map(bytes).sum()
+    }
+
     /// The other members, each with the number up to which it has everything.
     pub fn others(&self) -> impl Iterator<Item = (Member, u64)> + '_ {
         self.others.iter().map(|other| (other.member, other.has()))

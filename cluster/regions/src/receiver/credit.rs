@@ -81,6 +81,11 @@ impl Credit {
         self.window = window.min(fitting).clamp(CREDIT_MIN, CREDIT_MAX);
     }
 
+    /// Keeps the answers on their way within `bytes_max`, if they are as large as the last one.
+    pub fn limit(&mut self, bytes_max: usize, item_bytes: usize) {
+        self.window = self.window.min(bytes_max / item_bytes.max(1)).max(CREDIT_MIN);
+    }
+
     pub fn halve(&mut self) {
         self.window = (self.window / 2).max(CREDIT_MIN);
     }

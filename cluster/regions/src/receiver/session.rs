@@ -238,6 +238,7 @@ impl Session {
     fn complete(&mut self, answer: &Queued, turn: &Turn<'_>) {
         let Queued { head, arrived, .. } = answer;
         self.credit.complete(head, answer.item_bytes, *arrived, turn.now);
+        self.credit.limit(turn.credit_bytes_max, answer.item_bytes);
         if turn.is_crowded {
             self.credit.halve();
         }

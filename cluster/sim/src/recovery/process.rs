@@ -52,6 +52,10 @@ pub struct Process {
     pub sends: Vec<(Member, Member, Packet)>,
     pub requests: Vec<ControlMessage>,
     pub full_syncs: usize,
+    /// The load leaves keys out, and sets the journal aside.
+    pub loads_partly: bool,
+    /// The shards whose data is still what was loaded.
+    pub has_loaded_data: [bool; SHARDS],
     /// `None` once the journal is loaded.
     loads_until: Option<Millis>,
     durability: Durability,
@@ -75,6 +79,8 @@ impl Process {
             sends: Vec::new(),
             requests: Vec::new(),
             full_syncs: 0,
+            loads_partly: false,
+            has_loaded_data: [true; SHARDS],
             loads_until: Some(loads_until),
             durability: Durability::Memory,
             lanes: (0..lanes).map(lane).collect(),
@@ -165,6 +171,9 @@ impl Process {
         let is_known = !self.control.table().is_gone(self.lanes[0].me());
         if self.loads_until.take_if(|until| is_known && now >= *until).is_some() {
             self.load(journal.synced());
+            if self.loads_partly {
+                *journal = Journal::default();
+            }
         }
         self.control.set_loading(self.is_loading());
         if self.is_loading() {
@@ -189,7 +198,12 @@ impl Process {
         let (table, lanes) = (self.control.table(), self.lanes.len());
         self.layout_since = table.layout().since();
         self.image.data.clone_from(&image.data);
-        let found = found_for(table, &image.states);
+        let mut found = found_for(table, &image.states);
+        if self.loads_partly {
+            for (_, state) in &mut found {
+                state.mark_partial();
+            }
+        }
         for (at, lane) in self.lanes.iter_mut().enumerate() {
             lane.set_found(found.iter().filter(|it| it.0.index() % lanes == at).cloned().collect());
         }
@@ -222,6 +236,9 @@ impl Process {
         (shard, output): (Shard, Output<Writes>),
     ) -> Option<LaneInput<'static, Writes>> {
         let (shards, data) = (shards_of(shard, self.control.table()), &mut self.image.data);
+        if matches!(output, Output::Empty { shadow: false } | Output::Forget | Output::Adopt) {
+            self.has_loaded_data[shards.clone()].fill(false);
+        }
         match output {
             Output::Rest => return Some(LaneInput::Rests(shard)),
             Output::Send { to, message } => {

@@ -7,6 +7,7 @@ use ringlane_cluster_core::settings::Copies;
 use ringlane_cluster_core::zones::Zone;
 use ringlane_cluster_core::{NodeId, Shard};
 
+use super::journal::SHARDS;
 use super::world::World;
 
 const FAULTS: usize = 30;
@@ -30,10 +31,12 @@ pub enum Scenario {
     AbandonedEpoch,
     /// The newest replica is in the memory of a node that is not in sync, and whose disk is behind.
     UnsyncedSurvivor,
+    /// Some nodes restart with less memory, so that their loads leave keys out.
+    PartialLoad,
 }
 
 impl Scenario {
-    pub const SCRIPTED: [Self; 7] = [
+    pub const SCRIPTED: [Self; 8] = [
         Self::OneCopy,
         Self::Restart,
         Self::Shutdown,
@@ -41,6 +44,7 @@ impl Scenario {
         Self::SlowLoad,
         Self::AbandonedEpoch,
         Self::UnsyncedSurvivor,
+        Self::PartialLoad,
     ];
 
     pub(super) fn run(self, seed: u64) -> Result<usize, String> {
@@ -49,7 +53,10 @@ impl Scenario {
             Self::RandomFaults | Self::Shutdown => [3, 4, 2, 3, 5][(seed % 5) as usize],
             Self::Reconfiguration => 6,
             Self::Restart | Self::SlowLoad | Self::OneCopy => 4,
-            Self::MissingNode | Self::AbandonedEpoch | Self::UnsyncedSurvivor => 3,
+            Self::MissingNode
+            | Self::AbandonedEpoch
+            | Self::UnsyncedSurvivor
+            | Self::PartialLoad => 3,
         };
         let mut world = World::new(seed, nodes, durability)?;
         match self {
@@ -62,6 +69,7 @@ impl Scenario {
             Self::SlowLoad => world.load_slowly(),
             Self::AbandonedEpoch => world.abandon_epoch(),
             Self::UnsyncedSurvivor => world.leave_unsynced_survivor(),
+            Self::PartialLoad => world.load_partly(),
         }?;
         world.loss = 0;
         world.start_all();
@@ -233,6 +241,34 @@ impl World {
         self.run(6000)?;
         self.cut_all_power();
         self.machines[second].isolated_until = 0;
+        Ok(())
+    }
+
+    fn load_partly(&mut self) -> Result<(), String> {
+        for (restarting, partial) in [(3, 3), (1, 1), (3, 1), (3, 2)] {
+            self.write_rate = 20;
+            self.run(500)?;
+            self.quiesce()?;
+            let first = self.rng.usize(..3);
+            let nodes = (first..first + restarting).map(|it| it % 3);
+            nodes.clone().for_each(|at| self.cut_power(at));
+            self.start_all();
+            for at in nodes.take(partial) {
+                self.machines[at].process.as_mut().expect("it has started").loads_partly = true;
+            }
+            self.settle()?;
+            self.quiesce()?;
+            for shard in 0..SHARDS {
+                let kept: Vec<_> =
+                    self.processes().filter(|it| it.has_loaded_data[shard]).collect();
+                let is_alone = kept.len() == 1 || kept.iter().all(|it| !it.loads_partly);
+                expect(is_alone, "a partial replica is replaced, or replaces all others")?;
+            }
+            // A later round must not take the data of this one for partial.
+            for process in self.machines.iter_mut().flat_map(|it| &mut it.process) {
+                (process.loads_partly, process.has_loaded_data) = (false, [true; SHARDS]);
+            }
+        }
         Ok(())
     }
 

@@ -155,6 +155,7 @@ pub(crate) fn check_condition(store: &mut Store, key: &Key<'_>) -> Result<(), Co
         return Ok(());
     }
     Err(CommandError::Fixed(
-        "ERR the key is not cached, and its origin may have a value: GET it before a conditional write",
+        "ERR the key is not cached, and its origin may have a value: GET it before a conditional write, \
+         and raise the class's absent-ttl if more time passes between the two",
     ))
 }

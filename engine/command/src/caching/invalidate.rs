@@ -5,6 +5,7 @@ use ringlane_store::Classes;
 use ringlane_store::regions::Round;
 
 use super::arguments::{check_tags, check_upgraded, no_such_class};
+use super::refused::RefusedJob;
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
 
@@ -19,6 +20,7 @@ pub enum Job {
     Pattern(Vec<u8>),
     /// Apply invalidations that travel between regions.
     Round(Box<Round>),
+    Refused(RefusedJob),
     /// Wait until this version of the classes applies to all keys, and answer the count, or OK.
     Classes {
         version: u64,
@@ -37,7 +39,9 @@ impl Job {
 
     /// Reads a command whose arity has been checked.
     pub fn parse(args: Args<'_>, classes: &Classes) -> Result<Self, CommandError> {
-        if is(&args[1], "tags") {
+        if let Some(job) = RefusedJob::parse(args)? {
+            Ok(Self::Refused(job))
+        } else if is(&args[1], "tags") {
             check_tags(args.from(2))?;
             Ok(Self::Tags(args.from(2).iter().map(|tag| tag.to_vec()).collect()))
         } else if is(&args[1], "class") {

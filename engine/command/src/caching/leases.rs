@@ -16,6 +16,8 @@ use crate::{CommandError, Context, Wait, Waiting};
 
 /// The lease of a load. It outlasts the longest wait in an origin's queue and the longest call together.
 const LOAD_MS_MAX: u64 = 65_000;
+/// A read waits for the running load and, if that turns out to be void, for the next.
+const AWAITED_LOADS_MAX: u64 = 2;
 
 pub fn origin_error(reason: &str) -> CommandError {
     CommandError::Text(format!("ORIGIN {}", reason.replace(['\r', '\n'], " ")))
@@ -59,6 +61,9 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
     if context.waiting == Waiting::Down {
         return refuse_load(context, &key).map(|()| false);
     }
+    if !takes_lease && context.store.is_leased_to(&key, context.client) {
+        return Ok(miss(context, &key));
+    }
     let applies = context.waiting != Waiting::Never
         && key.bytes.len() <= KEY_BYTES_MAX
         && context.store.is_primary_of(ringlane_base::Shard::of(key.slot));
@@ -66,38 +71,66 @@ fn fill_miss(context: &mut Context<'_>, takes_lease: bool) -> Result<bool, Comma
         return Ok(false);
     };
     let loads = class.origin.is_some() && key.database == Database(0);
-    let (holder, lease_ms) =
-        if loads { (Holder::Origin, LOAD_MS_MAX) } else { (Holder::PlainClient, class.lease_ms) };
-    if lease_ms == 0 || !(loads || takes_lease) {
+    let (stale_ms, only_looks) = (class.stale_ms, context.waiting == Waiting::Over);
+    if loads {
+        let terms =
+            LeaseTerms { holder: Holder::Origin, lease_ms: LOAD_MS_MAX, stale_ms, only_looks };
+        return load(context, &key, terms);
+    }
+    let (lease_ms, holder_wait_ms) =
+        (class.lease_ms, class.holder_wait_ms.unwrap_or(class.lease_ms));
+    if lease_ms == 0 || !takes_lease {
         return Ok(false);
     }
-    let terms = LeaseTerms {
-        holder,
-        lease_ms,
-        stale_ms: class.stale_ms,
-        only_looks: context.waiting == Waiting::Over,
-    };
-    match (context.store.lease(&key, terms), loads) {
-        (Lookup::Hit | Lookup::Stale(None), _) | (Lookup::Stale(Some(_)), true) => {
-            return Ok(false);
+    // A lease is taken only in the second attempt, after which the lane tells the connection of it.
+    let is_early = context.waiting == Waiting::Later;
+    let (holder, only_looks) = (Holder::PlainClient(context.client), only_looks || is_early);
+    match context.store.lease(&key, LeaseTerms { holder, lease_ms, stale_ms, only_looks }) {
+        Lookup::Stale(None) if is_early && context.store.plain_lease(&key).is_none() => {
+            return Err(CommandError::Offload);
         }
-        (Lookup::Failed(reason), _) => {
-            context.store.count_miss(&key);
-            return Err(origin_error(&reason));
+        Lookup::Hit | Lookup::Stale(None) => return Ok(false),
+        Lookup::Failed(reason) => return answer_failure(context, &key, &reason),
+        Lookup::Busy(end) => wait(context, &key, end.min(now.plus(lease_ms)), end)?,
+        Lookup::Own(end) if holder_wait_ms > 0 => {
+            wait(context, &key, end.min(now.plus(holder_wait_ms)), end)?;
         }
-        (lookup @ (Lookup::Miss(_) | Lookup::Busy(_)), true) => {
-            let until = now.plus(LOAD_MS_MAX);
-            wait(context, &key, until, if let Lookup::Busy(end) = lookup { end } else { until })?;
-            return Err(origin_error(
-                "the value was not loaded in time, or too many reads are waiting",
-            ));
-        }
-        (Lookup::Busy(end), false) => wait(context, &key, end.min(now.plus(lease_ms)), end)?,
-        (Lookup::Absent, _) | (Lookup::Miss(_) | Lookup::Stale(Some(_)), false) => {}
+        Lookup::Own(_) | Lookup::Absent | Lookup::Miss(_) | Lookup::Stale(Some(_)) => {}
     }
-    context.store.count_miss(&key);
-    context.reply.null();
+    Ok(miss(context, &key))
+}
+
+/// Applies a class with an origin to a plain read. Returns true if that has answered it.
+fn load(context: &mut Context<'_>, key: &Key<'_>, terms: LeaseTerms) -> Result<bool, CommandError> {
+    let now = context.store.now().steady;
+    let end = match context.store.lease(key, terms) {
+        Lookup::Hit | Lookup::Stale(_) => return Ok(false),
+        Lookup::Absent => return Ok(miss(context, key)),
+        Lookup::Failed(reason) => return answer_failure(context, key, &reason),
+        Lookup::Miss(_) => now.plus(LOAD_MS_MAX),
+        Lookup::Busy(end) | Lookup::Own(end) => end,
+    };
+    wait(context, key, now.plus(AWAITED_LOADS_MAX * LOAD_MS_MAX), end)?;
+    Err(origin_error("the value was not loaded in time, or too many reads are waiting"))
+}
+
+/// Answers a read whose value could not be brought into the cache. An undelivered write needs no room to be returned.
+fn answer_failure(
+    context: &mut Context<'_>,
+    key: &Key<'_>,
+    reason: &str,
+) -> Result<bool, CommandError> {
+    context.store.count_miss(key);
+    let value = context.store.undelivered(key).and_then(|write| write.value);
+    context.reply.bulk(value.ok_or_else(|| origin_error(reason))?);
     Ok(true)
+}
+
+/// Answers with null, and returns true.
+fn miss(context: &mut Context<'_>, key: &Key<'_>) -> bool {
+    context.store.count_miss(key);
+    context.reply.null();
+    true
 }
 
 /// Refuses a read that would load its key, because a null would claim that the origin has no value.
@@ -134,7 +167,7 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
         Lookup::Miss(token) => ("miss", Some(token)),
         Lookup::Absent => ("absent", None),
         Lookup::Failed(reason) => return Err(origin_error(&reason)),
-        Lookup::Busy(end) => {
+        Lookup::Busy(end) | Lookup::Own(end) => {
             if wait_ms > 0 {
                 wait(context, &key, context.store.now().steady.plus(wait_ms), end)?;
             }

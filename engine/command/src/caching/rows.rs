@@ -58,6 +58,11 @@ commands! { CLASS;
         "name"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE] [] [] []
         Server "1.0.0" "O(N) in all keys" "Deletes a class and keeps its keys.";
+    "class|discard" AtLeast(3) Write None SpreadSum => Store(invalidate::refuse_job),
+        "<ALL | KEYS key [key ...]>"
+        [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB ON_REFUSED_WRITES] [] [] []
+        Server "1.0.0" "O(N) in the writes" "Deletes writes that their origins have refused.",
+        needs WriteAllKeys;
     "class|help" Exactly(2) Neither None Single => Store(introspect::help),
         ""
         [LOADING STALE] [] [] []
@@ -70,6 +75,16 @@ commands! { CLASS;
         ""
         [NOSCRIPT NO_MULTI] [] [] []
         Server "1.0.0" "O(N) in the origins" "Returns the health of the origins, as this node sees it.";
+    "class|refused" AtLeast(2) Neither None SpreadOk => Store(invalidate::refuse_job),
+        "[COUNT count]"
+        [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE JOB ON_REFUSED_WRITES] [] [] []
+        Server "1.0.0" "O(N) in the count, for each lane" "Returns the oldest writes that their origins have refused.",
+        needs ReadAllKeys;
+    "class|retry" AtLeast(3) Write None SpreadSum => Store(invalidate::refuse_job),
+        "<ALL | KEYS key [key ...]>"
+        [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB ON_REFUSED_WRITES] [] [] []
+        Server "1.0.0" "O(N) in the writes" "Sends refused writes to their origins again.",
+        needs WriteAllKeys;
     "class|set" AtLeast(4) Neither None Single => Serve(On::Class),
         "name prefix [option value [option value ...]]"
         [ADMIN NOSCRIPT NO_MULTI NEEDS_UPGRADE] [] [] []
@@ -106,5 +121,5 @@ commands! { INVALIDATE;
         "tag [tag ...]"
         [NOSCRIPT NO_MULTI NEEDS_UPGRADE QUORUM INVALIDATES JOB] [KEYSPACE] [] []
         Generic "1.0.0" "O(1) for each tag and shard" "Invalidates all keys that have one of these tags.",
-        needs WriteAllKeys;
+        needs Tags;
 }

@@ -66,6 +66,18 @@ impl Compressor {
         })
     }
 
+    /// Encodes a part of a text, even if that makes it longer. The results for all parts together encode the whole text.
+    pub fn compress_part(&mut self, part: &[u8]) -> &[u8] {
+        let rest = self.write_matches(part);
+        self.write_literals(rest);
+        &self.packed
+    }
+
+    /// Forgets earlier texts, so that the same parts give the same results again.
+    pub fn restart(&mut self) {
+        self.table.fill(0);
+    }
+
     /// Encodes the text up to the end of its last match, and returns the rest.
     fn write_matches<'a>(&mut self, text: &'a [u8]) -> &'a [u8] {
         self.packed.clear();

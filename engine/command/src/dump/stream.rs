@@ -112,22 +112,68 @@ pub fn write(
     out: &mut Vec<u8>,
 ) -> Result<(), CommandError> {
     let mut nodes = Vec::new();
-    let mut count = 0;
+    let count = write_nodes(stream, encoding, &mut nodes, &mut |_| ())?;
+    length(count, out);
+    out.extend_from_slice(&nodes);
+    write_end(stream, Extent::of(stream), out);
+    Ok(())
+}
+
+/// The number of a stream's entries, and the id of the first.
+#[derive(Clone, Copy, Default)]
+pub struct Extent {
+    entries: u64,
+    first: Option<StreamId>,
+}
+
+impl Extent {
+    pub fn of(stream: StreamView<'_>) -> Self {
+        Self { entries: stream.len() as u64, first: stream.first().map(|first| first.id) }
+    }
+
+    #[must_use]
+    pub fn followed_by(self, later: Self) -> Self {
+        Self { entries: self.entries + later.entries, first: self.first.or(later.first) }
+    }
+}
+
+fn nodes_of(stream: StreamView<'_>) -> impl Iterator<Item = NodeWriter<'_>> {
     let mut entries = stream.range(StreamId::MIN, StreamId::MAX).peekable();
-    while let Some(first) = entries.next() {
-        let mut node = NodeWriter::new(first);
+    std::iter::from_fn(move || {
+        let mut node = NodeWriter::new(entries.next()?);
         while let Some(entry) = entries.next_if(|_| node.has_room()) {
             node.add(entry);
         }
-        raw_id(first.id, &mut nodes, true);
-        encoding.string(&node.finish()?, &mut nodes);
+        Some(node)
+    })
+}
+
+pub fn count_nodes(stream: StreamView<'_>) -> u64 {
+    nodes_of(stream).count() as u64
+}
+
+/// Writes the nodes, and returns their number. `drain` is as for `Encoding::elements`.
+pub fn write_nodes(
+    stream: StreamView<'_>,
+    encoding: &mut Encoding,
+    out: &mut Vec<u8>,
+    drain: &mut impl FnMut(&mut Vec<u8>),
+) -> Result<u64, CommandError> {
+    let mut count = 0;
+    for node in nodes_of(stream) {
+        raw_id(node.first.id, out, true);
+        encoding.string(&node.finish()?, out);
+        drain(out);
         count += 1;
     }
-    length(count, out);
-    out.extend_from_slice(&nodes);
-    length(stream.len() as u64, out);
+    Ok(count)
+}
+
+/// Writes what follows the nodes, which hold the entries of `extent`.
+pub fn write_end(stream: StreamView<'_>, extent: Extent, out: &mut Vec<u8>) {
+    length(extent.entries, out);
     id(stream.last_id(), out);
-    id(stream.first().map_or(StreamId::MIN, |first| first.id), out);
+    id(extent.first.unwrap_or(StreamId::MIN), out);
     id(stream.max_deleted_id(), out);
     length(stream.entries_added(), out);
     length(stream.groups().len() as u64, out);
@@ -135,7 +181,16 @@ pub fn write(
         string(name, out);
         write_group(group, out);
     }
-    Ok(())
+}
+
+/// Writes an end of the form of Redis 7.0 that suits any nodes, for a part of a stream that is not its last.
+pub fn write_open_end(out: &mut Vec<u8>) {
+    length(COUNT_MAX, out);
+    for end in [StreamId::MAX, StreamId::MIN, StreamId::MIN] {
+        id(end, out);
+    }
+    length(0, out);
+    length(0, out);
 }
 
 fn write_group(group: &Group, out: &mut Vec<u8>) {
@@ -426,6 +481,18 @@ fn millis(time: i64) -> Option<Millis> {
 }
 
 impl RestoredStream {
+    /// Adds this part to the earlier parts of its stream. Returns false, and changes nothing, if its ids are not above theirs.
+    pub fn append_to(&self, stream: &mut Edit<'_, Stream>) -> bool {
+        let greatest = stream.view().last().map_or(StreamId::MIN, |entry| entry.id);
+        let first = self.nodes.iter().find_map(|node| node.entries.first());
+        let fits = self.last >= greatest && first.is_none_or(|entry| entry.id > greatest);
+        if fits {
+            stream.set_state(greatest, 0, StreamId::MIN);
+            self.put(stream);
+        }
+        fits
+    }
+
     /// Makes it of a stream that is empty.
     pub fn put(&self, stream: &mut Edit<'_, Stream>) {
         for node in &self.nodes {

@@ -1,8 +1,10 @@
 //! Encodes values in Redis's serialisation format. It uses the plain encodings, which every version reads and
 //! converts as it likes. Streams have no plain encoding, and are handled in `stream`.
 
-use ringlane_base::{Due, Now};
-use ringlane_store::types::{CollectionType, Hash, HashView, Item, List, Set, SortedSet, Stream};
+use std::io::{self, Read, Seek, SeekFrom};
+
+use ringlane_base::{Millis, Now};
+use ringlane_store::types::{CollectionType, Hash, HashField, Item, List, Set, SortedSet, Stream};
 use ringlane_store::{CollectionView, TypeName, Value};
 
 use super::lzf::Compressor;
@@ -15,6 +17,8 @@ use crate::CommandError;
 const COMPRESSED: u8 = 0xC3;
 /// Redis refuses a file or payload with a later expiry of a field. Only data from Valkey can have one.
 const REDIS_FIELD_EXPIRY_MS_MAX: u64 = (1 << 48) - 1;
+/// A long string is read in parts of this size.
+const PART_BYTES: u64 = 32 << 10;
 
 /// Writes type and value; returns the version of the form.
 ///
@@ -25,6 +29,36 @@ pub fn value(value: Value<'_>, now: Now, out: &mut Vec<u8>) -> Result<u16, Comma
     out.push(0);
     out[type_at] = Encoding::default().body(value, now, out)?;
     Ok(Encoding::version_of(out[type_at]))
+}
+
+/// What precedes the elements of a collection.
+#[derive(Clone, Copy)]
+pub struct Head {
+    pub type_name: TypeName,
+    /// The elements of a stream are its nodes.
+    pub count: u64,
+    /// No field of a hash expires before this time of the wall clock. None if no field expires.
+    pub first_expiry: Option<Millis>,
+}
+
+impl Head {
+    #[inline]
+    pub fn of(view: CollectionView<'_>, now: Now) -> Self {
+        let (mut count, mut first_expiry) = (0, None);
+        match view.type_name {
+            TypeName::String => unreachable!("a string is no collection"),
+            TypeName::List => count = List::view(view.body, now).len() as u64,
+            TypeName::Set => count = Set::view(view.body, now).len() as u64,
+            TypeName::SortedSet => count = SortedSet::view(view.body, now).len() as u64,
+            TypeName::Stream => count = stream::count_nodes(Stream::view(view.body, now)),
+            TypeName::Hash => {
+                // Those that are due are not shown, so they are counted by walking.
+                let fields = Hash::view(view.body, now).fields().inspect(|_| count += 1);
+                first_expiry = fields.filter_map(|it| Some(it.expiry?.wall(now))).min();
+            }
+        }
+        Self { type_name: view.type_name, count, first_expiry }
+    }
 }
 
 /// The choices that the format leaves to a writer.
@@ -68,67 +102,128 @@ impl Encoding {
         now: Now,
         out: &mut Vec<u8>,
     ) -> Result<u8, CommandError> {
-        Ok(match view.type_name {
-            TypeName::String => unreachable!("a string is no collection"),
-            TypeName::List => {
-                let list = List::view(view.body, now);
-                length(list.len() as u64, out);
-                list.iter().for_each(|element| self.item(element, out));
-                rdb_type::LIST
-            }
-            TypeName::Set => {
-                let set = Set::view(view.body, now);
-                length(set.len() as u64, out);
-                set.iter().for_each(|member| self.item(member, out));
-                rdb_type::SET
-            }
-            TypeName::SortedSet => {
-                let sorted = SortedSet::view(view.body, now);
-                length(sorted.len() as u64, out);
-                for (member, score) in sorted.iter() {
-                    self.item(member, out);
-                    out.extend_from_slice(&score.to_le_bytes());
-                }
-                rdb_type::SORTED
-            }
-            TypeName::Hash => self.hash(Hash::view(view.body, now), now, out),
-            TypeName::Stream => {
-                stream::write(Stream::view(view.body, now), self, out)?;
-                rdb_type::STREAM_7_0
-            }
-        })
+        if view.type_name == TypeName::Stream {
+            stream::write(Stream::view(view.body, now), self, out)?;
+            return Ok(rdb_type::STREAM_7_0);
+        }
+        let head = Head::of(view, now);
+        self.head(head, out);
+        self.elements(view, (head.first_expiry, now), out, &mut |_| ())?;
+        Ok(self.kind_of(head))
     }
 
-    fn hash(&mut self, hash: HashView<'_>, now: Now, out: &mut Vec<u8>) -> u8 {
-        // The form knows times of the wall clock alone: a span becomes the time at which it ends.
-        let latest = match self.flavour {
-            Flavour::Redis => REDIS_FIELD_EXPIRY_MS_MAX,
-            Flavour::Valkey => u64::MAX,
-        };
-        let wall = |at: Due| at.wall(now).0.min(latest);
-        // Those that are due are not shown, so they are counted by walking.
+    #[inline]
+    pub fn kind_of(&self, head: Head) -> u8 {
+        match (head.type_name, head.first_expiry, self.flavour) {
+            (TypeName::String, ..) => unreachable!("a string is no collection"),
+            (TypeName::List, ..) => rdb_type::LIST,
+            (TypeName::Set, ..) => rdb_type::SET,
+            (TypeName::SortedSet, ..) => rdb_type::SORTED,
+            (TypeName::Stream, ..) => rdb_type::STREAM_7_0,
+            (TypeName::Hash, None, _) => rdb_type::HASH,
+            (TypeName::Hash, Some(_), Flavour::Redis) => rdb_type::HASH_EXPIRY,
+            (TypeName::Hash, Some(_), Flavour::Valkey) => rdb_type::HASH_EXPIRY_EARLY,
+        }
+    }
+
+    #[inline]
+    pub fn head(&self, head: Head, out: &mut Vec<u8>) {
+        if let (Some(first), Flavour::Redis) = (head.first_expiry, self.flavour) {
+            out.extend_from_slice(&first.0.min(REDIS_FIELD_EXPIRY_MS_MAX).to_le_bytes());
+        }
+        length(head.count, out);
+    }
+
+    /// Writes the elements of a collection whose head has this `first_expiry`, and returns their number. After each of them,
+    /// `drain` may take the bytes out of `out`.
+    pub fn elements(
+        &mut self,
+        view: CollectionView<'_>,
+        (first_expiry, now): (Option<Millis>, Now),
+        out: &mut Vec<u8>,
+        drain: &mut impl FnMut(&mut Vec<u8>),
+    ) -> Result<u64, CommandError> {
         let mut count = 0;
-        let first =
-            hash.fields().inspect(|_| count += 1).filter_map(|it| it.expiry.map(wall)).min();
-        let (kind, first) = match (first, self.flavour) {
-            (None, _) => (rdb_type::HASH, None),
-            (Some(_), Flavour::Redis) => (rdb_type::HASH_EXPIRY, first),
-            (Some(_), Flavour::Valkey) => (rdb_type::HASH_EXPIRY_EARLY, None),
+        let mut end_element = |out: &mut Vec<u8>| {
+            count += 1;
+            drain(out);
         };
-        out.extend(first.into_iter().flat_map(u64::to_le_bytes));
-        length(count, out);
-        for field in hash.fields() {
-            if let Some(first) = first {
-                // Relative to the first, and one more, since 0 means none.
-                length(field.expiry.map_or(0, |at| wall(at) - first + 1), out);
+        match view.type_name {
+            TypeName::String => unreachable!("a string is no collection"),
+            TypeName::List => List::view(view.body, now).iter().for_each(|element| {
+                self.item(element, out);
+                end_element(out);
+            }),
+            TypeName::Set => Set::view(view.body, now).iter().for_each(|member| {
+                self.item(member, out);
+                end_element(out);
+            }),
+            TypeName::SortedSet => {
+                for (member, score) in SortedSet::view(view.body, now).iter() {
+                    self.item(member, out);
+                    out.extend_from_slice(&score.to_le_bytes());
+                    end_element(out);
+                }
             }
-            self.item(field.field, out);
-            self.item(field.value, out);
-            if kind == rdb_type::HASH_EXPIRY_EARLY {
-                out.extend_from_slice(&field.expiry.map_or(-1, |at| wall(at) as i64).to_le_bytes());
+            TypeName::Hash => {
+                for field in Hash::view(view.body, now).fields() {
+                    self.field(field, (first_expiry, now), out);
+                    end_element(out);
+                }
+            }
+            TypeName::Stream => {
+                stream::write_nodes(Stream::view(view.body, now), self, out, &mut end_element)?;
             }
         }
-        kind
+        Ok(count)
+    }
+
+    #[inline]
+    fn field(
+        &mut self,
+        field: HashField<'_>,
+        (first_expiry, now): (Option<Millis>, Now),
+        out: &mut Vec<u8>,
+    ) {
+        // The form knows times of the wall clock alone: a span becomes the time at which it ends.
+        let expiry = field.expiry.map(|at| at.wall(now));
+        if let (Some(first), Flavour::Redis) = (first_expiry, self.flavour) {
+            // Relative to the first, and one more, since 0 means none.
+            let capped = |at: Millis| at.0.min(REDIS_FIELD_EXPIRY_MS_MAX);
+            length(expiry.map_or(0, |at| capped(at) - capped(first) + 1), out);
+        }
+        self.item(field.field, out);
+        self.item(field.value, out);
+        if first_expiry.is_some() && self.flavour == Flavour::Valkey {
+            out.extend_from_slice(&expiry.map_or(-1, |at| at.0 as i64).to_le_bytes());
+        }
+    }
+
+    /// Like `string`, but it holds only a part of the text at a time. It reads the text twice, because the length of the
+    /// compressed form comes first. `drain` is as for `elements`.
+    pub fn long_string(
+        &mut self,
+        text: &mut (impl Read + Seek),
+        out: &mut Vec<u8>,
+        drain: &mut impl FnMut(&mut Vec<u8>),
+    ) -> io::Result<()> {
+        let (bytes, mut packed_bytes) = (text.seek(SeekFrom::End(0))?, 0);
+        let mut compressor = self.compressor.as_mut().filter(|_| bytes <= TEXT_BYTES_MAX as u64);
+        if let Some(compressor) = &mut compressor {
+            compressor.restart();
+            visit_parts(text, |part| packed_bytes += compressor.compress_part(part).len() as u64)?;
+            compressor.restart();
+        }
+        compressor = compressor.filter(|_| packed_bytes < bytes);
+        if compressor.is_some() {
+            out.push(COMPRESSED);
+            length(packed_bytes, out);
+        }
+        length(bytes, out);
+        visit_parts(text, |part| {
+            out.extend_from_slice(compressor.as_mut().map_or(part, |it| it.compress_part(part)));
+            drain(out);
+        })
     }
 
     fn item(&mut self, item: Item<'_>, out: &mut Vec<u8>) {
@@ -147,6 +242,20 @@ impl Encoding {
         length(bytes.len() as u64, out);
         out.extend_from_slice(packed);
     }
+}
+
+/// Reads a source from its start, in parts that are the same each time.
+pub fn visit_parts(
+    source: &mut (impl Read + Seek),
+    mut visit: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    source.rewind()?;
+    let mut part = Vec::with_capacity(PART_BYTES as usize);
+    while source.by_ref().take(PART_BYTES).read_to_end(&mut part)? > 0 {
+        visit(&part);
+        part.clear();
+    }
+    Ok(())
 }
 
 /// A string behind its length.

@@ -49,7 +49,8 @@ fn random_where(context: &mut Context<'_>, is_visible: Visible<'_>) -> Result<()
 
 /// `DBSIZE`, of this lane's store.
 pub fn dbsize(context: &mut Context<'_>) -> Result<(), CommandError> {
-    let count = if context.store.is_passive() { 0 } else { context.store.len(context.database) };
+    let count =
+        if context.store.is_passive() { 0 } else { context.store.visible_len(context.database) };
     context.reply.integer(count as i64);
     Ok(())
 }
@@ -103,7 +104,10 @@ pub fn swapdb(context: &mut Context<'_>) -> Result<(), CommandError> {
             ));
         }
         context.store.swap(a, b);
-        // This finds the outboxes that have come back to database 0.
+        if [a, b].contains(&Database(0)) {
+            context.store.return_outboxes(if a == Database(0) { b } else { a });
+        }
+        // This finds the outboxes that an older version has left in another database.
         context.store.begin_marking(None);
     }
     context.reply.simple("OK");

@@ -35,7 +35,7 @@ pub fn del_one(context: &mut Context<'_>) -> Result<(), CommandError> {
 /// `EXISTS key`, called once a key.
 pub fn exists_one(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.key(1);
-    let found = context.store.contains(&key);
+    let found = context.store.contains(&key) && !context.store.is_leased_to(&key, context.client);
     context.reply.integer(i64::from(found));
     Ok(())
 }

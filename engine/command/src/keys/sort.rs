@@ -240,7 +240,7 @@ fn await_found(
     while let Some(index) = lookups.next() {
         let field = lookups.name(index, &mut name);
         let key = context.store.key(context.database, &name);
-        if context.store.has_cold_values() && context.store.is_cold(&key) {
+        if context.store.has_values_to_fetch() && context.store.fetch_len(&key).is_some() {
             // The lane looks the keys up, and can wait for the disk meanwhile.
             return Err(CommandError::Offload);
         }

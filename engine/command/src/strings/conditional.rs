@@ -26,20 +26,24 @@ pub(crate) fn allows(
     condition: Condition<'_>,
 ) -> Result<bool, CommandError> {
     let (store, limits) = (&mut *context.store, context.limits);
+    let is_hidden = condition != Condition::Always && store.is_leased_to(key, context.client);
     let (expected, wanted) = match condition {
         Condition::Always => return Ok(true),
         Condition::Version(text) => {
             let expected = stamp("version", text)?;
             check_upgraded(store)?;
-            return Ok(store.stamp(key).map_or(expected.0 == 0, |it| it == Some(expected)));
+            return Ok(store
+                .stamp(key)
+                .filter(|_| !is_hidden)
+                .map_or(expected.0 == 0, |it| it == Some(expected)));
         }
-        Condition::Absent => return Ok(store.peek_shape(key).is_none()),
-        Condition::Present => return Ok(store.peek_shape(key).is_some()),
+        Condition::Absent => return Ok(is_hidden || store.peek_shape(key).is_none()),
+        Condition::Present => return Ok(!is_hidden && store.peek_shape(key).is_some()),
         Condition::Equals(text) | Condition::DigestEquals(text) => (text, true),
         Condition::Differs(text) | Condition::DigestDiffers(text) => (text, false),
     };
     let of_digest = matches!(condition, Condition::DigestEquals(_) | Condition::DigestDiffers(_));
-    let Some(value) = store.get(key) else { return Ok(!wanted) };
+    let Some(value) = store.get(key).filter(|_| !is_hidden) else { return Ok(!wanted) };
     // Texts of different lengths are told apart at once.
     let length = value.text_len().unwrap_or(0);
     let looks = if of_digest || length == expected.len() { length } else { 0 };

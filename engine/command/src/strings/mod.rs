@@ -201,12 +201,15 @@ pub fn getrange(context: &mut Context<'_>) -> Result<(), CommandError> {
     let end = parse::integer(&context.args[3])?;
     let key = context.key(1);
     let reply = &mut *context.reply;
+    let is_decoded = context.store.has_values_to_fetch() && context.store.fetch_len(&key).is_some();
     let Some(value) = context.store.get(&key) else {
         reply.bulk(b"");
         return Ok(());
     };
     let range = resolve_range(start, end, length_of(Some(value))?);
     match value {
+        // A shared range would keep all of the value in memory, and only the range would be counted.
+        Value::Blob(blob) if is_decoded && range.len() < blob.len() / 4 => reply.bulk(&blob[range]),
         Value::Blob(blob) => reply.blob(&blob.slice(range)),
         Value::Text(_) | Value::Integer(_) | Value::Collection(_) => {
             with_bytes(value, |bytes| reply.bulk(&bytes[range]))?;
@@ -286,7 +289,8 @@ fn set_with_options(
     if let Some(annotations) = annotations {
         check_annotations(context.store, key, annotations, expiry == Expiry::Keep)?;
     }
-    let before = if options.get { owned_string(context.store.get(key))? } else { None };
+    let shows_before = options.get && !context.store.is_leased_to(key, context.client);
+    let before = if shows_before { owned_string(context.store.get(key))? } else { None };
     let allowed = allows(context, key, options.condition)?;
     if allowed {
         if options.condition != Condition::Always {
@@ -312,7 +316,7 @@ fn set_with_options(
 /// `SETNX key value`
 pub fn setnx(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
-    let absent = context.store.peek_shape(&key).is_none();
+    let absent = allows(context, &key, Condition::Absent)?;
     if absent {
         check_condition(context.store, &key)?;
         put(context, &key, new_value(context.args, 2), Expiry::Never)?;

@@ -258,7 +258,7 @@ impl World {
 
     fn step(&mut self, random: &mut fastrand::Rng) {
         if let Some(policy) = self.load.policy.filter(|_| random.u8(..100) == 0) {
-            let bytes_max = Some(self.empty_bytes + random.usize(256 << 10..2 << 20));
+            let bytes_max = Some(self.empty_bytes + random.usize(32 << 10..512 << 10));
             self.first.store.set_limits(Limits { bytes_max, entries_max: None, policy });
         }
         if random.u8(..4) == 0 {

@@ -8,7 +8,7 @@ use super::{Bridge, Failure};
 
 /// Bytes of address space; memory is taken as far as the stack is used. Lua nests 200 calls of C at most,
 /// each of some ten kibibytes.
-const STACK_BYTES: usize = 4 << 20;
+pub const STACK_BYTES: usize = 4 << 20;
 
 /// Why a script was left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +68,11 @@ impl Fibers {
             CoroutineResult::Yield(_) => unreachable!("it has nothing to leave by"),
         }
         true
+    }
+
+    /// Unmaps the stack unless a script is on it.
+    pub fn drop_spare(&mut self) {
+        self.spare = None;
     }
 
     /// Goes on with the script that was paused.

@@ -86,12 +86,14 @@ impl Inputs {
         }
     }
 
-    /// Lets go of the two tables, and so of whatever the last script has put there. That needs no memory.
+    /// Lets go of the two tables, and so of whatever the last script has put there. That needs no memory. Returns
+    /// whether there were any.
     ///
     /// # Safety
     /// The state that this was made for, with room for three values.
     #[cold]
-    pub unsafe fn forget(&self, state: *mut lua_State) {
+    pub unsafe fn forget(&self, state: *mut lua_State) -> bool {
+        let mut has_forgotten = false;
         // SAFETY: the caller's word. Only fields that exist are written.
         unsafe {
             ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, self.globals);
@@ -100,6 +102,7 @@ impl Inputs {
                 ffi::lua_rawget_(state, -2);
                 let exists = ffi::lua_type(state, -1) != ffi::LUA_TNIL;
                 ffi::lua_settop(state, -2);
+                has_forgotten |= exists;
                 if exists {
                     ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, name);
                     ffi::lua_pushnil(state);
@@ -108,6 +111,7 @@ impl Inputs {
             }
             ffi::lua_settop(state, -2);
         }
+        has_forgotten
     }
 
     /// Whether a table has so many places for values, and nothing else.

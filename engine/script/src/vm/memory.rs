@@ -34,7 +34,11 @@ const LARGE_BYTES_MIN: usize = 4096;
 /// Bytes of large blocks after which the clock is looked at: some 20 µs of copying.
 const RECENT_BYTES_MAX: usize = 256 << 10;
 /// Bytes beyond what is needed that are worth a collection between scripts.
-const GARBAGE_BYTES_MIN: usize = 4 << 20;
+const GARBAGE_BYTES_MIN: usize = 1 << 20;
+/// The same on a lane that has little to do.
+const IDLE_GARBAGE_BYTES_MIN: usize = 32 << 10;
+/// No script misses so many bytes.
+const SMALL_BYTES_MAX: usize = 4 << 20;
 
 impl Memory {
     /// A script begins: what others made does not slow it down.
@@ -72,9 +76,15 @@ impl Memory {
         self.used > 2 * self.kept + GARBAGE_BYTES_MIN
     }
 
+    /// Frees the blocks that are kept for reuse. Returns whether a collection is likely to free more.
+    pub fn shrink(&mut self) -> bool {
+        self.blocks = Blocks::new();
+        self.used > self.kept + IDLE_GARBAGE_BYTES_MIN
+    }
+
     /// Whether so little is in use that no script would miss it.
     pub fn is_small(&self) -> bool {
-        self.used <= GARBAGE_BYTES_MIN.min(self.collect_beyond / 4)
+        self.used <= SMALL_BYTES_MAX.min(self.collect_beyond / 4)
     }
 
     /// Whether so many bytes would fit the limit, but not beside those in use.

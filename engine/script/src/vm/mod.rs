@@ -27,6 +27,7 @@ use crate::codec::{Scratch, json};
 use crate::run::Run;
 use crate::tape::{Item, Tape};
 use crate::watch::{TimeLimits, Watch};
+pub use fiber::STACK_BYTES;
 use fiber::{Fibers, Leave, Stop};
 use inputs::{Inputs, push_texts};
 pub use memory::GARBAGE_KIBIBYTES;
@@ -270,6 +271,16 @@ impl Vm {
         // SAFETY: the state lives and nothing runs on it.
         if unsafe { collection.step(self.state) } {
             self.collection = None;
+        }
+    }
+
+    /// Frees what is kept for the next script, and begins a collection if that is worth it. Nothing may run on this state.
+    pub fn return_memory(&mut self) {
+        self.fibers.drop_spare();
+        // SAFETY: the state lives and nothing runs on it.
+        let had_inputs = unsafe { self.bridge.references.inputs.forget(self.state) };
+        if self.memory.shrink() || had_inputs {
+            self.collection.get_or_insert_with(Collection::thorough);
         }
     }
 

@@ -18,13 +18,14 @@ pub const LEASE_MS_MAX: u64 = 3_600_000;
 const ABSENT_TTL_MS: u64 = 1000;
 
 /// The names of the options, in the order in which they are shown.
-pub const CLASS_OPTIONS: [&str; 18] = [
+pub const CLASS_OPTIONS: [&str; 19] = [
     "ttl",
     "ttl-max",
     "jitter",
     "sliding",
     "stale",
     "lease",
+    "holder-wait",
     "tags",
     "versions",
     "share",
@@ -105,6 +106,8 @@ pub struct Class {
     pub is_sliding: bool,
     pub stale_ms: u64,
     pub lease_ms: u64,
+    /// How long a GET waits for a lease of its own connection. None means until the lease ends.
+    pub holder_wait_ms: Option<u64>,
     templates: Vec<String>,
     pub has_versions: bool,
     pub share_percent: u8,
@@ -164,6 +167,7 @@ impl Class {
             "sliding" => self.is_sliding = parse_choice(value, &FLAGS)?,
             "stale" => self.stale_ms = parse_duration(value)?,
             "lease" => self.lease_ms = parse_duration(value)?,
+            "holder-wait" => self.holder_wait_ms = Some(parse_duration(value)?),
             "tags" => self.templates = parse_templates(value)?,
             "versions" => self.has_versions = parse_choice(value, &FLAGS)?,
             "share" => self.share_percent = parse_percent(value)?,
@@ -192,6 +196,10 @@ impl Class {
             ),
             (self.lease_ms > LEASE_MS_MAX, "the lease of a class may be at most 1h"),
             (
+                self.holder_wait_ms.is_some() && self.lease_ms == 0,
+                "the class option holder-wait needs lease",
+            ),
+            (
                 self.is_sliding && self.ttl_ms > u64::from(u32::MAX),
                 "a sliding ttl may be at most 49d",
             ),
@@ -216,6 +224,7 @@ impl Class {
             format_choice(&self.is_sliding, &FLAGS),
             format_duration(self.stale_ms),
             format_duration(self.lease_ms),
+            self.holder_wait_ms.map(format_duration).unwrap_or_default(),
             self.templates.join(","),
             format_choice(&self.has_versions, &FLAGS),
             format!("{}%", self.share_percent),
@@ -261,6 +270,11 @@ impl Class {
     #[inline]
     pub fn fills_misses(&self) -> bool {
         self.lease_ms > 0 || self.origin.is_some()
+    }
+
+    /// The oldest protocol of a cluster whose nodes can all read the class.
+    pub fn protocol(&self) -> u16 {
+        if self.holder_wait_ms.is_some() { 4 } else { 3 }
     }
 
     /// Whether replicas cannot answer reads of its keys.

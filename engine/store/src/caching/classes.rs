@@ -47,6 +47,9 @@ bitflags! {
         const REGIONS = 1 << 6;
         const SUMS = 1 << 7;
         const HOME = 1 << 8;
+        /// This and the next are the two kinds of `FILLS`.
+        const LEASES = 1 << 9;
+        const LOADS = 1 << 10;
     }
 }
 
@@ -84,6 +87,8 @@ impl Classes {
         classes.sort_by(|a, b| a.prefix().cmp(b.prefix()));
         let (mut uses, mut nodes) = (ClassUses::ANY, Vec::new());
         uses.set(ClassUses::FILLS, classes.iter().any(Class::fills_misses));
+        uses.set(ClassUses::LEASES, classes.iter().any(|it| it.lease_ms > 0));
+        uses.set(ClassUses::LOADS, classes.iter().any(|it| it.origin.is_some()));
         uses.set(ClassUses::ORIGIN_WRITES, classes.iter().any(|it| it.write != WriteMode::No));
         uses.set(ClassUses::WRITE_THROUGH, classes.iter().any(|it| it.write == WriteMode::Through));
         uses.set(
@@ -278,8 +283,8 @@ mod tests {
 
     #[test]
     fn every_option_survives_encoding() {
-        let words = "a a: ttl 90s ttl-max 2h jitter 10% stale 1500ms lease 2s tags x,u:{1} versions yes share 5% evict no \
-                     consistency strong origin db write behind absent-ttl 0 stale-on-error 1d regions copy home eu \
+        let words = "a a: ttl 90s ttl-max 2h jitter 10% stale 1500ms lease 2s holder-wait 0 tags x,u:{1} versions yes share 5% \
+                     evict no consistency strong origin db write behind absent-ttl 0 stale-on-error 1d regions copy home eu \
                      compression yes";
         let class = Class::parse(&words.split(' ').collect::<Vec<_>>()).unwrap();
         assert_eq!(class.words().join(" "), words);

@@ -2,10 +2,12 @@
 //! and are not replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ringlane_base::{Database, Millis, SHARD_COUNT, Shard};
+use ringlane_base::{ClientId, Database, Millis, SHARD_COUNT, Shard};
 
+use super::rule::{Rule, holds};
 use crate::metadata::Stamp;
 use crate::types::member_hash;
 use crate::value::{Key, OwnedKey};
@@ -22,13 +24,15 @@ pub enum Holder {
     /// A client that knows the token.
     Token,
     /// A client that has sent a plain GET, and will send a plain SET.
-    PlainClient,
+    PlainClient(ClientId),
     Origin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     Held(Holder),
+    /// The lease of a load is void, but the load is still running.
+    Outdated,
     /// The holder has found that no value exists.
     Absent,
     /// The origin has failed for this reason.
@@ -48,15 +52,42 @@ pub struct Lease {
     pub suspect_until: Millis,
 }
 
+impl Lease {
+    /// Whether it stands for a load whose answer has not come.
+    pub fn is_load(&self) -> bool {
+        matches!(self.state, State::Held(Holder::Origin) | State::Outdated)
+    }
+
+    /// The connection whose plain GET holds it.
+    pub fn client(&self) -> Option<ClientId> {
+        if let State::Held(Holder::PlainClient(client)) = self.state { Some(client) } else { None }
+    }
+}
+
+/// What the invalidation of a tag means for the keys that are known to be absent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Absences {
+    #[default]
+    None,
+    Some,
+    /// A client that uses client-side caching has read one of them.
+    Tracked,
+}
+
 #[derive(Default)]
 pub struct Leases {
     by_token: BTreeMap<Stamp, Lease>,
     /// Keys with the same hash share a place.
     by_key: BTreeMap<(u64, Database), Stamp>,
     by_end: BTreeSet<(Millis, Stamp)>,
+    by_client: BTreeSet<(ClientId, Stamp)>,
     key_bytes: usize,
-    /// When a tag with this hash was last invalidated. This and the next table exist only while there are leases.
+    /// The keys whose absence has been forgotten. The lane takes them in every turn.
+    ended_absences: Vec<OwnedKey>,
+    /// When a tag with this hash was last invalidated. This and the next tables exist only while there are leases.
     recent_tags: Vec<Stamp>,
+    /// Whether an absent key would have a tag with this hash.
+    absent_tags: Vec<Absences>,
     /// In each shard, the leases up to this token are void.
     floors: Vec<Stamp>,
 }
@@ -98,6 +129,7 @@ impl Leases {
         self.key_bytes += lease.key.bytes.len();
         self.by_key.insert(place, lease.token);
         self.by_end.insert((lease.end, lease.token));
+        self.by_client.extend(lease.client().map(|client| (client, lease.token)));
         self.by_token.insert(lease.token, lease);
     }
 
@@ -105,8 +137,52 @@ impl Leases {
         let lease = self.by_token.remove(&token)?;
         self.by_key.remove(&(lease.key.hash.0, lease.key.database));
         self.by_end.remove(&(lease.end, token));
+        if let Some(client) = lease.client() {
+            self.by_client.remove(&(client, token));
+        }
         self.key_bytes -= lease.key.bytes.len();
+        if lease.state == State::Absent {
+            self.note_ended_absence(lease.key.clone());
+        }
         Some(lease)
+    }
+
+    /// The leases of these clients, even if they have run out or are void.
+    pub fn of_clients(&self, clients: &RangeInclusive<ClientId>) -> impl Iterator<Item = &Lease> {
+        let range = (*clients.start(), Stamp(0))..=(*clients.end(), Stamp(u64::MAX));
+        self.by_client.range(range).map(|(_, token)| &self.by_token[token])
+    }
+
+    pub fn note_ended_absence(&mut self, key: OwnedKey) {
+        if self.ended_absences.len() < LEASES_MAX && holds(Rule::ReportEndedAbsence) {
+            self.ended_absences.push(key);
+        }
+    }
+
+    #[inline]
+    pub fn has_ended_absences(&self) -> bool {
+        !self.ended_absences.is_empty()
+    }
+
+    pub fn take_ended_absences(&mut self) -> Vec<OwnedKey> {
+        std::mem::take(&mut self.ended_absences)
+    }
+
+    /// Notes a tag that an absent key would have.
+    pub fn note_absent_tag(&mut self, tag: &[u8], absences: Absences) {
+        self.absent_tags.resize(RECENT_TAGS, Absences::None);
+        let known = &mut self.absent_tags[member_hash(tag) as usize % RECENT_TAGS];
+        *known = absences.max(*known);
+    }
+
+    pub fn absent_tag(&self, tag: &[u8]) -> Absences {
+        self.absent_tags.get(member_hash(tag) as usize % RECENT_TAGS).copied().unwrap_or_default()
+    }
+
+    /// Returns and forgets what has been noted of a tag that is being invalidated.
+    pub fn take_absent_tag(&mut self, tag: &[u8]) -> Absences {
+        let known = self.absent_tags.get_mut(member_hash(tag) as usize % RECENT_TAGS);
+        known.map(std::mem::take).unwrap_or_default()
     }
 
     pub fn has_run_out(&self, now: Millis) -> bool {
@@ -124,7 +200,7 @@ impl Leases {
             count += 1;
         }
         if self.is_empty() {
-            (self.recent_tags, self.floors) = Default::default();
+            (self.recent_tags, self.absent_tags, self.floors) = Default::default();
         }
         count
     }

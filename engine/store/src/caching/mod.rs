@@ -6,7 +6,7 @@
 //! | `class.rs`, `classes.rs` | the policy of one class, and the set of all |
 //! | `tags.rs` | the records of tags |
 //! | `leases.rs` | the table of leases |
-//! | `outbox.rs` | the format of writes that wait for an origin |
+//! | `outbox.rs` | the formats of writes that wait for an origin, or that it has refused |
 //! | `url_path.rs` | the URL of a key at an HTTP origin |
 //! | `copies.rs` | the copies of hot keys that other lanes hold |
 //! | `walk.rs` | the progress of a background walk |

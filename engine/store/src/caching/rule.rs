@@ -24,6 +24,14 @@ pub enum Rule {
     AbsentDeletionVoidsLease,
     /// A fill is refused if one of its tags was invalidated after its lease began.
     RecentTagsRefuseFill,
+    /// A key has one load at a time, even if that is void.
+    OneLoadAtATime,
+    /// A lease ends when its holder leaves.
+    DepartureEndsLease,
+    /// A stale value is hidden only from the holder of its lease.
+    OnlyHolderMissesStale,
+    /// The end of a remembered absence is reported.
+    ReportEndedAbsence,
     /// Locks and outboxes are not evicted.
     NeverEvictKept,
     /// A miss looks into the outbox before it asks the origin.

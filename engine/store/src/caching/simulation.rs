@@ -1,6 +1,9 @@
 //! This is a seeded simulation of a primary, a replica, an origin and some clients. It interleaves writes, leases,
 //! invalidations, deliveries, eviction, checked-out values, full syncs and failovers between nodes whose clocks differ.
-//! Each `Rule` is left out in turn, and the simulation must then find a fault.
+//! Each `Rule` is left out in turn, and the simulation must then find a fault. `reads` does the same for the
+//! rules of plain reads.
+
+mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

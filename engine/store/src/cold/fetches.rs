@@ -1,5 +1,6 @@
 //! This module tracks fetches and tickets. A fetch is one cold value that is being read or has been read, and it lasts
-//! as long as a ticket refers to it. All tickets that want a value share one fetch.
+//! as long as a ticket refers to it. All tickets that want a value share one fetch. A ticket may also wait for long
+//! values to be decompressed (`compression/reads.rs`).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::cold::record::Record;
-use crate::table::stored::ColdValue;
+use crate::table::stored::{Codec, ColdValue};
 
 type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 
@@ -39,7 +40,7 @@ impl FetchTicket {
 pub struct TicketId(pub u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct FetchId(u64);
+pub(crate) struct FetchId(u64);
 
 /// A cold value, with what finds its entry.
 pub(super) struct Target {
@@ -80,7 +81,7 @@ struct Ticket {
 }
 
 #[derive(Default)]
-pub(super) struct Fetches {
+pub(crate) struct Fetches {
     all: Map<FetchId, Fetch>,
     /// The fetches that are not obsolete.
     by_offset: Map<u64, FetchId>,
@@ -93,6 +94,8 @@ pub(super) struct Fetches {
     tickets: Map<TicketId, Ticket>,
     /// The tickets whose last pending fetch has ended, until they are taken or released.
     announced: BTreeSet<TicketId>,
+    /// The fetches of long compressed values that have ceased to be pending, until they are taken.
+    ended_long: Vec<FetchId>,
     last_id: u64,
 }
 
@@ -139,7 +142,7 @@ impl Fetches {
 
     /// Returns the values that were fetched for clients, and that no ticket holds any more.
     #[allow(clippy::needless_pass_by_value, reason = "a ticket is released once")]
-    pub fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
+    pub(super) fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
         let holder = self.tickets.remove(&ticket.0).expect("the ticket is of this store");
         self.announced.remove(&ticket.0);
         let mut released = SmallVec::new();
@@ -161,6 +164,34 @@ impl Fetches {
             self.tickets.shrink_to(IDLE_CAPACITY);
         }
         released
+    }
+
+    /// Has a ticket wait for something other than a fetch, until `end_wait`.
+    pub fn begin_wait(&mut self, ticket: TicketId) {
+        self.tickets.get_mut(&ticket).expect("the ticket is of this store").pending += 1;
+        self.announced.remove(&ticket);
+    }
+
+    pub fn end_wait(&mut self, id: TicketId) {
+        let ticket = self.tickets.get_mut(&id).expect("a released ticket waits for nothing");
+        ticket.pending -= 1;
+        if ticket.pending == 0 {
+            self.announced.insert(id);
+        }
+    }
+
+    #[inline]
+    pub fn has_ended_long(&self) -> bool {
+        !self.ended_long.is_empty()
+    }
+
+    pub fn take_ended_long(&mut self) -> Option<FetchId> {
+        self.ended_long.pop()
+    }
+
+    /// Whether the ticket serves a reader, and not the store itself.
+    pub fn has_purpose(&self, ticket: &FetchTicket) -> bool {
+        self.tickets[&ticket.0].purpose.is_some()
     }
 
     pub fn is_fetched(&self, ticket: &FetchTicket) -> bool {
@@ -194,7 +225,20 @@ impl Fetches {
 
     /// The bytes of a value, if a ticket holds them.
     pub fn get(&self, value: ColdValue) -> Option<&Bytes> {
-        match &self.all[self.by_offset.get(&value.offset)?].state {
+        self.held(self.id_of(value)?)
+    }
+
+    /// The fetch of a value, if a ticket holds it or waits for it.
+    pub fn id_of(&self, value: ColdValue) -> Option<FetchId> {
+        self.by_offset.get(&value.offset).copied()
+    }
+
+    pub fn is_pending(&self, id: FetchId) -> bool {
+        self.pending(id).is_some()
+    }
+
+    pub fn held(&self, id: FetchId) -> Option<&Bytes> {
+        match &self.all.get(&id)?.state {
             State::Held { bytes, .. } => Some(bytes),
             State::Pending | State::Obsolete => None,
         }
@@ -206,12 +250,18 @@ impl Fetches {
     }
 
     /// The target of a fetch that still waits for its value.
-    pub fn pending(&self, id: FetchId) -> Option<&Target> {
+    pub(super) fn pending(&self, id: FetchId) -> Option<&Target> {
         self.all.get(&id).filter(|it| matches!(it.state, State::Pending)).map(|it| &it.target)
     }
 
-    pub fn first_queued(&self) -> Option<(FetchId, &Target)> {
+    pub(super) fn first_queued(&self) -> Option<(FetchId, &Target)> {
         self.queue.first().map(|id| (*id, &self.all[id].target))
+    }
+
+    /// The length of the value that is read next, if a client waits for it.
+    pub fn next_client_bytes(&self) -> Option<usize> {
+        let fetch = &self.all[self.queue.first()?];
+        fetch.is_for_client.then_some(fetch.target.value.len as usize)
     }
 
     /// Sets a pending fetch aside, unless a client waits for it or this is the second of its reads that has timed out.
@@ -284,6 +334,9 @@ impl Fetches {
         let before = std::mem::replace(&mut fetch.state, state);
         match before {
             State::Pending => {
+                if fetch.target.value.codec.is_some_and(Codec::is_long) {
+                    self.ended_long.push(id);
+                }
                 for id in &fetch.tickets {
                     let ticket =
                         self.tickets.get_mut(id).expect("a released ticket has left its fetches");

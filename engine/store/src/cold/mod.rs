@@ -14,6 +14,7 @@
 //! | `extents.rs` | the file's space |
 //! | `writer.rs` | the write buffers |
 //! | `fetches.rs` | tickets and the values that they hold |
+//! | `overdraft.rs` | making room for reads beyond the budget |
 //! | `job.rs`, `in_flight.rs` | reads and writes, and their timeouts |
 //! | `compaction.rs` | which extent is emptied next |
 //! | `promotion.rs` | which values return to memory |
@@ -30,6 +31,7 @@ mod hand;
 pub mod in_flight;
 pub mod job;
 pub mod options;
+mod overdraft;
 mod promotion;
 pub mod record;
 pub mod state;

@@ -1,5 +1,7 @@
 //! This module defines the options of a cold file, and the sizes that follow from them.
 
+use ringlane_base::Share;
+
 /// The smallest file of one store.
 pub const COLD_FILE_BYTES_MIN: u64 = 1 << 20;
 /// A store uses no more of its file than this.
@@ -17,8 +19,8 @@ pub(super) const BLOCK_BYTES_MAX: usize = 4096;
 /// Without a memory limit, the buffers are sized as for this one.
 const MEMORY_BYTES_DEFAULT: usize = 64 << 20;
 /// The parts of the memory that write buffers and fetched values take, and the bounds of each.
-const WRITE_PART: usize = 16;
-const FETCH_PART: usize = 32;
+const WRITE_PART: usize = Share::ColdWrites.part();
+const FETCH_PART: usize = Share::ColdFetches.part();
 const BUDGET_BYTES_MIN: usize = 128 << 10;
 const BUDGET_BYTES_MAX: usize = 16 << 20;
 /// The write budget is divided into at least this many buffers, of at most this size.

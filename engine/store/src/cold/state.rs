@@ -12,14 +12,19 @@ use crate::cold::hand::SpillHand;
 use crate::cold::in_flight::InFlight;
 use crate::cold::job::{ColdJob, Failure, Reader};
 use crate::cold::options::{
-    BLOCK_BYTES_MAX, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX, COLD_VALUE_BYTES_MIN, ColdOptions,
+    BLOCK_BYTES_MAX, COLD_FILE_BYTES_MAX, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
+    COLD_VALUE_BYTES_MIN, ColdOptions,
 };
+use crate::cold::overdraft::Overdraft;
 use crate::cold::promotion::Promotions;
 use crate::cold::record::Record;
 use crate::cold::status::{ColdHealth, SpillRoom};
 use crate::cold::writer::Writer;
 use crate::table::entry::Entry;
-use crate::table::stored::{Codec, ColdValue, Stored};
+use crate::table::stored::{Codec, ColdValue, Stored, StoredBytes};
+
+const _: () = assert!(COLD_FILE_BYTES_MAX <= 1 << ColdValue::OFFSET_BITS);
+const _: () = assert!(COLD_VALUE_BYTES_MAX < 1 << (64 - ColdValue::OFFSET_BITS));
 
 /// A value that compression has made shorter than this would free too little.
 const STORED_BYTES_MIN: usize = 4 * ColdValue::BYTES;
@@ -34,6 +39,10 @@ pub(super) const WRITE_PAUSE_MS: u64 = 1000;
 pub(super) const GROWTH_PAUSE_MS: u64 = 5000;
 /// A fault shows in the disk's health for this long.
 pub(super) const FAULT_SHOWN_MS: u64 = 10_000;
+/// Spare write buffers are freed when no value has been spilled for this long.
+const SPARES_KEPT_MS: u64 = 5000;
+/// Memory beyond the budget for fetches is counted in steps of at most this part of the budget, or of one value.
+const OVERDRAFT_STEP_PART: usize = 4;
 /// The workload counts as read-only when nothing has been written for this long.
 const READ_ONLY_MS: u64 = 250;
 
@@ -46,23 +55,24 @@ pub(super) struct Eligibility {
 
 impl Eligibility {
     /// The stored bytes and the codec of an entry's value, if it can be spilled.
-    pub fn value_of(self, entry: Entry<'_>) -> Option<(&[u8], Option<Codec>)> {
-        let (bytes, codec) = match entry.stored() {
-            Stored::Plain(Value::Text(text)) => (text, None),
-            Stored::Plain(Value::Blob(blob)) => (&blob[..], None),
-            Stored::Compressed(compressed) => (compressed.block, Some(compressed.codec)),
+    pub fn value_of(self, entry: Entry<'_>) -> Option<(StoredBytes<'_>, Option<Codec>)> {
+        let (stored, codec) = match entry.stored() {
+            Stored::Plain(Value::Text(text)) => (StoredBytes::Whole(text), None),
+            Stored::Plain(Value::Blob(blob)) => (StoredBytes::Whole(blob), None),
+            Stored::Compressed(compressed) => (compressed.blocks, Some(compressed.codec)),
             Stored::Plain(Value::Integer(_) | Value::Collection(_)) | Stored::Cold(_) => {
                 return None;
             }
         };
-        let is_worth_it = bytes.len() >= STORED_BYTES_MIN
-            && codec.map_or(bytes.len(), Codec::plain_len) >= COLD_VALUE_BYTES_MIN;
+        let bytes = stored.bytes();
+        let is_worth_it = bytes >= STORED_BYTES_MIN
+            && codec.map_or(bytes, Codec::plain_len) >= COLD_VALUE_BYTES_MIN;
         let is_eligible = (is_worth_it || !self.has_minimum)
-            && (1..=COLD_VALUE_BYTES_MAX).contains(&bytes.len())
+            && (1..=COLD_VALUE_BYTES_MAX).contains(&bytes)
             && entry.key().len() <= COLD_KEY_BYTES_MAX
-            && record_of(entry, bytes.len()).bytes() <= self.record_bytes_max
+            && record_of(entry, bytes).bytes() <= self.record_bytes_max
             && !entry.is_kept();
-        is_eligible.then_some((bytes, codec))
+        is_eligible.then_some((stored, codec))
     }
 }
 
@@ -105,6 +115,7 @@ pub(crate) struct Cold {
     pub(super) extents: Extents,
     pub(super) writer: Writer,
     pub(super) fetches: Fetches,
+    pub(super) overdraft: Overdraft,
     pub(super) in_flight: InFlight,
     pub(super) compactor: Compactor,
     pub(super) promotions: Promotions,
@@ -143,6 +154,7 @@ impl Cold {
     pub(super) fn set_memory(&mut self, bytes: usize) {
         self.options.memory_bytes = bytes;
         self.promotions = Promotions::new(bytes);
+        self.overdraft.set_memory(bytes);
         self.writer.free_spare_buffers();
         let tables = size_of_val(self.slot_counts.as_slice())
             + self.extents.memory_bytes()
@@ -150,9 +162,20 @@ impl Cold {
         self.memory_bytes = self.buffer_bytes_max() + tables;
     }
 
+    /// Counts what the fetched values and the next reads of clients take beyond their budget.
+    pub(super) fn count_overdraft(&mut self) {
+        let budget = self.options.fetch_bytes_max();
+        let step = self.fetches.queued_bytes().min(budget / OVERDRAFT_STEP_PART);
+        let next = self.fetches.next_client_bytes().map_or(0, |bytes| bytes.max(step));
+        let bytes = (self.fetch_bytes() + next).saturating_sub(budget);
+        self.memory_bytes = self.memory_bytes - self.overdraft.bytes() + bytes;
+        self.overdraft.set_bytes(bytes);
+    }
+
     fn buffer_bytes_max(&self) -> usize {
         self.options.write_bytes_max()
             + self.options.fetch_bytes_max()
+            + self.overdraft.bytes()
             + self.options.buffer_bytes()
     }
 
@@ -172,6 +195,17 @@ impl Cold {
     #[inline]
     pub fn bytes(&self) -> usize {
         self.memory_bytes
+    }
+
+    /// The tickets, which a store has even without a file.
+    #[inline]
+    pub fn fetches(&self) -> &Fetches {
+        &self.fetches
+    }
+
+    #[inline]
+    pub fn fetches_mut(&mut self) -> &mut Fetches {
+        &mut self.fetches
     }
 
     /// The numbers of cold entries in these slots. The slice is empty if the store has none at all.
@@ -364,7 +398,11 @@ impl Cold {
         if !self.is_stall_short() {
             self.fetches.unpark();
         }
+        self.overdraft.advance(elapsed_ms, self.fetches.queued_bytes());
         self.writer.advance(elapsed_ms);
+        if self.writer.has_been_idle_for(SPARES_KEPT_MS) {
+            self.writer.free_spare_buffers();
+        }
         if self.flush_due_ms() == Some(0) {
             self.flush();
         }
@@ -386,7 +424,7 @@ impl Cold {
         let has_read = self.in_flight.can_read()
             && (self.compactor.wants_read() || self.next_fetch().is_some());
         let has_doomed = self.in_flight.are_reads_stalled() && self.fetches.queued() > 0;
-        if has_read || has_doomed || self.writer.has_job() {
+        if has_read || has_doomed || self.writer.has_job() || self.lacks_overdraft() {
             return Some(0);
         }
         let Countdowns { write_pause, growth_pause, failing, out_of_space, .. } = self.countdowns;
@@ -394,6 +432,10 @@ impl Cold {
             [write_pause, growth_pause, failing, out_of_space].into_iter().filter(|ms| *ms > 0);
         let timers = [
             self.flush_due_ms(),
+            self.fetches
+                .next_client_bytes()
+                .map(|it| self.overdraft.wait_ms(it))
+                .filter(|ms| *ms > 0),
             self.compactor.due_ms(&self.extents),
             self.in_flight.due_ms(self.options.read_timeout_ms),
         ];
@@ -429,6 +471,7 @@ impl Cold {
         }
         let (id, target) = self.next_fetch()?;
         let (value, seed) = (target.value, self.seed(target.record(), target.value));
+        self.overdraft.note_read(value.len as usize);
         self.fetches.dequeue(id);
         Some((
             Reader::Fetch { id, seed, expected: value.checksum },
@@ -436,13 +479,21 @@ impl Cold {
         ))
     }
 
+    /// Whether the next read of a client has to wait until `count_overdraft` has counted it.
+    fn lacks_overdraft(&self) -> bool {
+        let counted = self.options.fetch_bytes_max() + self.overdraft.bytes();
+        self.fetches.next_client_bytes().is_some_and(|bytes| self.fetch_bytes() + bytes > counted)
+    }
+
     /// The fetch whose read may begin. One read is always allowed, because tickets may wait for each other.
     fn next_fetch(&self) -> Option<(FetchId, &Target)> {
         let fits =
             self.fetch_bytes() < self.options.fetch_bytes_max() || !self.in_flight.awaits_reads();
+        let has_room = !self.lacks_overdraft()
+            && self.fetches.next_client_bytes().is_none_or(|it| self.overdraft.wait_ms(it) == 0);
         self.fetches
             .first_queued()
-            .filter(|(_, target)| fits && self.writer.get(target.value).is_none())
+            .filter(|(_, target)| fits && has_room && self.writer.get(target.value).is_none())
     }
 
     /// The memory of the values that are held or being read.

@@ -179,6 +179,11 @@ impl Writer {
         self.bytes + self.spare.iter().map(|it| it.capacity()).sum::<usize>()
     }
 
+    /// Whether nothing has been appended for this long.
+    pub fn has_been_idle_for(&self, ms: u64) -> bool {
+        self.idle_ms.is_some_and(|idle_ms| idle_ms >= ms)
+    }
+
     pub fn free_spare_buffers(&mut self) {
         self.spare.clear();
     }

@@ -1,44 +1,63 @@
-//! This module queues the keys that were written when their turn had no time left to compress them.
+//! This module queues the keys whose values are long, or were written when their turn had no time left to compress them.
 
 use std::collections::VecDeque;
 
+use crate::table::stored::COMPRESSED_BLOCK_BYTES;
 use crate::{Key, OwnedKey};
 
 /// The memory of the queue.
 pub const QUEUE_BYTES_MAX: usize = 512 << 10;
 
+/// Why a value is in the queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// A client has written it, and it has one block.
+    Written,
+    /// A client has written it, and it is long.
+    WrittenLong,
+    /// It has come from a file or from a primary.
+    Copied,
+    /// The walk has found it, and it is long.
+    Found,
+}
+
 pub struct Deferred {
     pub key: OwnedKey,
     pub plain_bytes: usize,
-    /// The value has come from a file or from a primary.
-    pub is_copy: bool,
+    pub cause: Cause,
+}
+
+impl Deferred {
+    pub fn is_long(&self) -> bool {
+        self.plain_bytes > COMPRESSED_BLOCK_BYTES
+    }
 }
 
 #[derive(Default)]
 pub struct Queue {
     keys: VecDeque<Deferred>,
     bytes: usize,
-    /// The lengths of the values, by `Deferred::is_copy`.
-    plain_bytes: [usize; 2],
+    /// The lengths of the values, by `Cause`.
+    plain_bytes: [usize; 4],
 }
 
 impl Queue {
     /// Returns false if the queue is full.
-    pub fn push(&mut self, key: &Key<'_>, plain_bytes: usize, is_copy: bool) -> bool {
+    pub fn push(&mut self, key: &Key<'_>, plain_bytes: usize, cause: Cause) -> bool {
         let bytes = self.bytes + size_of::<Deferred>() + key.bytes.len();
         if bytes > QUEUE_BYTES_MAX {
             return false;
         }
         self.bytes = bytes;
-        self.plain_bytes[usize::from(is_copy)] += plain_bytes;
-        self.keys.push_back(Deferred { key: (*key).into(), plain_bytes, is_copy });
+        self.plain_bytes[cause as usize] += plain_bytes;
+        self.keys.push_back(Deferred { key: (*key).into(), plain_bytes, cause });
         true
     }
 
     pub fn pop(&mut self) -> Option<Deferred> {
         let first = self.keys.pop_front()?;
         self.bytes -= size_of::<Deferred>() + first.key.bytes.len();
-        self.plain_bytes[usize::from(first.is_copy)] -= first.plain_bytes;
+        self.plain_bytes[first.cause as usize] -= first.plain_bytes;
         if self.keys.is_empty() {
             self.keys = VecDeque::new();
         }
@@ -47,6 +66,11 @@ impl Queue {
 
     pub fn front(&self) -> Option<&Deferred> {
         self.keys.front()
+    }
+
+    /// Whether a value of this length is queued under this name, in any database.
+    pub fn contains(&self, name: &[u8], plain_bytes: usize) -> bool {
+        self.keys.iter().rev().any(|it| it.plain_bytes == plain_bytes && *it.key.bytes == *name)
     }
 
     #[inline]
@@ -59,14 +83,9 @@ impl Queue {
         self.bytes
     }
 
-    /// The length of the values that clients have written.
+    /// The length of the values that are queued for this reason.
     #[inline]
-    pub fn written_bytes(&self) -> usize {
-        self.plain_bytes[0]
-    }
-
-    /// The length of the other values.
-    pub fn copied_bytes(&self) -> usize {
-        self.plain_bytes[1]
+    pub fn plain_bytes(&self, cause: Cause) -> usize {
+        self.plain_bytes[cause as usize]
     }
 }

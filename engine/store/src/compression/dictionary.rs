@@ -1,4 +1,4 @@
-//! This module wraps zstd. A value is one block without a frame, which saves 14 bytes. The safe bindings cannot begin a
+//! This module wraps zstd. Blocks have no frame, which saves 14 bytes for each value. The safe bindings cannot begin a
 //! block with a prepared dictionary, so the C functions are called directly, on memory that is allocated here.
 
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ const PIECE_BYTES: usize = 4 << 10;
 /// zstd needs this much room beyond its output to work with whole words.
 pub const SLACK_BYTES: usize = 64;
 
-/// Level 1, with a window that covers the dictionary and the longest value.
+/// Level 1, with a window that covers the dictionary and the longest block.
 const PARAMETERS: sys::ZSTD_compressionParameters = sys::ZSTD_compressionParameters {
     windowLog: 17,
     chainLog: 12,
@@ -30,14 +30,34 @@ const NO_FRAME: sys::ZSTD_frameParameters =
     sys::ZSTD_frameParameters { contentSizeFlag: 0, checksumFlag: 0, noDictIDFlag: 1 };
 
 thread_local! {
+    static COMPRESSOR: RefCell<Option<Object<sys::ZSTD_CCtx>>> = const { RefCell::new(None) };
+    static DECOMPRESSOR: RefCell<Option<Object<sys::ZSTD_DCtx>>> = const { RefCell::new(None) };
+}
+
+/// Frees the contexts of this thread, which take 600 kB. The next block creates them again.
+pub fn drop_contexts() {
+    COMPRESSOR.set(None);
+    DECOMPRESSOR.set(None);
+}
+
+#[cold]
+fn new_compressor() -> Object<sys::ZSTD_CCtx> {
     // SAFETY: the memory has the size that zstd asks for.
-    static COMPRESSOR: RefCell<Object<sys::ZSTD_CCtx>> = RefCell::new(unsafe {
-        Object::new(sys::ZSTD_estimateCCtxSize_usingCParams(PARAMETERS), |memory, bytes| sys::ZSTD_initStaticCCtx(memory, bytes)).expect("it has enough memory")
-    });
+    let context = unsafe {
+        let bytes = sys::ZSTD_estimateCCtxSize_usingCParams(PARAMETERS);
+        Object::new(bytes, |memory, bytes| sys::ZSTD_initStaticCCtx(memory, bytes))
+    };
+    context.expect("it has enough memory")
+}
+
+#[cold]
+fn new_decompressor() -> Object<sys::ZSTD_DCtx> {
     // SAFETY: the memory has the size that zstd asks for.
-    static DECOMPRESSOR: RefCell<Object<sys::ZSTD_DCtx>> = RefCell::new(unsafe {
-        Object::new(sys::ZSTD_estimateDCtxSize(), |memory, bytes| sys::ZSTD_initStaticDCtx(memory, bytes)).expect("it has enough memory")
-    });
+    let context = unsafe {
+        let bytes = sys::ZSTD_estimateDCtxSize();
+        Object::new(bytes, |memory, bytes| sys::ZSTD_initStaticDCtx(memory, bytes))
+    };
+    context.expect("it has enough memory")
 }
 
 /// An object of zstd in the spare capacity of a vector. It owns nothing else.
@@ -148,8 +168,8 @@ impl Dictionary {
         // SAFETY: the context is borrowed exclusively, and forgets its previous input when it begins. zstd writes within
         // the capacity, and returns how many bytes it has written.
         COMPRESSOR.with_borrow_mut(|context| unsafe {
-            let (context, dictionary) =
-                (context.pointer.as_ptr(), self.for_compression.pointer.as_ptr());
+            let context = context.get_or_insert_with(new_compressor).pointer.as_ptr();
+            let dictionary = self.for_compression.pointer.as_ptr();
             let begun = checked(sys::ZSTD_compressBegin_usingCDict_advanced(
                 context,
                 dictionary,
@@ -175,26 +195,27 @@ impl Dictionary {
         }
     }
 
-    /// Replaces `text` by the content of a block. It becomes empty if the block is invalid or exceeds its capacity.
+    /// Appends the content of a block to `text`, or nothing if the block is invalid or exceeds the spare capacity.
     #[inline]
     pub fn decompress(&self, block: &[u8], text: &mut Vec<u8>) {
         // SAFETY: as in `compress`.
         DECOMPRESSOR.with_borrow_mut(|context| unsafe {
-            let context = context.pointer.as_ptr();
+            let context = context.get_or_insert_with(new_decompressor).pointer.as_ptr();
             let begun = checked(sys::ZSTD_decompressBegin_usingDDict(
                 context,
                 self.for_decompression.pointer.as_ptr(),
             ));
             let length = begun.and_then(|_| {
+                let spare = text.spare_capacity_mut();
                 checked(sys::ZSTD_decompressBlock(
                     context,
-                    text.as_mut_ptr().cast(),
-                    text.capacity(),
+                    spare.as_mut_ptr().cast(),
+                    spare.len(),
                     block.as_ptr().cast(),
                     block.len(),
                 ))
             });
-            text.set_len(length.unwrap_or(0));
+            text.set_len(text.len() + length.unwrap_or(0));
         });
     }
 }

@@ -7,24 +7,33 @@
 //!         └──── the new dictionary ────┘
 //! ```
 //!
+//! A *long* value has several blocks, which take more than a turn. It is stored plain and queued, and is replaced once all
+//! its blocks are compressed. To read it, a command waits for a ticket, as it does for a cold value.
+//!
 //! | File | Contents |
 //! |---|---|
 //! | `dictionary.rs` | the calls of zstd |
+//! | `blocks.rs` | reading a value block by block |
+//! | `long.rs` | compressing a long value block by block |
 //! | `ratio.rs` | which values are worth compressing, and how well a class compresses |
 //! | `training.rs` | training and judging one dictionary |
 //! | `shared.rs` | the samples and dictionaries of a process, and when a class is trained |
 //! | `numbers.rs` | the dictionaries to which a store's entries refer |
-//! | `deferred.rs` | the keys that a turn had no time to compress |
+//! | `deferred.rs` | the keys that wait to be compressed |
+//! | `reads.rs` | the long values that are decompressed for tickets |
 //! | `owned.rs` | a compressed value on its way to a scratch store and back |
 //! | `state.rs` | all that one store keeps |
-//! | `adapter` | writes, upkeep and scratch stores |
+//! | `adapter` | writes, reads, upkeep and scratch stores |
 
 mod adapter;
+mod blocks;
 mod deferred;
 mod dictionary;
+mod long;
 mod numbers;
 pub mod owned;
 pub mod ratio;
+pub mod reads;
 pub mod shared;
 pub mod state;
 #[cfg(test)]

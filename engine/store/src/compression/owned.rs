@@ -6,27 +6,29 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use super::blocks::decompress;
 use super::dictionary::Dictionary;
-use crate::table::stored::{Codec, Compressed};
+use crate::table::chunks::Chunks;
+use crate::table::stored::{Codec, Compressed, StoredBytes};
 
 /// A string that is decompressed when it is first read.
 #[derive(Clone)]
 pub struct OwnedCompressed {
     pub(super) dictionary: Arc<Dictionary>,
     codec: Codec,
-    block: Box<[u8]>,
+    blocks: Chunks,
     plain: OnceLock<Bytes>,
 }
 
 impl OwnedCompressed {
     pub(super) fn new(
         dictionary: &Arc<Dictionary>,
-        Compressed { codec, block }: Compressed<'_>,
+        Compressed { codec, blocks }: Compressed<'_>,
     ) -> Self {
         Self {
             dictionary: Arc::clone(dictionary),
             codec,
-            block: block.into(),
+            blocks: blocks.to_chunks(),
             plain: OnceLock::new(),
         }
     }
@@ -34,11 +36,11 @@ impl OwnedCompressed {
     pub fn plain(&self) -> &Bytes {
         self.plain.get_or_init(|| {
             let mut text = Vec::with_capacity(self.codec.plain_len());
-            self.dictionary.decompress(&self.block, &mut text);
+            decompress(&self.dictionary, self.as_stored(), &mut text);
             assert_eq!(
                 text.len(),
                 self.codec.plain_len(),
-                "the block was made with this dictionary"
+                "the blocks were made with this dictionary"
             );
             text.into()
         })
@@ -46,7 +48,7 @@ impl OwnedCompressed {
 
     /// The value as it was stored. The number of its dictionary means nothing to another store.
     pub(crate) fn as_stored(&self) -> Compressed<'_> {
-        Compressed { codec: self.codec, block: &self.block }
+        Compressed { codec: self.codec, blocks: StoredBytes::Chunked(&self.blocks) }
     }
 }
 

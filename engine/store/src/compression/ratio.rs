@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use crate::table::stored::Codec;
+use crate::table::stored::{COMPRESSED_VALUE_BYTES_MAX, Codec};
 
 /// The lengths of the strings that are compressed.
-pub const VALUE_BYTES: RangeInclusive<usize> = 64..=64 << 10;
+pub const VALUE_BYTES: RangeInclusive<usize> = 64..=COMPRESSED_VALUE_BYTES_MAX;
 /// A value stays compressed if that saves this fraction of it.
 const SAVING_PART: usize = 8;
 /// The ratio is measured over this many writes or bytes, whichever comes first.
@@ -23,6 +23,12 @@ const PROBE_INTERVAL: u64 = 31;
 pub(super) fn stored_bytes(plain_bytes: usize, block_bytes: usize) -> Option<usize> {
     Some(Codec::BYTES + block_bytes)
         .filter(|it| *it <= plain_bytes - plain_bytes.div_ceil(SAVING_PART))
+}
+
+/// The stored length of a string that compresses by this ratio, and None if a store would leave it plain.
+pub fn compressed_bytes(plain_bytes: usize, ratio: f64) -> Option<usize> {
+    let block_bytes = ((plain_bytes as f64 / ratio).ceil() as usize).saturating_sub(Codec::BYTES);
+    VALUE_BYTES.contains(&plain_bytes).then(|| stored_bytes(plain_bytes, block_bytes))?
 }
 
 /// The number of some values, and their lengths before and after compression.

@@ -1,9 +1,10 @@
-//! This module holds what the lanes of a process share: the samples and the latest dictionary of each class.
+//! This module holds what the lanes of a process share: the samples and the latest dictionary of each class, and the
+//! length of the long values that wait to be compressed.
 //!
 //! A class is trained when it has enough samples. Until it first has, it gets a *provisional* dictionary from fewer, and
 //! goes on sampling. Afterwards it samples only when a lane reports that its ratio has fallen.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use ringlane_base::Millis;
@@ -25,6 +26,8 @@ const GROWTH: usize = 4;
 const PAUSE_MS_MIN: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 3_600_000;
 const BACKOFF: u64 = 4;
+/// Long writes wait while the lanes have this many bytes of them to compress, on average.
+pub(super) const LONG_BACKLOG_BYTES_MAX: usize = 256 << 10;
 
 /// The samples and dictionaries of a process. A lane locks them only between commands, and never waits for a training.
 pub struct Dictionaries {
@@ -33,6 +36,9 @@ pub struct Dictionaries {
     /// It grows whenever the lanes should look at their classes again.
     version: AtomicU64,
     trainings: AtomicU64,
+    /// A write can only wait at its client's lane, so that has to know of the backlogs of the others.
+    long_backlog_bytes: AtomicUsize,
+    has_had_long_values: AtomicBool,
 }
 
 impl Dictionaries {
@@ -42,6 +48,8 @@ impl Dictionaries {
             classes: Mutex::default(),
             version: AtomicU64::new(0),
             trainings: AtomicU64::new(0),
+            long_backlog_bytes: AtomicUsize::new(0),
+            has_had_long_values: AtomicBool::new(false),
         }
     }
 
@@ -72,6 +80,37 @@ impl Dictionaries {
     /// The bytes of all samples that wait for a training or are used by one.
     pub fn sample_bytes(&self) -> usize {
         self.lock().sample_bytes()
+    }
+
+    /// Whether a class with the option has had a long value, on any lane.
+    #[inline]
+    pub(super) fn has_had_long_values(&self) -> bool {
+        self.has_had_long_values.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_long_value(&self) {
+        if !self.has_had_long_values() {
+            self.has_had_long_values.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(super) fn long_backlog_bytes_max(&self) -> usize {
+        self.lanes * LONG_BACKLOG_BYTES_MAX
+    }
+
+    pub(super) fn is_long_backlog_full(&self) -> bool {
+        self.long_backlog_bytes.load(Ordering::SeqCst) >= self.long_backlog_bytes_max()
+    }
+
+    pub(super) fn add_to_long_backlog(&self, bytes: usize) {
+        self.long_backlog_bytes.fetch_add(bytes, Ordering::SeqCst);
+    }
+
+    /// Returns whether this has made room in a full backlog.
+    pub(super) fn take_from_long_backlog(&self, bytes: usize) -> bool {
+        let before = self.long_backlog_bytes.fetch_sub(bytes, Ordering::SeqCst);
+        (before - bytes + 1..=before).contains(&self.long_backlog_bytes_max())
     }
 
     pub(super) fn lanes(&self) -> usize {

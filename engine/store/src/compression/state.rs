@@ -6,23 +6,28 @@ use std::sync::{Arc, Weak};
 
 use ringlane_base::Millis;
 
-use super::deferred::Queue;
-use super::dictionary::{Dictionary, SLACK_BYTES};
+use super::blocks::decompress;
+use super::deferred::{Cause, Deferred, Queue};
+use super::dictionary::{Dictionary, SLACK_BYTES, drop_contexts};
+use super::long::Compressing;
 use super::numbers::Numbers;
-use super::ratio::{Monitor, VALUE_BYTES};
+use super::ratio::Monitor;
+use super::reads::Reads;
 use super::shared::{Dictionaries, FIRST_SAMPLE_BYTES, Phase};
 use super::training::Sample;
 use crate::caching::classes::{ClassIndex, Classes};
 use crate::caching::walk::Walk;
-use crate::table::stored::{Codec, Compressed, PlainBuffer, Stored};
-use crate::{BLOB_BYTES_MIN, Value};
+use crate::table::stored::{
+    COMPRESSED_BLOCK_BYTES, Codec, Compressed, PlainBuffer, Stored, StoredBytes,
+};
+use crate::{BLOB_BYTES_MIN, Key, Value};
 
 /// The samples that a store collects between two exchanges.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// The former dictionaries of a class that stay in use for the values that they compress better.
 const FORMER_MAX: usize = 2;
-/// The work of a turn, beyond which values are stored plain and compressed later. It is that for the longest value.
-pub(super) const TURN_UNITS: usize = compression_units(*VALUE_BYTES.end());
+/// The work of a turn, beyond which values are stored plain and compressed later. It is that for a full block.
+pub(super) const TURN_UNITS: usize = compression_units(COMPRESSED_BLOCK_BYTES);
 
 /// The work of compressing a value, in the units of `Budget`.
 pub(super) const fn compression_units(plain_bytes: usize) -> usize {
@@ -83,8 +88,10 @@ impl LocalClass {
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
 pub struct Compression {
     is_on: bool,
+    has_been_on: bool,
     /// A store without them, such as a scratch store, compresses nothing.
     pub(super) shared: Option<Arc<Dictionaries>>,
     pub(super) numbers: Numbers,
@@ -103,12 +110,21 @@ pub struct Compression {
     pub(super) written: Vec<u8>,
     pub(super) written_codec: Option<Codec>,
     pub(super) deferred: Queue,
+    /// The first value of `deferred`, if that is long and has been begun.
+    pub(super) compressing: Option<Compressing>,
+    /// This store has made room in the backlog of long writes, for which other lanes may be waiting.
+    pub(super) has_made_room: bool,
+    /// The number of entries with long compressed values, in memory or on disk.
+    long_values: usize,
+    pub(super) reads: Reads,
     /// Samples and compresses the values that exist.
     pub(super) walk: Walk,
     /// The generation of the segment in which the walk has stopped.
     pub(super) generation: u16,
     /// The walk has to begin again when it ends.
     pub(super) repeats_walk: bool,
+    /// The walk takes turns with long values, of which there may always be some.
+    pub(super) is_turn_of_walk: bool,
     /// About the bytes of loaded and replicated values that are still to be compressed.
     pub(super) backlog_bytes: usize,
 }
@@ -118,6 +134,17 @@ impl Compression {
     #[inline(always)]
     pub fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    /// Whether some value may be compressed, now or soon. Once true, it stays so.
+    #[inline]
+    pub fn is_used(&self) -> bool {
+        self.has_been_on | self.numbers.is_used()
+    }
+
+    #[inline]
+    pub fn has_long_values(&self) -> bool {
+        self.long_values > 0
     }
 
     #[inline]
@@ -135,46 +162,82 @@ impl Compression {
             + self.block.capacity()
             + self.written.capacity()
             + self.deferred.bytes()
+            + self.compressing.as_ref().map_or(0, Compressing::bytes)
+            + self.reads.bytes()
+    }
+
+    /// Frees the buffers and contexts that make the next write fast.
+    pub fn return_memory(&mut self) {
+        (self.block, self.written, self.written_codec) = (Vec::new(), Vec::new(), None);
+        drop_contexts();
     }
 
     /// Adds (1) or removes (-1) an entry's reference to its dictionary.
     #[inline]
     pub fn count(&mut self, codec: Codec, block_bytes: usize, change: isize) {
         self.numbers.count(codec, block_bytes, change);
+        if codec.is_long() {
+            self.long_values = self.long_values.wrapping_add_signed(change);
+        }
     }
 
-    /// Returns None if the block is invalid.
+    /// Decompresses all of a value at once. Returns None if a block is invalid.
     #[inline]
     pub fn decompress<'a>(
         &self,
-        Compressed { codec, block }: Compressed<'_>,
+        compressed: Compressed<'_>,
         buffer: &'a mut PlainBuffer,
     ) -> Option<Value<'a>> {
-        let len = codec.plain_len();
+        let len = compressed.codec.plain_len();
         self.spend(decompression_units(len));
         let value = buffer.fill(len, |text| {
             if len < BLOB_BYTES_MIN {
                 text.reserve(len + SLACK_BYTES);
             }
-            self.numbers.get(codec.dictionary).dictionary.decompress(block, text);
+            decompress(&self.numbers.get(compressed.codec.dictionary).dictionary, compressed, text);
         });
         (value.text_len() == Some(len)).then_some(value)
     }
 
     /// The plain form of a value, if the last write has compressed it.
     pub fn just_compressed(&self, stored: Stored<'_>) -> Option<Value<'_>> {
-        let last = Compressed { codec: self.written_codec?, block: &self.block };
+        let last =
+            Compressed { codec: self.written_codec?, blocks: StoredBytes::Whole(&self.block) };
         matches!(stored, Stored::Compressed(it) if it == last).then_some(Value::Text(&self.written))
     }
 
-    /// Compresses a text into `block`. Returns None if no entry could hold the result.
+    /// Compresses a text into `block`. Returns None if it is empty or long.
     #[inline]
     pub(super) fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
-        let codec = Codec::new(number, text.len())?;
+        let codec = Codec::new(number, text.len()).filter(|it| !it.is_long())?;
         self.spend(compression_units(text.len()));
         self.written_codec = None;
         self.numbers.get(number).dictionary.compress(text, &mut self.block);
-        (self.block.len() <= Compressed::BLOCK_BYTES_MAX).then_some(codec)
+        Some(codec)
+    }
+
+    /// Queues a value. Returns false if the queue is full.
+    pub(super) fn defer(&mut self, key: &Key<'_>, plain_bytes: usize, cause: Cause) -> bool {
+        let is_queued = self.deferred.push(key, plain_bytes, cause);
+        if let Some(shared) =
+            self.shared.as_ref().filter(|_| is_queued && cause == Cause::WrittenLong)
+        {
+            shared.add_to_long_backlog(plain_bytes);
+        }
+        is_queued
+    }
+
+    /// Takes the first value out of the queue and of the backlogs.
+    pub(super) fn pop_deferred(&mut self) -> Option<Deferred> {
+        let first = self.deferred.pop()?;
+        match (first.cause, &self.shared) {
+            (Cause::Copied, _) => self.backlog_bytes -= first.plain_bytes,
+            (Cause::WrittenLong, Some(shared)) => {
+                self.has_made_room |= shared.take_from_long_backlog(first.plain_bytes);
+            }
+            (Cause::Written | Cause::WrittenLong | Cause::Found, _) => {}
+        }
+        Some(first)
     }
 
     #[inline]
@@ -182,9 +245,11 @@ impl Compression {
         self.turn_units.set(self.turn_units.get() + units);
     }
 
+    /// Whether the turn has the time for a value, or for one block of a long one.
     #[inline]
     pub(super) fn has_time_to_compress(&self, plain_bytes: usize) -> bool {
-        self.turn_units.get() + compression_units(plain_bytes) <= TURN_UNITS
+        self.turn_units.get() + compression_units(plain_bytes.min(COMPRESSED_BLOCK_BYTES))
+            <= TURN_UNITS
     }
 
     #[inline]
@@ -203,6 +268,7 @@ impl Compression {
         };
         let (mut shared, mut old) = (shared.lock(), std::mem::take(&mut self.classes));
         self.is_on = classes.all().iter().any(|it| it.is_compressed);
+        self.has_been_on |= self.is_on;
         for class in classes.all().iter().take_while(|_| self.is_on) {
             self.classes.push(class.is_compressed.then(|| {
                 let known =
@@ -218,7 +284,12 @@ impl Compression {
         drop(shared);
         self.request_exchange();
         if !self.is_on {
+            while self.pop_deferred().is_some() {}
             *self = Self {
+                has_been_on: self.has_been_on,
+                has_made_room: self.has_made_room,
+                long_values: self.long_values,
+                reads: std::mem::take(&mut self.reads),
                 shared: self.shared.take(),
                 numbers: std::mem::take(&mut self.numbers),
                 ..Self::default()
@@ -226,13 +297,14 @@ impl Compression {
         }
     }
 
-    /// Takes a value as a sample if its class wants some.
+    /// Takes a value, or the first block of a long one, as a sample if its class wants some.
     #[inline]
     pub(super) fn sample(&mut self, class: ClassIndex, text: &[u8]) {
         let has_room = self.unsent_bytes < UNSENT_BYTES_MAX;
         let class = self.class(class);
         if class.phase == Phase::Sampling && (has_room || !class.has_sampled) {
-            let sample = if has_room { text } else { &text[..text.len().min(FIRST_SAMPLE_BYTES)] };
+            let bytes_max = if has_room { COMPRESSED_BLOCK_BYTES } else { FIRST_SAMPLE_BYTES };
+            let sample = &text[..text.len().min(bytes_max)];
             class.samples.push(sample.into());
             class.has_sampled = true;
             self.unsent_bytes += sample.len();

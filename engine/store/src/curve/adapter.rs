@@ -5,7 +5,6 @@ use super::{
     Act, Curve, MEMORY_FACTORS, PARTLY_FILLED_BYTES, SEEN_MAX, SampledReads, Sampling, Seen,
 };
 use crate::eviction::weight_of;
-use crate::memory::classes::PAGE_BYTES;
 use crate::{Key, Memory, Reads, Store};
 
 impl Store {
@@ -53,14 +52,19 @@ impl Store {
         });
     }
 
+    /// Sets how many stores of the node take samples, which then are smaller. Call it before `set_sampling`.
+    pub fn share_sampling(&mut self, stores: usize) {
+        self.sampling.stores = stores;
+    }
+
     /// Begins or ends the sampling.
     pub fn set_sampling(&mut self, on: bool) {
         if on == self.sampling.model.is_some() {
             return;
         }
-        self.sampling = Sampling::default();
+        self.sampling = Sampling { stores: self.sampling.stores, ..Sampling::default() };
         if on {
-            let model = Model::new(self.rng.u64(..));
+            let model = Model::new(self.rng.u64(..), self.sampling.stores);
             self.sampling.bound = model.bound();
             self.sampling.model = Some(Box::new(model));
             self.sampling.counted.seen = self.stats.reads;
@@ -106,7 +110,7 @@ impl Store {
     /// with the keys.
     fn key_room(&self, bytes: usize) -> f64 {
         let Memory { fixed, slab_ahead, .. } = self.memory();
-        let constant = fixed + slab_ahead + self.slab.pool_pages() * PAGE_BYTES;
+        let constant = fixed + slab_ahead + self.slab.pool_bytes();
         let scattered = self.slab.scattered_bytes();
         let used = self.used_bytes();
         let keys = self.eviction.bytes();

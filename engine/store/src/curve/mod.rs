@@ -26,8 +26,8 @@ const READS_MIN: u64 = 1000;
 /// References that wait to be taken up. Later ones are lost, and fewer keys are sampled from then on.
 const SEEN_MAX: usize = 1024;
 
-/// Free bytes in pages of which there is one for each size of cells, half of it filled.
-const PARTLY_FILLED_BYTES: usize = CLASS_COUNT * PAGE_BYTES / 2;
+/// Free bytes in the last page of each size of cells: about an eighth of it is backed and unused.
+const PARTLY_FILLED_BYTES: usize = CLASS_COUNT * PAGE_BYTES / 8;
 
 /// What was done with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,4 +127,6 @@ pub(crate) struct Sampling {
     lost: u64,
     model: Option<Box<Model>>,
     counted: Counted,
+    /// `Store::share_sampling`, or 0.
+    stores: usize,
 }

@@ -13,6 +13,9 @@ use crate::{Policy, Reads};
 /// to 12,288 keys.
 const PLACES_MIN: usize = 64;
 const PLACES_MAX: usize = 16 << 10;
+/// The stores of a node have this many places together, unless that leaves each with fewer than the second number.
+const NODE_PLACES_MAX: usize = 32 << 10;
+const SHARED_PLACES_MIN: usize = 1 << 10;
 
 /// Of hashes that are sampled, so many quarters are still sampled when there are too many keys.
 const QUARTERS_KEPT: u64 = 3;
@@ -69,6 +72,7 @@ pub struct Model {
     /// Places by hash.
     index: HashTable<u32>,
     places: Places,
+    places_max: usize,
     caches: [Cache; MEMORY_FACTORS.len()],
     /// Keys with a hash below this are sampled.
     bound: u64,
@@ -87,10 +91,13 @@ fn mixed(hash: u64, physical: u8) -> u64 {
 }
 
 impl Model {
-    pub fn new(seed: u64) -> Self {
+    /// The model of one of so many stores.
+    pub fn new(seed: u64, stores: usize) -> Self {
+        let share = NODE_PLACES_MAX / stores.next_power_of_two();
         let mut model = Self {
             index: HashTable::new(),
             places: Places { known: Vec::new(), now: Now::default() },
+            places_max: share.clamp(SHARED_PLACES_MIN, PLACES_MAX),
             caches: std::array::from_fn(|_| Cache::new()),
             bound: u64::MAX,
             tallies: [Tally::default(); 2],
@@ -238,7 +245,7 @@ impl Model {
             self.drop_unheld();
             // A few free places would soon be taken, and each look for others goes through all.
             if self.index.len() >= places / 8 * 5 {
-                if places < PLACES_MAX { self.resize(places * 2) } else { self.thin() }
+                if places < self.places_max { self.resize(places * 2) } else { self.thin() }
             }
         }
         if seen.hash >= self.bound {

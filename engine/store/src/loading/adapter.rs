@@ -75,6 +75,24 @@ impl Store {
         .then_some(self.loading.slot_keys)
     }
 
+    /// Has `build` add to a collection that `restore_collection` has begun, unless the key has been left out since.
+    pub fn extend_loaded(
+        &mut self,
+        key: &Key<'_>,
+        eviction_bits: Option<u8>,
+        build: impl FnOnce(&mut Self) -> Result<(), Misfit>,
+    ) -> Result<(), Misfit> {
+        self.replaying(|store| {
+            if store.exists(key) {
+                build(store)?;
+                if let Some(bits) = eviction_bits {
+                    store.replay_usage(key, bits);
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// Whether a key was left out that must not be evicted, as the journal may reveal only later.
     pub fn lacks_protected_key(&self) -> bool {
         self.loading.lacks_protected_key

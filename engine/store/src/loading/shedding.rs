@@ -17,6 +17,9 @@ use crate::{Key, Policy, Removal, Store};
 
 /// A store sheds this fraction of its memory at a time.
 const SHED_PART: usize = 64;
+/// Shedding begins only this fraction above the limit, which is the margin that the server keeps free of keys. The stores of a
+/// full cache hover around their limit, and so do those that load its files.
+const SLACK_PART: usize = 32;
 /// Memory is no longer short once this fraction of the limit is free.
 const RELAXED_PART: usize = 8;
 /// Cold keys are shed only while they take more than this fraction of the memory of all keys.
@@ -31,6 +34,8 @@ const SKIP_UNITS: usize = 2;
 pub struct LoadPressure {
     /// The bytes by which the store exceeds its limit. They are negative while it has room.
     pub excess: i64,
+    /// The part of `excess` that is tolerated as long as no key has been left out.
+    pub slack: i64,
     /// The lowest heat of the keys that it may still shed.
     pub shed_heat: Option<u8>,
     /// The same two for spilling, which begins before the limit is reached.
@@ -61,8 +66,11 @@ impl Store {
     pub fn load_pressure(&self) -> Option<LoadPressure> {
         let (max, may_evict) = (self.limits.bytes_max?, self.limits.policy != Policy::NoEviction);
         let excess = self.used_bytes() as i64 - i64::try_from(max).ok()?;
+        // The excess of a store that shares its memory is that of the whole node.
+        let memory = if self.sharing.is_some() { self.whole_limit() } else { max };
         Some(LoadPressure {
             excess,
+            slack: (memory / SLACK_PART) as i64,
             shed_heat: Some(self.loading.lowest_heat).filter(|it| may_evict && *it <= HEAT_MAX),
             spill_excess: excess + headroom(max) as i64,
             spill_heat: self.spill_heat(),

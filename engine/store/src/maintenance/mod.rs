@@ -5,8 +5,10 @@
 //! |---|---|
 //! | `upkeep.rs` | expiry, freeing flushed data, eviction ahead of need, and compaction of the slab |
 //! | `defrag.rs` | defragmentation of large collections |
-//! | `state.rs` | the progress of both between two slices |
+//! | `tidy.rs` | the return of memory that the store has no use for |
+//! | `state.rs` | the progress of upkeep and defragmentation between two slices |
 
 mod defrag;
 pub mod state;
+mod tidy;
 pub mod upkeep;

@@ -7,6 +7,7 @@ use ringlane_base::Clock;
 use ringlane_base::Millis;
 
 use crate::expiry::wheel::Item;
+use crate::maintenance::tidy::Tidy;
 use crate::memory::slab::LeavingPage;
 use crate::table::segment::Segment;
 use crate::table::slot_table::{Position, SlotTable};
@@ -38,6 +39,7 @@ pub struct Upkeep {
     pub(super) sweep: (usize, Position),
     /// The page being emptied, and from which cell on.
     pub(super) leaving: Option<(LeavingPage, usize)>,
+    pub(super) tidy: Tidy,
     /// Whether the reserve for writes is being restored.
     pub(super) restoring: bool,
     /// Whether the last attempt to restore it found nothing that may go.

@@ -10,6 +10,7 @@ use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::eviction::weight_of;
 use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
+use crate::maintenance::tidy::Parts;
 use crate::memory::classes::PAGE_BYTES;
 use crate::memory::prefetch;
 use crate::memory::slab::{CellPlace, RELEASE_UNITS};
@@ -103,6 +104,8 @@ impl Store {
     #[inline]
     pub(crate) fn fixed_bytes(&self) -> usize {
         (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
+            // A store with a limit of its own has few slots that it will not use, and keeps room for them.
+            - self.sharing.map_or(0, |_| self.upkeep.tidy.released_bytes())
             + size_of::<Self>()
             + self.wide_bytes
             + self.caching.bytes()
@@ -117,7 +120,25 @@ impl Store {
     /// The arena, if the helper thread should pre-fault more pages and has not been asked yet.
     #[inline]
     pub fn take_short_arena(&mut self) -> Option<Arc<Arena>> {
-        self.slab.take_short()
+        self.slab.take_short().filter(|_| !self.is_crowded())
+    }
+
+    /// Whether the store shares a limit that has nearly been reached.
+    fn is_crowded(&self) -> bool {
+        self.sharing.is_some_and(|sharing| sharing.free_bytes_max < usize::MAX)
+    }
+
+    /// Frees the buffers that a busy store keeps for its next writes.
+    pub fn return_buffers(&mut self) {
+        self.groups.return_memory();
+        self.compression.return_memory();
+    }
+
+    /// Gives back all memory of a scratch store that is empty.
+    pub fn return_all_memory(&mut self) {
+        while self.work(Budget { units: u32::MAX }).more {}
+        self.upkeep.tidy.release_slots(&mut self.slots, |slot| slot.len() == 0);
+        self.slab.release(0, usize::MAX);
     }
 
     /// The memory account.
@@ -139,7 +160,9 @@ impl Store {
 
     /// The bytes that can be given back without eviction.
     pub(crate) fn reclaimable_bytes(&self) -> usize {
-        self.slab.gatherable_bytes() + self.slab.pool_pages() * PAGE_BYTES + self.upkeep.large_bytes
+        let returns_ahead = self.sharing.is_some() && !self.loading.is_on();
+        let ahead = if returns_ahead { self.slab.ahead_bytes() } else { 0 };
+        self.slab.gatherable_bytes() + self.slab.pool_bytes() + ahead + self.upkeep.large_bytes
     }
 
     /// About what flushed keys still take.
@@ -161,7 +184,12 @@ impl Store {
     pub fn has_memory_to_return(&self) -> bool {
         self.has_pages_to_gather()
             || self.slab.pool_pages() > self.pool_pages_max()
+            || self.has_pages_ahead_to_return()
             || self.has_flushed()
+    }
+
+    fn has_pages_ahead_to_return(&self) -> bool {
+        self.is_crowded() && self.slab.ahead_bytes() > 0
     }
 
     fn has_pages_to_gather(&self) -> bool {
@@ -193,6 +221,7 @@ impl Store {
             || self.wheels.has_trash()
             || (self.reserve_is_low() && !self.upkeep.stuck)
             || self.upkeep.leaving.is_some()
+            || self.upkeep.tidy.is_running()
             || self.defrag_is_due()
             || self.has_region_work()
             || self.has_cold_work()
@@ -257,6 +286,19 @@ impl Store {
         if used < budget {
             let pages = (budget - used).div_ceil(RELEASE_UNITS);
             used += self.slab.release(self.pool_pages_max(), pages) * RELEASE_UNITS;
+        }
+        if used < budget && self.has_pages_ahead_to_return() {
+            used += self.slab.release_ahead() * RELEASE_UNITS;
+        }
+        // Detached entries are in no table, so their handles could not be updated.
+        if used < budget && !self.upkeep.has_deferred_free() {
+            let is_crowded = self.is_crowded();
+            let Self { slots, first_slot, slab, hashing, upkeep, .. } = self;
+            let parts = &mut Parts { slots, first_slot: *first_slot, slab, hashing };
+            if !self.excerpt && !self.loading.is_on() {
+                upkeep.tidy.begin_if_due(parts, self.now.steady, is_crowded);
+            }
+            used += upkeep.tidy.work(parts, budget - used);
         }
         while used < budget && self.has_spare_ghosts() {
             self.eviction.ghosts.shrink(self.eviction.queues().resident_entries());
@@ -478,7 +520,7 @@ impl Store {
         let reserve = (max / RESERVE_SHARE).min(RESERVE_BYTES_MAX);
         let wanted = if self.upkeep.restoring { reserve / 4 * 3 } else { reserve / 4 };
         // What is free or about to be is as good as evicted.
-        let freed = self.slab.pool_pages() * PAGE_BYTES + self.upkeep.large_bytes;
+        let freed = self.slab.pool_bytes() + self.upkeep.large_bytes;
         self.used_bytes() - freed > max - wanted
     }
 

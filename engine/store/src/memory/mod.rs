@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `account.rs` | the memory figures of a store, and the allocator that counts bytes per thread |
 //! | `arena.rs` | the address range that a lane's slab reserves |
+//! | `scarce.rs` | how an arena is mapped where the system limits mappings |
 //! | `classes.rs` | the cell sizes of the slab |
 //! | `slab.rs` | the allocator for entries and small tables |
 //! | `relocation.rs` | how allocations of the global allocator are moved out of sparse pages |
@@ -13,6 +14,7 @@ pub mod account;
 pub mod arena;
 pub mod classes;
 pub mod relocation;
+mod scarce;
 pub mod slab;
 pub mod table_layout;
 

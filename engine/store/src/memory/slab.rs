@@ -2,13 +2,17 @@
 //! of 64 KiB, and each page into cells of one size class.
 //!
 //! ```text
-//! arena: | page | page | page | …            (reserved at once, backed page by page)
+//! arena: | page | page | page | …            (taken page by page)
 //! page:  | cell | cell | cell | … | rest |   (metadata is kept outside, in `Page`)
 //! free cell: | number of the next free cell: u16 | … |
 //! ```
 //!
+//! A class with few pages backs its last one only as far as it is used, in steps of the system's page size.
+//!
 //! A `Handle` owns its cell: it cannot be copied, `free` consumes it, and every view of the cell borrows it. A freed
 //! cell therefore cannot be read.
+
+pub mod packing;
 
 use std::alloc::{Layout, alloc, dealloc};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -16,7 +20,7 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use crate::memory::account::size_class;
-use crate::memory::arena::Arena;
+use crate::memory::arena::{Arena, system_page_bytes};
 use crate::memory::classes::{CLASS_COUNT, Class, PAGE_BYTES};
 
 /// The units of maintenance work that returning one page to the operating system counts for.
@@ -37,6 +41,12 @@ const ARENA_BYTES_MAX: usize = (LARGE as usize) * UNIT;
 
 /// What debug builds overwrite freed cells with, so that a stale view shows.
 const FREED_BYTE: u8 = 0xDD;
+
+/// The unit in which the backed part of a page is recorded. The system's page size is a multiple of it.
+const STEP_BYTES: usize = 4096;
+
+/// A class with this many pages backs a page at once, which costs a quarter of the faults, and has pages backed ahead.
+const BUSY_PAGES_MIN: usize = 16;
 
 /// How many pages `emptiest` looks at in one call.
 const EMPTIEST_WINDOW: usize = 4096;
@@ -83,8 +93,27 @@ struct Page {
     free: u16,
     /// Cells from here on were never used.
     fresh: u16,
+    /// How much of the page is backed by memory, from its start: the cells that lie wholly within that, and the steps.
+    backed_cells: u16,
+    backed_steps: u8,
     next: u32,
     previous: u32,
+}
+
+impl Page {
+    fn backed_bytes(&self) -> usize {
+        usize::from(self.backed_steps) * STEP_BYTES
+    }
+
+    /// The free cells that are backed.
+    fn free_cells(&self) -> usize {
+        usize::from(self.backed_cells - self.used)
+    }
+
+    #[inline]
+    fn has_backed_cell(&self) -> bool {
+        self.used < self.backed_cells
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +131,8 @@ enum PageState {
 struct ClassMetadata {
     /// List of pages with free cells.
     partial: u32,
+    pages: u32,
+    /// Free cells that are backed, in pages that are not leaving.
     free_cells: usize,
 }
 
@@ -116,6 +147,7 @@ struct Metadata {
     classes: [ClassMetadata; CLASS_COUNT],
     /// Free pages that are still backed by memory.
     pool: Vec<u32>,
+    pool_bytes: usize,
     /// Free pages given back to the system.
     released: Vec<u32>,
     large: Vec<Option<Large>>,
@@ -123,8 +155,11 @@ struct Metadata {
     large_bytes: usize,
     live_bytes: usize,
     table_bytes: usize,
-    resident_pages: usize,
-    /// Free cells of pages that hold entries and are not leaving.
+    /// The backed bytes of all pages that have been taken from the arena.
+    backed_bytes: usize,
+    /// A class has needed another page, or more of one, since `take_has_grown`.
+    has_grown: bool,
+    /// Backed free cells of pages that hold entries and are not leaving.
     scattered_bytes: usize,
     /// Where `emptiest` goes on.
     window: usize,
@@ -149,18 +184,20 @@ pub struct LeavingPage(u32);
 impl Slab {
     /// A slab for a lane with this many slots. Reserves nothing before the first allocation.
     pub fn new(slots: usize) -> Self {
-        let class = ClassMetadata { partial: NONE_PAGE, free_cells: 0 };
+        let class = ClassMetadata { partial: NONE_PAGE, pages: 0, free_cells: 0 };
         let metadata = Metadata {
             pages: Vec::new(),
             classes: [class; CLASS_COUNT],
             pool: Vec::new(),
+            pool_bytes: 0,
             released: Vec::new(),
             large: Vec::new(),
             large_free: Vec::new(),
             large_bytes: 0,
             live_bytes: 0,
             table_bytes: 0,
-            resident_pages: 0,
+            backed_bytes: 0,
+            has_grown: false,
             scattered_bytes: 0,
             window: 0,
         };
@@ -271,7 +308,7 @@ impl Slab {
     /// Whether the address lies in the arena.
     pub fn in_arena(&self, pointer: NonNull<u8>) -> bool {
         let offset = (pointer.as_ptr() as usize).wrapping_sub(self.base.get() as usize);
-        self.arena.get().is_some_and(|arena| offset < arena.bytes())
+        self.arena.get().is_some_and(|arena| offset < arena.taken_bytes())
     }
 
     /// A table in the global allocator came or went.
@@ -285,24 +322,29 @@ impl Slab {
         }
     }
 
-    /// Whether an entry of this size gets its cell without another page being backed.
+    /// Whether an entry of this size gets its cell without more memory being backed.
     #[inline]
     pub fn has_cell(&self, bytes: usize) -> bool {
         let metadata = self.metadata.borrow();
-        match Class::of_entry(bytes) {
-            Some(class) => {
-                metadata.classes[class.index()].partial != NONE_PAGE
-                    || !metadata.pool.is_empty()
-                    || metadata.released.is_empty() && self.pages_ahead() > 0
-            }
-            None => false,
+        let Some(class) = Class::of_entry(bytes) else { return false };
+        if let Some(page) = metadata.pages.get(metadata.classes[class.index()].partial as usize) {
+            return page.has_backed_cell();
+        }
+        match metadata.pool.last() {
+            Some(page) => metadata.pages[*page as usize].backed_bytes() >= class.bytes(),
+            None => metadata.released.is_empty() && self.pages_ahead() > 0,
         }
     }
 
-    /// Bytes of all pages backed by memory, those backed ahead included.
+    /// Bytes that are backed by memory, including the pages backed ahead.
     #[inline]
     pub fn resident_bytes(&self) -> usize {
-        (self.metadata.borrow().resident_pages + self.pages_ahead()) * PAGE_BYTES
+        self.metadata.borrow().backed_bytes + self.pages_ahead() * PAGE_BYTES
+    }
+
+    /// Returns whether a class has needed more memory since the last call.
+    pub fn take_has_grown(&self) -> bool {
+        std::mem::take(&mut self.metadata.borrow_mut().has_grown)
     }
 
     #[inline]
@@ -356,7 +398,12 @@ impl Slab {
         self.metadata.borrow().pool.len()
     }
 
-    /// Free bytes within pages that hold entries.
+    /// The backed bytes of those pages.
+    pub fn pool_bytes(&self) -> usize {
+        self.metadata.borrow().pool_bytes
+    }
+
+    /// Backed free bytes within pages that hold entries.
     #[inline]
     pub fn scattered_bytes(&self) -> usize {
         self.metadata.borrow().scattered_bytes
@@ -378,10 +425,18 @@ impl Slab {
             let page = metadata.pool.pop().expect("longer than `keep`");
             self.arena.get().expect("a page is of the arena").give_back(page);
             metadata.released.push(page);
-            metadata.resident_pages -= 1;
+            let bytes = metadata.pages[page as usize].backed_bytes();
+            metadata.pages[page as usize].backed_steps = 0;
+            metadata.backed_bytes -= bytes;
+            metadata.pool_bytes -= bytes;
             count += 1;
         }
         count
+    }
+
+    /// Gives back the pages that were backed ahead of need, and returns how many.
+    pub fn release_ahead(&self) -> usize {
+        self.arena.get().map_or(0, |arena| arena.give_back_ahead())
     }
 
     /// The emptiest of the next few thousand pages that hold entries, if the rest of its class has
@@ -396,7 +451,7 @@ impl Slab {
             if page.state != PageState::Partial || !page.class.holds_entries() {
                 continue;
             }
-            let free = page.class.cells() - usize::from(page.used);
+            let free = page.free_cells();
             let elsewhere = metadata.classes[page.class.index()].free_cells - free;
             let free_bytes = free * page.class.bytes();
             if elsewhere >= usize::from(page.used) && best.is_none_or(|(most, _)| free_bytes > most)
@@ -406,12 +461,7 @@ impl Slab {
         }
         metadata.window = (metadata.window + EMPTIEST_WINDOW) % count.max(1);
         let (_, number) = best?;
-        metadata.unlist(number as u32);
-        let page = &mut metadata.pages[number];
-        page.state = PageState::Leaving;
-        let (class, free) = (page.class, page.class.cells() - usize::from(page.used));
-        metadata.cells_went(class, free);
-        Some(LeavingPage(number as u32))
+        Some(metadata.leave(number as u32))
     }
 
     /// The live cells of a leaving page from cell `from` on, at most `places.len()`; returns how
@@ -425,16 +475,11 @@ impl Slab {
         let metadata = self.metadata.borrow();
         let page_metadata = &metadata.pages[page.0 as usize];
         let class = page_metadata.class;
-        let mut free = [0u64; PAGE_BYTES / 16 / 64];
-        let mut cell = page_metadata.free;
-        while cell != NONE_CELL {
-            free[usize::from(cell) / 64] |= 1 << (cell % 64);
-            cell = self.next_free(page.0, class, cell);
-        }
+        let free = self.freed_cells(&metadata, page.0);
         let mut count = 0;
         let mut cell = from;
         while cell < usize::from(page_metadata.fresh) && count < places.len() {
-            if free[cell / 64] & 1 << (cell % 64) == 0 {
+            if !free.has(cell) {
                 let offset = page.0 as usize * PAGE_BYTES + cell * class.bytes();
                 places[count] = CellPlace((offset / UNIT) as u64);
                 count += 1;
@@ -447,7 +492,7 @@ impl Slab {
     /// Where a place points, for reading the entry there before its handle is looked up.
     ///
     /// # Safety
-    /// The place came from `live_cells` and its cell has not been freed since.
+    /// The place came from `live_cells` or `pack`, and its cell has not been freed since.
     pub unsafe fn place_pointer(&self, place: CellPlace) -> NonNull<u8> {
         // SAFETY: a place is an offset within the arena.
         unsafe { NonNull::new_unchecked(self.base.get().add(place.0 as usize * UNIT)) }
@@ -466,10 +511,9 @@ impl Slab {
         }
         let metadata_of = &mut metadata.pages[page.0 as usize];
         metadata_of.state = PageState::Full;
-        let (class, free) =
-            (metadata_of.class, metadata_of.class.cells() - usize::from(metadata_of.used));
+        let (class, free, used) = (metadata_of.class, metadata_of.free_cells(), metadata_of.used);
         metadata.cells_came(class, free);
-        if free > 0 {
+        if usize::from(used) < class.cells() {
             metadata.list(page.0);
         }
     }
@@ -485,7 +529,7 @@ impl Slab {
     #[cold]
     fn arena(&self) -> Option<&Arc<Arena>> {
         if self.arena.get().is_none() {
-            let arena = Arena::reserve(self.slots, ARENA_BYTES_MAX)?;
+            let arena = Arena::new(self.slots, ARENA_BYTES_MAX)?;
             self.base.set(arena.base());
             assert!(self.arena.set(Arc::new(arena)).is_ok(), "there was none");
         }
@@ -510,6 +554,15 @@ impl Metadata {
         if number == NONE_PAGE {
             number = self.open_page(slab, class)?;
         }
+        Some(self.cell_of(slab, number, class))
+    }
+
+    /// The offset of a free cell of this page, which is listed for this class.
+    #[inline(always)]
+    fn cell_of(&mut self, slab: &Slab, number: u32, class: Class) -> usize {
+        if !self.pages[number as usize].has_backed_cell() {
+            self.back_cell(slab, number);
+        }
         let page = &mut self.pages[number as usize];
         let cell = if page.free == NONE_CELL {
             page.fresh += 1;
@@ -527,7 +580,7 @@ impl Metadata {
             self.unlist(number);
             self.pages[number as usize].state = PageState::Full;
         }
-        Some(number as usize * PAGE_BYTES + usize::from(cell) * class.bytes())
+        number as usize * PAGE_BYTES + usize::from(cell) * class.bytes()
     }
 
     #[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned.
@@ -578,46 +631,76 @@ impl Metadata {
         }
     }
 
-    /// Makes a free page one of this class, backing it with memory if need be.
+    fn is_busy(&self, class: Class) -> bool {
+        self.classes[class.index()].pages as usize >= BUSY_PAGES_MIN
+    }
+
+    /// Makes a free page one of this class.
     #[cold]
     fn open_page(&mut self, slab: &Slab, class: Class) -> Option<u32> {
-        let number = match self.pool.pop() {
-            Some(number) => number,
-            None => self.back_page(slab)?,
+        let number = if let Some(number) = self.pool.pop() {
+            self.pool_bytes -= self.pages[number as usize].backed_bytes();
+            number
+        } else if let Some(&number) = self.released.last() {
+            self.released.pop_if(|_| slab.arena().is_some_and(|arena| arena.take_again(number)))?
+        } else {
+            self.extend(slab, class)?
         };
         let page = &mut self.pages[number as usize];
         page.class = class;
         page.used = 0;
         page.free = NONE_CELL;
         page.fresh = 0;
-        self.cells_came(class, class.cells());
+        page.backed_cells = (page.backed_bytes() / class.bytes()) as u16;
+        let free = page.free_cells();
+        self.cells_came(class, free);
+        self.classes[class.index()].pages += 1;
+        self.has_grown = true;
         self.list(number);
         Some(number)
     }
 
-    /// A free page from outside the pool; None if the arena is at its end or memory is out.
-    fn back_page(&mut self, slab: &Slab) -> Option<u32> {
-        let number = if let Some(number) = self.released.pop() {
-            slab.arena()?.back(number);
-            number
+    /// Backs the next cell of a listed page whose backed cells are all in use.
+    #[cold]
+    fn back_cell(&mut self, slab: &Slab, number: u32) {
+        let Page { class, used, .. } = self.pages[number as usize];
+        let bytes = if self.is_busy(class) {
+            slab.arena.get().expect("a page is of the arena").back(number);
+            PAGE_BYTES
         } else {
-            self.extend(slab)?
+            // Writing to the cell faults this much in.
+            ((usize::from(used) + 1) * class.bytes()).next_multiple_of(system_page_bytes())
         };
-        self.resident_pages += 1;
-        Some(number)
+        self.set_backed(number, bytes);
+        self.has_grown = true;
     }
 
-    /// The next page of the arena that was never used.
-    fn extend(&mut self, slab: &Slab) -> Option<u32> {
+    /// Records how many bytes of a listed page are backed.
+    fn set_backed(&mut self, number: u32, bytes: usize) {
+        let page = &mut self.pages[number as usize];
+        let (class, before) = (page.class, page.free_cells());
+        self.backed_bytes = self.backed_bytes + bytes - page.backed_bytes();
+        page.backed_steps = (bytes / STEP_BYTES) as u8;
+        page.backed_cells = (bytes / class.bytes()) as u16;
+        let free = page.free_cells();
+        self.cells_came(class, free);
+        self.cells_went(class, before);
+    }
+
+    /// The next page of the arena that was never used. None if the arena is at its end or memory is out.
+    fn extend(&mut self, slab: &Slab, class: Class) -> Option<u32> {
         let arena = slab.arena()?;
-        let number = arena.take()?;
-        slab.short.set(arena.is_short());
+        let (number, backed_bytes) = arena.take()?;
+        slab.short.set(self.is_busy(class) && arena.is_short());
+        self.backed_bytes += backed_bytes;
         self.pages.push(Page {
-            class: Class::of_entry(0).expect("the smallest class"),
+            class,
             state: PageState::Free,
             used: 0,
             free: NONE_CELL,
             fresh: 0,
+            backed_cells: 0,
+            backed_steps: (backed_bytes / STEP_BYTES) as u8,
             next: NONE_PAGE,
             previous: NONE_PAGE,
         });
@@ -628,13 +711,25 @@ impl Metadata {
     #[cold]
     fn close_page(&mut self, number: u32) {
         let page = &self.pages[number as usize];
-        let class = page.class;
+        let (class, free) = (page.class, page.free_cells());
+        self.pool_bytes += page.backed_bytes();
         if page.state == PageState::Partial {
             self.unlist(number);
-            self.cells_went(class, class.cells());
+            self.cells_went(class, free);
         }
+        self.classes[class.index()].pages -= 1;
         self.pages[number as usize].state = PageState::Free;
         self.pool.push(number);
+    }
+
+    /// Makes a listed page give no more cells.
+    fn leave(&mut self, number: u32) -> LeavingPage {
+        self.unlist(number);
+        let page = &mut self.pages[number as usize];
+        page.state = PageState::Leaving;
+        let (class, free) = (page.class, page.free_cells());
+        self.cells_went(class, free);
+        LeavingPage(number)
     }
 
     /// Puts a page with a free cell at the head of its class's list.

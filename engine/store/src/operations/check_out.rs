@@ -27,12 +27,12 @@ impl Store {
             OwnedValue::Text(_) | OwnedValue::Integer(_) | OwnedValue::Compressed(_) => {}
             OwnedValue::Blob(_) => {
                 let header = self.entry(found).header();
-                if header.is_spilled() && !header.is_cold() {
+                if header.is_spilled() && !header.is_encoded() {
                     // The placeholder keeps the mark, but has no bytes.
                     self.count_marked(found, false);
                 }
                 let handle = handle_at(&mut self.slots, found);
-                // A cold string has been copied.
+                // An encoded string has been copied.
                 if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {
                     entry::recharge(&self.slab, handle, charged);
                 }
@@ -60,7 +60,7 @@ impl Store {
     /// key.
     pub fn give_back(&mut self, key: &Key<'_>, state: Option<Exported>) {
         if let Some(state) = &state {
-            if !self.stays_cold(key, state) {
+            if !self.stays_encoded(key, state) {
                 self.make_room_for(key, state);
             }
         } else if self.regions.is_used()
@@ -87,10 +87,10 @@ impl Store {
         self.stats.forced += u64::from(passes);
     }
 
-    /// Whether a cold value has come back unchanged, and so needs no room.
-    fn stays_cold(&mut self, key: &Key<'_>, state: &Exported) -> bool {
-        self.has_cold_values()
-            && self.is_cold(key)
+    /// Whether a value that needs a ticket has come back unchanged, and so needs no room.
+    fn stays_encoded(&mut self, key: &Key<'_>, state: &Exported) -> bool {
+        self.has_values_to_fetch()
+            && self.find_entry(key).is_some_and(|(_, entry)| self.needs_ticket(entry))
             && (state.is_stub()
                 || self.find(key).is_some_and(|found| self.stands_as(found, &state.value)))
     }
@@ -100,7 +100,7 @@ impl Store {
         let found = self.find(key);
         let kept = found.map_or(0, |found| self.entry(found).charged());
         let payload = if let OwnedValue::Compressed(value) = &state.value {
-            Payload::Compressed(value.as_stored())
+            Payload::compressed(value.as_stored())
         } else {
             Payload::of(state.value.as_new())
         };
@@ -119,10 +119,10 @@ impl Store {
     }
 
     fn restore(&mut self, key: &Key<'_>, found: Option<Found>, state: Option<Exported>) {
-        let (found, Exported { value, expiry, metadata }) = match (found, state) {
+        let (found, Exported { mut value, expiry, metadata }) = match (found, state) {
             (None, None) => return,
             (Some(found), None) => return self.remove_found(found, Removal::Deleted),
-            (_, Some(state)) if self.has_cold_file() && state.is_stub() => {
+            (_, Some(state)) if state.is_stub() && self.may_fetch() => {
                 return self.restore_stub(key, &state);
             }
             (found, Some(state)) => (found, state),
@@ -137,7 +137,9 @@ impl Store {
             let (expiry, trailer) = self.plan(key, Some(found), to, intent);
             return self.rewrite(key, found, expiry, &trailer);
         }
+        let patched = self.patched_payload(&mut value);
         let written = self.with_payload(&value, |store, payload| {
+            let payload = patched.unwrap_or(payload);
             if metadata.is_some() || store.needs_plan(found) {
                 store.write_with(key, found, payload, (to, intent), Room::Forced)
             } else {
@@ -152,8 +154,15 @@ impl Store {
     /// Whether the entry holds this value, or does now: a large collection takes its old place.
     fn stands_as(&mut self, found: Found, value: &OwnedValue) -> bool {
         let entry = self.entry(found);
+        if let (Some(_), OwnedValue::Blob(blob)) = (entry.stored().long_codec(), value) {
+            let text = self.decompressed(entry.stored());
+            return text.is_some_and(|it| std::ptr::eq(&raw const **it, &raw const **blob));
+        }
         if let Stored::Compressed(stored) = entry.stored() {
             return self.is_export_of(stored, value);
+        }
+        if entry.stored().long_codec().is_some() {
+            return false;
         }
         let mut buffer = PlainBuffer::default();
         let Some(old) = self.value_of(entry, &mut buffer) else { return false };

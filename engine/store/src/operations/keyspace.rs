@@ -2,6 +2,7 @@
 
 use ringlane_base::{Database, Slot};
 
+use crate::caching::outbox::is_outbox;
 use crate::eviction::{FRESH, LEVEL, MAIN, USES, weight_of};
 use crate::memory::arena::back_at_once;
 use crate::store::Store;
@@ -20,6 +21,12 @@ impl Store {
     /// How many keys the database has, those that are due but not yet gone included.
     pub fn len(&self, database: Database) -> usize {
         self.databases.keys(database)
+    }
+
+    /// The same without the outboxes, which clients are not shown.
+    pub fn visible_len(&self, database: Database) -> usize {
+        let hidden = if database == Database(0) { self.databases.outboxes(database) } else { 0 };
+        self.len(database) - hidden
     }
 
     /// Whether the key exists, even if it has expired. This has no side effects.
@@ -114,7 +121,7 @@ impl Store {
         let hand = self.hands.main;
         let mut tries = 0;
         let mut key = None;
-        while key.is_none() && left > 0 && self.databases.keys(database) > 0 {
+        while key.is_none() && left > 0 && self.visible_len(database) > 0 {
             tries += 1;
             left -= 1;
             let found = if tries <= RANDOM_TRIES {
@@ -123,7 +130,10 @@ impl Store {
                 self.next_entry()?
             };
             let entry = self.entry(found);
-            if entry.header().physical() == physical && !self.is_gone(entry) && accepts(entry.key())
+            if entry.header().physical() == physical
+                && !self.is_gone(entry)
+                && !is_outbox(database, entry.key())
+                && accepts(entry.key())
             {
                 key = Some(entry.key().to_vec());
             }

@@ -3,8 +3,7 @@
 
 use crate::metadata::Intent;
 use crate::store::{Room, Written};
-use crate::table::entry::Payload;
-use crate::{Effect, Expiry, Exported, Key, OutOfMemory, Removal, Store, TypeName};
+use crate::{Effect, Expiry, Exported, Key, OutOfMemory, OwnedValue, Removal, Store, TypeName};
 
 impl Store {
     /// Moves the value and expiry of `from` to `to`, replacing what `to` held. Returns false if `from` does not exist.
@@ -54,16 +53,13 @@ impl Store {
     /// Writes the value, expiry and metadata without recording an effect. If either key had a stamp, it is renewed.
     fn bring(&mut self, to: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
-        let payload = Payload::of(exported.value.as_new());
-        let is_hash = payload.type_name() == TypeName::Hash;
+        let intent = Intent::Carried(exported.metadata.as_deref());
+        let is_hash =
+            matches!(&exported.value, OwnedValue::Collection(it) if it.type_name == TypeName::Hash);
         let found = self.find_live(to);
-        self.write_with(
-            to,
-            found,
-            payload,
-            (expiry, Intent::Carried(exported.metadata.as_deref())),
-            Room::Asked,
-        )?;
+        self.with_payload(&exported.value, |store, payload| {
+            store.write_with(to, found, payload, (expiry, intent), Room::Asked)
+        })?;
         if is_hash {
             self.schedule_fields_of(to);
         }

@@ -12,6 +12,7 @@
 use ringlane_base::{Database, SHARD_COUNT, SLOT_COUNT, SLOTS_PER_SHARD, Shard, Slot};
 
 use crate::TypeName;
+use crate::caching::outbox::is_outbox;
 use crate::expiry::has_only_due_fields;
 use crate::store::Store;
 use crate::table::entry::Entry;
@@ -168,10 +169,12 @@ impl Store {
                 }
                 if let Some(handle) = segment.table.get_bucket(bucket) {
                     let entry = Entry::of(&self.slab, handle);
-                    if entry.header().physical() == physical
-                        && !self.is_gone(entry)
-                        && !(is_replica && has_only_due_fields(entry, self.now))
-                    {
+                    let is_hidden = || {
+                        self.is_gone(entry)
+                            || is_outbox(database, entry.key())
+                            || (is_replica && has_only_due_fields(entry, self.now))
+                    };
+                    if entry.header().physical() == physical && !is_hidden() {
                         visit(entry.key(), entry.header().type_name());
                         shown += 1;
                     }

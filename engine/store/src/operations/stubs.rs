@@ -1,5 +1,5 @@
-//! This module lends a cold entry without its value, to a command on a scratch store that only replaces or deletes the
-//! value, or uses the metadata. A *stub* takes the place of the value there, and is recognised by its address.
+//! This module lends an entry without its unreadable value, to a command on a scratch store that only replaces or deletes
+//! the value, or uses the metadata. A *stub* takes the place of the value there, and is recognised by its address.
 
 use bytes::Bytes;
 
@@ -21,10 +21,10 @@ impl Exported {
 }
 
 impl Store {
-    /// The plain length of a key's value, if that is cold.
-    pub fn cold_len(&self, key: &Key<'_>) -> Option<usize> {
+    /// The plain length of a key's value, if that needs a ticket.
+    pub fn fetch_len(&self, key: &Key<'_>) -> Option<usize> {
         let (_, entry) =
-            self.find_entry(key).filter(|(_, it)| it.header().is_cold() && !self.is_gone(*it))?;
+            self.find_entry(key).filter(|(_, it)| self.needs_ticket(*it) && !self.is_gone(*it))?;
         entry.stored().text_len()
     }
 

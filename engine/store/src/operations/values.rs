@@ -6,7 +6,7 @@ use crate::memory::slab::Handle;
 use crate::store::Store;
 use crate::table::entry::{self, Entry, Payload};
 use crate::table::found::{Found, handle_at};
-use crate::table::stored::{PlainBuffer, Stored};
+use crate::table::stored::{Compressed, PlainBuffer, Stored, StoredBytes};
 use crate::{Key, OutOfMemory, Shape, Value};
 
 impl Store {
@@ -23,7 +23,11 @@ impl Store {
     /// Puts the plain form of an encoded value into the buffer.
     #[inline(never)]
     fn decode<'a>(&self, entry: Entry<'a>, buffer: &'a mut PlainBuffer) -> Option<Value<'a>> {
-        match entry.stored() {
+        let stored = entry.stored();
+        if let Some(text) = self.decompressed(stored) {
+            return (Some(text.len()) == stored.text_len()).then(|| buffer.share(text));
+        }
+        match stored {
             Stored::Plain(value) => Some(value),
             Stored::Compressed(compressed) => self.compression.decompress(compressed, buffer),
             Stored::Cold(value) => self.decode_cold(value, buffer),
@@ -57,8 +61,13 @@ impl Store {
     unsafe fn read_encoded(&mut self, key: &Key<'_>, place: NonNull<u8>) -> Option<Value<'_>> {
         let mut buffer = std::mem::take(&mut self.plain_buffer);
         // SAFETY: the caller guarantees it.
-        let len =
-            self.decode(unsafe { Entry::again(place) }, &mut buffer).and_then(|it| it.text_len());
+        let entry = unsafe { Entry::again(place) };
+        debug_assert!(
+            self.is_replaying || entry.header().is_cold() || self.is_entry_readable(entry),
+            "a command has not waited for the long value of {}",
+            key.bytes.escape_ascii()
+        );
+        let len = self.decode(entry, &mut buffer).and_then(|it| it.text_len());
         self.plain_buffer = buffer;
         if len.is_none() {
             self.evict_unreadable(key);
@@ -158,6 +167,12 @@ impl Store {
 
         if let Some((codec, block_bytes)) = entry.stored().compression() {
             self.compression.count(codec, block_bytes, change);
+        }
+        if let Stored::Compressed(Compressed { blocks: StoredBytes::Chunked(chunks), .. }) =
+            entry.stored()
+            && change < 0
+        {
+            self.forget_decompressed(chunks.address());
         }
     }
 }

@@ -183,20 +183,18 @@ impl Store {
         let count = self.dial_count();
         if self.dials.all.len() != count {
             self.dials.pending.clear();
-            // Each starts at another fraction, or all shards with one entry would pass it at the same time.
-            let mut phase = || self.rng.u64(..LAP);
-            let new = |_| {
-                let (probation, main) = (phase(), phase());
-                Dial {
-                    hands: Hands::new(SLOTS_PER_SHARD),
-                    due: [probation, main, main],
-                    lead: Laps::default(),
-                    removes: false,
-                }
-            };
-            self.dials.all = (0..count).map(new).collect();
+            self.dials.all = (0..count).map(|_| None).collect();
         }
-        &mut self.dials.all[dial]
+        self.dials.all[dial].get_or_insert_with(|| {
+            // Each starts at another fraction, or all shards with one entry would pass it at the same time.
+            let (probation, main) = (self.rng.u64(..LAP), self.rng.u64(..LAP));
+            Box::new(Dial {
+                hands: Hands::new(SLOTS_PER_SHARD),
+                due: [probation, main, main],
+                lead: Laps::default(),
+                removes: false,
+            })
+        })
     }
 
     /// Has the hands of a dial move on at the common pace, less what they are ahead.
@@ -277,7 +275,7 @@ impl Store {
     }
 
     fn removes_from(&self, dial: usize) -> bool {
-        self.dials.all[dial].removes && self.may_evict()
+        self.dials.all[dial].as_ref().is_some_and(|it| it.removes) && self.may_evict()
     }
 
     /// Passes entries that are due. Returns the units used.
@@ -299,7 +297,7 @@ impl Store {
                 })
             };
             used += passed.unwrap_or(1) + self.take_spill_units();
-            let due = &mut self.dials.all[dial].due[hand];
+            let due = &mut self.dial(dial).due[hand];
             *due = if passed.is_some() { *due - LAP } else { *due % LAP };
             if *due < LAP {
                 self.dials.pending.pop();
@@ -308,7 +306,7 @@ impl Store {
         if !self.dials.is_due() {
             self.dials.asked = ShardSet::default();
             if self.has_cold_file() {
-                self.dials.all.iter_mut().for_each(|dial| dial.removes = false);
+                self.dials.all.iter_mut().flatten().for_each(|dial| dial.removes = false);
             }
         }
         used
@@ -392,7 +390,7 @@ impl Store {
         let first = dial * SLOTS_PER_SHARD;
         let slots = &self.slots[first..first + SLOTS_PER_SHARD];
         let occupied = [self.occupied[first / 64] >> (first % 64) & ((1 << SLOTS_PER_SHARD) - 1)];
-        let hands = &mut self.dials.all[dial].hands;
+        let hands = &mut self.dials.all[dial].as_mut().expect("a hand of it is due").hands;
         let hand = if hand == MAIN { &mut hands.main } else { &mut hands.probation };
         if jumps {
             hand.jump_to_entry(slots, &mut self.rng);
@@ -411,6 +409,6 @@ impl Store {
     /// The hands that pass the entries of a slot.
     pub(crate) fn hands_of(&self, slot: usize) -> &Hands {
         let dial = self.dials.all.get(slot / SLOTS_PER_SHARD).filter(|_| self.dials.all.len() > 1);
-        dial.map_or(&self.hands, |dial| &dial.hands)
+        dial.and_then(Option::as_deref).map_or(&self.hands, |dial| &dial.hands)
     }
 }

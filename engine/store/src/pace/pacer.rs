@@ -77,6 +77,7 @@ struct Imports {
     excess_bytes: usize,
 }
 
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 #[derive(Default)]
 pub struct Pacer {
     holders: Vec<Holder>,
@@ -97,6 +98,8 @@ pub struct Pacer {
     is_ahead: bool,
     /// How far the hands have moved for lagging holders since requests began to wait.
     lag_laps: u64,
+    /// Requests wait for a reason that the lane has found.
+    is_held: bool,
     refused: ShardSet,
     imports: Imports,
 }
@@ -206,7 +209,7 @@ impl Pacer {
         }
         self.hear(HolderId::OWN_NODE, None, self.outlook.demand, Lag::None, store);
         // A wait must also end on a lane that settles in each of its turns.
-        if self.must_wait() {
+        if self.is_over() {
             self.look_closely(store);
         }
     }
@@ -339,16 +342,26 @@ impl Pacer {
         &self.refused
     }
 
-    /// Whether requests have to wait, because the lane has added more than a holder has room for.
+    /// Whether requests have to wait, because the lane has added more than a holder has room for, or is held.
     #[inline]
     pub fn must_wait(&self) -> bool {
+        self.is_over() | self.is_held
+    }
+
+    #[inline]
+    pub fn set_held(&mut self, is_held: bool) {
+        self.is_held = is_held;
+    }
+
+    #[inline]
+    fn is_over(&self) -> bool {
         self.over_since.is_some()
     }
 
     /// Compares the lane's keys with the room of their holders. Cheap if little has changed.
     #[inline]
     pub fn look(&mut self, store: &Store) {
-        if self.must_wait() || store.eviction.bytes().abs_diff(self.looked_bytes) >= LOOK_BYTES {
+        if self.is_over() || store.eviction.bytes().abs_diff(self.looked_bytes) >= LOOK_BYTES {
             self.look_closely(store);
         }
     }

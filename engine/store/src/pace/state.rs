@@ -38,8 +38,8 @@ pub(super) struct Yield {
 
 #[derive(Default)]
 pub(crate) struct Dials {
-    /// Empty until the first is needed.
-    pub(super) all: Vec<Dial>,
+    /// Each is created when it is first needed, because a lane is the primary of only a few of the shards.
+    pub(super) all: Vec<Option<Box<Dial>>>,
     /// The dials and hands that have an entry to pass.
     pub(super) pending: Vec<(usize, usize)>,
     /// The shards that are to give up keys now.

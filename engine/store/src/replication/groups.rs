@@ -53,6 +53,12 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
+    /// Frees the buffers that are kept for the next groups.
+    pub fn return_memory(&mut self) {
+        self.spare = Vec::new();
+        self.whole.shrink_to_fit();
+    }
+
     fn begin(&mut self, now: Millis) -> Vec<u8> {
         let mut group = self.spare.pop().unwrap_or_default();
         begin_group_in(&mut group, now);

@@ -15,7 +15,7 @@ use crate::table::entry::Payload;
 use crate::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 use crate::{
     BLOB_BYTES_MIN, Effect, Expiry, Key, Misfit, Name, NewValue, NoticeClasses, Removal, Store,
-    TypeName, Value,
+    TypeName,
 };
 
 /// No string is longer: the most that `proto-max-bulk-len` may be.
@@ -234,11 +234,13 @@ impl Store {
     fn replay_patch(&mut self, key: &Key<'_>, offset: u64, bytes: &[u8]) -> Result<(), Misfit> {
         self.check_source(key)?;
         let end = offset.checked_add(bytes.len() as u64);
-        let is_text = !matches!(self.peek(key), Some(Value::Collection(_)));
+        let is_text = self.peek_shape(key).is_none_or(|it| it.text_len.is_some());
         if !is_text || end.is_none_or(|end| end > TEXT_BYTES_MAX) {
             return Err(Misfit::Differs);
         }
-        self.patch(key, Patch { offset: offset as usize, bytes })?;
+        if !(bytes.is_empty() && self.end_patches(key, offset as usize)) {
+            self.patch(key, Patch { offset: offset as usize, bytes })?;
+        }
         Ok(())
     }
 

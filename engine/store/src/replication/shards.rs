@@ -6,6 +6,7 @@ mod adapter;
 
 use ringlane_base::{Due, SLOTS_PER_SHARD};
 
+use crate::caching::classes::OUTBOX_PREFIX;
 use crate::databases::Counts;
 use crate::eviction::{Queues, queue_bits, weight_of};
 use crate::expiry::is_fielded;
@@ -36,15 +37,16 @@ pub struct ShardCounts {
 
 #[derive(Clone, Copy, Default)]
 struct ShardAccount {
-    role: Role,
     counts: Counts,
     queues: Queues,
 }
 
-/// The accounts of all shards. It is empty outside a cluster.
+/// The roles and accounts of all shards. It is empty outside a cluster.
 #[derive(Default)]
 pub(crate) struct Shards {
-    accounts: Vec<ShardAccount>,
+    roles: Vec<Role>,
+    /// A shard gets its account with its first key, because a lane holds only a few of the shards.
+    accounts: Vec<Option<Box<ShardAccount>>>,
     /// The store is replicated as a whole, and all its keys are counted as its own.
     is_whole: bool,
     /// It is a replica as a whole, so it neither expires nor evicts keys.
@@ -53,23 +55,27 @@ pub(crate) struct Shards {
 
 impl Shards {
     #[inline]
-    fn account(&mut self, slot_index: usize) -> Option<&mut ShardAccount> {
-        self.accounts.get_mut(slot_index / SLOTS_PER_SHARD)
+    fn account(&mut self, slot_index: usize) -> Option<(&mut ShardAccount, Role)> {
+        let index = slot_index / SLOTS_PER_SHARD;
+        let role = *self.roles.get(index)?;
+        Some((self.accounts[index].get_or_insert_default(), role))
+    }
+
+    fn totals(&self, index: usize) -> ShardAccount {
+        self.accounts.get(index).and_then(|it| it.as_deref().copied()).unwrap_or_default()
     }
 
     /// Whether the store is the primary of the slot's shard.
     #[inline]
     pub fn is_own(&self, slot_index: usize) -> bool {
-        self.accounts
+        self.roles
             .get(slot_index / SLOTS_PER_SHARD)
-            .is_none_or(|account| account.role == Role::Own && !self.is_passive)
+            .is_none_or(|role| *role == Role::Own && !self.is_passive)
     }
 
     /// Resets the counts after all entries have been detached.
     pub fn forget_all(&mut self) {
-        for account in &mut self.accounts {
-            *account = ShardAccount { role: account.role, ..ShardAccount::default() };
-        }
+        self.accounts.fill(None);
     }
 }
 
@@ -80,6 +86,7 @@ pub(crate) struct Counted {
     clock: u8,
     expiry: Option<Due>,
     fielded: bool,
+    is_outbox: bool,
     weight: usize,
     /// Bytes outside of its cell.
     charged: usize,
@@ -94,6 +101,7 @@ impl Counted {
             clock: queue_bits(entry),
             expiry: entry.expiry(),
             fielded: is_fielded(entry),
+            is_outbox: entry.key().starts_with(OUTBOX_PREFIX),
             weight: weight_of(entry),
             charged: entry.charged(),
         }

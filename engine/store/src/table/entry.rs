@@ -11,8 +11,9 @@
 //!
 //! An integer takes 1, 2, 4 or 8 bytes, and never more than its text would. A small collection is a packed block that
 //! is stored inline like a string. A large collection is a structure outside the slab. `stored.rs` describes the inline
-//! bytes of compressed and cold strings.
+//! bytes of compressed and cold strings. A *chunked* string is the only value outside that also has inline bytes.
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::sync::Arc;
@@ -26,7 +27,10 @@ use crate::memory::classes::{Class, PAGE_BYTES};
 use crate::memory::slab::{CellPlace, Handle, Slab};
 use crate::metadata::{Marks, Stamp};
 use crate::regions::vector::Dot;
-use crate::table::stored::{Codec, ColdValue, Compressed, Stored};
+use crate::table::chunks::{CHUNK_BYTES, Chunks};
+use crate::table::stored::{
+    COMPRESSED_BLOCK_BYTES, Codec, ColdValue, Compressed, Stored, StoredBytes,
+};
 use crate::table::trailer::{Extras, HEAD_BYTES, STAMP_BYTES, Trailer};
 use crate::types::{Body, BodyView, Collection};
 use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
@@ -34,10 +38,20 @@ use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
 const HEADER_BYTES: usize = 8;
 const EXPIRY_BYTES: usize = 8;
 
+/// The longest compressed block in a cell. With a usual key it fits one of 8 KiB, and larger cells are far apart.
+const INLINE_BLOCK_BYTES_MAX: usize = 8000;
+const _: () = assert!(INLINE_BLOCK_BYTES_MAX <= CHUNK_BYTES);
+
 /// What has an allocation of its own.
 enum Apart {
     Blob(Bytes),
+    /// A third variant would make it larger than `Bytes`.
+    Other(Other),
+}
+
+enum Other {
     Large(Arc<Collection>),
+    Chunks(Chunks),
 }
 
 /// A value with an allocation of its own, as it stands in the cell.
@@ -107,7 +121,12 @@ impl Header {
     /// Whether the value is compressed or cold.
     #[inline]
     pub fn is_encoded(self) -> bool {
-        matches!(self.encoding(), Encoding::Compressed | Encoding::Cold)
+        matches!(self.encoding(), Encoding::Compressed | Encoding::Cold) || self.is_chunked()
+    }
+
+    #[inline]
+    fn is_chunked(self) -> bool {
+        self.is_outside() && self.value_len() > 0
     }
 
     #[inline]
@@ -242,7 +261,9 @@ pub enum Payload<'a> {
     Packed(TypeName, &'a [u8]),
     /// A collection's structure, with what it is charged.
     Large(Arc<Collection>, usize),
-    Compressed(Compressed<'a>),
+    /// A single block.
+    Compressed(Codec, &'a [u8]),
+    Chunked(Codec, Chunks),
     Cold(ColdValue),
 }
 
@@ -277,6 +298,18 @@ impl<'a> Payload<'a> {
         Self::Outside(bytes, charged)
     }
 
+    /// How a compressed value is kept: a short block in the cell, and anything else in chunks.
+    #[inline]
+    pub fn compressed(Compressed { codec, blocks }: Compressed<'a>) -> Self {
+        if !codec.is_long()
+            && blocks.bytes() <= INLINE_BLOCK_BYTES_MAX
+            && let Cow::Borrowed(block) = blocks.all()
+        {
+            return Self::Compressed(codec, block);
+        }
+        Self::Chunked(codec, blocks.to_chunks())
+    }
+
     /// A large collection, charged with what it takes now.
     pub fn large(large: Arc<Collection>) -> Self {
         let charged = large.bytes();
@@ -288,8 +321,8 @@ impl<'a> Payload<'a> {
         match self {
             Self::Text(_) | Self::Packed(..) => Encoding::Text,
             Self::Integer(integer) => integer_encoding(*integer),
-            Self::Outside(..) | Self::Large(..) => Encoding::Outside,
-            Self::Compressed(_) => Encoding::Compressed,
+            Self::Outside(..) | Self::Large(..) | Self::Chunked(..) => Encoding::Outside,
+            Self::Compressed(..) => Encoding::Compressed,
             Self::Cold(_) => Encoding::Cold,
         }
     }
@@ -300,7 +333,8 @@ impl<'a> Payload<'a> {
             Self::Text(_)
             | Self::Integer(_)
             | Self::Outside(..)
-            | Self::Compressed(_)
+            | Self::Compressed(..)
+            | Self::Chunked(..)
             | Self::Cold(_) => TypeName::String,
             Self::Packed(type_name, _) => *type_name,
             Self::Large(large, _) => large.type_name(),
@@ -313,7 +347,8 @@ impl<'a> Payload<'a> {
             Self::Text(text) | Self::Packed(_, text) => text.len(),
             Self::Integer(integer) => integer_len(integer_encoding(*integer)),
             Self::Outside(..) | Self::Large(..) => 0,
-            Self::Compressed(compressed) => Codec::BYTES + compressed.block.len(),
+            Self::Compressed(_, block) => Codec::BYTES + block.len(),
+            Self::Chunked(..) => Codec::FULL_BYTES,
             Self::Cold(_) => ColdValue::BYTES,
         }
     }
@@ -325,8 +360,9 @@ impl<'a> Payload<'a> {
             Self::Text(_)
             | Self::Integer(_)
             | Self::Packed(..)
-            | Self::Compressed(_)
+            | Self::Compressed(..)
             | Self::Cold(_) => 0,
+            Self::Chunked(_, chunks) => chunks.charged(),
             Self::Outside(_, charged) | Self::Large(_, charged) => *charged,
         }
     }
@@ -339,8 +375,32 @@ pub fn string_entry_bytes(key_bytes: usize, value_bytes: usize, has_expiry: bool
     } else {
         (OUTSIDE_BYTES, charge_of(value_bytes))
     };
-    let bytes = HEADER_BYTES + usize::from(has_expiry) * EXPIRY_BYTES + key_bytes + inside;
-    outside + Class::of_entry(bytes).map_or(size_class(bytes), |class| PAGE_BYTES / class.cells())
+    outside + cell_bytes(key_bytes + inside, has_expiry)
+}
+
+/// The same for a string of `plain_bytes` that is compressed to `stored_bytes`.
+pub fn compressed_entry_bytes(
+    key_bytes: usize,
+    (plain_bytes, stored_bytes): (usize, usize),
+    has_expiry: bool,
+) -> usize {
+    if plain_bytes <= COMPRESSED_BLOCK_BYTES
+        && stored_bytes <= Codec::BYTES + INLINE_BLOCK_BYTES_MAX
+    {
+        return cell_bytes(key_bytes + stored_bytes, has_expiry);
+    }
+    Chunks::charge_of(stored_bytes)
+        + cell_bytes(OUTSIDE_BYTES + key_bytes + Codec::FULL_BYTES, has_expiry)
+}
+
+/// The same for a string that is cold.
+pub fn cold_entry_bytes(key_bytes: usize, has_expiry: bool) -> usize {
+    cell_bytes(key_bytes + ColdValue::BYTES, has_expiry)
+}
+
+fn cell_bytes(content_bytes: usize, has_expiry: bool) -> usize {
+    let bytes = HEADER_BYTES + usize::from(has_expiry) * EXPIRY_BYTES + content_bytes;
+    Class::of_entry(bytes).map_or(size_class(bytes), |class| PAGE_BYTES / class.cells())
 }
 
 /// What a value outside is charged with when its allocation has this capacity.
@@ -451,11 +511,17 @@ unsafe fn write(start: NonNull<u8>, header: Header, draft: Draft<'_>, with_key: 
             }
             Payload::Large(large, charged) => {
                 let place = start.add(header.outside_offset()).cast::<Outside>();
-                place.write(Outside { apart: Apart::Large(large), charged });
+                place.write(Outside { apart: Apart::Other(Other::Large(large)), charged });
             }
-            Payload::Compressed(Compressed { codec, block }) => {
-                assert!(block.len() <= Compressed::BLOCK_BYTES_MAX, "its length fits the header");
-                value.cast::<[u8; Codec::BYTES]>().write(codec.to_bytes());
+            Payload::Chunked(codec, chunks) => {
+                let (place, charged) = (start.add(header.outside_offset()), chunks.charged());
+                let apart = Apart::Other(Other::Chunks(chunks));
+                place.cast::<Outside>().write(Outside { apart, charged });
+                value.cast::<[u8; Codec::FULL_BYTES]>().write(codec.to_bytes());
+            }
+            Payload::Compressed(codec, block) => {
+                assert!(block.len() <= INLINE_BLOCK_BYTES_MAX, "its length fits the header");
+                value.copy_from_nonoverlapping(codec.to_bytes().as_ptr(), Codec::BYTES);
                 value.add(Codec::BYTES).copy_from_nonoverlapping(block.as_ptr(), block.len());
             }
             Payload::Cold(cold) => value.cast::<[u8; ColdValue::BYTES]>().write(cold.to_bytes()),
@@ -643,6 +709,13 @@ impl<'a> Entry<'a> {
             if header.is_cold() {
                 return Stored::Cold(ColdValue::from_bytes(value.cast().read()));
             }
+            if header.is_outside()
+                && let Apart::Other(Other::Chunks(chunks)) = &self.outside().apart
+            {
+                let codec = Codec::from_bytes(value.cast().read()).expect("it has a dictionary");
+                let blocks = StoredBytes::Chunked(chunks);
+                return Stored::Compressed(Compressed { codec, blocks });
+            }
             let bytes = std::slice::from_raw_parts(value.as_ptr(), header.value_len());
             Stored::Compressed(Compressed::from_bytes(bytes))
         }
@@ -672,7 +745,8 @@ impl<'a> Entry<'a> {
                 Encoding::Integer8 => Value::Integer(value.cast::<i64>().read_unaligned()),
                 Encoding::Outside => match &self.outside().apart {
                     Apart::Blob(bytes) => Value::Blob(bytes),
-                    Apart::Large(_) => unreachable!("a string is no collection"),
+                    Apart::Other(Other::Chunks(_)) => return None,
+                    Apart::Other(Other::Large(_)) => unreachable!("a string is no collection"),
                 },
                 Encoding::Compressed | Encoding::Cold => return None,
             })
@@ -688,7 +762,7 @@ impl<'a> Entry<'a> {
         // SAFETY: the header says what is where.
         unsafe {
             if header.is_outside() {
-                let Apart::Large(large) = &self.outside().apart else {
+                let Apart::Other(Other::Large(large)) = &self.outside().apart else {
                     unreachable!("a collection is no string");
                 };
                 return CollectionView {
@@ -708,8 +782,8 @@ impl<'a> Entry<'a> {
     pub fn large(self) -> Option<&'a Collection> {
         // SAFETY: the header says that it is there.
         match &self.header().is_outside().then(|| unsafe { self.outside() })?.apart {
-            Apart::Large(large) => Some(large),
-            Apart::Blob(_) => None,
+            Apart::Other(Other::Large(large)) => Some(large),
+            Apart::Blob(_) | Apart::Other(Other::Chunks(_)) => None,
         }
     }
 
@@ -822,7 +896,8 @@ pub fn overwrite_string(
         Payload::Outside(..)
         | Payload::Packed(..)
         | Payload::Large(..)
-        | Payload::Compressed(_)
+        | Payload::Compressed(..)
+        | Payload::Chunked(..)
         | Payload::Cold(_) => return false,
     };
     let entry = Entry::of(slab, handle);
@@ -866,14 +941,16 @@ pub fn take_outside(slab: &Slab, handle: &mut Handle) -> Option<(Bytes, usize)> 
 #[inline(always)]
 pub fn take_large(slab: &Slab, handle: &mut Handle) -> Option<(Arc<Collection>, usize)> {
     let outside = outside_mut(slab, handle)?;
-    if let Apart::Blob(_) = outside.apart {
+    if !matches!(outside.apart, Apart::Other(Other::Large(_))) {
         return None;
     }
     let nothing = Outside { apart: Apart::Blob(Bytes::new()), charged: 0 };
-    match std::mem::replace(outside, nothing) {
-        Outside { apart: Apart::Large(large), charged } => Some((large, charged)),
-        Outside { apart: Apart::Blob(_), .. } => unreachable!("just looked"),
-    }
+    let Outside { apart: Apart::Other(Other::Large(large)), charged } =
+        std::mem::replace(outside, nothing)
+    else {
+        unreachable!("just looked");
+    };
+    Some((large, charged))
 }
 
 /// Puts a long string in the place of another.
@@ -886,7 +963,7 @@ pub fn put_outside(slab: &Slab, handle: &mut Handle, bytes: Bytes, charged: usiz
 #[inline(always)]
 pub fn put_large(slab: &Slab, handle: &mut Handle, large: Arc<Collection>, charged: usize) {
     let outside = outside_mut(slab, handle).expect("there is a place for it");
-    *outside = Outside { apart: Apart::Large(large), charged };
+    *outside = Outside { apart: Apart::Other(Other::Large(large)), charged };
 }
 
 /// Changes what a value outside is charged.
@@ -925,8 +1002,8 @@ fn take_apart(slab: &Slab, handle: &Handle) -> Option<Arc<Collection>> {
     // SAFETY: read once, right before the cell is freed.
     let outside = unsafe { slab.pointer(handle).add(offset).cast::<Outside>().read() };
     match outside.apart {
-        Apart::Blob(_) => None,
-        Apart::Large(large) => Some(large),
+        Apart::Blob(_) | Apart::Other(Other::Chunks(_)) => None,
+        Apart::Other(Other::Large(large)) => Some(large),
     }
 }
 

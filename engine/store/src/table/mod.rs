@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `entry.rs` | the bytes of one key with its value |
 //! | `stored.rs` | the forms of a value: plain, compressed or cold |
+//! | `chunks.rs` | a compressed value outside the slab |
 //! | `trailer.rs` | the metadata that may follow the value |
 //! | `hashing.rs` | the hash functions that place an entry |
 //! | `segment.rs` | one hash table of bounded size |
@@ -12,6 +13,7 @@
 //! | `slot_table.rs` | all entries of one slot |
 //! | `found.rs` | the position of an entry in the tables |
 
+pub mod chunks;
 mod directory;
 pub mod entry;
 pub mod found;

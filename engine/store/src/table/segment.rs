@@ -46,7 +46,8 @@ const _: () = assert!(REFIND_LOW_BITS == 27);
 /// Puts tables into the slab; larger ones into the global allocator.
 #[derive(Clone)]
 pub struct TableMemory {
-    slab: Rc<Slab>,
+    /// None for `Segment::unused`, which never allocates.
+    slab: Option<Rc<Slab>>,
     /// Where the control bytes of the table stand that was allocated last: of the one table that
     /// owns this.
     controls: Cell<*const u8>,
@@ -54,11 +55,11 @@ pub struct TableMemory {
 
 impl TableMemory {
     pub fn new(slab: &Rc<Slab>) -> Self {
-        Self { slab: slab.clone(), controls: Cell::new(std::ptr::null()) }
+        Self { slab: Some(slab.clone()), controls: Cell::new(std::ptr::null()) }
     }
 
     pub fn slab(&self) -> &Slab {
-        &self.slab
+        self.slab.as_ref().expect("the unused segment never changes")
     }
 }
 
@@ -67,11 +68,11 @@ impl TableMemory {
 unsafe impl Allocator for TableMemory {
     fn allocate(&self, layout: Layout) -> Result<NonNull<[u8]>, AllocError> {
         debug_assert!(layout.align() <= 16);
-        let memory = if let Some(pointer) = self.slab.allocate_table(layout.size()) {
+        let memory = if let Some(pointer) = self.slab().allocate_table(layout.size()) {
             NonNull::slice_from_raw_parts(pointer, layout.size())
         } else {
             let memory = Global.allocate(layout)?;
-            self.slab.count_outside_table(layout.size(), true);
+            self.slab().count_outside_table(layout.size(), true);
             memory
         };
         let start: *const u8 = memory.cast().as_ptr();
@@ -82,10 +83,10 @@ unsafe impl Allocator for TableMemory {
     unsafe fn deallocate(&self, pointer: NonNull<u8>, layout: Layout) {
         // SAFETY: the caller's word that this came from `allocate` with this layout.
         unsafe {
-            if self.slab.in_arena(pointer) {
-                self.slab.free_table(pointer);
+            if self.slab().in_arena(pointer) {
+                self.slab().free_table(pointer);
             } else {
-                self.slab.count_outside_table(layout.size(), false);
+                self.slab().count_outside_table(layout.size(), false);
                 Global.deallocate(pointer, layout);
             }
         }
@@ -111,6 +112,41 @@ impl Segment {
     pub fn new(memory: &TableMemory, start: u32, depth: u8, generation: u16) -> Self {
         let table = Table::new_in(memory.clone());
         Self { table, start, depth, closed: false, generation }
+    }
+
+    /// The empty segment that stands for those of all slots that have never had an entry.
+    #[inline]
+    pub fn unused() -> &'static Self {
+        struct Unchanging(Segment);
+        // SAFETY: it has no slab, and its one cell changes only when a table is allocated, which takes `&mut`.
+        unsafe impl Sync for Unchanging {}
+        static UNUSED: Unchanging = Unchanging(Segment {
+            table: Table::new_in(TableMemory { slab: None, controls: Cell::new(std::ptr::null()) }),
+            start: 0,
+            depth: 0,
+            closed: false,
+            generation: 0,
+        });
+        &UNUSED.0
+    }
+
+    /// Whether the table stands in a page that is being emptied.
+    pub fn is_leaving(&self) -> bool {
+        let memory = self.table.allocator();
+        self.table.allocation_size() > 0 && memory.slab().is_leaving(memory.controls.get())
+    }
+
+    /// Moves the table to another cell, and returns its bytes. Every entry keeps its bucket, so walkers notice nothing.
+    pub fn move_table(&mut self) -> usize {
+        /// The bytes of a handle, which unlike the handle can be copied.
+        type Bits = [u8; size_of::<Handle>()];
+        let table = std::ptr::from_mut(&mut self.table).cast::<HashTable<Bits, TableMemory>>();
+        // SAFETY: a handle is a transparent wrapper of these bytes without a destructor, and a table only points to its
+        // elements. The old table is dropped, so each handle still exists once.
+        let table = unsafe { &mut *table };
+        let copy = table.clone();
+        *table = copy;
+        table.allocation_size()
     }
 
     /// The first field value behind it.

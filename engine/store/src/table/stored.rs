@@ -1,16 +1,26 @@
 //! This module defines the forms in which an entry stores its value. A string is *encoded* if it is compressed or cold.
 //!
 //! ```text
-//! codec:      | dictionary 1 | plain length - 1, 2 |
-//! compressed: | codec 3 | zstd block |
-//! cold:       | offset 6 | length 3 | checksum 4 | codec, or zeros, 3 |
+//! codec:      | dictionary 1 | plain length - 1, 3 |
+//! blocks:     | length 3 | zstd block | length 3 | zstd block | … | last zstd block |
+//! compressed: | the first 3 bytes of the codec | zstd block |
+//! chunked:    | codec 4 |, and the blocks in chunks outside the slab
+//! cold:       | offset, 43 bits | length, 21 bits | checksum 4 | codec, or zeros, 4 |
 //! ```
 
+use std::borrow::Cow;
 use std::num::NonZeroU8;
+use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::table::chunks::Chunks;
 use crate::{BLOB_BYTES_MIN, Value};
+
+/// The plain bytes of one block, which a turn has the time to compress. A value with several blocks is *long*.
+pub const COMPRESSED_BLOCK_BYTES: usize = 64 << 10;
+/// The plain length of the longest string that is compressed.
+pub const COMPRESSED_VALUE_BYTES_MAX: usize = 4 << 20;
 
 /// How an entry stores its value.
 #[derive(Clone, Copy, Debug)]
@@ -31,78 +41,136 @@ impl Stored<'_> {
         }
     }
 
-    /// The codec and the length of the block, if the value is compressed, in memory or on disk.
+    /// The codec and the length of the blocks, if the value is compressed, in memory or on disk.
     #[inline]
     pub fn compression(self) -> Option<(Codec, usize)> {
         match self {
             Self::Plain(_) => None,
-            Self::Compressed(Compressed { codec, block }) => Some((codec, block.len())),
+            Self::Compressed(Compressed { codec, blocks }) => Some((codec, blocks.bytes())),
             Self::Cold(cold) => Some((cold.codec?, cold.len as usize)),
         }
     }
+
+    /// The codec of a compressed value that is long, in memory or on disk.
+    #[inline]
+    pub fn long_codec(self) -> Option<Codec> {
+        self.compression().map(|it| it.0).filter(|it| it.is_long())
+    }
 }
 
-/// What is needed to decompress a block.
+/// What is needed to decompress a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Codec {
     /// The number of the dictionary in its store.
     pub dictionary: NonZeroU8,
-    last_index: u16,
+    last_index: u32,
 }
 
-impl Codec {
-    pub const BYTES: usize = 3;
+const _: () = assert!(COMPRESSED_BLOCK_BYTES <= 1 << 16 && COMPRESSED_VALUE_BYTES_MAX <= 1 << 24);
 
-    /// Returns None unless the length is from 1 byte to 64 KiB.
+impl Codec {
+    /// Its length in front of a single block, and elsewhere.
+    pub const BYTES: usize = 3;
+    pub const FULL_BYTES: usize = 4;
+
+    /// Returns None unless the length is from 1 to `COMPRESSED_VALUE_BYTES_MAX`.
     #[inline]
     pub fn new(dictionary: NonZeroU8, plain_len: usize) -> Option<Self> {
-        Some(Self { dictionary, last_index: plain_len.checked_sub(1)?.try_into().ok()? })
+        let last_index = plain_len.checked_sub(1).filter(|it| *it < COMPRESSED_VALUE_BYTES_MAX)?;
+        Some(Self { dictionary, last_index: last_index as u32 })
     }
 
     #[inline]
     pub fn plain_len(self) -> usize {
-        usize::from(self.last_index) + 1
+        self.last_index as usize + 1
     }
 
     #[inline]
-    pub(super) fn to_bytes(self) -> [u8; Self::BYTES] {
-        let [low, high] = self.last_index.to_le_bytes();
-        [self.dictionary.get(), low, high]
+    pub fn is_long(self) -> bool {
+        self.plain_len() > COMPRESSED_BLOCK_BYTES
     }
 
     #[inline]
-    fn from_bytes([dictionary, last_index @ ..]: [u8; Self::BYTES]) -> Option<Self> {
-        Some(Self {
-            dictionary: NonZeroU8::new(dictionary)?,
-            last_index: u16::from_le_bytes(last_index),
-        })
+    pub(super) fn to_bytes(self) -> [u8; Self::FULL_BYTES] {
+        (self.last_index << 8 | u32::from(self.dictionary.get())).to_le_bytes()
+    }
+
+    #[inline]
+    pub(super) fn from_bytes(bytes: [u8; Self::FULL_BYTES]) -> Option<Self> {
+        let last_index = u32::from_le_bytes(bytes) >> 8;
+        Some(Self { dictionary: NonZeroU8::new(bytes[0])?, last_index })
+    }
+}
+
+/// The stored bytes of a string.
+#[derive(Clone, Copy, Debug)]
+pub enum StoredBytes<'a> {
+    Whole(&'a [u8]),
+    Chunked(&'a Chunks),
+}
+
+impl<'a> StoredBytes<'a> {
+    #[inline]
+    pub fn bytes(self) -> usize {
+        match self {
+            Self::Whole(bytes) => bytes.len(),
+            Self::Chunked(chunks) => chunks.bytes(),
+        }
+    }
+
+    /// Returns None if the range reaches beyond the end.
+    #[inline]
+    pub fn get(self, range: Range<usize>) -> Option<Cow<'a, [u8]>> {
+        match self {
+            Self::Whole(bytes) => bytes.get(range).map(Cow::Borrowed),
+            Self::Chunked(chunks) => chunks.get(range),
+        }
+    }
+
+    #[inline]
+    pub fn all(self) -> Cow<'a, [u8]> {
+        self.get(0..self.bytes()).expect("that is their length")
+    }
+
+    /// Shares them if they are chunks already.
+    pub fn to_chunks(self) -> Chunks {
+        match self {
+            Self::Whole(bytes) => Chunks::of(bytes),
+            Self::Chunked(chunks) => chunks.clone(),
+        }
+    }
+}
+
+impl PartialEq for StoredBytes<'_> {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        matches!((self, other), (Self::Chunked(a), Self::Chunked(b)) if a.address() == b.address())
+            || (self.bytes() == other.bytes() && self.all() == other.all())
     }
 }
 
 /// A compressed string.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Compressed<'a> {
     pub codec: Codec,
-    pub block: &'a [u8],
+    pub blocks: StoredBytes<'a>,
 }
 
 impl<'a> Compressed<'a> {
-    /// The longest block that an entry can hold.
-    pub const BLOCK_BYTES_MAX: usize = u16::MAX as usize - Codec::BYTES;
-
     #[inline]
     pub(super) fn from_bytes(bytes: &'a [u8]) -> Self {
-        let (codec, block) = bytes.split_first_chunk().expect("it begins with its codec");
-        Self { codec: Codec::from_bytes(*codec).expect("it has a dictionary"), block }
+        let (&[dictionary, low, high], block) =
+            bytes.split_first_chunk().expect("it begins with its codec");
+        let codec = Codec::from_bytes([dictionary, low, high, 0]).expect("it has a dictionary");
+        Self { codec, blocks: StoredBytes::Whole(block) }
     }
 }
 
 /// Where a string is in the cold file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdValue {
-    /// It has 48 bits.
     pub offset: u64,
-    /// The length as stored. It has 24 bits.
+    /// The length as stored.
     pub len: u32,
     pub checksum: u32,
     /// None if the stored bytes are plain.
@@ -111,25 +179,27 @@ pub struct ColdValue {
 
 impl ColdValue {
     pub const BYTES: usize = 16;
+    /// The bits of `offset`. `len` has the rest of their word.
+    pub const OFFSET_BITS: u32 = 43;
 
     pub(super) fn to_bytes(self) -> [u8; Self::BYTES] {
-        debug_assert!(self.offset < 1 << 48 && self.len < 1 << 24);
-        let word =
-            u128::from(self.offset) | u128::from(self.len) << 48 | u128::from(self.checksum) << 72;
-        let mut bytes = word.to_le_bytes();
-        bytes[Self::BYTES - Codec::BYTES..]
+        debug_assert!(self.offset >> Self::OFFSET_BITS == 0);
+        debug_assert!(self.len >> (64 - Self::OFFSET_BITS) == 0);
+        let place = self.offset | u64::from(self.len) << Self::OFFSET_BITS;
+        let mut bytes = (u128::from(place) | u128::from(self.checksum) << 64).to_le_bytes();
+        bytes[Self::BYTES - Codec::FULL_BYTES..]
             .copy_from_slice(&self.codec.map(Codec::to_bytes).unwrap_or_default());
         bytes
     }
 
     #[inline]
     pub(super) fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
-        let (word, [.., dictionary, low, high]) = (u128::from_le_bytes(bytes), bytes);
+        let word = u128::from_le_bytes(bytes);
         Self {
-            offset: word as u64 & ((1 << 48) - 1),
-            len: (word >> 48) as u32 & ((1 << 24) - 1),
-            checksum: (word >> 72) as u32,
-            codec: Codec::from_bytes([dictionary, low, high]),
+            offset: word as u64 & ((1 << Self::OFFSET_BITS) - 1),
+            len: (word as u64 >> Self::OFFSET_BITS) as u32,
+            checksum: (word >> 64) as u32,
+            codec: Codec::from_bytes(((word >> 96) as u32).to_le_bytes()),
         }
     }
 }
@@ -161,6 +231,12 @@ impl PlainBuffer {
     /// Returns a long string without copying it.
     pub fn share(&mut self, blob: &Bytes) -> Value<'_> {
         Value::Blob(self.blob.insert(blob.clone()))
+    }
+
+    /// Drops the long string that it holds.
+    #[inline]
+    pub fn release(&mut self) {
+        self.blob = None;
     }
 
     /// Returns a copy of a string.

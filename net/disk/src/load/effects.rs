@@ -11,10 +11,7 @@ use ringlane_store::{
 };
 
 use super::LoadError;
-use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
-
-/// The most runs in a batch, which bounds its memory if the records are tiny.
-const RUNS_MAX: usize = 4096;
+use super::lanes::{Lanes, Place, UNITS_A_CALL};
 
 /// Where effects come from.
 pub struct Source<'a> {
@@ -54,8 +51,8 @@ impl Batch {
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.effects.len() >= BATCH_BYTES || self.runs.len() >= RUNS_MAX
+    fn bytes(&self) -> usize {
+        self.effects.len() + self.runs.len() * size_of::<Run>()
     }
 
     fn apply_some(&mut self, store: &mut Store) -> Result<TaskStatus, LoadError> {
@@ -101,8 +98,9 @@ impl<'l> Sorter<'l> {
             None => self.sort(effects, source)?,
         }
         // A batch ends only between records, so that no value is separated from its metadata.
+        let bytes_max = self.lanes.batch_bytes();
         for lane in self.lanes.all() {
-            if self.batches[lane.index()].is_full() {
+            if self.batches[lane.index()].bytes() >= bytes_max {
                 self.send(lane)?;
             }
         }
@@ -142,7 +140,7 @@ impl<'l> Sorter<'l> {
             } else if !common.is_empty() {
                 self.send(lane)?;
                 let (mut walk, place) = (ShardWalk::new(change, common), source.place.clone());
-                self.lanes.run(lane, move |store| {
+                self.lanes.run((lane, 0), move |store| {
                     store
                         .change_shards(&mut walk, UNITS_A_CALL)
                         .map(TaskStatus::busy_if)
@@ -168,7 +166,7 @@ impl<'l> Sorter<'l> {
         if batch.runs.is_empty() {
             Ok(())
         } else {
-            self.lanes.run(lane, move |store| batch.apply_some(store))
+            self.lanes.run((lane, batch.bytes()), move |store| batch.apply_some(store))
         }
     }
 

@@ -10,7 +10,7 @@ use ringlane_command::dump::file::{Cause, Entry, Item, ReadError, Reader, Restor
 use ringlane_store::{Misfit, Name, Store, TaskStatus, TypeName, Unloadable};
 
 use super::effects::{Sorter, Source};
-use super::lanes::{BATCH_BYTES, Lanes, Place, UNITS_A_CALL};
+use super::lanes::{Lanes, Place, UNITS_A_CALL};
 use super::progress::Progress;
 use super::{LoadError, Loaded, Options};
 
@@ -22,6 +22,7 @@ const COLLECTION_BYTES_UNIT: usize = 8;
 
 pub fn load(path: &Path, lanes: &Lanes<'_>, options: Options) -> Result<Loaded, LoadError> {
     let (mut reader, bytes) = open(path)?;
+    reader.split_collections(lanes.batch_bytes());
     let batches = lanes.all().map(|_| Vec::new()).collect();
     let result = Loader { path: path.into(), lanes, batches, regions: Sorter::new(lanes) }.read(
         &mut reader,
@@ -71,7 +72,7 @@ impl From<LoadError> for Failure {
 struct Loader<'l> {
     path: Arc<Path>,
     lanes: &'l Lanes<'l>,
-    /// The next entries of each lane, each encoded with its offset in the file.
+    /// The next entries of each lane, each encoded with its offset in the file and whether it continues the one before.
     batches: Vec<Vec<u8>>,
     /// The effects that restore what the shards know of other regions.
     regions: Sorter<'l>,
@@ -87,8 +88,9 @@ impl Loader<'_> {
         let host = self.lanes.host();
         let (now, owners) = (host.now(), Some(host.owners()).filter(|_| host.lanes() > 1));
         let (mut loaded, mut progress) = (Loaded::default(), Progress::begin(host, bytes));
+        let batch_bytes = self.lanes.batch_bytes();
         loop {
-            let offset = reader.consumed();
+            let (offset, continues) = (reader.consumed(), reader.is_within_entry());
             progress.note(offset);
             let place = || Place { path: Arc::clone(&self.path), offset };
             match reader.next_item().map_err(Failure::Read)? {
@@ -96,8 +98,8 @@ impl Loader<'_> {
                 Some(Item::Entry(entry))
                     if entry.expiry.is_some_and(|at| Due::at(at).is_due(now)) =>
                 {
-                    loaded.expired_keys += 1;
-                    if let Some(tombstone) = tombstone_of(&entry) {
+                    loaded.expired_keys += u64::from(!continues);
+                    if let Some(tombstone) = tombstone_of(&entry).filter(|_| !continues) {
                         self.push_regions(&tombstone, offset)?;
                     }
                 }
@@ -106,8 +108,8 @@ impl Loader<'_> {
                 }
                 Some(Item::Entry(entry)) => {
                     let lane = owners.map_or(LaneId(0), |it| it.lane_of(Slot::of(entry.key)));
-                    (offset, entry).write(&mut self.batches[lane.index()]);
-                    if self.batches[lane.index()].len() >= BATCH_BYTES {
+                    ((offset, continues), entry).write(&mut self.batches[lane.index()]);
+                    if self.batches[lane.index()].len() >= batch_bytes {
                         self.send(lane, reader.announced_keys())?;
                     }
                 }
@@ -137,7 +139,7 @@ impl Loader<'_> {
     fn send(&mut self, lane: LaneId, expected_keys: u64) -> Result<(), LoadError> {
         // The vectors say which of the keys that are left out need a tombstone.
         self.regions.send(lane)?;
-        let next = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 4);
+        let next = Vec::with_capacity(self.lanes.batch_bytes() / 4 * 5);
         let encoded = std::mem::replace(&mut self.batches[lane.index()], next);
         let mut batch = Batch {
             path: Arc::clone(&self.path),
@@ -145,7 +147,7 @@ impl Loader<'_> {
             restored: 0,
             restorer: Restorer::default(),
         };
-        self.lanes.run(lane, move |store| {
+        self.lanes.run((lane, batch.encoded.len()), move |store| {
             store.expect_keys(expected_keys);
             batch.restore_some(store).map(TaskStatus::busy_if)
         })
@@ -168,15 +170,20 @@ impl Batch {
             (Vec::with_capacity(ENTRIES_TOGETHER), Vec::with_capacity(ENTRIES_TOGETHER));
         while !from.is_empty() && units < UNITS_A_CALL {
             while !from.is_empty() && units < UNITS_A_CALL && keys.len() < ENTRIES_TOGETHER {
-                let (offset, entry): (u64, Entry<'_>) =
+                let (head, entry): ((u64, bool), Entry<'_>) =
                     Wire::read(&mut from).expect("the loader has encoded it");
                 units += units_of(&entry);
                 keys.push(store.key(Database(entry.database as u8), entry.key));
-                entries.push((offset, entry));
+                entries.push((head, entry));
             }
             store.fetch_places(&keys);
-            for ((offset, entry), key) in entries.drain(..).zip(&keys) {
-                self.restorer.restore(store, key, &entry).map_err(|misfit| {
+            for (((offset, continues), entry), key) in entries.drain(..).zip(&keys) {
+                let restored = if continues {
+                    self.restorer.extend(store, key, &entry)
+                } else {
+                    self.restorer.restore(store, key, &entry)
+                };
+                restored.map_err(|misfit| {
                     let place = Place { path: Arc::clone(&self.path), offset };
                     match misfit {
                         Misfit::Differs | Misfit::Malformed => place.entry_error(),

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ringlane_base::LaneId;
+use ringlane_base::{Charge, LaneId};
 use ringlane_store::{LoadPressure, Shedding, Spilling, Stamp, Store, TaskStatus, Unloadable};
 
 use super::{LoadError, Loaded, Options};
@@ -13,8 +13,14 @@ use crate::Host;
 
 /// The units of work in one call of a task. A unit takes about 100 ns.
 pub const UNITS_A_CALL: usize = 1500;
-/// A lane gets its keys in batches of about this size.
-pub const BATCH_BYTES: usize = 64 << 10;
+/// The batches that all lanes have yet to apply may take this part of `maxmemory`, or these bytes if they are more. Those that
+/// are being collected take half as much, within the bounds of a batch.
+const BATCHES_PART: u64 = 128;
+const BATCHES_BYTES_MIN: usize = 1 << 20;
+const BATCH_BYTES_MIN: usize = 8 << 10;
+pub const BATCH_BYTES_MAX: usize = 64 << 10;
+/// A cluster node leaves no key out before it exceeds its limit by this much, because all its shards then need full syncs.
+const CLUSTER_SLACK_BYTES_MIN: i128 = 8 << 20;
 /// The most tasks that a lane has at a time. This also bounds by how much it exceeds the limit before keys are shed.
 pub const TASKS_MAX: usize = 8;
 
@@ -70,11 +76,18 @@ struct Signals {
 struct Permit {
     lane: LaneId,
     returned: flume::Receiver<()>,
+    /// The memory of the task's batch, and where to say that it is free.
+    batch: Option<(Charge, flume::Sender<()>)>,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let _ = self.returned.try_recv();
+        if let Some((charge, freed)) = self.batch.take() {
+            drop(charge);
+            // One notice is enough.
+            let _ = freed.try_send(());
+        }
     }
 }
 
@@ -83,12 +96,27 @@ pub struct Lanes<'h> {
     may_skip_keys: Cell<bool>,
     signals: Arc<Signals>,
     permits: Vec<(flume::Sender<()>, flume::Receiver<()>)>,
+    batches_bytes: Arc<AtomicUsize>,
+    batches_bytes_max: usize,
+    freed: (flume::Sender<()>, flume::Receiver<()>),
+    /// The least excess that is tolerated, until the first keys are shed. From then on none is.
+    slack_bytes_min: Cell<Option<i128>>,
 }
 
 impl<'h> Lanes<'h> {
-    pub fn new(host: &'h dyn Host, may_skip_keys: bool) -> Self {
+    pub fn new(host: &'h dyn Host) -> Self {
         let permits = (0..host.lanes()).map(|_| flume::bounded(TASKS_MAX)).collect();
-        Self { host, may_skip_keys: Cell::new(may_skip_keys), signals: Arc::default(), permits }
+        let batches_bytes_max = host.maxmemory().unwrap_or(u64::MAX) / BATCHES_PART;
+        Self {
+            host,
+            may_skip_keys: Cell::new(true),
+            signals: Arc::default(),
+            permits,
+            batches_bytes: host.scratch_bytes(),
+            batches_bytes_max: (batches_bytes_max as usize).max(BATCHES_BYTES_MIN),
+            freed: flume::bounded(1),
+            slack_bytes_min: Cell::new(Some(0)),
+        }
     }
 
     /// Puts the stores into their loading state, has `read` fill them, and empties them again if that fails.
@@ -98,7 +126,10 @@ impl<'h> Lanes<'h> {
         is_journal: bool,
         read: impl FnOnce(&Self) -> Result<Loaded, LoadError>,
     ) -> Result<Loaded, LoadError> {
-        let lanes = Self::new(host, !options.is_cluster);
+        let lanes = Self::new(host);
+        if options.is_cluster {
+            lanes.slack_bytes_min.set(Some(CLUSTER_SLACK_BYTES_MIN));
+        }
         lanes.ask(move |store| store.begin_loading(is_journal))?;
         let result = read(&lanes).and_then(|loaded| lanes.finish(loaded));
         if let Err(LoadError::Damaged(_) | LoadError::Unusable(_)) = result {
@@ -128,7 +159,7 @@ impl<'h> Lanes<'h> {
 
     fn finish(&self, mut loaded: Loaded) -> Result<Loaded, LoadError> {
         self.wait()?;
-        self.make_room()?;
+        loaded.is_crowded = self.make_room()?;
         let mut greatest = Stamp::default();
         for (keys, skipped, clock) in
             self.ask(|it| (it.total_len(), it.skipped_keys(), it.clock()))?
@@ -149,18 +180,25 @@ impl<'h> Lanes<'h> {
         (0..self.host.lanes()).map(LaneId)
     }
 
-    /// Has a lane call `step` until it is done. The error may be that of any earlier task.
+    /// A lane gets its keys in batches of about this size.
+    pub fn batch_bytes(&self) -> usize {
+        (self.batches_bytes_max / 2 / self.permits.len()).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX)
+    }
+
+    /// Has a lane call `step`, which holds a batch of this size, until it is done. The error may be that of any earlier task.
     pub fn run(
         &self,
-        lane: LaneId,
+        (lane, bytes): (LaneId, usize),
         mut step: impl FnMut(&mut Store) -> Result<TaskStatus, LoadError> + Send + 'static,
     ) -> Result<(), LoadError> {
-        let (permit, signals) = (self.acquire(lane), Arc::clone(&self.signals));
+        let (mut permit, signals) = (self.acquire(lane), Arc::clone(&self.signals));
+        permit.batch = Some((self.charge(bytes), self.freed.0.clone()));
         self.check()?;
         if self.signals.lacks_memory.load(Ordering::Relaxed) {
             self.make_room()?;
         }
-        let may_skip_keys = self.may_skip_keys.get();
+        let (may_skip_keys, has_slack) =
+            (self.may_skip_keys.get(), self.slack_bytes_min.get().is_some());
         let task = move |store: &mut Store| {
             let result = match store.prepare_load(UNITS_A_CALL) {
                 TaskStatus::Done => step(store).map_err(|error| signals.failure.set(error)),
@@ -169,7 +207,9 @@ impl<'h> Lanes<'h> {
             // A store that has nothing to spill may still get memory from the others.
             let lacks_memory = |it: LoadPressure| {
                 (it.spill_excess > 0 && store.has_cold_file())
-                    || (it.excess > 0 && may_skip_keys && it.shed_heat.is_some())
+                    || (it.excess > if has_slack { it.slack } else { 0 }
+                        && may_skip_keys
+                        && it.shed_heat.is_some())
             };
             if store.load_pressure().is_some_and(lacks_memory) {
                 signals.lacks_memory.store(true, Ordering::Relaxed);
@@ -183,7 +223,18 @@ impl<'h> Lanes<'h> {
     fn acquire(&self, lane: LaneId) -> Permit {
         let (taken, returned) = &self.permits[lane.index()];
         taken.send(()).expect("the receiver is kept with the sender");
-        Permit { lane, returned: returned.clone() }
+        Permit { lane, returned: returned.clone(), batch: None }
+    }
+
+    /// Waits until the lanes together have room for another batch.
+    fn charge(&self, bytes: usize) -> Charge {
+        loop {
+            if let Some(charge) = Charge::within(&self.batches_bytes, bytes, self.batches_bytes_max)
+            {
+                return charge;
+            }
+            self.freed.1.recv().expect("the sender is kept with the receiver");
+        }
     }
 
     fn submit(
@@ -255,10 +306,11 @@ impl<'h> Lanes<'h> {
     }
 
     /// Spills or else sheds the least used keys of all lanes until they fit their limits together, or nothing more can go.
-    /// The lanes share their memory, so one that was loaded early must make room for the hotter keys of another.
-    fn make_room(&self) -> Result<(), LoadError> {
+    /// The lanes share their memory, so one that was loaded early must make room for the hotter keys of another. Returns whether
+    /// they exceed their limits by so little that this is left to eviction.
+    fn make_room(&self) -> Result<bool, LoadError> {
         self.complete(|| |store: &mut Store| store.prepare_load(UNITS_A_CALL))?;
-        loop {
+        let is_crowded = loop {
             let pressures = self.pressures()?;
             let heat_to_free = |of: fn(&LoadPressure) -> (i64, Option<u8>)| {
                 let all = pressures.iter().map(of);
@@ -273,6 +325,14 @@ impl<'h> Lanes<'h> {
             } else if self.may_skip_keys.get()
                 && let Some(heat) = heat_to_free(|it| (it.excess, it.shed_heat))
             {
+                let sum = |of: fn(&LoadPressure) -> i64| -> i128 {
+                    pressures.iter().map(|it| i128::from(of(it))).sum()
+                };
+                let slack = self.slack_bytes_min.get().map(|min| min.max(sum(|it| it.slack)));
+                if Some(sum(|it| it.excess)) <= slack {
+                    break true;
+                }
+                self.slack_bytes_min.set(None);
                 self.complete(|| {
                     let mut shedding = Shedding::new(heat);
                     move |store: &mut Store| {
@@ -280,10 +340,10 @@ impl<'h> Lanes<'h> {
                     }
                 })?;
             } else {
-                break;
+                break false;
             }
-        }
+        };
         self.signals.lacks_memory.store(false, Ordering::Relaxed);
-        Ok(())
+        Ok(is_crowded)
     }
 }

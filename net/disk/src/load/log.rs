@@ -40,7 +40,7 @@ pub fn redis_log(
     options: &LogOptions,
     replay: LogReplay<'_>,
 ) -> Result<Loaded, LoadError> {
-    let lanes = Lanes::new(host, true);
+    let lanes = Lanes::new(host);
     lanes.ask(|store| store.allow_overflow(true))?;
     let mut load = LogLoad::new(path, options, &lanes, true);
     let mut result = load.attempt(replay);

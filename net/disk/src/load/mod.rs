@@ -40,7 +40,7 @@ pub use log::{LogLoad, LogOptions, LogReplay, redis_log};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The node belongs to a cluster, so it loads every key whatever its memory limit is.
+    /// The node belongs to a cluster, so leaving out any key costs it full syncs.
     pub is_cluster: bool,
     pub databases: u8,
 }
@@ -52,6 +52,8 @@ pub struct Loaded {
     pub expired_keys: u64,
     /// Keys that were left out or evicted for lack of memory.
     pub skipped_keys: u64,
+    /// The stores exceed their limits a little, so a few keys will be evicted.
+    pub is_crowded: bool,
     /// Keys that were left out, because they have types that Ringlane lacks.
     pub module_values: u64,
     /// Data of modules that belongs to no key was left out.

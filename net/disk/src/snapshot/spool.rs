@@ -1,68 +1,25 @@
-//! This module saves a running server in two passes, because an RDB file must not have a key twice. The first sorts
-//! slices and changes by shard. The second replays one shard at a time on a scratch store, and encodes that. Plain
-//! strings bypass that store, unless their shard is large.
-//!
-//! ```text
-//! a piece of a shard: | length 4 | effects |, or | 0 in 4 bytes | `ahead_ms` of the following pieces 8 |
-//! ```
+//! This module saves a running server in two passes, because an RDB file must not have a key twice. The first, which is here,
+//! sorts slices and changes by shard. The second replays one shard at a time (`replay`).
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ringlane_base::wire::{bytes_of, read_whole};
-use ringlane_base::{HashSeed, LaneId, SHARD_COUNT, SLOTS_PER_SHARD, Shard, ShardSet};
-use ringlane_command::dump::file::BATCH_BYTES;
+use ringlane_base::{LaneId, SHARD_COUNT, Shard, ShardSet};
+use ringlane_command::dump::file::Batch;
 use ringlane_journal::Record;
 use ringlane_store::regions::Step;
-use ringlane_store::{
-    DATABASES_MAX, Effect, Misfit, PlainStrings, Scope, Stamp, Store, visit_effects,
-};
+use ringlane_store::{Effect, Scope, visit_effects};
 
-use super::files::nameless_file;
 use super::output::Options;
-use super::shard_file::{EXTENT_BYTES, ShardFile};
+use super::pieces::PieceFile;
+use super::replay::Replay;
+use super::scratch::{Control, Scratch, malformed};
 
 const NICENESS: i32 = 10;
-/// Pieces are replayed together once they have this many bytes.
-const REPLAY_BYTES: usize = 32 << 10;
-/// A shard of at most this size is read as a whole, to find its plain strings.
-const WHOLE_SHARD_BYTES_MAX: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
-
-/// What other threads share with a spool.
-#[derive(Debug, Default)]
-pub struct Control {
-    pub is_cancelled: AtomicBool,
-    /// The memory that the spool uses at present.
-    pub scratch_bytes: AtomicUsize,
-}
-
-impl Control {
-    fn check(&self) -> io::Result<()> {
-        if self.is_cancelled.load(Ordering::Relaxed) {
-            return Err(io::Error::other("the save was cancelled"));
-        }
-        Ok(())
-    }
-}
-
-/// Sets `Control::scratch_bytes`, and clears it when it is dropped.
-struct MemoryReport(Arc<Control>);
-
-impl MemoryReport {
-    fn set(&self, bytes: usize) {
-        self.0.scratch_bytes.store(bytes, Ordering::Relaxed);
-    }
-}
-
-impl Drop for MemoryReport {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
 
 /// The shards that a record concerns.
 #[derive(Clone, Copy)]
@@ -74,15 +31,12 @@ enum Reach {
 
 /// The first pass: slices and changes, sorted by shard in a nameless file.
 pub struct Spool {
-    file: ShardFile,
+    scratch: Scratch,
+    file: PieceFile,
     /// The lane of each shard. It is empty before the first `Record::Owners`.
     owners: Vec<LaneId>,
-    /// The value that holds at the end of each shard's pieces.
-    ahead_ms: Vec<i64>,
     frozen: ShardSet,
     has_failed: bool,
-    /// This is dropped last, so that the memory is reported until it is free.
-    memory: MemoryReport,
 }
 
 impl Spool {
@@ -91,13 +45,14 @@ impl Spool {
         maxmemory: Option<u64>,
         control: &Arc<Control>,
     ) -> io::Result<Self> {
+        let scratch = Scratch::new(directory, maxmemory, control);
+        let file = PieceFile::create(&scratch, SHARD_COUNT, scratch.store_bytes_max())?;
         Ok(Self {
-            file: ShardFile::new(nameless_file(directory)?, maxmemory),
+            scratch,
+            file,
             owners: Vec::new(),
-            ahead_ms: vec![0; SHARD_COUNT],
             frozen: ShardSet::default(),
             has_failed: false,
-            memory: MemoryReport(Arc::clone(control)),
         })
     }
 
@@ -126,7 +81,6 @@ impl Spool {
             | Record::Advance { .. } => Ok(()),
         };
         self.has_failed |= result.is_err();
-        self.memory.set(self.file.bytes());
         result
     }
 
@@ -177,7 +131,7 @@ impl Spool {
 
     /// Drops the keys of a shard, and all that it knows of other regions.
     fn empty(&mut self, shard: Shard) -> io::Result<()> {
-        if self.file.is_empty(shard) {
+        if self.file.is_empty(shard.index()) {
             return Ok(());
         }
         self.append(shard, 0, &flush_all())?;
@@ -193,8 +147,11 @@ impl Spool {
         for shard in Shard::all() {
             let unknown =
                 || io::Error::other("the shards of a lane that flushed or swapped are unknown");
-            if self.reaches(reach, shard).ok_or_else(unknown)? && !self.file.is_empty(shard) {
-                self.append(shard, self.ahead_ms[shard.index()], effect)?;
+            if self.reaches(reach, shard).ok_or_else(unknown)?
+                && !self.file.is_empty(shard.index())
+                && !self.frozen.has(shard)
+            {
+                self.file.append(shard.index(), None, effect)?;
             }
         }
         Ok(())
@@ -204,14 +161,7 @@ impl Spool {
         if effects.is_empty() || self.frozen.has(shard) {
             return Ok(());
         }
-        if std::mem::replace(&mut self.ahead_ms[shard.index()], ahead_ms) != ahead_ms {
-            self.file.append(shard, &[0; 4])?;
-            self.file.append(shard, &ahead_ms.to_le_bytes())?;
-        }
-        let length =
-            u32::try_from(effects.len()).map_err(|_| io::Error::other("a change exceeds 4 GiB"))?;
-        self.file.append(shard, &length.to_le_bytes())?;
-        self.file.append(shard, effects)
+        self.file.append(shard.index(), Some(ahead_ms), effects)
     }
 
     /// The second pass: writes the frozen shards as an RDB file, and returns the number of keys. It lowers the priority
@@ -222,108 +172,20 @@ impl Spool {
         }
         // On Linux this concerns only the calling thread. A save at the old priority is still correct.
         let _ = rustix::process::setpriority_process(None, NICENESS);
-        let MemoryReport(control) = &self.memory;
-        let (mut writer, mut encoder) = (options.begin(file, self.frozen)?, options.encoder());
-        let buffers_bytes = self.file.bytes() + EXTENT_BYTES + BATCH_BYTES;
-        let report = |bytes| {
-            self.memory.set(buffers_bytes + bytes);
-            control.check()
-        };
-        let (mut clock, mut last_keys) = (Stamp::default(), 0);
-        for shard in self.frozen.iter().filter(|shard| !self.file.is_empty(*shard)) {
-            let (mut store, mut whole) = (scratch_store(shard), Vec::new());
-            self.read(shard, |effects, ahead_ms| {
-                if self.file.len(shard) <= WHOLE_SHARD_BYTES_MAX {
-                    whole.push((effects.to_vec(), ahead_ms));
-                    return Ok(());
-                }
-                replay(&mut store, effects, ahead_ms)?;
-                report(store.memory().total() + effects.len())
-            })?;
-            let mut strings = PlainStrings::with_capacity(last_keys + last_keys / 8);
-            for (effects, ahead_ms) in &whole {
-                strings.note(effects, *ahead_ms).map_err(|_| malformed())?;
-            }
-            for (effects, ahead_ms) in &whole {
-                replay(&mut store, &strings.others(effects).map_err(|_| malformed())?, *ahead_ms)?;
-            }
-            last_keys = strings.noted_keys();
-            // A value is encoded as a whole, so a large one is in memory twice.
-            let memory = store.memory();
-            let whole_bytes: usize = whole.iter().map(|(effects, _)| effects.len()).sum();
-            report(memory.total() + memory.blobs + whole_bytes + strings.bytes())?;
-            encoder.encode_with(&store, &strings, &mut |batch| {
-                control.check().and_then(|()| writer.add(&batch))
-            })?;
-            clock = clock.max(store.clock());
+        let (scratch, pieces) = (&self.scratch, self.file.seal()?);
+        let (mut writer, _batch) =
+            (options.begin(file, self.frozen)?, scratch.charge(scratch.batch_bytes()));
+        let mut emit = |batch: Batch| scratch.check().and_then(|()| writer.add(&batch));
+        let mut replay = Replay::new(scratch, options, &mut emit);
+        for shard in self.frozen.iter() {
+            pieces.get(shard.index(), scratch).map_or(Ok(()), |it| replay.save(shard, it))?;
         }
-        control.check()?;
+        let clock = replay.clock();
+        scratch.check()?;
         writer.finish(clock)
     }
-
-    /// Passes on the effects of a shard a few at a time, with their `ahead_ms`.
-    fn read(
-        &self,
-        shard: Shard,
-        mut take: impl FnMut(&[u8], i64) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut pieces = BufReader::with_capacity(EXTENT_BYTES, self.file.reader(shard));
-        let (mut effects, mut ahead_ms) = (Vec::new(), 0);
-        while !pieces.fill_buf()?.is_empty() {
-            let next_ahead_ms = read_pieces(&mut pieces, &mut effects)?;
-            take(&effects, ahead_ms)?;
-            ahead_ms = next_ahead_ms.unwrap_or(ahead_ms);
-        }
-        Ok(())
-    }
-}
-
-fn scratch_store(shard: Shard) -> Store {
-    let first = shard.number() * SLOTS_PER_SHARD as u16;
-    Store::new(ringlane_store::Options {
-        hash_seed: HashSeed(fastrand::u64(..)),
-        random_seed: fastrand::u64(..),
-        databases: DATABASES_MAX,
-        slots: first..first + SLOTS_PER_SHARD as u16,
-    })
-}
-
-fn replay(store: &mut Store, effects: &[u8], ahead_ms: i64) -> io::Result<()> {
-    let result = store.replay_encoded(effects, ahead_ms);
-    store.free_removed();
-    match result {
-        // A change may concern a key that only a later slice brings.
-        Ok(()) | Err(Misfit::Differs) => Ok(()),
-        Err(Misfit::Malformed) => Err(malformed()),
-        Err(Misfit::OutOfMemory) => Err(io::ErrorKind::OutOfMemory.into()),
-    }
-}
-
-/// Replaces `effects` with those of the next few pieces. Returns the `ahead_ms` of later ones, if it changes.
-fn read_pieces(pieces: &mut impl BufRead, effects: &mut Vec<u8>) -> io::Result<Option<i64>> {
-    effects.clear();
-    while effects.len() < REPLAY_BYTES && !pieces.fill_buf()?.is_empty() {
-        let length = u32::from_le_bytes(read_array(pieces)?) as usize;
-        if length == 0 {
-            return Ok(Some(i64::from_le_bytes(read_array(pieces)?)));
-        }
-        let start = effects.len();
-        effects.try_reserve(length)?;
-        effects.resize(start + length, 0);
-        pieces.read_exact(&mut effects[start..])?;
-    }
-    Ok(None)
-}
-
-fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    from.read_exact(&mut bytes).map(|()| bytes)
 }
 
 fn flush_all() -> Vec<u8> {
     bytes_of(&Effect::Flush { database: None })
-}
-
-fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a change for the snapshot is malformed")
 }

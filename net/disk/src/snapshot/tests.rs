@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ use ringlane_testing::{Client, Origin, Peer};
 
 use super::*;
 use crate::{Host, Stopped, Task};
+
+mod long_values;
 
 const NOW: Now = Now { wall: Millis(1_700_000_000_000), steady: Millis(5000) };
 
@@ -46,6 +48,12 @@ impl Host for Lanes {
     }
     fn now(&self) -> Now {
         NOW
+    }
+    fn maxmemory(&self) -> Option<u64> {
+        Some(1)
+    }
+    fn scratch_bytes(&self) -> Arc<AtomicUsize> {
+        unreachable!("only loading counts its memory there")
     }
     fn owners(&self) -> &Owners {
         unreachable!("only loading needs the owners")
@@ -224,6 +232,11 @@ fn spool_with(control: &Arc<Control>) -> Spool {
     Spool::create(&std::env::temp_dir(), None, control).unwrap()
 }
 
+/// A spool whose scratch stores have about this many bytes.
+fn small_spool(store_bytes: u64) -> Spool {
+    Spool::create(&std::env::temp_dir(), Some(512 * store_bytes), &Arc::default()).unwrap()
+}
+
 fn finish(spool: Spool) -> Store {
     let file = tempfile::tempfile().unwrap();
     let keys = spool.write(&file, &options()).unwrap();
@@ -235,30 +248,33 @@ fn finish(spool: Spool) -> Store {
 #[test]
 fn a_spool_holds_the_state_at_its_end_whatever_changes_meanwhile() {
     for seed in 0..100 {
-        let (mut store, mut spool, mut random) =
-            (new_store(), new_spool(), fastrand::Rng::with_seed(seed));
+        let (mut store, mut random) = (new_store(), fastrand::Rng::with_seed(seed));
+        let mut spool = if seed % 4 == 0 { small_spool(200 + 50 * seed) } else { new_spool() };
         (0..1000).for_each(|_| change(&mut store, &mut random));
-        store.listen(Listener::Replicas, Detail::Changes);
-        for hash_tag in HASH_TAGS {
-            let sync = store.begin_sync(Shard::of(Slot::of(hash_tag.as_bytes())));
-            let mut copied = Copied::Some;
-            while copied == Copied::Some {
-                (0..10).for_each(|_| change(&mut store, &mut random));
-                store.read_encoded_effects(false, |effects| {
-                    spool.push(&Record::Changes { lane: None, ahead_ms: 0, effects }).unwrap();
-                });
-                let part;
-                (copied, part) = store.next_sync_part(sync, 500);
-                spool
-                    .push(&Record::Slice { lane: None, effects: &part[GROUP_HEAD_BYTES..] })
-                    .unwrap();
-            }
-            store.end_sync(sync);
-        }
-        spool.freeze(ShardSet::ALL);
+        copy(&mut store, &mut spool, |store| (0..10).for_each(|_| change(store, &mut random)));
         spool.push(&Record::Empty { shard: None }).unwrap();
         assert!(contents(&finish(spool), false) == contents(&store, false), "seed {seed}");
     }
+}
+
+/// Makes the first pass, with changes between the slices.
+fn copy(store: &mut Store, spool: &mut Spool, mut change: impl FnMut(&mut Store)) {
+    store.listen(Listener::Replicas, Detail::Changes);
+    for hash_tag in HASH_TAGS {
+        let sync = store.begin_sync(Shard::of(Slot::of(hash_tag.as_bytes())));
+        let mut copied = Copied::Some;
+        while copied == Copied::Some {
+            change(store);
+            store.read_encoded_effects(false, |effects| {
+                spool.push(&Record::Changes { lane: None, ahead_ms: 0, effects }).unwrap();
+            });
+            let part;
+            (copied, part) = store.next_sync_part(sync, 500);
+            spool.push(&Record::Slice { lane: None, effects: &part[GROUP_HEAD_BYTES..] }).unwrap();
+        }
+        store.end_sync(sync);
+    }
+    spool.freeze(ShardSet::ALL);
 }
 
 #[test]

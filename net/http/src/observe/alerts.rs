@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ringlane_serve::{AlertState, Phase};
+use ringlane_serve::{AlertState, OriginAlert, Phase};
 use ringlane_settings::AlertSettings;
 
 use crate::observe::measure::Measure::{CertificateExpiry, Growth, Latency, Now, Ratio, Share};
@@ -45,6 +45,17 @@ impl Beyond {
 /// Counts the reports that lanes failed to send, so it can be read while a lane hangs.
 pub const HANGS: &str = "lane_reports_missed";
 
+/// What a firing alert does to the cluster's status.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InStatus {
+    Nothing,
+    /// It is listed. It may last until an operator acts, so it must not hold up programs that wait for a healthy cluster.
+    Warns,
+    Degrades,
+}
+
+use InStatus::{Degrades, Warns};
+
 /// One alert.
 pub struct Alert {
     pub name: &'static str,
@@ -54,6 +65,13 @@ pub struct Alert {
     pub hold_seconds: u64,
     /// What is wrong, in one sentence.
     pub summary: &'static str,
+    in_status: InStatus,
+}
+
+impl Alert {
+    const fn in_status(self, in_status: InStatus) -> Self {
+        Self { in_status, ..self }
+    }
 }
 
 /// A row of the table of alerts.
@@ -64,7 +82,7 @@ const fn row(
     hold_seconds: u64,
     summary: &'static str,
 ) -> Alert {
-    Alert { name, measure, beyond, hold_seconds, summary }
+    Alert { name, measure, beyond, hold_seconds, summary, in_status: InStatus::Nothing }
 }
 
 fn percent(of: u64) -> f64 {
@@ -115,6 +133,14 @@ pub const ALERTS: &[Alert] = &[
         "The mean latency of reading cold values, in seconds, is high."),
     row("certificate", CertificateExpiry, Below(|it| it.certificate_days as f64 * 86_400.0), 0,
         "A TLS certificate expires soon or has expired; the value is the seconds left."),
+    row("origins", Now("origins_failing"), AtLeast(|it| it.origins as f64), 10,
+        "An origin fails or refuses all calls; CLASS ORIGINS gives the cause.").in_status(Degrades),
+    row("outbox", Now("oldest_undelivered_seconds"), AtLeast(|it| it.outbox_seconds as f64), 0,
+        "Writes are piling up for an origin; the value is the seconds for which the oldest has waited.").in_status(Degrades),
+    row("origin-refusals", Now("origin_refused_writes"), AtLeast(|it| it.origin_refusals as f64), 0,
+        "An origin has refused acknowledged writes; CLASS REFUSED lists them, to be retried or discarded.").in_status(Warns),
+    row("dropped-writes", Growth("origin_dropped_writes"), AtLeast(|it| it.dropped_writes as f64), 0,
+        "Acknowledged writes will never reach their origin, because the list of refused writes was full or a flush removed them.").in_status(Warns),
     row("region-links", Now("region_links_down"), AtLeast(|it| it.region_links as f64), 30,
         "Links to other regions are down; REGION STATUS gives the cause."),
     row("region-lag", Now("region_lag_seconds"), AtLeast(|it| it.region_lag_ms as f64 / 1000.0), 60,
@@ -149,6 +175,16 @@ pub struct Alerts {
 }
 
 impl Alerts {
+    /// The firing alerts that the cluster's status lists.
+    pub fn for_status(&self) -> Vec<OriginAlert> {
+        let listed = |(alert, state): (&Alert, &AlertState)| {
+            (alert.in_status != InStatus::Nothing && state.phase == Phase::Firing).then(|| {
+                OriginAlert { state: state.clone(), degrades: alert.in_status == Degrades }
+            })
+        };
+        ALERTS.iter().zip(&self.states).filter_map(listed).collect()
+    }
+
     /// Evaluates the alerts between two readings. Returns those that have started firing or were resolved.
     pub fn step(
         &mut self,

@@ -77,7 +77,7 @@ fn condition(measure: Measure) -> String {
 }
 
 fn write_rule(page: &mut String, alert: &Alert, settings: &AlertSettings) {
-    let Alert { name, measure, beyond, hold_seconds, summary } = alert;
+    let Alert { name, measure, beyond, hold_seconds, summary, .. } = alert;
     let sign = match beyond {
         Beyond::AtLeast(_) => ">=",
         Beyond::Below(_) => "<",

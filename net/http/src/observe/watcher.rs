@@ -1,12 +1,12 @@
 //! Samples the metrics while the server runs. It adds each sample to the history, evaluates the alerts, and reports
 //! those that fire or are resolved.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ringlane_serve::metrics::report::LaneReport;
-use ringlane_serve::{AlertState, Phase};
+use ringlane_serve::metrics::report::{self, CLASS_FIELDS, LaneReport};
+use ringlane_serve::{AlertState, OriginsSample, Phase};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::observe::alerts::{ALERTS, Alerts, HANGS, WINDOW, are_on};
@@ -53,13 +53,20 @@ impl Watcher {
     }
 
     fn note(&mut self, reports: &[LaneReport]) {
-        let live = self.state.live();
+        let state = Arc::clone(&self.state);
+        let live = state.live();
         let series = SERIES.iter().map(|(_, measure)| *measure);
         let measures = series.chain(ALERTS.iter().map(|alert| alert.measure));
-        let facts = self.state.lanes.facts(&self.state.settings, &live, reports);
+        let facts = state.lanes.facts(&state.settings, &live, reports);
         let now = Reading::take(&facts, measures.collect::<Vec<Measure>>());
         self.state.observed.lock().note(self.window.back(), &now);
         self.judge(&now);
+        self.state.lanes.publish_origins_sample(OriginsSample {
+            alerts: self.alerts.for_status(),
+            undelivered_writes: facts.number("undelivered_writes") as u64,
+            undelivered_by_class: undelivered_by_class(reports),
+            refused_writes: facts.number("origin_refused_writes") as u64,
+        });
         if self.window.len() == LOOKS_IN_WINDOW {
             self.window.pop_front();
         }
@@ -91,6 +98,12 @@ impl Watcher {
             }
         }
     }
+}
+
+fn undelivered_by_class(reports: &[LaneReport]) -> BTreeMap<String, u64> {
+    let at = CLASS_FIELDS.iter().position(|it| *it == "undelivered").expect("it is a field");
+    let counts = report::classes(reports).into_iter().map(|(name, numbers)| (name, numbers[at]));
+    counts.filter(|(_, count)| *count > 0).collect()
 }
 
 fn log(alert: &AlertState) {

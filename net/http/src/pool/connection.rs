@@ -163,7 +163,10 @@ impl LaneConnection {
                 begin += length;
                 ends.push(begin);
                 end = ReplyEnd::new();
-            } else if !poll_fn(|context| self.poll_input(context, &mut request, &mut hold)).await? {
+                continue;
+            }
+            hold.wait_for_room().await?;
+            if !poll_fn(|context| self.poll_input(context, &mut request, &mut hold)).await? {
                 break;
             }
         }

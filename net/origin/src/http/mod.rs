@@ -1,15 +1,18 @@
 //! This module sends the requests to an HTTP origin.
 
 mod connector;
+mod freshness;
 mod response;
 mod url;
 
+use std::cell::Cell;
 use std::error::Error;
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderName, HeaderValue};
-use hyper::{HeaderMap, Method, Request, Uri};
+use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use ringlane_serve::{OriginAction, OriginAnswer, OriginJob};
@@ -17,9 +20,10 @@ use ringlane_settings::OriginSettings;
 
 use self::connector::Connector;
 use self::url::UrlTemplate;
-use crate::IDLE_MAX;
 use crate::failure::root_cause;
 
+/// A connection is closed once it has been idle for this long, because a firewall may have dropped it.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The size of a connection's read buffer, which must hold all headers of a response.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const USER_AGENT: &str = concat!("ringlane/", env!("CARGO_PKG_VERSION"));
@@ -29,6 +33,8 @@ pub struct HttpOrigin {
     template: UrlTemplate,
     headers: HeaderMap,
     value_bytes_max: usize,
+    /// The end of the pause for which the origin has last asked, and the status of that response.
+    pause: Cell<Option<(Instant, StatusCode)>>,
 }
 
 impl HttpOrigin {
@@ -49,7 +55,8 @@ impl HttpOrigin {
             .http1_max_buf_size(HEAD_BYTES_MAX)
             .http1_title_case_headers(true)
             .build(connector);
-        Ok(Self { client, template, headers, value_bytes_max: origin.value_bytes_max })
+        let value_bytes_max = origin.value_bytes_max;
+        Ok(Self { client, template, headers, value_bytes_max, pause: Cell::new(None) })
     }
 
     pub async fn call(&self, job: &OriginJob) -> Result<OriginAnswer, String> {
@@ -57,6 +64,12 @@ impl HttpOrigin {
             Ok(url) => url,
             Err(reason) => return Ok(OriginAnswer::Refused(reason)),
         };
+        if let Some((end, status)) = self.pause.get()
+            && Instant::now() < end
+        {
+            let code = status.as_u16();
+            return Err(format!("HTTP status {code}, whose Retry-After has not passed yet"));
+        }
         let mut result = self.client.request(self.request(job, url.clone())).await;
         // A server may close an idle connection just as it is reused. All three methods are idempotent.
         if result.as_ref().is_err_and(is_disconnection) {
@@ -66,6 +79,12 @@ impl HttpOrigin {
             let what = if error.is_connect() { "cannot connect" } else { "invalid answer" };
             format!("{what}: {}", root_cause(&error))
         })?;
+        let status = response.status();
+        if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+            && let Some(pause) = freshness::pause(response.headers(), SystemTime::now())
+        {
+            self.pause.set(self.pause.get().max(Some((Instant::now() + pause, status))));
+        }
         response::answer(&job.action, response, self.value_bytes_max).await
     }
 

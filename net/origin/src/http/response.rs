@@ -1,19 +1,22 @@
 //! This module turns an HTTP response into the answer to a job.
 
+use std::time::SystemTime;
+
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CACHE_CONTROL, CONTENT_ENCODING};
+use hyper::header::CONTENT_ENCODING;
 use hyper::{HeaderMap, Response, StatusCode};
 use ringlane_serve::{OriginAction, OriginAnswer};
 
+use super::freshness::ttl_ms;
 use crate::failure::{root_cause, too_large};
 
 /// A body that is not a value is read up to this size, so that its connection can be reused.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
-/// A value must live long enough for the clients that wait for it to read it.
-const TTL_SECONDS_MIN: u64 = 1;
-const TTL_SECONDS_MAX: u64 = 3650 * 86_400;
+/// The statuses that refuse a call for a reason other than its key or value: credentials and quotas (401, 402, 403, 407), a
+/// route that a proxy has lost (404, 405, 421), and the state of other resources (409, 423, 424).
+const REFUSALS_FOR_NOW: [u16; 10] = [401, 402, 403, 404, 405, 407, 409, 421, 423, 424];
 
 pub async fn answer(
     action: &OriginAction,
@@ -26,11 +29,12 @@ pub async fn answer(
         let _ = read_body(body, DISCARDED_BYTES_MAX).await;
         return answer_without_value(action, head.status);
     }
-    if head.headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+    if is_encoded(&head.headers) {
         return Err("the answer has a Content-Encoding, which is not supported".to_owned());
     }
     let value = read_body(body, value_bytes_max).await?;
-    Ok(OriginAnswer::Loaded { value, ttl_ms: ttl_ms(&head.headers), tags: tags(&head.headers) })
+    let ttl_ms = ttl_ms(&head.headers, SystemTime::now());
+    Ok(OriginAnswer::Loaded { value, ttl_ms, tags: tags(&head.headers) })
 }
 
 fn answer_without_value(action: &OriginAction, status: StatusCode) -> Result<OriginAnswer, String> {
@@ -42,7 +46,8 @@ fn answer_without_value(action: &OriginAction, status: StatusCode) -> Result<Ori
             Ok(OriginAnswer::Delivered)
         }
         (_, 300..=399) => Err(format!("{}; redirects are not followed", reason())),
-        (_, 400..=499) if !matches!(code, 408 | 429) => Ok(OriginAnswer::Refused(reason())),
+        _ if REFUSALS_FOR_NOW.contains(&code) => Ok(OriginAnswer::RefusedForNow(reason())),
+        (_, 400..=499) if !matches!(code, 408 | 425 | 429) => Ok(OriginAnswer::Refused(reason())),
         _ => Err(reason()),
     }
 }
@@ -65,15 +70,12 @@ async fn read_body(mut body: Incoming, bytes_max: usize) -> Result<Bytes, String
     Ok(value.into_boxed_slice().into())
 }
 
-fn ttl_ms(headers: &HeaderMap) -> Option<u64> {
-    let directive = |wanted: &str| {
-        let lines = headers.get_all(CACHE_CONTROL).iter().filter_map(|line| line.to_str().ok());
-        let mut pairs = lines.flat_map(|line| line.split(',')).filter_map(|it| it.split_once('='));
-        let (_, seconds) = pairs.find(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
-        seconds.trim().trim_matches('"').parse::<u64>().ok()
-    };
-    let seconds = directive("s-maxage").or_else(|| directive("max-age"))?;
-    Some(seconds.clamp(TTL_SECONDS_MIN, TTL_SECONDS_MAX) * 1000)
+fn is_encoded(headers: &HeaderMap) -> bool {
+    let lines = headers.get_all(CONTENT_ENCODING).iter();
+    let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    codings
+        .map(<[u8]>::trim_ascii)
+        .any(|it| !it.is_empty() && !it.eq_ignore_ascii_case(b"identity"))
 }
 
 fn tags(headers: &HeaderMap) -> Vec<Vec<u8>> {
@@ -87,25 +89,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ttl_comes_from_cache_control() {
-        for (line, seconds) in [
-            ("public, Max-Age=60", Some(60)),
-            ("max-age=60, s-maxage=\"5\"", Some(5)),
-            ("max-age=0", Some(TTL_SECONDS_MIN)),
-            ("max-age=18446744073709551615", Some(TTL_SECONDS_MAX)),
-            ("max-age=-1", None),
-            ("no-cache", None),
-        ] {
-            let headers = HeaderMap::from_iter([(CACHE_CONTROL, line.parse().unwrap())]);
-            assert_eq!(ttl_ms(&headers), seconds.map(|it| it * 1000), "{line}");
-        }
-    }
-
-    #[test]
-    fn only_permanent_client_errors_refuse_a_write() {
+    fn only_permanent_client_errors_refuse_a_write_for_good() {
         let store = OriginAction::Store(Bytes::new());
         let answer = |code| answer_without_value(&store, StatusCode::from_u16(code).unwrap());
-        for code in [400, 404, 409, 422] {
+        for code in [401, 403, 404, 405, 409] {
+            assert!(matches!(answer(code), Ok(OriginAnswer::RefusedForNow(_))), "{code}");
+        }
+        for code in [400, 410, 413, 422] {
             assert!(matches!(answer(code), Ok(OriginAnswer::Refused(_))), "{code}");
         }
         for code in [101, 307, 408, 429, 500, 999] {

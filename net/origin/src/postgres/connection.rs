@@ -10,15 +10,21 @@ use ringlane_settings::OriginSettings;
 use ringlane_tls::client_config;
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::config::{Host, SslMode, SslNegotiation};
-use tokio_postgres::{AsyncMessage, Client, Config, Connection};
+use tokio_postgres::{AsyncMessage, Client, Config, Connection, Notification};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::handshake::{Handshake, Socket, TlsSocket};
 use super::limited::Limited;
+use super::sqlstate::Cause;
 use super::ssl_options::{Encryption, SslOptions};
 use crate::failure::{one_line, root_cause};
 
 const DEFAULT_PORT: u16 = 5432;
+
+pub struct ConnectError {
+    pub reason: String,
+    pub cause: Cause,
+}
 
 /// The address and credentials of a database, and the limits of connections to it.
 #[derive(Clone)]
@@ -62,19 +68,16 @@ impl Endpoint {
         Ok(Self { config, host, encryption, tls, timeout, value_bytes_max: origin.value_bytes_max })
     }
 
-    pub async fn connect(&self) -> Result<(Client, Driver), String> {
-        let (client, mut driver) = Box::pin(self.negotiate())
-            .await
-            .map_err(|reason| format!("cannot connect: {reason}"))?;
-        // The server would otherwise go on with a statement after its connection has been closed.
-        let limit = format!("SET statement_timeout = {}", self.timeout.as_millis());
-        driver.run(execute(&client, &limit), |_| {}).await?;
-        Ok((client, driver))
+    pub async fn connect(&self) -> Result<(Client, Driver), ConnectError> {
+        Box::pin(self.negotiate()).await.map_err(|ConnectError { reason, cause }| ConnectError {
+            reason: format!("cannot connect: {reason}"),
+            cause,
+        })
     }
 
     /// As in libpq, `allow` and `prefer` try the other kind of connection if the first fails, since `pg_hba.conf` may
     /// accept only one.
-    async fn negotiate(&self) -> Result<(Client, Driver), String> {
+    async fn negotiate(&self) -> Result<(Client, Driver), ConnectError> {
         let mode = match self.encryption {
             Encryption::Never | Encryption::Allowed => SslMode::Disable,
             Encryption::Preferred => SslMode::Prefer,
@@ -83,7 +86,7 @@ impl Endpoint {
         let used_tls = Cell::new(false);
         let first = match self.log_in(mode, &used_tls).await {
             Ok(connected) => return Ok(connected),
-            Err(reason) => reason,
+            Err(error) => error,
         };
         let (mode, how) = match self.encryption {
             Encryption::Allowed => (SslMode::Require, "with"),
@@ -92,7 +95,14 @@ impl Endpoint {
         };
         let result = self.log_in(mode, &used_tls).await;
         result.map_err(|second| {
-            if second == first { first } else { format!("{first}; {how} TLS: {second}") }
+            if second.reason == first.reason {
+                return first;
+            }
+            let cause = if second.cause == first.cause { first.cause } else { Cause::Other };
+            ConnectError {
+                reason: format!("{}; {how} TLS: {}", first.reason, second.reason),
+                cause,
+            }
         })
     }
 
@@ -100,8 +110,10 @@ impl Endpoint {
         &self,
         mode: SslMode,
         used_tls: &Cell<bool>,
-    ) -> Result<(Client, Driver), String> {
-        let socket = self.open_socket().await.map_err(|error| error.to_string())?;
+    ) -> Result<(Client, Driver), ConnectError> {
+        let socket = self.open_socket().await;
+        let socket = socket
+            .map_err(|error| ConnectError { reason: error.to_string(), cause: Cause::Other })?;
         let mut socket = Limited::new(socket, self.value_bytes_max);
         if mode != SslMode::Disable {
             socket.expect_tls_answer();
@@ -109,9 +121,9 @@ impl Endpoint {
         let host = if let Host::Tcp(name) = &self.host { name.as_str() } else { "" };
         let handshake = Handshake { tls: self.tls.clone(), host, has_begun: used_tls };
         let result = self.config.clone().ssl_mode(mode).connect_raw(socket, handshake).await;
-        result
-            .map(|(client, connection)| (client, Driver(connection)))
-            .map_err(|error| describe(&error))
+        result.map(|(client, connection)| (client, Driver(connection))).map_err(|error| {
+            ConnectError { reason: describe(&error), cause: Cause::of(&error).apart_from_data() }
+        })
     }
 
     async fn open_socket(&self) -> io::Result<Socket> {
@@ -135,11 +147,11 @@ impl Endpoint {
 pub struct Driver(Connection<Limited<Socket>, Limited<TlsSocket>>);
 
 impl Driver {
-    /// Runs `work`, which uses the connection's client, and passes on the payloads of notifications meanwhile.
+    /// Runs `work`, which uses the connection's client, and passes on notifications meanwhile.
     pub async fn run<T>(
         &mut self,
         work: impl Future<Output = Result<T, String>>,
-        on_notification: impl Fn(&str),
+        on_notification: impl Fn(&Notification),
     ) -> Result<T, String> {
         tokio::select! {
             biased;
@@ -156,11 +168,11 @@ impl Driver {
     fn poll_closed(
         &mut self,
         context: &mut Context<'_>,
-        on_notification: &dyn Fn(&str),
+        on_notification: &dyn Fn(&Notification),
     ) -> Poll<String> {
         loop {
             match ready!(self.0.poll_message(context)) {
-                Some(Ok(AsyncMessage::Notification(it))) => on_notification(it.payload()),
+                Some(Ok(AsyncMessage::Notification(it))) => on_notification(&it),
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Poll::Ready(describe(&error)),
                 None => return Poll::Ready("connection closed".to_owned()),

@@ -14,6 +14,14 @@ const JSONB_VERSION: u8 = 1;
 /// A parameter of any type. The server parses it as it would a literal, except that `bytea` takes the bytes unchanged.
 pub struct Parameter<'a>(pub Option<&'a [u8]>);
 
+impl Parameter<'_> {
+    /// Whether it matters that the type is known. As text, `bytea` takes other ASCII bytes unchanged too.
+    pub fn depends_on_type(&self) -> bool {
+        self.0
+            .is_some_and(|bytes| !bytes.is_ascii() || bytes.contains(&0) || bytes.contains(&b'\\'))
+    }
+}
+
 /// The driver logs parameters at the debug level, and values do not belong in the log.
 impl fmt::Debug for Parameter<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -52,6 +52,7 @@ impl Connection {
                     self.received.0.push(command);
                     start += consumed;
                 }
+                Ok(Step::Discarded { .. }) => unreachable!("nothing was discarded"),
                 Ok(Step::Empty { consumed }) => {
                     assert!(self.parser.is_idle());
                     assert_eq!((args.len(), blobs.len()), (args_before, blobs_before));
@@ -293,7 +294,7 @@ fn a_large_value_in_small_pieces_costs_linear_time_and_little_memory() {
                 buffer.drain(..consumed);
             }
             Step::Command { consumed } => assert_eq!(consumed, buffer.len()),
-            Step::Empty { .. } => unreachable!("the command has arguments"),
+            Step::Empty { .. } | Step::Discarded { .. } => unreachable!("it is a command"),
         }
         // Doubling, from 64 KiB: what has come decides, not what was announced.
         assert!(parser.pending_bytes() <= 2 * seen + (64 << 10) + 1024);
@@ -487,5 +488,31 @@ fn a_known_opening_changes_nothing() {
             let first = &whole[..cut];
             assert_eq!(parse(Some(opening), first, whole), parse(None, first, whole), "{cut}");
         }
+    }
+}
+
+#[test]
+fn a_command_that_is_discarded_at_any_byte_keeps_no_memory_and_spares_the_next() {
+    let limits = Limits { blob_bytes_min: 12, ..Limits::authenticated(1000) };
+    let first =
+        b"*5\r\n$4\r\nMSET\r\n$0\r\n\r\n$14\r\n*1\r\n$4\r\nPING\r\n\r\n$1\r\nk\r\n$3\r\nabc\r\n";
+    let all = [&first[..], b"*1\r\n$4\r\nTIME\r\n"].concat();
+    for (cut, piece_bytes) in (4..first.len()).flat_map(|cut| [(cut, 1), (cut, all.len())]) {
+        let (mut parser, mut args, mut blobs) = (Parser::new(), Vec::new(), Vec::new());
+        let mut from =
+            parser.parse(&all[..cut], &limits, &mut args, &mut blobs).unwrap().consumed();
+        assert!(parser.discard() && !parser.discard(), "at {cut}");
+        for until in (cut..).step_by(piece_bytes).map(|it| it.min(all.len())) {
+            assert!(parser.pending_bytes() <= size_of::<Spill>(), "at {cut}");
+            let step = parser.parse(&all[from..until], &limits, &mut args, &mut blobs).unwrap();
+            from += step.consumed();
+            if !matches!(step, Step::Incomplete { .. }) {
+                assert!(matches!(step, Step::Discarded { .. }), "{step:?} at {cut}");
+                break;
+            }
+        }
+        assert!(from == first.len() && args.is_empty() && blobs.is_empty() && !parser.discard());
+        let step = parser.parse(&all[from..], &limits, &mut args, &mut blobs);
+        assert_eq!(step, Ok(Step::Command { consumed: all.len() - from }));
     }
 }

@@ -1,6 +1,6 @@
 //! This module implements CLASS.
 
-use ringlane_command::caching::no_such_class;
+use ringlane_command::caching::{NOT_UPGRADED, no_such_class};
 use ringlane_command::{Args, CommandError, Reply};
 use ringlane_settings::{OriginKind, OriginSettings};
 use ringlane_store::{Class, CompressedSizes, WriteMode};
@@ -13,6 +13,7 @@ use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answers, Question, reports};
+use crate::message::origins::OriginState;
 use crate::metrics::report::{self, CLASS_FIELDS};
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -30,6 +31,9 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let words =
         words.map_err(|_| refusal("the name, prefix and options of a class must be UTF-8"))?;
     let class = Class::parse(&words).map_err(|reason| refusal(&reason))?;
+    if class.protocol() > 3 && state.nodes.as_ref().is_some_and(|it| !it.speaks(class.protocol())) {
+        return Err(NOT_UPGRADED);
+    }
     if let Some(name) = &class.origin {
         check_origin(&state.settings.start().origins, name, class.write)?;
     }
@@ -109,7 +113,7 @@ fn origins(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
         for origin in &shared.origins {
             let health = origin.health().clone();
             let numbers = [
-                ("healthy", u64::from(!health.is_failing)),
+                ("healthy", u64::from(health.state() == OriginState::Healthy)),
                 ("calls", health.calls),
                 ("failures", health.failures),
                 ("refusals", health.refusals),

@@ -9,8 +9,9 @@ use crate::execute::served::{Served, Step, Subcommand, ok};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::memory::account::{Account, ratio};
+use crate::memory::figures::{Figures, ratio};
 use crate::message::ask::{Answers, Question, reports};
+use crate::metrics::consumers::Consumer;
 use crate::metrics::process;
 use crate::metrics::report::LaneReport;
 
@@ -42,37 +43,37 @@ fn purge(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
 }
 
 /// One value of `MEMORY STATS`.
-enum Figure {
+enum Field {
     Bytes(usize),
     Share(f64),
 }
 
-/// The fields of `MEMORY STATS`: those of Redis that have a meaning here, then the stores' own.
-fn figures(account: &Account, reports: &[LaneReport]) -> Vec<(&'static str, Figure)> {
-    use Figure::{Bytes, Share};
+/// The fields of `MEMORY STATS`: those of Redis that have a meaning here, the stores' own, and the consumers.
+fn fields(figures: &Figures, reports: &[LaneReport]) -> Vec<(&'static str, Field)> {
+    use Field::{Bytes, Share};
     let sum = |of: fn(&LaneReport) -> usize| Bytes(reports.iter().map(of).sum());
-    let usage = &account.allocator;
-    let keys = usize::try_from(account.keys).unwrap_or(usize::MAX);
-    vec![
-        ("peak.allocated", Bytes(account.peak())),
-        ("total.allocated", Bytes(account.used)),
-        ("startup.allocated", Bytes(account.startup)),
+    let usage = &figures.allocator;
+    let keys = usize::try_from(figures.keys).unwrap_or(usize::MAX);
+    let mut fields = vec![
+        ("peak.allocated", Bytes(figures.peak())),
+        ("total.allocated", Bytes(figures.used)),
+        ("startup.allocated", Bytes(figures.startup)),
         ("replication.backlog", Bytes(0)),
         ("clients.slaves", Bytes(0)),
-        ("clients.normal", Bytes(account.clients)),
+        ("clients.normal", Bytes(figures.clients)),
         ("cluster.links", Bytes(0)),
         ("aof.buffer", Bytes(0)),
         ("lua.caches", Bytes(0)),
         ("functions.caches", Bytes(0)),
-        ("overhead.total", Bytes(account.overhead())),
+        ("overhead.total", Bytes(figures.overhead())),
         ("keys.count", Bytes(keys)),
         (
             "keys.bytes-per-key",
-            Bytes((account.dataset + account.tables).checked_div(keys).unwrap_or(0)),
+            Bytes((figures.dataset + figures.tables).checked_div(keys).unwrap_or(0)),
         ),
-        ("dataset.bytes", Bytes(account.dataset)),
-        ("dataset.percentage", Share(account.dataset_percentage())),
-        ("peak.percentage", Share(100.0 * ratio(account.used, account.peak()))),
+        ("dataset.bytes", Bytes(figures.dataset)),
+        ("dataset.percentage", Share(figures.dataset_percentage())),
+        ("peak.percentage", Share(100.0 * ratio(figures.used, figures.peak()))),
         ("allocator.allocated", Bytes(usage.allocated)),
         ("allocator.active", Bytes(usage.active)),
         ("allocator.resident", Bytes(usage.resident)),
@@ -80,9 +81,9 @@ fn figures(account: &Account, reports: &[LaneReport]) -> Vec<(&'static str, Figu
         ("allocator-fragmentation.bytes", Bytes(usage.active.saturating_sub(usage.allocated))),
         ("allocator-rss.ratio", Share(ratio(usage.resident, usage.active))),
         ("allocator-rss.bytes", Bytes(usage.resident.saturating_sub(usage.active))),
-        ("rss", Bytes(account.resident.now)),
-        ("fragmentation", Share(account.fragmentation())),
-        ("fragmentation.bytes", Bytes(account.resident.now.saturating_sub(account.used))),
+        ("rss", Bytes(figures.resident.now)),
+        ("fragmentation", Share(figures.fragmentation())),
+        ("fragmentation.bytes", Bytes(figures.resident.now.saturating_sub(figures.used))),
         ("slab.resident", sum(|it| it.memory.slab_resident)),
         ("slab.ahead", sum(|it| it.memory.slab_ahead)),
         ("slab.live", sum(|it| it.memory.slab_live)),
@@ -91,18 +92,20 @@ fn figures(account: &Account, reports: &[LaneReport]) -> Vec<(&'static str, Figu
         ("ghosts", sum(|it| it.memory.ghosts)),
         ("wheel", sum(|it| it.memory.wheel)),
         ("fixed", sum(|it| it.memory.fixed)),
-    ]
+    ];
+    fields.extend(Consumer::ALL.iter().map(|it| (it.name(), Bytes(figures.breakdown[*it]))));
+    fields
 }
 
 fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
-    let figures = figures(&Account::new(&state.shared, &state.live, &reports), &reports);
-    reply.map(figures.len());
-    for (name, figure) in figures {
+    let fields = fields(&Figures::new(&state.shared, &state.live, &reports), &reports);
+    reply.map(fields.len());
+    for (name, field) in fields {
         reply.bulk(name.as_bytes());
-        match figure {
-            Figure::Bytes(bytes) => reply.integer(bytes as i64),
-            Figure::Share(share) => reply.double(share),
+        match field {
+            Field::Bytes(bytes) => reply.integer(bytes as i64),
+            Field::Share(share) => reply.double(share),
         }
     }
 }
@@ -110,33 +113,33 @@ fn finish_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespRep
 fn finish_doctor(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
     let refused = reports.iter().map(|report| report.refused_writes).sum();
-    reply.verbatim(&diagnosis(&Account::new(&state.shared, &state.live, &reports), refused));
+    reply.verbatim(&diagnosis(&Figures::new(&state.shared, &state.live, &reports), refused));
 }
 
-/// Describes the memory problems in the account, if there are any. `refused` counts writes
+/// Describes the memory problems in the figures, if there are any. `refused` counts writes
 /// that were refused for want of memory.
-fn diagnosis(account: &Account, refused: u64) -> String {
+fn diagnosis(figures: &Figures, refused: u64) -> String {
     /// Bytes in use below which there is too little to judge by.
     const USED_MIN: usize = 5 << 20;
     const FRAGMENTATION_MAX: f64 = 1.4;
     const CLIENTS_SHARE_MAX: f64 = 0.25;
     let mut findings = Vec::new();
-    if account.used < USED_MIN {
+    if figures.used < USED_MIN {
         return "Too little memory is in use for a diagnosis.\n".to_owned();
     }
-    if account.limit > 0 && account.resident.now as f64 > 1.05 * account.limit as f64 {
+    if figures.limit > 0 && figures.resident.now as f64 > 1.05 * figures.limit as f64 {
         findings.push(
-            "More memory is resident than maxmemory allows. Check used_memory_overhead in INFO, \
-             and reduce the number of clients or the size of their pipelines.",
+            "More memory is resident than maxmemory allows. The resident_* fields of INFO memory \
+             show what takes it.",
         );
     }
-    if account.fragmentation() > FRAGMENTATION_MAX {
+    if figures.fragmentation() > FRAGMENTATION_MAX {
         findings.push(
             "Much of the resident memory is unused. It returns to the system within seconds, or \
              at once with MEMORY PURGE. If it stays, changing value sizes are fragmenting memory.",
         );
     }
-    if ratio(account.clients, account.used) > CLIENTS_SHARE_MAX {
+    if ratio(figures.clients, figures.used) > CLIENTS_SHARE_MAX {
         findings.push(
             "Client buffers take a large share of the memory. Find the clients with CLIENT LIST \
              (tot-mem), and limit them with client-output-buffer-limit.",
@@ -156,9 +159,9 @@ fn diagnosis(account: &Account, refused: u64) -> String {
 
 fn finish_malloc_stats(state: &mut LaneState, answers: Answers<'_>, reply: &mut RespReply<'_>) {
     let reports = reports(answers.by_lane);
-    let account = Account::new(&state.shared, &state.live, &reports);
+    let figures = Figures::new(&state.shared, &state.live, &reports);
     let name = process::allocator().map_or("unknown", |allocator| allocator.name);
-    let usage = account.allocator;
+    let usage = figures.allocator;
     let mut text = format!(
         "allocator {name}: allocated {} active {} resident {}\n",
         usage.allocated, usage.active, usage.resident
@@ -192,23 +195,23 @@ mod tests {
 
     #[test]
     fn the_doctor_reports_memory_problems() {
-        let fine = Account {
+        let fine = Figures {
             used: 100 << 20,
             resident: Resident { now: 110 << 20, peak: 0 },
             limit: 200 << 20,
-            ..Account::default()
+            ..Figures::default()
         };
         assert_eq!(diagnosis(&fine, 0), "No memory problems were found.\n");
         assert!(
-            diagnosis(&Account { used: 1300, ..Account::default() }, 0)
+            diagnosis(&Figures { used: 1300, ..Figures::default() }, 0)
                 .starts_with("Too little memory")
         );
-        let over = Account { limit: 50 << 20, clients: 60 << 20, ..fine };
+        let over = Figures { limit: 50 << 20, clients: 60 << 20, ..fine };
         let text = diagnosis(&over, 3);
         for part in ["maxmemory allows", "Client buffers", "Writes were refused"] {
             assert!(text.contains(part), "{part} in {text}");
         }
-        let loose = Account { resident: Resident { now: 150 << 20, peak: 0 }, ..fine };
+        let loose = Figures { resident: Resident { now: 150 << 20, peak: 0 }, ..fine };
         assert!(diagnosis(&loose, 0).contains("MEMORY PURGE"));
     }
 }

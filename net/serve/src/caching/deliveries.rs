@@ -1,10 +1,13 @@
-//! This file decides when each write in this lane's outboxes is sent to its origin. It holds keys only; the values stay in
-//! the store. A key has at most one call in progress.
+//! This file decides when each write in this lane's outboxes is sent to its origin. The values stay in the store, apart from
+//! those in a key's `History`. A key has at most one call in progress.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlane_base::Millis;
+
+use crate::caching::history::History;
 
 /// A write-behind waits this long, so that later writes of its key replace it.
 pub const DELAY_MS: u64 = 1000;
@@ -14,7 +17,10 @@ const PAUSE_MS_MIN: u64 = 250;
 const PAUSE_MS_MAX: u64 = 30_000;
 
 /// The memory of a write besides its key and value, here and in its outbox.
-const OVERHEAD_BYTES: usize = 192;
+const OVERHEAD_BYTES: usize = 256;
+
+/// The precision of the age of a write.
+const AGE_STEP_MS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Write {
@@ -29,6 +35,9 @@ struct Delivery {
     /// None while a call is in progress.
     due: Option<Millis>,
     pause_ms: u64,
+    /// Since when the origin has been behind, in steps of `AGE_STEP_MS`.
+    since: u64,
+    history: History,
 }
 
 #[derive(Default)]
@@ -50,6 +59,11 @@ struct Flushed {
 pub enum Then {
     Forget,
     SendAt(Millis),
+    /// The origin has taken a write, and a newer one is sent at this time.
+    SendNewerAt {
+        due: Millis,
+        now: Millis,
+    },
     PauseFrom(Millis),
 }
 
@@ -58,6 +72,8 @@ pub struct Deliveries {
     by_key: BTreeMap<Arc<[u8]>, Delivery>,
     by_origin: BTreeMap<usize, Queue>,
     by_prefix: BTreeMap<Box<[u8]>, usize>,
+    /// The number of writes with each `Delivery::since`.
+    by_age: BTreeMap<u64, usize>,
     /// Each new write frees one of these, so flushes do not add to the number of writes in memory.
     flushed: Vec<Flushed>,
     is_hurried: bool,
@@ -77,11 +93,38 @@ impl Deliveries {
         self.by_origin.get(&origin).map_or(0, |queue| queue.bytes)
     }
 
+    /// For how long this lane has had its oldest write.
+    pub fn oldest_age_ms(&self, now: Millis) -> u64 {
+        let oldest = self.by_age.first_key_value();
+        oldest.map_or(0, |(since, _)| (now.0 / AGE_STEP_MS).saturating_sub(*since) * AGE_STEP_MS)
+    }
+
+    pub(super) fn history(&self, key: &[u8]) -> Option<&History> {
+        self.by_key.get(key).map(|delivery| &delivery.history)
+    }
+
+    /// Returns None if the key has no write.
+    pub(super) fn edit_history<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut History) -> R,
+    ) -> Option<R> {
+        let Delivery { write, history, .. } = self.by_key.get_mut(key)?;
+        let queue = self.by_origin.get_mut(&write.origin)?;
+        queue.bytes -= history.bytes();
+        let result = edit(history);
+        queue.bytes += history.bytes();
+        Some(result)
+    }
+
     /// Notes a write, which replaces the key's previous one and is sent no later than that.
-    pub fn add(&mut self, key: &[u8], write: Write, due: Millis) {
+    pub fn add(&mut self, key: &[u8], write: Write, due: Millis, now: Millis) {
         self.free_one();
         let delivery = match self.remove(key) {
-            None => Delivery { write, due: Some(due), pause_ms: 0 },
+            None => {
+                let (since, history) = (now.0 / AGE_STEP_MS, History::default());
+                Delivery { write, due: Some(due), pause_ms: 0, since, history }
+            }
             Some(old) => Delivery { write, due: old.due.map(|it| it.min(due)), ..old },
         };
         self.insert(key, delivery);
@@ -108,6 +151,10 @@ impl Deliveries {
         match then {
             Then::Forget => {}
             Then::SendAt(due) => self.insert(key, Delivery { due: Some(due), pause_ms: 0, ..old }),
+            Then::SendNewerAt { due, now } => {
+                let since = now.0 / AGE_STEP_MS;
+                self.insert(key, Delivery { due: Some(due), pause_ms: 0, since, ..old });
+            }
             Then::PauseFrom(now) => {
                 self.insert(key, Delivery { due: Some(now.plus(pause_ms)), pause_ms, ..old });
             }
@@ -162,7 +209,8 @@ impl Deliveries {
     fn insert(&mut self, key: &[u8], delivery: Delivery) {
         let (key, write): (Arc<[u8]>, _) = (key.into(), delivery.write);
         let queue = self.by_origin.entry(write.origin).or_default();
-        queue.bytes += bytes_of(&key, write);
+        queue.bytes += bytes_of(&key, &delivery);
+        *self.by_age.entry(delivery.since).or_default() += 1;
         queue.calls.extend(delivery.due.is_none().then(|| Arc::clone(&key)));
         queue.due.extend(delivery.due.map(|due| (due, Arc::clone(&key))));
         *self.by_prefix.entry(key[..write.prefix_bytes].into()).or_default() += 1;
@@ -172,24 +220,27 @@ impl Deliveries {
     fn remove(&mut self, key: &[u8]) -> Option<Delivery> {
         let (shared, delivery) = self.by_key.remove_entry(key)?;
         let queue = self.by_origin.get_mut(&delivery.write.origin)?;
-        queue.bytes -= bytes_of(key, delivery.write);
+        queue.bytes -= bytes_of(key, &delivery);
         if let Some(due) = delivery.due {
             queue.due.remove(&(due, shared));
         } else {
             queue.calls.remove(key);
         }
-        let prefix = &key[..delivery.write.prefix_bytes];
-        let count = self.by_prefix.get_mut(prefix)?;
-        *count -= 1;
-        if *count == 0 {
-            self.by_prefix.remove(prefix);
-        }
+        count_down(&mut self.by_prefix, &key[..delivery.write.prefix_bytes]);
+        count_down(&mut self.by_age, &delivery.since);
         Some(delivery)
     }
 }
 
-fn bytes_of(key: &[u8], write: Write) -> usize {
-    2 * key.len() + write.value_bytes + OVERHEAD_BYTES
+fn count_down<K: Ord + Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap<K, usize>, key: &Q) {
+    match counts.get_mut(key) {
+        Some(count @ 2..) => *count -= 1,
+        Some(_) | None => _ = counts.remove(key),
+    }
+}
+
+fn bytes_of(key: &[u8], delivery: &Delivery) -> usize {
+    2 * key.len() + delivery.write.value_bytes + delivery.history.bytes() + OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -201,12 +252,12 @@ mod tests {
     #[test]
     fn a_key_has_one_call_at_a_time_and_an_origin_a_limited_number() {
         let mut deliveries = Deliveries::default();
-        deliveries.add(b"ka", WRITE, Millis(5));
+        deliveries.add(b"ka", WRITE, Millis(5), Millis(0));
         assert!(deliveries.begin_call(0, 2, Millis(4)).is_none());
         assert!(deliveries.begin_call(0, 2, Millis(5)).is_some());
-        deliveries.add(b"ka", WRITE, Millis(0));
+        deliveries.add(b"ka", WRITE, Millis(0), Millis(0));
         assert!(deliveries.begin_call(0, 2, Millis(5)).is_none());
-        deliveries.add(b"kb", WRITE, Millis(0));
+        deliveries.add(b"kb", WRITE, Millis(0), Millis(0));
         assert!(deliveries.begin_call(0, 1, Millis(5)).is_none());
         assert_eq!(deliveries.count_of("k"), 2);
         deliveries.clear();
@@ -219,7 +270,8 @@ mod tests {
     fn flushed_writes_are_freed_one_at_a_time_and_do_not_pile_up() {
         let mut deliveries = Deliveries::default();
         for _ in 0..3 {
-            (0..100).for_each(|number| deliveries.add(&[b'k', number], WRITE, Millis(0)));
+            (0..100)
+                .for_each(|number| deliveries.add(&[b'k', number], WRITE, Millis(0), Millis(0)));
             deliveries.clear();
             assert_eq!((deliveries.count(), deliveries.bytes_for(0)), (0, 0));
             assert!(deliveries.begin_call(0, 1, Millis(0)).is_none());
@@ -232,9 +284,21 @@ mod tests {
     }
 
     #[test]
+    fn the_age_counts_from_the_first_write_that_the_origin_lacks() {
+        let mut deliveries = Deliveries::default();
+        deliveries.add(b"k", WRITE, Millis(0), Millis(1000));
+        deliveries.add(b"k", WRITE, Millis(0), Millis(4000));
+        assert_eq!(deliveries.oldest_age_ms(Millis(9000)), 8000);
+        deliveries.end_call(b"k", Then::SendNewerAt { due: Millis(0), now: Millis(7000) });
+        assert_eq!(deliveries.oldest_age_ms(Millis(9000)), 2000);
+        deliveries.end_call(b"k", Then::Forget);
+        assert_eq!(deliveries.oldest_age_ms(Millis(9000)), 0);
+    }
+
+    #[test]
     fn pauses_double_up_to_their_limit() {
         let (mut deliveries, mut now) = (Deliveries::default(), Millis(0));
-        deliveries.add(b"k", WRITE, now);
+        deliveries.add(b"k", WRITE, now, Millis(0));
         for pause in [250, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000] {
             assert!(deliveries.begin_call(0, 1, now).is_some());
             deliveries.end_call(b"k", Then::PauseFrom(now));

@@ -16,6 +16,8 @@ use ringlane_store::regions::{
 };
 use ringlane_store::{Invalidated, OwnedKey, PatternWalk, Store};
 
+use crate::caching::refused_job::RefusedWalk;
+use crate::caching::refused_writes::RefusedWrites;
 use crate::message::parcel::Parcel;
 use crate::message::slots::SlotSet;
 
@@ -50,6 +52,7 @@ pub struct Running {
     announcement: Option<Announcement>,
     is_announcing: bool,
     round: RoundJob,
+    pub(super) refused: RefusedWalk,
 }
 
 impl Running {
@@ -59,8 +62,14 @@ impl Running {
     }
 
     /// Does a bounded step of the store's part.
-    pub fn step(&mut self, store: &mut Store, locked: &SlotSet) -> JobProgress {
+    pub fn step(
+        &mut self,
+        store: &mut Store,
+        locked: &SlotSet,
+        list: &RefusedWrites,
+    ) -> JobProgress {
         match &self.job {
+            Job::Refused(job) => return self.refused.step(job, list, store, locked),
             Job::Tags(_) | Job::Classes { .. } if self.tags_done == 0 && store.is_marking() => {
                 return JobProgress::Waits;
             }
@@ -167,6 +176,7 @@ impl Running {
             Job::Tags(_) => None,
             Job::Pattern(_) => Some(self.walk.removed as i64),
             Job::Classes { count, .. } => count,
+            Job::Refused(_) => Some(self.refused.changed()),
             Job::Round(_) => self.round.reply().map(|it| it.0),
         }
     }
@@ -194,7 +204,7 @@ pub fn announcement(
             }
             Ok(store.announcement([target]))
         }
-        Job::Classes { .. } | Job::Round(_) => Ok(None),
+        Job::Classes { .. } | Job::Round(_) | Job::Refused(_) => Ok(None),
     }
 }
 
@@ -236,6 +246,7 @@ impl Jobs {
             announcement,
             is_announcing: false,
             round: RoundJob::default(),
+            refused: RefusedWalk::default(),
         });
     }
 

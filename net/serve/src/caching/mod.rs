@@ -9,6 +9,9 @@
 //! | `class_changes.rs` | changes of classes that wait for the Raft log |
 //! | `shares.rs` | the classes that are over their shares of memory |
 //! | `deliveries.rs` | when each write in an outbox is sent to its origin |
+//! | `history.rs` | the writes of a key that newer ones have replaced in its outbox |
+//! | `held_calls.rs` | writes that are sent once the replicas and the journal have them |
+//! | `refused_writes.rs`, `refused_job.rs` | the list of refused writes, and the commands on it |
 //! | `write_waits.rs` | replies that wait for a write-through |
 //! | `hot_copies.rs` | the copies that the lane holds of other lanes' hot keys |
 //! | `adapter/` | drives the parts in each turn and each tick |
@@ -16,9 +19,13 @@
 pub mod adapter;
 pub mod class_changes;
 mod deliveries;
+mod held_calls;
+mod history;
 pub mod hot_copies;
 pub mod jobs;
 pub mod policy;
+mod refused_job;
+mod refused_writes;
 mod shares;
 pub mod state;
-mod write_waits;
+pub mod write_waits;

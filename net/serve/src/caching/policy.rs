@@ -53,7 +53,7 @@ pub fn is_scattered(
     database: Database,
 ) -> bool {
     let loads = || {
-        classes.uses(ClassUses::FILLS)
+        classes.uses(ClassUses::LOADS)
             && spec.flags.contains(Flags::AWAITS_FILL)
             && classes_of(classes, spec, args).any(|class| class.origin.is_some())
     };
@@ -61,6 +61,18 @@ pub fn is_scattered(
         && (spec.flags.contains(Flags::INVALIDATES)
             || loads()
             || writes_through(classes, spec, args, database))
+}
+
+/// Whether the command is GET or MGET, which a class may make wait.
+#[inline]
+pub fn is_plain_read(spec: &CommandSpec) -> bool {
+    spec.flags.contains(Flags::AWAITS_FILL) && !spec.flags.contains(Flags::NO_MULTI)
+}
+
+/// Whether the command is GET.
+#[inline]
+pub fn may_take_lease(spec: &CommandSpec) -> bool {
+    is_plain_read(spec) && spec.keys == Keys::First
 }
 
 /// The bit of a slot in the masks of a connection.
@@ -120,7 +132,7 @@ pub fn overtakes_read(
         return true;
     }
     let loading_slots = &mut reads.loading;
-    if !classes.uses(ClassUses::FILLS) {
+    if !classes.uses(ClassUses::LOADS) {
         return false;
     }
     if !is_owed {
@@ -130,7 +142,7 @@ pub fn overtakes_read(
     let mut bits = keys
         .filter(|key| classes.find(key).is_some_and(|it| it.1.origin.is_some()))
         .map(|key| bit_of(Slot::of(key)));
-    if spec.flags.contains(Flags::AWAITS_FILL) && !spec.flags.contains(Flags::NO_MULTI) {
+    if is_plain_read(spec) {
         bits.for_each(|bit| *loading_slots |= bit);
         return false;
     }

@@ -8,15 +8,19 @@ use ringlane_store::{OwnedKey, Store};
 
 use crate::caching::class_changes::ClassChanges;
 use crate::caching::deliveries::Deliveries;
+use crate::caching::held_calls::HeldCalls;
 use crate::caching::hot_copies::HotCopies;
 use crate::caching::jobs::Jobs;
+use crate::caching::refused_writes::RefusedWrites;
 use crate::caching::shares::Shares;
 use crate::caching::write_waits::WriteWaits;
+use crate::message::disk::Position;
 use crate::message::origins::{OriginAnswer, OriginJob};
 
 /// Something that needs the slot of its key to be free.
 pub(super) enum Task {
     Queued(OwnedKey),
+    Refused(OwnedKey),
     Answered(Box<(OriginJob, OriginAnswer)>),
 }
 
@@ -25,6 +29,8 @@ pub struct Caching {
     pub(super) jobs: Jobs,
     pub(super) class_changes: ClassChanges,
     pub(super) deliveries: Deliveries,
+    pub(super) held_calls: HeldCalls,
+    pub(super) refused_writes: RefusedWrites,
     pub(super) write_waits: WriteWaits,
     pub(super) hot_copies: HotCopies,
     /// The queues of the origins bound the answers, and `outbox-max` the writes.
@@ -50,6 +56,7 @@ impl Caching {
             && self.class_changes.is_empty()
             && self.tasks.is_empty()
             && self.deliveries.count() == 0
+            && self.refused_writes.is_idle()
     }
 
     /// Whether no work waits for a time or a reply.
@@ -80,6 +87,21 @@ impl Caching {
 
     pub fn deliveries(&self) -> &Deliveries {
         &self.deliveries
+    }
+
+    pub fn refused_writes(&self) -> &RefusedWrites {
+        &self.refused_writes
+    }
+
+    /// Takes any answer to `Stream::confirm`.
+    pub fn on_stream_confirmed(&mut self, id: u64, is_kept: bool) {
+        self.is_due |= self.held_calls.on_stream_confirmed(id, is_kept);
+    }
+
+    /// See `HeldCalls::on_journal`. Returns whether a write still waits for the journal.
+    pub fn on_journal(&mut self, passed: Position, safe: Option<Position>) -> bool {
+        self.is_due |= self.held_calls.on_journal(passed, safe);
+        self.held_calls.awaits_journal()
     }
 
     /// Takes the lanes' reply to `REGION INVALIDATE`, for which jobs may be waiting.

@@ -8,6 +8,7 @@ use ringlane_command::{CommandSpec, Flags, Run};
 
 use crate::caching::policy::LateReads;
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
+use crate::clients::long_reads::LongReads;
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
 use crate::clients::waits::{Lists, WaitsFor};
@@ -21,9 +22,15 @@ use crate::pubsub::subscriptions::Subscriptions;
 use crate::rule::{self, Rule};
 use crate::threshold::Threshold;
 use crate::tracking::client::Tracking;
+use crate::wait::held_leases::HeldLeases;
 
 /// Replies a connection may wait for from other lanes; then its input waits.
 pub const PLACES_MAX: Threshold = Threshold::new(4096, 6);
+/// Nor does it wait for more than this at the length of its last reply, unless it waits for only a few.
+const OWED_BYTES_MAX: usize = 2 << 20;
+const PLACES_MIN: usize = 16;
+/// The length that is assumed before the first reply.
+const FIRST_REPLY_BYTES: usize = 2 << 10;
 /// Output that may wait before the connection's requests wait too: see `output_pause_bytes`.
 const OUTPUT_PAUSE_BYTES: Threshold = Threshold::new(1 << 20, 200);
 /// `OUTPUT_PAUSE_BYTES` where buffers of all connections take much of `maxmemory`. The newest reply
@@ -87,6 +94,9 @@ pub struct Connection {
     /// Buffers were short when the connection was last counted: little output may wait.
     pub thrifty: bool,
     pub window: Window,
+    pub long_reads: LongReads,
+    /// The length of the last reply that came from another lane.
+    pub reply_bytes: usize,
     /// Bytes of large arguments that were sent to other lanes since the last time when no reply was
     /// owed.
     pub forwarded: usize,
@@ -94,6 +104,7 @@ pub struct Connection {
     pub busy_slots: u64,
     /// The reads that later writes wait for.
     pub late_reads: LateReads,
+    pub leases: HeldLeases,
     /// Set while a command that may wait for keys is under way: the number of its reply's place,
     /// and the lane where it waits.
     pub blocked: Option<(u32, ringlane_base::LaneId)>,
@@ -142,9 +153,12 @@ impl Connection {
             counted: Footprint::default(),
             thrifty: false,
             window: Window::UNLIMITED,
+            long_reads: LongReads::default(),
+            reply_bytes: FIRST_REPLY_BYTES,
             forwarded: 0,
             busy_slots: 0,
             late_reads: LateReads::default(),
+            leases: HeldLeases::default(),
             blocked: None,
             leaving_for: None,
             above_soft_since_ms: None,
@@ -260,6 +274,9 @@ impl Connection {
     /// Whether so much input waits for its turn that no more is to be read. An unfinished command
     /// does not count: the parser needs more to go on.
     pub fn input_is_full(&self) -> bool {
+        if self.waits_for.contains(WaitsFor::MEMORY) {
+            return true;
+        }
         if self.thrifty && self.waits_for_its_reader() {
             return !self.input.is_empty();
         }
@@ -383,9 +400,33 @@ impl Connection {
             || self.waits_for_its_reader()
     }
 
+    /// Limits the replies that it waits for from the time when values may be cold or long and compressed.
+    #[inline]
+    pub fn begin_window(&mut self, may_fetch: bool) {
+        if may_fetch && self.window == Window::UNLIMITED && !self.session.has_pulled {
+            self.window = Window::FIRST;
+        }
+    }
+
     #[inline]
     pub fn has_full_window(&self) -> bool {
-        self.window.is_filled_by(self.replies.places_waiting())
+        let places = self.replies.places_waiting();
+        // Another region bounds its own requests, and needs all of them to be open at once.
+        let is_owed_much = || {
+            places.saturating_mul(self.reply_bytes) >= OWED_BYTES_MAX && !self.session.has_pulled
+        };
+        self.window.is_filled_by(places)
+            || (places >= PLACES_MIN && is_owed_much())
+            || self.long_reads.last_place().is_some_and(|place| self.replies.is_owed(place))
+    }
+
+    /// Notes that the last command was one of `LongReads`. Returns whether the next one must wait for its reply.
+    pub fn note_long_read(&mut self) -> bool {
+        let place = self.replies.next_place().wrapping_sub(1);
+        if self.replies.is_owed(place) {
+            self.long_reads.note_sent(place);
+        }
+        self.long_reads.last_place() == Some(place)
     }
 
     /// True if the connection may move to another lane now.

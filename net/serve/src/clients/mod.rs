@@ -5,6 +5,7 @@ pub mod description;
 pub mod dials;
 pub mod gate;
 pub mod input;
+pub mod long_reads;
 pub mod replies;
 pub mod role_port;
 pub mod upstream;

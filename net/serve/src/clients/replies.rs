@@ -127,6 +127,13 @@ impl Replies {
         }
     }
 
+    /// Whether the reply for this place has yet to come.
+    #[inline]
+    pub fn is_owed(&self, sequence: u32) -> bool {
+        let place = self.places.get(sequence.wrapping_sub(self.first_place) as usize);
+        matches!(place, Some(LateReply::Waiting | LateReply::Muted))
+    }
+
     /// The number that the next reserved place will have.
     pub fn next_place(&self) -> u32 {
         self.first_place.wrapping_add(self.places.len() as u32)

@@ -19,8 +19,7 @@ bitflags! {
         const ROOM = 1 << 3;
         /// A large command has come in part, and other connections go on before the rest is read: see `intake`.
         const TURN = 1 << 4;
-        /// Bytes of the connection wait in the ring's buffers until the lane has memory credit
-        /// again.
+        /// Bytes of the connection wait, and no more are read, until the lane has memory credit again.
         const MEMORY = 1 << 5;
         /// Other lanes owe it replies, and its next command may overtake what they still have to run.
         const ANSWERS = 1 << 6;

@@ -1,17 +1,14 @@
 //! This file passes the store's jobs to the I/O threads, takes their completions, and resumes what has waited for them.
-//! It runs in every turn of a lane with a cold file, also while the server loads or shuts down.
+//! It runs in every turn of a lane with a cold file or compressed values, also while the server loads or shuts down.
 
 use std::sync::atomic::Ordering;
 
 use ringlane_disk::cold::ColdFile;
 
-use crate::clients::connection::Phase;
-use crate::clients::replies::SendState;
 use crate::clients::waits::WaitsFor;
 use crate::cold::fetches::Fetcher;
 use crate::execute::cold::{lacks_interpreter, run_queue};
 use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::waits::Unblock;
 use crate::multi::coordinator::grants::send_grant;
@@ -76,17 +73,23 @@ fn share_lag(state: &mut LaneState) {
 pub fn can_resume(state: &LaneState) -> bool {
     state.store.encodes_values()
         && (state.store.has_fetched()
+            || state.store.has_decompression_work()
+            || state.store.has_room_for_long_writes()
             || state.fetches.is_due(|| !lacks_interpreter(state))
-            || state.cold_writers.is_due(&state.store)
-            || state.bulk_commands.paused().any(|id| !has_full_socket(state, id)))
+            || state.cold_writers.is_due(&state.store))
 }
 
-/// Resumes commands for one slice.
+/// Decompresses long values for one slice, and resumes commands for another.
 #[inline(never)]
 pub fn resume(state: &mut LaneState) {
     state.hand_out_changes();
+    if state.store.has_decompression_work() {
+        state.store.decompress_fetched();
+    }
+    if state.store.take_room_for_long_writes() {
+        state.shared.lanes_except(state.lane).for_each(|other| state.shared.wake(other));
+    }
     resume_writers(state);
-    resume_bulk_commands(state);
     if state.fetches.is_idle() && !can_resume(state) {
         return;
     }
@@ -131,29 +134,4 @@ fn resume_writers(state: &mut LaneState) {
         state.mark_ready(id);
         state.resume.push(id);
     }
-}
-
-/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
-fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
-    state.connections.at(id.index as usize).is_some_and(|it| {
-        it.id == id
-            && it.phase == Phase::Open
-            && it.waits_for_its_reader()
-            && it.pending_send.send_state != SendState::Tried
-    })
-}
-
-fn resume_bulk_commands(state: &mut LaneState) {
-    if state.stream.is_draining() {
-        // A handover must not wait for a client that does not read.
-        for id in state.bulk_commands.paused().collect::<Vec<_>>() {
-            state.close(id);
-        }
-    }
-    state.bulk_commands.resume(|id| {
-        state
-            .connections
-            .get(id)
-            .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_its_reader())
-    });
 }

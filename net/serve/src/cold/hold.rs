@@ -16,16 +16,17 @@ pub struct Hold {
     ticket: Option<FetchTicket>,
     /// A value counts each time that it is added.
     bytes: usize,
+    /// The values that are on disk, and not only compressed.
     values: u64,
 }
 
 impl Hold {
-    /// Starts to fetch the key's value, if it is cold.
+    /// Starts to fetch the key's value, if it needs a ticket.
     pub fn add(&mut self, store: &mut Store, key: &Key<'_>) {
         store.with_hidden_keys(|store| {
-            let Some(length) = store.cold_len(key) else { return };
+            let Some(length) = store.fetch_len(key) else { return };
             self.bytes += length;
-            self.values += 1;
+            self.values += u64::from(store.is_cold(key));
             let ticket = self.ticket.get_or_insert_with(|| store.open_ticket(FetchFor::Client));
             store.fetch(ticket, key);
         });
@@ -84,14 +85,14 @@ impl Hold {
 /// Whether a value has to be fetched before any client can read it, including one that imports.
 #[inline]
 pub fn is_on_disk(store: &mut Store, key: &Key<'_>) -> bool {
-    store.has_cold_values() && !store.with_hidden_keys(|store| store.is_readable(key))
+    store.has_values_to_fetch() && !store.with_hidden_keys(|store| store.is_readable(key))
 }
 
-/// The length of a cold value, and 0 for any other.
+/// The plain length of a value that needs a ticket, and 0 for any other.
 #[inline]
 pub fn cold_bytes(store: &mut Store, key: &Key<'_>) -> usize {
-    if store.has_cold_values() {
-        store.with_hidden_keys(|store| store.cold_len(key)).unwrap_or(0)
+    if store.has_values_to_fetch() {
+        store.with_hidden_keys(|store| store.fetch_len(key)).unwrap_or(0)
     } else {
         0
     }

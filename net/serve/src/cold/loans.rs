@@ -21,11 +21,11 @@ impl Loan {
     /// Whether any of these keys needs a loan.
     #[inline]
     pub fn is_needed(store: &mut Store, keys: &KeyList) -> bool {
-        store.has_cold_values()
+        store.has_values_to_fetch()
             && keys
                 .iter()
                 .filter(|(_, it)| it.need > Need::Entry)
-                .any(|(key, _)| store.with_hidden_keys(|store| store.cold_len(&key)).is_some())
+                .any(|(key, _)| store.with_hidden_keys(|store| store.fetch_len(&key)).is_some())
     }
 
     /// Starts the fetches.
@@ -86,7 +86,7 @@ impl Loans {
 
 /// Checks out or shares an entry for another store.
 pub fn lend(store: &mut Store, key: &Key<'_>, check_out: bool, need: Need) -> Option<Exported> {
-    if store.has_cold_values()
+    if store.has_values_to_fetch()
         && need != Need::Value
         && let Some(stub) = store.export_stub(key)
     {

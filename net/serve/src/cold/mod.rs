@@ -1,4 +1,5 @@
-//! This module lets commands wait for cold values without holding up their lane.
+//! This module lets commands wait for cold values without holding up their lane. They wait for long compressed values in
+//! the same way, and under the same limits, while the store decompresses those in slices.
 //!
 //! | What needs a value | How it waits |
 //! |---|---|

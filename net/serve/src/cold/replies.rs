@@ -1,30 +1,32 @@
-//! This file bounds the replies of a server with a cold file. A reply shares a long value with the store if that is in
-//! memory, but owns a cold one, and a few bytes of requests can ask for many times `maxmemory`.
+//! This file bounds the replies of a server with a cold file or long compressed values. A reply shares a long value with
+//! the store if that is plain, but owns any other, and a few bytes of requests can ask for many times `maxmemory`.
 
 use ringlane_command::HandlerLimits;
+use ringlane_store::{COMPRESSED_VALUE_BYTES_MAX, Store};
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::threshold::Threshold;
 
 /// One command may hold one part in this many of `maxmemory` in cold values, or these minimums for a node and a lane.
 const COMMAND_PART: u64 = 4;
 const COMMAND_BYTES_MIN: usize = 16 << 20;
 const LANE_BYTES_MIN: usize = 4 << 20;
-/// The reply for the longest value that can be cold.
+const _: () = assert!(COMPRESSED_VALUE_BYTES_MAX <= LANE_BYTES_MIN, "any one value can be read");
+/// The reply for the longest value that can be cold, and for the longest that can be compressed.
 const COLD_REPLY_BYTES_MAX: usize = (1 << 20) + 16;
-/// A bulk command sends what it has of its reply when that is this long.
-pub const STREAMED_BYTES_MIN: Threshold = Threshold::new(256 << 10, 20);
+const COMPRESSED_REPLY_BYTES_MAX: usize = COMPRESSED_VALUE_BYTES_MAX + 16;
 const SLICE_KEYS_MIN: usize = 8;
 
 /// The replies that a connection may wait for: at first, at most, and at most in bytes.
 const WINDOW_FIRST: u16 = 16;
 const WINDOW_MAX: usize = 512;
 const WINDOW_BYTES_MAX: usize = 2 << 20;
-/// The imports of a connection that may be on their way to other lanes, where they can no longer wait for the disk.
+/// The imports and long writes of a connection that may be on their way to other lanes, where they can no longer wait.
 const IMPORT_BYTES_MAX: usize = 128 << 10;
 
-/// See `HandlerLimits::cold_bytes_max`.
-pub fn cold_bytes_max(maxmemory: Option<u64>, lanes: usize) -> usize {
+/// See `HandlerLimits::cold_bytes_max`. Only with a cold file do the lanes divide it, because their commands then wait for
+/// the disk at the same time.
+pub fn cold_bytes_max(maxmemory: Option<u64>, lanes: usize, has_cold_file: bool) -> usize {
+    let lanes = if has_cold_file { lanes } else { 1 };
     maxmemory.map_or(usize::MAX, |bytes| {
         (((bytes / COMMAND_PART) as usize).max(COMMAND_BYTES_MIN) / lanes).max(LANE_BYTES_MIN)
     })
@@ -35,11 +37,18 @@ pub fn slice_keys_max(limits: HandlerLimits) -> usize {
     limits.cold_bytes_max.div_ceil(2 * COLD_REPLY_BYTES_MAX).max(SLICE_KEYS_MIN)
 }
 
-/// Whether the parts of a reply that may be cold values exceed a limit.
-pub fn parts_exceed(replies: &ReplyBuffer, parts: &[Option<Stretch>], bytes_max: usize) -> bool {
+/// Whether the parts of a reply that may be cold or compressed values exceed a limit.
+pub fn parts_exceed(
+    replies: &ReplyBuffer,
+    parts: &[Option<Stretch>],
+    bytes_max: usize,
+    store: &Store,
+) -> bool {
+    let part_bytes_max =
+        if store.has_had_long_values() { COMPRESSED_REPLY_BYTES_MAX } else { COLD_REPLY_BYTES_MAX };
     let lengths = parts.iter().flatten().map(|part| replies.len_of(*part));
     replies.len() > bytes_max
-        && lengths.filter(|it| *it <= COLD_REPLY_BYTES_MAX).sum::<usize>() > bytes_max
+        && lengths.filter(|it| *it <= part_bytes_max).sum::<usize>() > bytes_max
 }
 
 /// Limits the replies that a connection waits for. It grows with each short reply, and shrinks at a long one.
@@ -55,7 +64,7 @@ impl Window {
         replies >= usize::from(self.0)
     }
 
-    /// Shrinks the window for an import of this many bytes.
+    /// Shrinks the window for an import or a long write of this many bytes.
     pub fn note_import(&mut self, bytes: usize) {
         if *self != Self::UNLIMITED {
             self.0 = usize::from(self.0).min(IMPORT_BYTES_MAX.div_ceil(bytes.max(1))) as u16;

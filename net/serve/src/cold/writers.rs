@@ -4,7 +4,7 @@
 
 use ringlane_base::Millis;
 use ringlane_command::{Args, CommandSpec, Flags};
-use ringlane_store::Store;
+use ringlane_store::{COMPRESSED_BLOCK_BYTES, Store};
 
 use crate::io::ring::ConnectionId;
 use crate::io::session::Session;
@@ -28,8 +28,13 @@ impl Write {
         })
     }
 
+    /// Whether only few such writes may be on their way to other lanes, where they can no longer wait.
+    pub fn is_paced(self, store: &Store) -> bool {
+        self.is_import || (self.bytes > COMPRESSED_BLOCK_BYTES && store.has_had_long_values())
+    }
+
     pub fn lags(self, store: &Store) -> bool {
-        if store.do_writes_outrun_compression() {
+        if store.do_writes_outrun_compression(self.bytes) {
             true
         } else if self.is_import {
             store.import_waits_for_disk(self.bytes)

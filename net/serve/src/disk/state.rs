@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::Millis;
+use ringlane_cluster_copies::stream::TapOrders;
 use ringlane_command::CommandError;
 use ringlane_disk::Task;
 
@@ -10,14 +11,16 @@ use crate::disk::waits::DiskWaits;
 use crate::io::session::DataUse;
 use crate::message::disk::{Orders, Position, Promise, SharedDisk, Stage};
 
-/// New writes wait while this many bytes wait for the disk thread.
-pub const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// Writes are refused instead of delayed once the backlog of the disk thread has been full for this long.
+const BACKLOG_WAIT_MS_MAX: u64 = 10_000;
 
 const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 const JOURNAL_FAILED: &str = "MISCONF Errors writing to the journal, so writes are refused. See persistence_error in \
     INFO, or continue without a journal by CONFIG SET appendonly no.";
 const SAVE_FAILED: &str = "MISCONF The last save has failed, and stop-writes-on-bgsave-error refuses writes until one \
     succeeds. See persistence_error in INFO.";
+const BACKLOG_FULL: &str = "OOM The changes that wait for the disk have used up their part of maxmemory, because the \
+    disk of dir is stalled or too slow. Writes are refused until it catches up.";
 
 #[derive(Default)]
 #[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
@@ -40,6 +43,9 @@ pub struct LaneDisk {
     pub(super) waits: DiskWaits,
     /// The server is loading, and `Shared::cannot_forward`.
     pub(super) answers_loading: bool,
+    /// Since when the backlog has been full, and whether that is too long.
+    full_since: Option<Millis>,
+    has_waited: bool,
     is_overfull: bool,
     is_congested: bool,
     restricts: bool,
@@ -59,8 +65,15 @@ impl LaneDisk {
     /// Reads how far the disk thread is behind.
     pub(super) fn look(&mut self, disk: &SharedDisk, now: Millis) {
         let is_late = (1..=now.0).contains(&disk.late_from_ms.load(Ordering::Relaxed));
-        self.is_overfull = self.orders.tap.records && disk.feed.bytes() > BACKLOG_BYTES_MAX;
-        self.is_congested = self.is_overfull || (self.orders.tap.records && is_late);
+        let TapOrders { records, copy, .. } = self.orders.tap;
+        let bytes = if records { disk.feed.bytes() } else { 0 };
+        let is_full = bytes > disk.backlog_bytes_max(copy.is_some());
+        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
+        // A server that follows a primary has no client to refuse, and would have to begin again.
+        self.has_waited = !self.is_replica
+            && self.full_since.is_some_and(|since| now.since(since) >= BACKLOG_WAIT_MS_MAX);
+        self.is_overfull = bytes > disk.link_backlog_bytes_max(copy.is_some());
+        self.is_congested = (is_full || (records && is_late)) && !self.has_waited;
         self.restricts =
             self.is_congested || self.is_loading() || self.write_refusal(false).is_some();
     }
@@ -108,6 +121,8 @@ impl LaneDisk {
             SAVE_FAILED
         } else if self.is_replica && !is_importer {
             READ_ONLY
+        } else if self.has_waited {
+            BACKLOG_FULL
         } else {
             return None;
         };

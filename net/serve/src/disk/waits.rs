@@ -43,6 +43,8 @@ pub struct DiskWaits {
     pub(super) downloads: Vec<(ConnectionId, flume::Receiver<Bytes>)>,
     /// Some link holds replies for another node.
     pub has_held_links: bool,
+    /// Some write waits to be sent to its origin.
+    pub has_held_calls: bool,
 }
 
 impl DiskWaits {
@@ -52,6 +54,7 @@ impl DiskWaits {
             && self.commands.is_empty()
             && self.downloads.is_empty()
             && !self.has_held_links
+            && !self.has_held_calls
     }
 
     pub fn hold_output(&mut self, output: HeldOutput) {

@@ -71,6 +71,8 @@ pub enum Action {
     /// them apart.
     Unresolved,
     Malformed(ProtocolError),
+    /// There was no memory for its arguments.
+    Discarded,
 }
 
 /// One command of a batch.
@@ -104,13 +106,16 @@ impl Planned {
     }
 }
 
-/// How many commands are planned together.
+/// How many commands and arguments are planned together.
 #[derive(Clone, Copy)]
-pub(super) struct Room(usize);
+pub(super) struct Room {
+    commands: usize,
+    args: usize,
+}
 
 impl Default for Room {
     fn default() -> Self {
-        Self(BATCH_COMMANDS_MAX)
+        Self { commands: BATCH_COMMANDS_MAX, args: BATCH_ARGS_MAX.get() }
     }
 }
 
@@ -131,12 +136,18 @@ pub struct Batch {
 /// Whether a batch of these commands takes no more.
 #[inline]
 pub(super) fn is_full(room: Room, commands: &[Planned], args: &[Arg]) -> bool {
-    commands.len() >= room.0 || args.len() >= BATCH_ARGS_MAX.get()
+    commands.len() >= room.commands || args.len() >= room.args
 }
 
 impl Batch {
     pub fn is_full(&self) -> bool {
         is_full(self.room, &self.commands, &self.args)
+    }
+
+    /// Lets the next batch ask for about this many values at most. An MGET asks for one with each argument.
+    #[inline]
+    pub fn limit(&mut self, values_max: usize) {
+        self.room.args = values_max.saturating_mul(2).clamp(1, BATCH_ARGS_MAX.get());
     }
 
     /// Sets the size of the next batch from the ticks that this one took, so that it fits into `most`. Commands behind
@@ -146,7 +157,7 @@ impl Batch {
             return;
         }
         let in_time = (self.commands.len() as u64).saturating_mul(most / 4 * 3) / taken.max(1);
-        self.room = Room((in_time as usize).clamp(BATCH_COMMANDS_MIN, BATCH_COMMANDS_MAX));
+        self.room.commands = (in_time as usize).clamp(BATCH_COMMANDS_MIN, BATCH_COMMANDS_MAX);
     }
 
     /// The bytes of a source.

@@ -30,7 +30,7 @@ use crate::rule::{self, Rule};
 #[inline(never)]
 pub fn lacks_values(store: &mut Store, reading: &Reading<'_>) -> bool {
     store.spill_all();
-    store.has_cold_values() && reading.availability(store) != Availability::Readable
+    store.has_values_to_fetch() && reading.availability(store) != Availability::Readable
 }
 
 /// Whether scripts have to wait, because those that wait for the disk would otherwise use up the interpreters.
@@ -173,11 +173,11 @@ fn refuse(state: &mut LaneState, from: LaneId, mut parcel: Box<Parcel>) {
 
 /// Whether a command without keys could tell that an earlier one of its connection still waits for the disk.
 pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool {
-    let has_file = state.store.has_cold_file();
+    let may_fetch = state.store.may_fetch();
     match spec.run {
-        Run::Store(_) => has_file && spec.is_about_scripts(),
+        Run::Store(_) => may_fetch && spec.is_about_scripts(),
         // Another node may have a cold file even if this one has none.
-        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => has_file || state.is_spread,
+        Run::Serve(ServeCommand::Wait | ServeCommand::Watch) => may_fetch || state.is_spread,
         Run::Serve(
             ServeCommand::Ping
             | ServeCommand::Echo
@@ -190,7 +190,7 @@ pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool 
         Run::Serve(ServeCommand::Publish | ServeCommand::Spublish) => {
             state.is_alone() && !state.fetches.queues().is_empty()
         }
-        Run::Serve(_) => has_file,
+        Run::Serve(_) => may_fetch,
     }
 }
 
@@ -212,8 +212,8 @@ pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
         && write.is_some_and(|it| state.cold_writers.delay(call.connection, it, &state.store));
     if waits {
         connection.waits_for.insert(WaitsFor::DISK);
-    } else if let Some(import) = write.filter(|it| it.is_import) {
-        connection.window.note_import(import.bytes);
+    } else if let Some(write) = write.filter(|it| it.is_paced(&state.store)) {
+        connection.window.note_import(write.bytes);
     }
     waits
 }
@@ -226,7 +226,7 @@ pub(super) fn refusal_of_part(state: &mut LaneState, gather: u32) -> Option<Repl
     let Kind::Replies { merge: Merger::Row(merge), replies, stretches, .. } = &gather.kind else {
         return None;
     };
-    (merge.is_by_key() && parts_exceed(replies, stretches, bytes_max)).then(|| {
+    (merge.is_by_key() && parts_exceed(replies, stretches, bytes_max, &state.store)).then(|| {
         let mut refusal = ReplyBuffer::default();
         RespReply::new(&mut refusal, gather.version).error_line(&TOO_MUCH_COLD_DATA);
         refusal

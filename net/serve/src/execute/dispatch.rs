@@ -2,7 +2,7 @@
 //! The command's handler decides what it does, and its table row decides how the replies are merged.
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{ClientId, LaneId, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_command::{
     Args, CommandError, CommandSpec, Flags, FormedKeys, HandlerLimits, Keys, Merge, RoutedKey, Run,
@@ -12,8 +12,9 @@ use ringlane_resp::ProtocolError;
 use ringlane_store::{ClassUses, KEY_BYTES_MAX};
 
 use crate::access::{check, login, waiting};
-use crate::caching::policy::{is_scattered, overtakes_read, writes_through};
+use crate::caching::policy::{is_scattered, may_take_lease, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
@@ -28,7 +29,7 @@ use crate::execute::forwarded::{self, InParcel};
 use crate::execute::plain::Course;
 use crate::execute::policies::apply_policies;
 use crate::execute::records;
-use crate::execute::refusals::forbidden;
+use crate::execute::refusals::{forbidden, refuse_discarded};
 use crate::execute::replica_reads::{self, Placement};
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
@@ -44,13 +45,14 @@ use crate::lane::state::LaneState;
 use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices, user_for};
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Parcel, Request, ReturnTo};
+use crate::message::parcel::{Parcel, Request, ReturnTo, client_id};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
 use crate::nodes::role::Role;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
 use crate::rule::{self, Rule};
+use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
     /// Runs the commands of a batch in order; returns the ticks that took.
@@ -85,6 +87,11 @@ impl LaneState {
         let Some(connection) = self.connections.get(command.connection) else { return };
         if connection.phase != Phase::Open {
             return;
+        }
+        if self.store.classes().uses(ClassUses::LEASES)
+            && note_for_leases(connection, &command.action)
+        {
+            self.blocked.lease_tasks().push(LeaseTask::Review(command.connection));
         }
         // Its many arguments are fetched as it runs, unless something needs them before: MONITOR, a class, a
         // pause, or a queue after MULTI.
@@ -129,6 +136,7 @@ impl LaneState {
             }
             Action::Unresolved => self.refuse_unresolved(command.connection, args),
             Action::Malformed(error) => self.refuse_malformed(command.connection, error),
+            Action::Discarded => refuse_discarded(self, command.connection),
         }
     }
 
@@ -180,6 +188,12 @@ impl LaneState {
         // A command that runs elsewhere or later is timed where it runs, a queued one when it runs.
         if !self.counts_elsewhere(target) && !queued && !later && !held {
             self.observe(id, spec, ticks, args.from(0));
+        }
+        if !queued
+            && LongReads::includes(spec)
+            && let Some(connection) = self.connections.get(id)
+        {
+            connection.note_long_read();
         }
         if course.taken() > self.batch_ticks || self.must_pause(id) {
             self.cut_for_time(command);
@@ -302,7 +316,7 @@ impl LaneState {
             ClientChecks::of(connection);
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
-        let mut options = options_of(&connection.session, mark, self.handler_limits);
+        let mut options = options_of(connection, self.lane, mark, self.handler_limits);
         stale_reads::restrict(&mut options, in_transaction);
         let is_lane_port = connection.session.port_kind == PortKind::Lane;
         if (is_restricted || options.is_read_only || !connection.session.is_unrestricted)
@@ -769,7 +783,9 @@ impl LaneState {
         // Key watchers are held while a transaction runs.
         let waiting = if self.key_watchers.is_held() { Waiting::Never } else { Waiting::Later };
         let waiting = stale_reads::waiting(&visit.options, waiting);
-        let options = ExecOptions { waiting, ..visit.options };
+        let is_anonymous = waiting == Waiting::Never || matches!(return_to, ReturnTo::Slice { .. });
+        let client = if is_anonymous { ClientId::NOBODY } else { request.client_at(from) };
+        let options = ExecOptions { waiting, client, ..visit.options };
         match return_to {
             ReturnTo::Place { .. } => {
                 self.visit_store(&visit, (replies, ticks), |store, host, out| {
@@ -839,12 +855,18 @@ impl LaneState {
     /// Delivers a reply to whatever waits for it.
     #[inline]
     pub fn on_reply(&mut self, return_to: ReturnTo, replies: &ReplyBuffer, stretch: Stretch) {
+        let bytes = replies.len_of(stretch);
+        self.transit.note_reply(bytes);
+        if self.credit.is_closed() {
+            // A short command may have a long reply from another lane.
+            self.credit.note_short_commands(bytes);
+        }
         match return_to {
             ReturnTo::Place { connection, sequence } => {
                 self.fill_place(connection, sequence, replies, stretch);
             }
             ReturnTo::Part { gather, part } => {
-                if self.store.has_cold_file()
+                if self.store.may_fetch()
                     && let Some(refusal) = cold::refusal_of_part(self, gather)
                 {
                     self.gathers.get(gather).add_reply(part, &refusal, refusal.whole());
@@ -898,10 +920,12 @@ impl LaneState {
 
 #[inline]
 pub(super) fn options_of(
-    session: &Session,
+    connection: &Connection,
+    lane: LaneId,
     mark: Option<Mark>,
     limits: HandlerLimits,
 ) -> ExecOptions {
+    let (session, is_anonymous) = (&connection.session, connection.transaction.is_some());
     let Session { database, version, traces, level, at_replica, .. } = *session;
     ExecOptions {
         database,
@@ -914,8 +938,19 @@ pub(super) fn options_of(
         sender: session.user.as_ref().map(|user| user.id()),
         limits,
         waiting: Waiting::Later,
+        client: if is_anonymous { ClientId::NOBODY } else { client_id(lane, connection.id) },
         is_read_only: session.is_of_replica(),
     }
+}
+
+/// Returns whether a command queues behind a GET that waits for the connection's own lease, and so ends that wait.
+#[inline]
+pub(super) fn note_for_leases(connection: &mut Connection, action: &Action) -> bool {
+    let read_key = match action {
+        Action::Command { spec, routed, .. } => routed.filter(|_| may_take_lease(spec)),
+        Action::Unresolved | Action::Malformed(_) | Action::Discarded => None,
+    };
+    connection.leases.note_command(read_key.map(|key| key.hash), connection.replies.next_place())
 }
 
 /// Checks the command of a client that may not run everything, and adds its user to the options if that is needed.
@@ -991,7 +1026,7 @@ fn leaves_parcel(state: &LaneState, request: &Request, args: Args<'_>) -> bool {
 fn joins_run(action: &Action) -> bool {
     match action {
         Action::Command { spec, .. } => spec.flags.contains(Flags::PUBLISHES),
-        Action::Unresolved | Action::Malformed(_) => false,
+        Action::Unresolved | Action::Malformed(_) | Action::Discarded => false,
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn run_alike<'a>(
         && let Some(request) = requests.peek(&mut words[count % 2], &state.store)
         && last.as_ref().is_none_or(|last| is_alike(last, &request))
         && !needs_more(state, from, &request, &words[count % 2])
-        && run_one(state, requests, &request, Args::new(&words[count % 2], &[]))
+        && run_one(state, requests, (from, &request), Args::new(&words[count % 2], &[]))
     {
         slots[count] = request.routed.map(|key| key.slot);
         (count, last) = (count + 1, Some(request));
@@ -116,12 +116,13 @@ fn is_alike(one: &Request, other: &Request) -> bool {
 fn run_one<'a>(
     state: &mut LaneState,
     requests: &mut impl Requests<'a>,
-    request: &Request,
+    (from, request): (LaneId, &Request),
     args: Args<'_>,
 ) -> bool {
     let LaneState { store, outbox, stats, handler_limits, is_spread, .. } = state;
     let Request { spec, routed, return_to, .. } = *request;
-    let options = ExecOptions { waiting: Waiting::Later, ..request.options(*handler_limits) };
+    let (waiting, client) = (Waiting::Later, request.client_at(from));
+    let options = ExecOptions { waiting, client, ..request.options(*handler_limits) };
     store.set_traces(options.traces);
     requests.answer(outbox, return_to, |out| {
         let start = out.bytes.len();

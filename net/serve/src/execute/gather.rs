@@ -15,7 +15,7 @@ use crate::message::ask::{Answer, Answers};
 use crate::message::gather::{Gather, Kind, Merger, Recipient};
 use crate::message::lane_message::LaneMessage;
 use crate::message::merge::{greatest_integer, merge_replies};
-use crate::message::region_reply;
+use crate::message::{refused_reply, region_reply};
 
 impl LaneState {
     /// Reserves the place of an answer that comes in parts. With `barrier` the connection's later
@@ -80,6 +80,14 @@ impl LaneState {
                 let (regions, status) = (&self.live.regions, &self.shared.region_status);
                 let mut reply = RespReply::new(&mut out, gather.version);
                 region_reply::write((&replies, &parts), regions, status, &mut reply);
+            }
+            Kind::Replies { merge: Merger::RefusedWrites, replies, stretches, whole: _ } => {
+                let parts = stretches.into_iter().flatten();
+                refused_reply::write(
+                    &replies,
+                    parts,
+                    &mut RespReply::new(&mut out, gather.version),
+                );
             }
             Kind::Replies { merge: Merger::Row(merge), replies, stretches, whole: _ } => {
                 let mut parts: Vec<Stretch> = stretches.into_iter().flatten().collect();

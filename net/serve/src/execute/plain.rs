@@ -13,6 +13,7 @@ use crate::access::{check, login};
 use crate::caching::hot_copies::{HotCopies, Read};
 use crate::caching::policy::{bit_of, class_level, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
+use crate::clients::long_reads::LongReads;
 use crate::clients::role_port;
 use crate::cold::fetches::Fetches;
 use crate::cold::queues::QueueId;
@@ -20,7 +21,7 @@ use crate::cold::writers::Write;
 use crate::execute::batch::{Action, ArgumentRoom, Batch, Named, Planned, TIMED_TOGETHER_MAX};
 use crate::execute::call::Target;
 use crate::execute::checks::{ClientChecks, LaneChecks};
-use crate::execute::dispatch::options_of;
+use crate::execute::dispatch::{note_for_leases, options_of};
 use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
@@ -29,8 +30,8 @@ use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
-use crate::memory::accounts::ClientMemory;
-use crate::memory::accounts::SMALL_BYTES;
+use crate::memory::connections::ClientMemory;
+use crate::memory::connections::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome};
 use crate::message::notes::Note;
 use crate::message::outbox::Outbox;
@@ -166,7 +167,7 @@ impl LaneState {
         let usual = connection.map(|connection| {
             connection.session.uses_primary |=
                 self.gate.role() == Role::Primary && connection.session.authenticated;
-            options_of(&connection.session, None, limits)
+            options_of(connection, self.lane, None, limits)
         });
         Looked { connection: id, usual }
     }
@@ -277,7 +278,7 @@ impl LaneState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ColdChecks {
     None,
-    /// There is no cold file, but decompression may use up the turn.
+    /// No value has to be fetched, but decompression may use up the turn.
     Time,
     EachKey,
     /// An earlier command waits for the disk on this lane.
@@ -291,7 +292,7 @@ impl ColdChecks {
             Self::None
         } else if fetches.queues().contains(QueueId::of_connection(lane, connection)) {
             Self::Queued
-        } else if store.has_cold_file() {
+        } else if store.may_fetch() {
             Self::EachKey
         } else {
             Self::Time
@@ -374,20 +375,21 @@ impl<'a> Client<'a> {
         commands: &[Planned],
         room: &mut ArgumentRoom<'a>,
     ) -> Alike {
-        let mut here = 0;
+        let (mut here, is_long_read) = (0, LongReads::includes(spec));
         for (done, command) in commands.iter().enumerate() {
             let Self { store, connection, options, .. } = self;
-            let before_it = |end| Alike { done, here, end };
+            let before = |end| Alike { done, here, end };
+            let behind = |here| Alike { done: done + 1, here, end: End::Interrupted };
             // By reference: copied in other pieces than they were written in, they would hold the processor up.
             let Action::Command { spec: its, target, routed } = &command.action else {
-                return before_it(End::OfAlike);
+                return before(End::OfAlike);
             };
             if !std::ptr::eq(*its, spec) || command.source != self.source || command.has_blobs() {
-                return before_it(End::OfAlike);
+                return before(End::OfAlike);
             }
             let words = self.batch.small_arguments(self.input, command, room);
-            if self.has_checks && needs_dispatch(store.classes(), spec, words, connection) {
-                return before_it(End::NeedsMore);
+            if self.has_checks && needs_dispatch(store.classes(), command, words, connection) {
+                return before(End::NeedsMore);
             }
             let mut target = *target;
             if let (Some(router), Some(key)) = (&mut self.router, routed) {
@@ -395,39 +397,38 @@ impl<'a> Client<'a> {
                     Placement::Usual => {}
                     Placement::Replica(Target::Lane(lane), age) => {
                         let options = ExecOptions { at_replica: Some(age), ..**options };
-                        let to = (lane, None);
-                        forward(self.outbox, connection, to, (spec, *routed), &options, words);
+                        let command = (spec, *routed);
+                        forward(self.outbox, connection, (lane, None), command, &options, words);
+                        if is_long_read && connection.note_long_read() {
+                            return behind(here);
+                        }
                         continue;
                     }
                     Placement::Replica(here, _) => target = here,
-                    Placement::Waits => return before_it(End::NeedsMore),
+                    Placement::Waits => return before(End::NeedsMore),
                 }
             }
             if self.cold.needs_dispatch(store, connection, (spec, target, routed), words) {
-                return before_it(End::NeedsMore);
+                return before(End::NeedsMore);
             }
             match target {
-                Target::Here => {}
+                Target::Here
+                    if !(spec.flags.contains(Flags::DENYOOM) && store.refuses_writes()) => {}
                 Target::Lane(lane)
                     if connection.session.port_kind != PortKind::Lane && lane != LaneId::NOBODY =>
                 {
                     here += u64::from(self.copy_or_forward(lane, (spec, *routed), words));
-                    if here > 0 && self.connection.replies.len() >= self.longest {
-                        return Alike { done: done + 1, here, end: End::Interrupted };
+                    let has_enough = here > 0 && self.connection.replies.len() >= self.longest;
+                    if has_enough || (is_long_read && self.connection.note_long_read()) {
+                        return behind(here);
                     }
                     continue;
                 }
-                Target::Lane(_) | Target::Several | Target::Slices => {
-                    return before_it(End::NeedsMore);
+                Target::Here | Target::Lane(_) | Target::Several | Target::Slices => {
+                    return before(End::NeedsMore);
                 }
             }
-            if spec.flags.contains(Flags::DENYOOM) && store.refuses_writes() {
-                return before_it(End::NeedsMore);
-            }
-            if self.spread.is_some()
-                && spec.may_replicate()
-                && let Some(routed) = routed
-            {
+            if let Some(routed) = routed.filter(|_| self.spread.is_some() && spec.may_replicate()) {
                 // WAIT asks for the replicas of these shards.
                 connection.session.written.insert(Shard::of(routed.slot));
             }
@@ -436,12 +437,12 @@ impl<'a> Client<'a> {
             match run_here(store, spec, Args::new(words, &[]), *routed, options, None, out) {
                 Outcome::Fine => {}
                 Outcome::Failed => self.stats.failed(spec.id, &out.bytes[mark.bytes_before()..]),
-                Outcome::Offload => return before_it(End::NeedsMore),
+                Outcome::Offload => return before(End::NeedsMore),
             }
             connection.replies.reply_written(mark);
             here += 1;
             if connection.replies.len() >= self.longest || self.key_watchers.is_touched(store) {
-                return Alike { done: done + 1, here, end: End::Interrupted };
+                return behind(here);
             }
         }
         Alike { done: commands.len(), here, end: End::OfAlike }
@@ -570,11 +571,13 @@ fn has_policies(classes: &Classes, connection: &Connection) -> bool {
 #[inline(never)]
 fn needs_dispatch(
     classes: &Classes,
-    spec: &CommandSpec,
+    Planned { action, .. }: &Planned,
     words: &[&[u8]],
     connection: &mut Connection,
 ) -> bool {
+    let Action::Command { spec, .. } = *action else { return true };
     if !check::permits(&connection.session, spec, words, classes)
+        || (classes.uses(ClassUses::LEASES) && note_for_leases(connection, action))
         || role_port::refusal(&connection.session, spec).is_some()
     {
         return true;

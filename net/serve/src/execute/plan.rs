@@ -50,6 +50,7 @@ impl LaneState {
         if !connection.may_execute() {
             return;
         }
+        connection.begin_window(self.store.may_fetch());
         let reads_replicas = self.is_spread && connection.session.reader.is_active();
         let authenticated = connection.session.authenticated;
         let limits = if authenticated { self.limits } else { Limits::unauthenticated() };
@@ -75,24 +76,21 @@ impl LaneState {
                 Some(consumed) => Ok(Step::Command { consumed }),
                 None => parser.parse(rest, &limits, args, blobs),
             };
-            let known = known.map(|known| known.spec);
-            let start = from as u32;
+            let (known, start) = (known.map(|known| known.spec), from as u32);
+            from += step.as_ref().map_or(0, |step| step.consumed());
             let action = match step {
-                Ok(Step::Incomplete { consumed }) => {
-                    (from, starved) = (from + consumed, true);
+                Ok(Step::Incomplete { .. }) => {
+                    starved = true;
                     break;
                 }
-                Ok(Step::Empty { consumed }) => {
-                    from += consumed;
-                    continue;
-                }
-                Ok(Step::Command { consumed }) => {
-                    from += consumed;
+                Ok(Step::Empty { .. }) => continue,
+                Ok(Step::Command { .. }) => {
                     let (args, blobs) = (&args[first_arg..], &blobs[first_blob..]);
                     let spec = known.or_else(|| self.find(begins, args, rest, blobs));
                     let naming = Naming { keys, command: commands.len() as u32, member: None };
                     self.place(spec, args, rest, blobs, naming)
                 }
+                Ok(Step::Discarded { .. }) => Action::Discarded,
                 Err(error) => Action::Malformed(error),
             };
             commands.push(Planned {
@@ -391,7 +389,7 @@ impl LaneState {
     #[inline]
     fn holds_up(&mut self, id: ConnectionId, action: &Action, is_long: bool) -> bool {
         let Action::Command { spec, target, .. } = *action else {
-            return matches!(action, Action::Malformed(_));
+            return matches!(action, Action::Malformed(_) | Action::Discarded);
         };
         if spec.flags.contains(Flags::PLAIN) || target == Target::Slices {
             return target == Target::Slices

@@ -33,6 +33,32 @@ pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same s
 pub const OF_ONE_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: in a cluster the keys need a common \
      hash tag, as in {user:1}:cart {user:1}:name. Or lift this limit with `ringlane cluster layout single`";
 
+/// Answers a command whose arguments were discarded as they arrived, because there was no memory for them.
+#[cold]
+pub(super) fn refuse_discarded(state: &mut LaneState, id: ConnectionId) {
+    state.store.note_refused();
+    reject(state, id, None, CommandError::OutOfMemory);
+}
+
+/// Answers a request that never became a command. A transaction that it belongs to cannot run.
+fn reject(
+    state: &mut LaneState,
+    id: ConnectionId,
+    named: Option<&CommandSpec>,
+    error: CommandError,
+) {
+    let error = state.spoil_transaction(id, named, error);
+    state.stats.rejected_commands += 1;
+    if let CommandError::WrongArity(name) = error
+        && let Some(spec) = table::find(name.as_bytes())
+    {
+        state.stats.rejected(spec.id);
+    }
+    state.mute(id);
+    state.refuse(id, &error);
+    state.unmute(id);
+}
+
 impl LaneState {
     /// Answers a request that is no command, or has a wrong number of arguments. A web request ends
     /// its connection instead.
@@ -53,16 +79,7 @@ impl LaneState {
             self.warn_of_web_request(peer);
             return self.close(id);
         }
-        let error = self.spoil_transaction(id, named, error);
-        self.stats.rejected_commands += 1;
-        if let CommandError::WrongArity(name) = error
-            && let Some(spec) = table::find(name.as_bytes())
-        {
-            self.stats.rejected(spec.id);
-        }
-        self.mute(id);
-        self.refuse(id, &error);
-        self.unmute(id);
+        reject(self, id, named, error);
     }
 
     /// Whether a lane of the command's keys refuses writes for want of memory. Another lane checks
@@ -180,10 +197,11 @@ impl LaneState {
     }
 }
 
-/// Whether a command could reach a node of protocol 2 that does not know it.
+/// Whether a command could reach a node of an older protocol that does not know it.
 #[inline]
 pub fn awaits_upgrade(nodes: Option<&Nodes>, spec: &CommandSpec) -> bool {
-    nodes.is_some_and(|nodes| spec.flags.contains(Flags::NEEDS_UPGRADE) && !nodes.speaks(3))
+    let protocol = || if spec.flags.contains(Flags::ON_REFUSED_WRITES) { 4 } else { 3 };
+    nodes.is_some_and(|it| spec.flags.contains(Flags::NEEDS_UPGRADE) && !it.speaks(protocol()))
 }
 
 /// Why a subscribed connection in RESP2, or a monitor, may not run this command; None if it may.

@@ -1,5 +1,7 @@
 //! This module encodes a handler's reply as RESP for a client.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use ringlane_command::{CommandError, Reply, parse};
 use ringlane_resp::{Version, Writer};
@@ -9,6 +11,18 @@ use crate::threshold::Threshold;
 
 /// Values of this size and more are shared with the socket, smaller ones copied.
 const SHARED_BYTES_MIN: Threshold = Threshold::new(16 << 10, 40);
+
+/// No buffer is cut off below this size.
+const CUT_BYTES_MIN: usize = 1 << 20;
+
+static BUFFER_BYTES_MAX: OnceLock<usize> = OnceLock::new();
+
+/// Makes a buffer with so many bytes take an error in place of each further string. This is for a process whose mappings
+/// are limited, where the reply to one command could otherwise end it. Call it once, before the server starts.
+pub fn limit_replies(bytes: usize) {
+    BUFFER_BYTES_MAX.get_or_init(|| bytes);
+    ringlane_script::Tape::limit_replies(bytes);
+}
 
 /// Writes answers as RESP2 or RESP3 into a buffer.
 pub struct RespReply<'a> {
@@ -25,6 +39,15 @@ impl<'a> RespReply<'a> {
     #[inline]
     fn writer(&mut self) -> Writer<'_> {
         Writer::new(&mut self.out.bytes, self.version)
+    }
+
+    /// `Reply::bulk` for a buffer that is long already.
+    #[cold]
+    fn bulk_if_room(&mut self, bytes: &[u8]) {
+        if BUFFER_BYTES_MAX.get().is_some_and(|max| self.out.bytes.len() >= *max) {
+            return self.error_line(&CommandError::Fixed("OOM reply too large"));
+        }
+        self.writer().bulk(bytes);
     }
 
     pub fn version(&self) -> Version {
@@ -97,12 +120,15 @@ impl Reply for RespReply<'_> {
 
     #[inline]
     fn bulk(&mut self, bytes: &[u8]) {
+        if self.out.bytes.len() >= CUT_BYTES_MIN {
+            return self.bulk_if_room(bytes);
+        }
         self.writer().bulk(bytes);
     }
 
     fn blob(&mut self, blob: &Bytes) {
         if blob.len() < SHARED_BYTES_MIN.get() {
-            return self.writer().bulk(blob);
+            return self.bulk(blob);
         }
         self.writer().bulk_header(blob.len());
         self.out.push_blob(blob.clone());

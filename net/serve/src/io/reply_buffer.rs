@@ -171,6 +171,7 @@ impl ReplyBuffer {
         if self.bytes.len() <= bytes_max {
             return;
         }
+        self.bytes.shrink_to_fit();
         let written = Bytes::from(std::mem::take(&mut self.bytes));
         let mut pieces = Vec::new();
         let mut from = 0;

@@ -398,6 +398,31 @@ impl Ring {
         unsafe { std::slice::from_raw_parts(self.buffers.start_of(buffer), length) }
     }
 
+    /// Fits the number of receive buffers to this limit of a node with so many lanes. Call it regularly.
+    pub fn fit_buffers(&mut self, maxmemory: Option<u64>, lanes: usize) {
+        if let Kernel::Uring(kernel) = &mut self.kernel {
+            kernel.fit_buffers(Depth::FULL.within(maxmemory, lanes), &self.buffers);
+        }
+    }
+
+    /// The resident bytes of the receive buffers. It takes a system call.
+    pub fn buffer_bytes(&self) -> usize {
+        self.buffers.resident_bytes()
+    }
+
+    /// Gives the memory of the receive buffers back to the system, unless one of them is in use.
+    pub fn return_buffers(&mut self) {
+        let are_free = match &mut self.kernel {
+            Kernel::Uring(kernel) => kernel.are_buffers_free(),
+            Kernel::Epoll(kernel) => kernel.are_buffers_free(),
+            Kernel::InMemory(_) => false,
+        };
+        if are_free && self.buffer_bytes() > 0 {
+            // SAFETY: all of them are free.
+            unsafe { self.buffers.discard(0..Buffers::COUNT) };
+        }
+    }
+
     /// Gives a receive buffer back, to be read into from the next `enter` on.
     pub fn recycle(&mut self, buffer: u16) {
         if buffer >= FIRST_BUFFER {
@@ -505,6 +530,32 @@ mod tests {
                 results.extend(next(&mut ring).iter().map(|completion| completion.result));
             }
             assert_eq!(results, [4, 0]);
+        }
+    }
+
+    #[test]
+    fn receive_buffers_follow_the_limit_and_go_back_unless_one_is_in_use() {
+        for (mut ring, near, mut far) in benches(ID) {
+            let bytes = [7; RECEIVE_BUFFER_BYTES];
+            let mut receive = |ring: &mut Ring| {
+                far.write_all(&bytes).expect("a socket");
+                ring.receive_one(ID, near.as_raw_fd(), Brings::Usual);
+                let buffer = next(ring)[0].buffer.expect("it has received");
+                ring.return_buffers();
+                assert_eq!(ring.received(buffer, bytes.len()), bytes);
+                ring.recycle(buffer);
+            };
+            for (maxmemory, buffers) in [(None, 256), (Some(1), 32), (None, 256)] {
+                for _ in 0..=RECEIVE_BUFFERS {
+                    ring.fit_buffers(maxmemory, 64);
+                    receive(&mut ring);
+                }
+                if matches!(ring.kernel, Kernel::Uring(_)) {
+                    assert_eq!(ring.buffer_bytes(), buffers * RECEIVE_BUFFER_BYTES);
+                }
+            }
+            ring.return_buffers();
+            assert_eq!(ring.buffer_bytes(), 0);
         }
     }
 

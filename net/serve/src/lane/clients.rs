@@ -143,6 +143,7 @@ impl LaneState {
             let movable = connection.is_quiet()
                 && connection.session.port_kind == PortKind::Main
                 && !connection.is_bound()
+                && !connection.leases.may_hold(self.store.now().steady)
                 && connection.upstream.is_none()
                 && connection.transaction.is_none()
                 && connection.session.watched.is_empty()

@@ -30,13 +30,16 @@ use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
-use crate::memory::accounts::{ClientMemory, Intake};
-use crate::memory::credit::MemoryCredit;
+use crate::memory::connections::{ClientMemory, Intake};
+use crate::memory::credit::Credit;
+use crate::memory::throttle::Throttle;
+use crate::memory::transit::Transit;
 use crate::message::gather::Gathers;
 use crate::message::outbox::Outbox;
 use crate::message::parcel::Parcel;
 use crate::message::relays::Taken;
 use crate::message::shared::Shared;
+use crate::metrics::consumers::Breakdown;
 use crate::metrics::hotkeys::HotKeys;
 use crate::metrics::sampling::Sampler;
 use crate::metrics::stats::LaneStats;
@@ -166,8 +169,11 @@ pub(crate) struct LaneState {
     pub intake: Intake,
     /// Memory of the connections' buffers.
     pub client_memory: ClientMemory,
-    /// Closed while large input has to wait for a look at the process's memory.
-    pub memory_credit: MemoryCredit,
+    pub credit: Credit,
+    pub transit: Transit,
+    pub throttle: Throttle,
+    /// The memory of the ring's receive buffers, trunks and channels at the last tick.
+    pub ring_bytes: Breakdown,
     /// Connections with input to parse, each with the turn since which it waits.
     pub ready: VecDeque<(ConnectionId, u64)>,
     /// Connections with output to send.
@@ -309,7 +315,10 @@ impl LaneState {
             store_share: None,
             intake: Intake::default(),
             client_memory: ClientMemory::default(),
-            memory_credit: MemoryCredit::default(),
+            credit: Credit::default(),
+            transit: Transit::default(),
+            throttle: Throttle::default(),
+            ring_bytes: Breakdown::default(),
             live,
             store,
             connections: Connections::default(),
@@ -401,7 +410,11 @@ impl LaneState {
                 value_bytes_max: self.live.proto_max_bulk_bytes,
                 databases: if is_spread { 1 } else { self.live.databases },
                 hll_sparse_bytes_max: self.live.hll_sparse_max_bytes,
-                cold_bytes_max: cold_bytes_max(self.live.maxmemory, self.shared.lanes()),
+                cold_bytes_max: cold_bytes_max(
+                    self.live.maxmemory,
+                    self.shared.lanes(),
+                    self.store.has_cold_file(),
+                ),
                 elements_at_once_max: self
                     .live
                     .offload_elements_max
@@ -603,6 +616,8 @@ impl LaneState {
         }
         connection.note_answered();
         connection.window.note_reply(reply, stretch);
+        connection.reply_bytes = reply.len_of(stretch);
+        connection.long_reads.note_reply(connection.reply_bytes);
         if connection.forwarded > 0 && connection.replies.places_waiting() == 0 {
             self.intake.answered(std::mem::take(&mut connection.forwarded));
         }

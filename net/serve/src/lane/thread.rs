@@ -170,6 +170,8 @@ impl ThreadSetup {
     }
 
     /// Makes the ring, and the lane as soon as there is a plan. None: there never will be.
+    // Its large temporaries must not stay in the frame of the lane's main loop.
+    #[inline(never)]
     fn begin(self) -> Option<Lane> {
         if let Some(id) = self.core
             && !core_affinity::set_for_current(core_affinity::CoreId { id })
@@ -191,6 +193,7 @@ impl ThreadSetup {
         let mut state = LaneState::new(self.lane, plan.shared, plan.settings, clock::now());
         state.disk_jobs = DiskJobs::new(Some(plan.disk_thread));
         state.offloads = Offloads::new(Some(plan.offloads));
+        state.store.share_sampling(state.shared.lanes());
         state.backer = Some(plan.backer);
         if let Some(nodes) = &mut state.nodes {
             nodes.allow_delays();

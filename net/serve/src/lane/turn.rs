@@ -22,6 +22,7 @@ mod shortcuts;
 #[cfg(test)]
 mod simulation;
 mod sources;
+mod spare_memory;
 #[cfg(any(test, fuzzing))]
 pub mod stepped;
 mod stream;
@@ -43,6 +44,7 @@ use rest::Rest;
 use ringlane_store::Budget;
 use sends::Tried;
 use sources::{Arrival, DeferredInput};
+use spare_memory::SpareMemory;
 use tls::TlsWork;
 
 use crate::access::changes::acknowledgement;
@@ -53,7 +55,6 @@ use crate::clients::dials::Dials;
 use crate::clients::replies::SendState;
 use crate::clients::role_port;
 use crate::clients::waits::{Lists, WaitsFor};
-use crate::cold::replies::Window;
 use crate::execute::batch::Batch;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
@@ -62,7 +63,8 @@ use crate::io::session::{PortKind, PortRole, Session};
 use crate::io::shortcut::Courier;
 use crate::io::socket::Socket;
 use crate::lane::state::LaneState;
-use crate::memory::accounts::SMALL_BYTES;
+use crate::memory::budget;
+use crate::memory::connections::SMALL_BYTES;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::inbox::Message;
 use crate::message::lane_message::{Envelope, LaneMessage, Migrant};
@@ -71,6 +73,7 @@ use crate::message::shared::{Rung, Running};
 use crate::metrics::stats::TURN_US_MAX;
 use crate::nodes::work::Work;
 use crate::threshold::Threshold;
+use crate::wait::leases;
 use crate::wait::queues::Departed;
 
 /// See `Lane::budget_us`.
@@ -122,6 +125,7 @@ pub struct Lane {
     tls: TlsWork,
     relays: Relays,
     rest: Rest,
+    spare_memory: SpareMemory,
     dials: Dials,
     /// The couriers of the threads that have got replies through shortcuts, and must be woken.
     couriers: Vec<Arc<Courier>>,
@@ -182,6 +186,7 @@ impl Lane {
             tls: TlsWork::default(),
             relays: Relays::default(),
             rest: Rest::default(),
+            spare_memory: SpareMemory::default(),
             dials: Dials::default(),
             couriers: Vec::new(),
             link_sends: LinkSends::default(),
@@ -206,8 +211,7 @@ impl Lane {
             );
         }
         lane.state.refresh_settings();
-        own.memory.store(lane.state.store.memory().total(), Ordering::Relaxed);
-        own.reserved.store(lane.state.store.reserved_bytes(), Ordering::Relaxed);
+        own.publish_store(&lane.state.store.memory(), lane.state.store.reserved_bytes());
         Ok(lane)
     }
 
@@ -292,7 +296,7 @@ impl Lane {
         self.state.store.begin_turn(clock::now());
         self.state.stats.turns += 1;
         self.reap();
-        self.take_up_credit();
+        self.follow_account();
         if self.state.stats.turns.is_multiple_of(TURNS_A_REFRESH) {
             self.state.refresh_settings();
         }
@@ -341,7 +345,7 @@ impl Lane {
         }
         !self.arrivals.is_empty()
             || !self.push_barrier.is_empty()
-            || !self.state.ready.is_empty()
+            || (!self.state.ready.is_empty() && self.may_run_left_overs())
             || !self.state.cut_parcels.is_empty()
             || self.has_messages()
             || self.has_frames()
@@ -351,6 +355,7 @@ impl Lane {
     fn serve(&mut self) {
         if self.state.pacer.must_wait() || self.catch_up.takes_turn() {
             // Changes of replicas go on even without memory, because they bring the evictions that make room.
+            self.free_receive_buffers();
             return self.read_links(false);
         }
         // If clients receive pushes, messages are read first, so that a batch need not wait at the push barrier for
@@ -378,6 +383,8 @@ impl Lane {
     /// Holds the store to its limit, and has pages backed that it will need.
     fn look_at_memory(&mut self) {
         self.store_is_due |= self.state.apply_budget();
+        budget::throttle(&mut self.state);
+        self.state.transit.end_turn(self.state.outbox.requests_made());
         self.state.ask_for_pages();
     }
 
@@ -499,9 +506,6 @@ impl Lane {
         line.connections.fetch_add(1, Ordering::Relaxed);
         let connection = self.state.connections.get(id).expect("just inserted");
         connection.receiving = true;
-        if self.state.store.has_cold_file() {
-            connection.window = Window::FIRST;
-        }
         self.ring.register_socket(id, descriptor);
         self.state.receive(id, &mut self.ring);
         self.take_early_input(id);
@@ -536,9 +540,14 @@ impl Lane {
                 self.state.stats.reads += 1;
                 let turn = self.state.stats.turns;
                 connection.input.received_turn = turn;
-                let has_passed_barrier = false;
-                let arrival = Arrival { connection: id, buffer, length, turn, has_passed_barrier };
-                self.arrivals.push_back(arrival);
+                self.arrivals.push_back(Arrival {
+                    connection: id,
+                    buffer,
+                    length,
+                    turn,
+                    has_passed_barrier: false,
+                    is_overdue: false,
+                });
                 self.state.note_received(id, length, completion.more, &mut self.ring);
                 if is_misdirected {
                     self.refuse_tls_at_plain_port(id);
@@ -555,8 +564,8 @@ impl Lane {
                     }
                     libc::ENOBUFS => {
                         self.state.stats.receive_buffers_exhausted += 1;
-                        if self.state.memory_credit.is_closed() {
-                            return self.deferred.connections.push(id);
+                        if self.state.credit.is_closed() {
+                            return self.deferred.hold(connection);
                         }
                     }
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
@@ -589,6 +598,7 @@ impl Lane {
             LaneMessage::Answers(parcel) => self.state.on_answers(parcel),
             LaneMessage::Adopt(migrant) => self.adopt(migrant.socket, migrant.session),
             LaneMessage::Late(return_to) => self.state.expect_late(return_to),
+            LaneMessage::Lease(note) => leases::on_note(&mut self.state, envelope.from, *note),
             LaneMessage::Slow { connection, commands } => {
                 self.state.log_slow(Some(connection), commands);
             }
@@ -797,6 +807,7 @@ impl Lane {
                 && !connection.waits_for.contains(WaitsFor::COMMAND)
                 && connection.may_execute()
             {
+                leases::release(&mut self.state, id);
                 self.state.drain(id);
             }
             return;
@@ -866,6 +877,7 @@ impl Lane {
             return;
         }
         self.state.let_go(id);
+        leases::release(&mut self.state, id);
         self.state.leave_transaction(id);
         let Some(connection) = self.state.connections.remove(id) else { return };
         self.ring.forget_socket(id);

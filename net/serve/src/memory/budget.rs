@@ -6,13 +6,18 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Shard, Slot};
+use ringlane_base::{Database, LaneId, Shard, Share, Slot};
+use ringlane_cluster_copies::Replicas;
+use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_store::{Budget, Limits};
 
 use crate::lane::state::LaneState;
-use crate::memory::controller::{self, Parts, split_budget};
+use crate::memory::controller::{self, CLIENTS_PART_ABOVE, Parts, split_budget};
+use crate::memory::throttle::Reason;
+use crate::memory::transit::UNSAMPLED_BYTES_MAX;
+use crate::message::account::Standing;
 
 /// A store with its own budget claims memory in advance for a value that takes one part in this many of the budget.
 /// Shorter values fit into the headroom that each memory check leaves.
@@ -23,6 +28,52 @@ pub const EVICTION_UNITS: u32 = 1000;
 
 /// The pool of a node without `maxmemory`.
 const NO_LIMIT: usize = usize::MAX / 8;
+
+/// Frees buffers that were not used since the last tick, and fits those of messages to the lane's shares.
+pub fn tick(state: &mut LaneState) {
+    let LaneState { store, transit, outbox, live, shared, nodes, .. } = state;
+    let bytes_of =
+        |it: Share| live.maxmemory.map_or(usize::MAX, |limit| it.of(limit) / shared.lanes());
+    outbox.trim_pools();
+    let memory = store.memory();
+    let key_bytes = memory.slab_live - memory.tables + memory.blobs;
+    let mean_key_bytes = key_bytes.checked_div(store.total_len()).unwrap_or(0);
+    if mean_key_bytes > UNSAMPLED_BYTES_MAX
+        && let Some(name) = store.random_key_where(Database(0), 0, &|_| true)
+    {
+        let shape = store.peek_shape(&store.key(Database(0), &name));
+        transit.note_sample(shape.and_then(|it| it.text_len).unwrap_or(0));
+    }
+    // A reply exists twice for a moment: in its block, and in the buffer of its client.
+    transit.tick(outbox.requests_made(), bytes_of(Share::Replies) / 2, mean_key_bytes);
+    if let Some(nodes) = nodes {
+        nodes.all_links_mut().trim(bytes_of(Share::Links));
+    }
+}
+
+/// Decides at the end of a turn whether a lane takes the requests of other lanes and nodes in the next.
+#[inline]
+pub fn throttle(state: &mut LaneState) {
+    let is_overdrawn = state.credit.is_closed()
+        && state.shared.account.standing() == Standing::Overdrawn
+        && (state.nodes.is_some() || state.shared.lanes() > 1);
+    let lags = do_replicas_lag(state);
+    let reason = is_overdrawn.then_some(Reason::Memory).or(lags.then_some(Reason::Replicas));
+    state.pacer.set_held(state.throttle.holds(reason, state.store.now().steady));
+}
+
+#[inline]
+fn do_replicas_lag(state: &LaneState) -> bool {
+    let LaneState { nodes, shared, lane, .. } = state;
+    let (Some(nodes), Some(cluster_state)) = (nodes, &shared.cluster_state) else { return false };
+    let is_backed_up = nodes.replicas().is_some_and(Replicas::is_backed_up);
+    // In the layout `single`, one lane has the backlog of all.
+    let queues = cluster_state.stream_queues();
+    if *lane == STREAM_LANE && queues.set_backed_up(is_backed_up && nodes.is_single()) {
+        shared.lanes_except(*lane).for_each(|other| shared.wake(other));
+    }
+    is_backed_up || queues.is_backed_up()
+}
 
 impl LaneState {
     /// Publishes this lane's memory use, and applies the current limit to its store. Returns true if the store has
@@ -48,15 +99,15 @@ impl LaneState {
                 + self.outbox.pooled_bytes()
         };
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
-        let used = self.store.memory().total();
+        let memory = self.store.memory();
+        let used = memory.total();
         line.clients.store(clients.total(), Ordering::Relaxed);
         if limit.is_some() {
-            line.memory.store(used, Ordering::Relaxed);
-            line.reserved.store(self.store.reserved_bytes(), Ordering::Relaxed);
+            line.publish_store(&memory, self.store.reserved_bytes());
             line.buffers.store(buffers, Ordering::Relaxed);
-            self.shared.note_taken(self.lane, ringlane_store::thread_taken());
+            let (taken, account) = (ringlane_store::thread_taken(), &self.shared.account);
             self.stats.looks_awaited +=
-                u64::from(self.memory_credit.close_if_spent(&self.shared, line));
+                u64::from(self.credit.charge(taken, account, &line.waits_for_memory));
         }
         let budget = limit.map(|_| line.budget.load(Ordering::Relaxed)).filter(|it| *it > 0);
         let policy = self.live.policy;
@@ -66,6 +117,11 @@ impl LaneState {
         {
             parts.clients =
                 parts.clients.max(controller::room_for_clients(&self.shared, self.lane));
+        }
+        if let Some((parts, budget)) = parts.as_mut().zip(budget)
+            && self.shared.account.standing() > Standing::Within
+        {
+            parts.clients = budget / CLIENTS_PART_ABOVE;
         }
         let mut bytes_max = self.limit_buffers(parts);
         self.store_share = bytes_max;
@@ -115,7 +171,7 @@ impl LaneState {
         let (clients, queues) =
             parts.map_or((usize::MAX, usize::MAX), |it| (it.clients, it.queues));
         self.client_memory.set_limits(clients, queues);
-        let tight = self.intake.is_tight() || self.memory_credit.is_closed() || self.is_crowded();
+        let tight = self.intake.is_tight() || self.credit.is_closed() || self.is_crowded();
         self.limits.blob_reserve_bytes = if tight { BLOB_BYTES_MIN } else { BLOB_RESERVE_BYTES };
         parts.map(|parts| parts.store)
     }

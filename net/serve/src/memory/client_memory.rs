@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::clients::connection::{Connection, Phase};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::memory::accounts::SMALL_BYTES;
+use crate::memory::connections::SMALL_BYTES;
 
 /// The number of connections that are sampled at once to find the largest.
 pub const CLIENTS_LOOKED_AT: usize = 4096;

@@ -3,41 +3,43 @@
 //! divided among the lanes. A lane that needs less than its share keeps what it uses, and the others split the rest
 //! evenly. A small limit applies only to keys and values, because the empty process already takes much or all of it.
 //!
-//! A dedicated thread, the keeper, does this in periodic checks (called looks in the code), so that no lane waits for
-//! the kernel's statistics. Near the limit it also returns the allocator's unused pages to the system. A constant named
-//! `*_PART` is a divisor: 8 means one eighth.
+//! A dedicated thread, the keeper, does this in periodic measurements, so that no lane waits for the kernel's statistics.
+//! Each also sets the room in the node's account. Near the limit the keeper returns the allocator's unused pages to the
+//! system. A constant named `*_PART` is a divisor: 8 means one eighth.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Share};
 use ringlane_settings::Settings;
 use ringlane_store::{MEMORY_FACTORS, Policy};
 
-use crate::memory::credit::finish_look;
+use crate::io::clock;
+use crate::memory::headroom::Headroom;
+use crate::memory::overdraft::{Measured, Overdraft};
+use crate::message::account::{Grant, Measurement, Standing};
 use crate::message::shared::{Empty, LaneLine, Running, Shared};
 use crate::metrics::process::allocator;
 
 /// A lane gets this part of its fair share beyond its present use, if others do not need it, so
 /// that it can grow without asking.
 const HEADROOM_PART: usize = 8;
+/// While the process is above its limit, clients make do with this part of a lane's budget.
+pub const CLIENTS_PART_ABOVE: usize = 64;
 /// The lanes get this part of `maxmemory`, however large the rest of the process is.
 const LANES_PART_MIN: usize = 4;
 /// Arriving commands may always take this part of a lane's budget, even if the store is full and cannot evict.
 const INPUT_PART_MIN: usize = 64;
-/// This part of `maxmemory` is kept free, for memory that is taken between two looks and for pages
+/// This part of `maxmemory` is kept free, for memory that is taken between two measurements and for pages
 /// that the allocator keeps unused.
-const MARGIN_PART: usize = 32;
+const MARGIN_PART: usize = Share::Margin.part();
 /// Unused pages of the allocator are returned when less than this part of the limit is left, and
 /// they are more than `FREE_PART` of it.
 const PURGE_PART: usize = 64;
 const FREE_PART: usize = 256;
 /// During a load they are returned earlier, because no credit limits the thread that reads the file.
 const LOAD_PURGE_PART: usize = 16;
-/// Lanes may take this part of the limit between two looks, however much is resident: memory that
-/// they free is on its way back, and no client waits for ever.
-const CREDIT_PART_MIN: usize = 64;
 /// Defragmentation starts when fragmentation takes the first of these parts of the limit, and stops at the second.
 const HOLES_PART: usize = 16;
 const HOLES_PART_LEFT: usize = 24;
@@ -53,21 +55,25 @@ const CHECK_INTERVAL_AT_REST: Duration = Duration::from_millis(500);
 const NEAR_PART: usize = 8;
 /// Memory use counts as changing when it has moved by this part of the limit since the last check.
 const MOVE_PART: usize = 2048;
-/// Lanes ask for a look when all of them have allocated this part of the limit since the last one:
-/// freed memory stays resident until then.
-const TAKEN_PART: usize = 128;
 
 /// A limit of up to this many times the size of the empty process applies only to keys and values ...
 const OWN_PARTS: usize = 2;
 /// ... if this part of the machine's memory stays free.
 const FREE_OF_MACHINE_PART: usize = 10;
 
-/// Bytes that a store takes with its first key: pages of its own, and those that are backed ahead
-/// of need.
-const FIRST_KEY_BYTES: usize = 640 << 10;
+/// What a quiet server may take outside its lanes beyond the empty process.
+const QUIET_GROWTH_BYTES: usize = 4 << 20;
+
+/// The bytes that a store takes with its first keys, in pages that they fill only in part.
+const FIRST_KEY_BYTES: usize = 128 << 10;
+/// All lanes together get at most this multiple of the limit for that, so that `maxmemory 1` refuses writes.
+const FIRST_KEYS_MULTIPLE_MAX: usize = 1024;
 
 /// Far from the limit, and while memory use is not changing, the allocator's statistics are reused for this long.
 const READING_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// After a load, its buffers and the lanes' spare memory are back within this time.
+const LOAD_LINGERS: Duration = Duration::from_secs(5);
 
 /// The last time that the allocator's statistics were read.
 struct Reading {
@@ -85,69 +91,98 @@ struct Reading {
 /// The thread could not be started.
 pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<()> {
     let (shared, settings) = (Arc::clone(shared), Arc::clone(settings));
-    let thread = std::thread::Builder::new().name("memory".to_owned()).spawn({
-        let shared = Arc::clone(&shared);
-        move || {
-            let (mut before, mut reading) = (0, None);
-            while shared.running() != Running::Stopped {
-                shared.begin_memory_check();
-                let limit = settings.live().maxmemory;
-                let resident = look(&shared, limit, &mut reading);
-                let limit = limit.map_or(usize::MAX, |limit| whole(&shared, bytes(limit)));
-                let near = resident > limit - limit / NEAR_PART;
-                let moves =
-                    resident.abs_diff(before) > limit / MOVE_PART || shared.disk.is_loading();
-                before = resident;
-                finish_look(&shared);
-                std::thread::park_timeout(if near && moves {
-                    CHECK_INTERVAL_SHORT
-                } else if !moves && shared.is_at_rest() {
-                    CHECK_INTERVAL_AT_REST
-                } else {
-                    CHECK_INTERVAL_LONG
-                });
-            }
-        }
-    })?;
-    shared.set_keeper(thread.thread().clone());
+    let account = Arc::clone(&shared.account);
+    let builder = std::thread::Builder::new().name("memory".to_owned());
+    account.set_keeper(builder.spawn(move || keep(&shared, &settings))?.thread().clone());
     Ok(())
+}
+
+/// The main loop of the keeper.
+fn keep(shared: &Shared, settings: &Settings) {
+    let (mut before, mut reading, mut overdraft) = (0, None, Overdraft::default());
+    let (mut headroom, mut loaded_at) = (Headroom::default(), None);
+    while shared.running() != Running::Stopped {
+        let measurement = shared.account.begin_measurement();
+        let setting = settings.live().maxmemory;
+        if shared.disk.is_loading() {
+            loaded_at = Some(Instant::now());
+        }
+        let is_disk_busy =
+            shared.disk.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
+        let resident = measure(shared, setting, is_disk_busy, &mut reading, &mut headroom);
+        let limit = setting.map_or(usize::MAX, |limit| whole(shared, bytes(limit)));
+        // Without our allocator, the server is a part of another program.
+        let grant = setting.filter(|_| allocator().is_some()).map_or(Grant::UNLIMITED, |setting| {
+            let (lanes, is_full, is_small) =
+                (shared.lanes(), shared.is_full(), limit > bytes(setting));
+            let measured = Measured { limit, resident, lanes, is_full, is_small };
+            overdraft.grant(measured, clock::since_boot())
+        });
+        publish(shared, measurement, grant);
+        let near = resident > limit - limit / NEAR_PART;
+        let moves = resident.abs_diff(before) > limit / MOVE_PART || shared.disk.is_loading();
+        before = resident;
+        std::thread::park_timeout(if (near && moves) || grant.standing >= Standing::Overdrawn {
+            CHECK_INTERVAL_SHORT
+        } else if !moves && shared.is_at_rest() {
+            CHECK_INTERVAL_AT_REST
+        } else {
+            CHECK_INTERVAL_LONG
+        });
+    }
+}
+
+/// Sets the room in the account, and wakes the lanes that wait for it. They may have to evict first.
+pub fn publish(shared: &Shared, measurement: Measurement, grant: Grant) {
+    shared.account.grant(measurement, grant);
+    for (lane, line) in (0..).map(LaneId).zip(&shared.lines) {
+        let waits = line.waits_for_memory.swap(false, Ordering::Relaxed);
+        // The memory may have gone to other threads while all lanes sleep.
+        if waits || (lane == LaneId(0) && grant.standing >= Standing::Overdrawn) {
+            shared.wake(lane);
+        }
+    }
 }
 
 fn bytes(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Performs one check: returns unused pages if the limit is near, and then divides the memory among the lanes. Returns
+/// Performs one measurement: returns unused pages if the limit is near, and then divides the memory among the lanes. Returns
 /// the resident bytes. It may take milliseconds.
-fn look(shared: &Shared, limit: Option<u64>, reading: &mut Option<Reading>) -> usize {
+fn measure(
+    shared: &Shared,
+    limit: Option<u64>,
+    is_disk_busy: bool,
+    reading: &mut Option<Reading>,
+    headroom: &mut Headroom,
+) -> usize {
     let Some(bytes_max) = limit.map(bytes) else {
         shared.defragmenting.store(false, Ordering::Relaxed);
-        shared.look_after.store(usize::MAX, Ordering::Relaxed);
-        shared.credit.store(usize::MAX, Ordering::Relaxed);
         share(shared, limit);
         return 0;
     };
     let limit = bytes_max;
     let bytes_max = whole(shared, limit);
-    shared.look_after.store(bytes_max / TAKEN_PART / shared.lanes(), Ordering::Relaxed);
-    // Memory that is taken from now on may be missing in the measurement.
-    for line in &shared.lines {
-        line.taken_at_look.store(line.taken.load(Ordering::Relaxed), Ordering::Relaxed);
-    }
     let (resident, free) = find(shared, bytes_max, reading);
-    share_rest(shared, limit, resident - free.min(resident));
-    let least = bytes_max / CREDIT_PART_MIN;
-    let credit = (bytes_max + least).saturating_sub(resident).max(least);
-    shared.credit.store(credit / shared.lanes(), Ordering::Relaxed);
+    let mut needed = resident.saturating_sub(free);
+    if shared.cluster_state.is_some() {
+        let buffers: usize = shared.lines.iter().map(|it| it.buffers.load(Ordering::Relaxed)).sum();
+        let in_lanes: usize = shared.lines.iter().map(LaneLine::resident).sum();
+        let empty = shared.empty.get().map_or(0, |empty| empty.resident);
+        let beside_keys = (needed + buffers).saturating_sub(in_lanes + empty);
+        // Half of the margin covers small bursts, such as that of a save.
+        needed += headroom
+            .after(beside_keys, bytes_max, clock::since_boot().0)
+            .saturating_sub(limit / MARGIN_PART / 2);
+    }
+    share_rest(shared, limit, needed, is_disk_busy);
     resident
 }
 
 /// Returns the resident bytes, and how many of them the allocator keeps unused. If too many are unused, they are purged
 /// first.
 fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (usize, usize) {
-    // A save may exceed the limit, as the child process of Redis does, instead of evicting keys.
-    let scratch = shared.disk.spool.scratch_bytes.load(Ordering::Relaxed);
-    let resident_bytes = || resident_bytes().map(|bytes| bytes.saturating_sub(scratch));
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
     let counted: usize = shared.lines.iter().map(LaneLine::resident).sum();
@@ -201,7 +236,7 @@ fn whole(shared: &Shared, limit: usize) -> usize {
 /// Computes every lane's budget.
 pub fn share(shared: &Shared, limit: Option<u64>) {
     match limit.map(bytes) {
-        Some(limit) => share_rest(shared, limit, resident_bytes().unwrap_or(0)),
+        Some(limit) => share_rest(shared, limit, resident_bytes().unwrap_or(0), false),
         None => shared.lines.iter().for_each(|line| line.budget.store(0, Ordering::Relaxed)),
     }
 }
@@ -221,13 +256,13 @@ pub fn claim(shared: &Shared, lane: LaneId, from: LaneId, bytes: usize) {
 }
 
 /// Computes every lane's budget under a limit. `resident`: bytes that cannot be given back.
-fn share_rest(shared: &Shared, limit: usize, resident: usize) {
+fn share_rest(shared: &Shared, limit: usize, resident: usize, is_disk_busy: bool) {
     let used: Vec<usize> = shared.lines.iter().map(LaneLine::used).collect();
     let beside = resident.saturating_sub(shared.lines.iter().map(LaneLine::resident).sum());
-    let pool = pool(shared, limit, beside);
+    let pool = pool(shared, limit, beside, is_disk_busy);
     for (pool, factor) in shared.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
-        pool.store(self::pool(shared, limit, beside), Ordering::Relaxed);
+        pool.store(self::pool(shared, limit, beside, false), Ordering::Relaxed);
     }
     for (line, budget) in shared.lines.iter().zip(fair_shares(pool, &used)) {
         line.budget.store(budget.max(1), Ordering::Relaxed);
@@ -235,10 +270,30 @@ fn share_rest(shared: &Shared, limit: usize, resident: usize) {
 }
 
 /// The bytes for all lanes together under a limit, when `beside` bytes are resident outside them.
-fn pool(shared: &Shared, limit: usize, beside: usize) -> usize {
-    let rest = limit.saturating_sub(beside + limit / MARGIN_PART).max(limit / LANES_PART_MIN);
-    let least = shared.empty.get().map_or(0, |empty| keys_part(empty, limit) + empty.stores);
-    rest.max(least)
+fn pool(shared: &Shared, limit: usize, beside: usize, is_disk_busy: bool) -> usize {
+    // A save or a load may use half of the margin, so that a full cache does not evict keys for it.
+    let margin = limit / MARGIN_PART / if is_disk_busy { 2 } else { 1 };
+    let rest = limit.saturating_sub(beside + margin).max(limit / LANES_PART_MIN);
+    let Some(empty) = shared.empty.get() else { return rest };
+    // What the stores have given back since the start is no room for keys.
+    let returned = empty.fixed.saturating_sub(fixed_bytes(shared));
+    let first_keys = shared.lanes() * FIRST_KEY_BYTES;
+    let withheld = first_keys.saturating_sub(limit.saturating_mul(FIRST_KEYS_MULTIPLE_MAX));
+    rest.max(promised(empty, limit, beside).saturating_sub(returned + withheld))
+}
+
+fn fixed_bytes(shared: &Shared) -> usize {
+    shared.lines.iter().map(|line| line.fixed.load(Ordering::Relaxed)).sum()
+}
+
+/// What the rule for small limits promises the lanes. Under a limit that the process can keep, the promise gives way to
+/// the buffers of a busy server.
+fn promised(empty: &Empty, limit: usize, beside: usize) -> usize {
+    let keys = keys_part(empty, limit);
+    let growth = beside.saturating_sub(empty.resident + QUIET_GROWTH_BYTES);
+    (keys + empty.stores).saturating_sub(
+        growth.min(OWN_PARTS.saturating_mul(limit.saturating_sub(keys + empty.resident))),
+    )
 }
 
 /// A lane's budget, divided.
@@ -258,21 +313,21 @@ pub struct Parts {
 /// Divides a lane's budget, while its store takes `used` and its buffers `buffers` bytes. Where
 /// nothing can be evicted to make room for what arrives, only what is left may arrive.
 pub fn split_budget(budget: usize, used: usize, buffers: usize, policy: Policy) -> Parts {
-    let least = budget / LANES_PART_MIN;
+    let (least, clients) = (budget / LANES_PART_MIN, budget / Share::Clients.part());
     let input = if policy == Policy::NoEviction || policy.is_volatile() {
-        budget.saturating_sub(used).clamp(budget / INPUT_PART_MIN, least)
+        budget.saturating_sub(used).clamp(budget / INPUT_PART_MIN, clients)
     } else {
-        least
+        clients
     };
     let store = budget.saturating_sub(buffers).max(least);
-    Parts { store, clients: least, queues: budget - least, input }
+    Parts { store, clients, queues: budget - least, input }
 }
 
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.
 pub fn room_for_clients(shared: &Shared, lane: LaneId) -> usize {
     let clients = |line: &LaneLine| line.clients.load(Ordering::Relaxed);
     let parts =
-        shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed) / LANES_PART_MIN);
+        shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed) / Share::Clients.part());
     let taken: usize = shared.lines.iter().map(clients).sum();
     (parts.sum::<usize>() + clients(&shared.lines[lane.index()])).saturating_sub(taken)
 }
@@ -291,7 +346,7 @@ pub fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
         shares[*lane] = even.min(*want);
         left -= shares[*lane];
     }
-    // Memory that no lane asked for is split evenly: it may be wanted before the next look.
+    // Memory that no lane asked for is split evenly: it may be wanted before the next measurement.
     for share in &mut shares {
         *share += left / lanes;
     }
@@ -303,7 +358,12 @@ pub fn measure_empty(shared: &Shared, machine: u64) {
     let stores = shared.lines.iter().map(|line| line.resident() + FIRST_KEY_BYTES).sum();
     let resident = resident_bytes().unwrap_or(0);
     // The server starts only once.
-    let _ = shared.empty.set(Empty { resident, stores, machine: bytes(machine) });
+    let _ = shared.empty.set(Empty {
+        resident,
+        stores,
+        fixed: fixed_bytes(shared),
+        machine: bytes(machine),
+    });
 }
 
 /// Warns if the process will exceed `maxmemory` because it takes much of it when empty.
@@ -321,8 +381,17 @@ pub fn warn_if_too_small(shared: &Shared, limit: Option<u64>) {
 
 /// Bytes of this process that are resident.
 pub fn resident_bytes() -> Option<usize> {
+    read_statm(1)
+}
+
+/// The part of those that is mapped from files or shared.
+pub fn file_bytes() -> Option<usize> {
+    read_statm(2)
+}
+
+fn read_statm(field: usize) -> Option<usize> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: usize = text.split_whitespace().nth(1)?.parse().ok()?;
+    let pages: usize = text.split_whitespace().nth(field)?.parse().ok()?;
     Some(pages * rustix::param::page_size())
 }
 
@@ -341,9 +410,9 @@ mod tests {
             Vec::new(),
         );
         let resident = 15 << 20;
-        let _ = shared.empty.set(Empty { resident, stores: 1 << 20, machine: 1 << 30 });
+        let _ = shared.empty.set(Empty { resident, stores: 1 << 20, fixed: 0, machine: 1 << 30 });
         let room = |limit: usize| {
-            share_rest(&shared, limit, resident + (4 << 20));
+            share_rest(&shared, limit, resident + (4 << 20), false);
             shared.lines[0].budget.load(Ordering::Relaxed)
         };
         let rooms: Vec<usize> = (1..200).map(|megabytes| room(megabytes << 20)).collect();
@@ -353,8 +422,11 @@ mod tests {
             assert!(counts_keys_alone(&shared, megabytes << 20));
         }
         assert_eq!(whole(&shared, 100 << 20), 100 << 20);
+        // The buffers of a busy server do not come on top of a limit that can be kept.
+        assert!(pool(&shared, 64 << 20, 40 << 20, false) <= 24 << 20);
+        assert!(pool(&shared, 40 << 20, 40 << 20, false) >= 30 << 20);
         // Never more than the machine has.
-        let small = Empty { resident, stores: 0, machine: 40 << 20 };
+        let small = Empty { resident, stores: 0, fixed: 0, machine: 40 << 20 };
         assert_eq!(keys_part(&small, 30 << 20), 21 << 20);
     }
 
@@ -399,26 +471,26 @@ mod tests {
             shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed)).collect()
         };
         let (limit, resident) = (1 << 30, 100 << 20);
-        share_rest(&shared, limit, resident);
+        share_rest(&shared, limit, resident, false);
         let left = limit - limit / MARGIN_PART - resident;
         assert_eq!(budgets(), [left / 2, left / 2]);
         // Memory of the lanes themselves is not taken off.
         shared.lines[0].memory.store(60 << 20, Ordering::Relaxed);
         shared.lines[1].buffers.store(40 << 20, Ordering::Relaxed);
-        share_rest(&shared, limit, resident);
+        share_rest(&shared, limit, resident, false);
         assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART);
         // A reserve that is not resident must not hide memory outside the lanes.
         shared.lines[0].reserved.store(10 << 20, Ordering::Relaxed);
-        share_rest(&shared, limit, resident);
+        share_rest(&shared, limit, resident, false);
         assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART - (10 << 20));
         // Far too little is left: the lanes get a quarter of the limit.
         shared.lines[0].memory.store(0, Ordering::Relaxed);
         shared.lines[1].buffers.store(0, Ordering::Relaxed);
-        share_rest(&shared, 8000, resident);
+        share_rest(&shared, 8000, resident, false);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(look(&shared, Some(1 << 60), &mut None) > 0);
+        assert!(measure(&shared, Some(1 << 60), false, &mut None, &mut Headroom::default()) > 0);
         assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        look(&shared, None, &mut None);
+        measure(&shared, None, false, &mut None, &mut Headroom::default());
         assert_eq!(budgets(), [0, 0]);
     }
 }

@@ -1,65 +1,129 @@
-//! This module implements a lane's memory credit, which is how much it may allocate before the keeper thread
-//! (`controller`) checks the process again. Freed memory stays resident until the keeper returns it, and the keeper may
-//! be scheduled late. Each check therefore grants a credit, and a lane that has spent it leaves large input in the
-//! ring's buffers until the next check is over. The module knows neither connections nor the allocator.
+//! A lane's credit is the memory that it has reserved from the node's account and has not allocated yet. The allocator
+//! counts what the lane takes, whatever it is for. While a reservation does not fit, the lane's gate is closed and its
+//! clients' commands wait. Replies, evictions, replication and heartbeats do not pass through the gate.
 
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-use crate::message::shared::{LaneLine, Shared};
+use crate::message::account::{Account, Standing};
 
-/// A gate for large input, which is either open or closed.
 #[derive(Debug, Default)]
-pub struct MemoryCredit {
-    /// The keeper's check count when the credit ran out, or None while credit is left.
-    closed_at: Option<usize>,
+pub struct Credit {
+    /// `thread_taken` when the credit was last charged.
+    taken: usize,
+    left: usize,
+    /// The number of the last measurement that the lane has seen.
+    measurement: usize,
+    is_closed: bool,
+    /// What short commands may still allocate while the gate is closed.
+    left_for_short: usize,
 }
 
-impl MemoryCredit {
-    /// True while large input must wait.
+impl Credit {
+    /// Whether pipelines and long commands must wait.
     #[inline]
     pub fn is_closed(&self) -> bool {
-        self.closed_at.is_some()
+        self.is_closed
     }
 
-    /// Closes the gate if the lane has spent its credit, and arranges to be woken after the next check. Returns true if
-    /// this call closed it.
+    /// Whether short commands must wait too, because they have turned out to need memory.
     #[inline]
-    pub fn close_if_spent(&mut self, shared: &Shared, own: &LaneLine) -> bool {
-        let spent = own.taken_since_look() >= shared.credit.load(Ordering::Relaxed);
-        spent && !self.is_closed() && self.close(shared, own)
+    pub fn stops_short_commands(&self) -> bool {
+        self.is_closed && self.left_for_short == 0
+    }
+
+    /// Notes what commands have allocated while the gate is closed.
+    pub fn note_short_commands(&mut self, bytes: usize) {
+        self.left_for_short = self.left_for_short.saturating_sub(bytes);
+    }
+
+    /// Charges what the lane has allocated since the last call; `taken` is its total. Returns true if that closes the
+    /// gate. The keeper wakes the lane after its next measurement if `wants_waking` is set.
+    #[inline]
+    pub fn charge(&mut self, taken: usize, account: &Account, wants_waking: &AtomicBool) -> bool {
+        let bytes = taken.wrapping_sub(std::mem::replace(&mut self.taken, taken));
+        if bytes <= self.left && account.standing() < Standing::Overdrawn {
+            self.left -= bytes;
+            return false;
+        }
+        self.reserve(bytes, account, wants_waking)
     }
 
     #[cold]
-    fn close(&mut self, shared: &Shared, own: &LaneLine) -> bool {
-        let looks = shared.looks.load(Ordering::Relaxed);
-        own.waits_for_look.store(true, Ordering::Relaxed);
-        // The keeper counts its check, fences, and then reads which lanes wait, so at least one side sees the other.
-        fence(Ordering::SeqCst);
-        if shared.looks.load(Ordering::Relaxed) == looks {
-            self.closed_at = Some(looks);
+    fn reserve(&mut self, bytes: usize, account: &Account, wants_waking: &AtomicBool) -> bool {
+        let fits = if let Some(left) = self.left.checked_sub(bytes) {
+            self.left = left;
+            account.has_room()
+        } else {
+            let step = account.step();
+            account.reserve(bytes - std::mem::replace(&mut self.left, step) + step)
+        };
+        if fits || self.is_closed {
+            return false;
         }
-        shared.wake_keeper();
-        self.is_closed()
+        if account.standing() < Standing::Overdrawn {
+            account.wake_keeper();
+        }
+        self.left_for_short = account.step();
+        self.is_closed = keeps_waiting(account, wants_waking);
+        self.is_closed
     }
 
-    /// Opens the gate if there has been a check since it closed. Returns true if this call opened it.
+    /// Returns the standing of the account if there has been a measurement since the last call. The gate opens if that
+    /// has found room.
     #[inline]
-    pub fn open_if_looked(&mut self, shared: &Shared) -> bool {
-        let opens = self.closed_at.is_some_and(|at| at != shared.looks.load(Ordering::Acquire));
-        if opens {
-            self.closed_at = None;
+    pub fn follow(&mut self, account: &Account, wants_waking: &AtomicBool) -> Option<Standing> {
+        let measurement = account.measurements();
+        if std::mem::replace(&mut self.measurement, measurement) == measurement {
+            return None;
         }
-        opens
+        self.is_closed = self.is_closed && keeps_waiting(account, wants_waking);
+        Some(account.standing())
     }
 }
 
-/// Counts a finished check, and wakes the lanes that wait for it.
-pub fn finish_look(shared: &Shared) {
-    shared.looks.fetch_add(1, Ordering::Release);
+/// Asks to be woken, and returns whether the account still has no room.
+fn keeps_waiting(account: &Account, wants_waking: &AtomicBool) -> bool {
+    if account.has_room() {
+        return false;
+    }
+    wants_waking.store(true, Ordering::Relaxed);
+    // The keeper grants, fences, and then reads which lanes wait, so at least one side sees the other.
     fence(Ordering::SeqCst);
-    for (lane, line) in shared.lines.iter().enumerate() {
-        if line.waits_for_look.swap(false, Ordering::Relaxed) {
-            shared.ring_doorbell(ringlane_base::LaneId(lane as u16));
-        }
+    !account.has_room()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::account::Grant;
+
+    #[test]
+    fn the_gate_is_closed_from_a_reservation_that_does_not_fit_until_there_is_room() {
+        let (account, waits, mut credit) =
+            (Account::default(), AtomicBool::new(false), Credit::default());
+        let grant = |standing, room| {
+            let grant = Grant { standing, room, measure_after: 500, step: 100 };
+            account.grant(account.begin_measurement(), grant);
+        };
+        grant(Standing::Within, 1000);
+        assert_eq!(credit.follow(&account, &waits), Some(Standing::Within));
+        assert!(!credit.charge(800, &account, &waits) && !credit.charge(900, &account, &waits));
+        assert!(credit.charge(901, &account, &waits) && waits.swap(false, Ordering::Relaxed));
+        credit.note_short_commands(99);
+        assert!(!credit.stops_short_commands());
+        credit.note_short_commands(1);
+        assert!(credit.stops_short_commands());
+
+        grant(Standing::Overdrawn, 0);
+        assert_eq!(credit.follow(&account, &waits), Some(Standing::Overdrawn));
+        assert!(credit.stops_short_commands() && waits.load(Ordering::Relaxed));
+        assert_eq!(credit.follow(&account, &waits), None);
+        grant(Standing::Within, 1000);
+        credit.follow(&account, &waits);
+        assert!(!credit.is_closed() && !credit.stops_short_commands());
+
+        // A lane that has allocated nothing waits too, because its commands may make others allocate.
+        grant(Standing::Overdrawn, 0);
+        assert!(credit.charge(901, &account, &waits));
     }
 }

@@ -1,13 +1,15 @@
 //! This module bounds the memory of commands that are still arriving: those that are incomplete, that wait to run, or
 //! whose large arguments are on their way to other lanes. When these exceed their share of `maxmemory`, only one
 //! connection at a time is read from, so that thousands of partial values cannot exhaust the memory. Every connection
-//! gets its turn, however large its value, so nothing is refused.
+//! gets its turn, however large its value. Commands are refused here only when the node's account is exhausted.
+
+use ringlane_resp::BLOB_BYTES_MIN;
 
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::waits::WaitsFor;
 use crate::io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
 use crate::lane::state::LaneState;
-use crate::memory::accounts::{Guest, SMALL_BYTES};
+use crate::memory::connections::{Guest, SMALL_BYTES};
 
 /// While others wait, the one connection that may exceed the limit must receive this many bytes ...
 const PROGRESS_BYTES: usize = 64 << 10;
@@ -21,8 +23,30 @@ const NEXT_BYTES: usize = 32 * RECEIVE_BUFFER_BYTES;
 /// After this many consecutive receives that did not fill a buffer, a connection is assumed to send little.
 const CALM_RECEIVES: u8 = 16;
 
+/// The connections that one call of `discard_long_commands` looks at.
+const DISCARD_CHECKS_MAX: usize = 256;
+
 /// Bytes of an unfinished command beyond which its connection counts as one that sends long values.
 const LONG_BYTES_MIN: usize = 64 << 10;
+
+/// Frees the long commands that are still arriving on some of the lane's connections. The rest of their bytes is skipped,
+/// and they are answered with OOM.
+#[cold]
+pub fn discard_long_commands(state: &mut LaneState) {
+    let places = state.connections.places();
+    for _ in 0..places.min(DISCARD_CHECKS_MAX) {
+        state.intake.next_check = (state.intake.next_check + 1) % places;
+        let Some(id) = state.connections.at(state.intake.next_check).map(|it| it.id) else {
+            continue;
+        };
+        let Some(Connection { input, .. }) = state.connections.get(id) else { continue };
+        if input.arriving >= BLOB_BYTES_MIN && input.parser.discard() {
+            input.seen = input.start;
+            state.count_input(id);
+            state.mark_ready(id);
+        }
+    }
+}
 
 impl LaneState {
     /// Counts the input of a connection after some has come or was executed.

@@ -1,5 +1,7 @@
-//! This module holds the alert states that the HTTP thread computes. Lanes only read them, for INFO.
+//! This module holds the alert states that the HTTP thread computes. Lanes only read them, for INFO. It also holds
+//! that thread's latest numbers about origins, for the cluster's status.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// How far an alert has come.
@@ -38,16 +40,45 @@ pub struct AlertState {
     pub summary: &'static str,
 }
 
-/// All alerts; none before the first look.
+/// An alert about origins that is firing.
+#[derive(Clone, Debug)]
+pub struct OriginAlert {
+    pub state: AlertState,
+    /// Whether the cluster counts as degraded meanwhile.
+    pub degrades: bool,
+}
+
+/// What the cluster's status tells about this node's origins.
+#[derive(Clone, Debug, Default)]
+pub struct OriginsSample {
+    pub alerts: Vec<OriginAlert>,
+    pub undelivered_writes: u64,
+    /// Only the classes that have any.
+    pub undelivered_by_class: BTreeMap<String, u64>,
+    pub refused_writes: u64,
+}
+
 #[derive(Default)]
-pub struct SharedAlerts(Mutex<Arc<[AlertState]>>);
+pub struct SharedAlerts {
+    /// All alerts; none before the first look.
+    states: Mutex<Arc<[AlertState]>>,
+    origins: Mutex<Arc<OriginsSample>>,
+}
 
 impl SharedAlerts {
     pub fn publish(&self, alerts: &[AlertState]) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = alerts.into();
+        *self.states.lock().unwrap_or_else(PoisonError::into_inner) = alerts.into();
     }
 
     pub fn read(&self) -> Arc<[AlertState]> {
-        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.states.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub fn publish_origins(&self, sample: OriginsSample) {
+        *self.origins.lock().unwrap_or_else(PoisonError::into_inner) = sample.into();
+    }
+
+    pub fn read_origins(&self) -> Arc<OriginsSample> {
+        Arc::clone(&self.origins.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -1,12 +1,12 @@
 //! This is the state that the lanes share with the disk thread: its orders, its progress, and what INFO shows of it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Millis};
+use ringlane_base::{LaneId, Millis, Share};
 use ringlane_cluster_copies::disk::{Feed, Found};
 use ringlane_cluster_copies::stream::{Number, TapOrders};
 use ringlane_codec::Totals;
@@ -19,6 +19,14 @@ use crate::message::returns::Ticket;
 
 /// The most tasks of loading that wait for one lane.
 const TASKS_MAX: usize = 16;
+
+/// The writes of clients wait while this part of `maxmemory` waits for the disk thread, within these bounds. During a save or a
+/// rewrite it is the second part, because a full cache evicts keys for that memory.
+const BACKLOG_PARTS: [usize; 2] = [2 * Share::DiskQueue.part(), 512];
+const BACKLOG_BYTES: (usize, usize) = (512 << 10, 32 << 20);
+/// The same for the messages of other nodes. They stop later, because a replica falls behind meanwhile.
+const LINK_BACKLOG_PARTS: [usize; 2] = [Share::DiskQueue.part(), 256];
+const LINK_BACKLOG_BYTES: (usize, usize) = (1 << 20, 32 << 20);
 
 /// A place in a node's changes: a number of the feed and, in the layout `single`, one of the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -226,6 +234,8 @@ pub struct SharedDisk {
     /// A cluster node has made its last save, and may hand its shards over.
     pub has_left: AtomicBool,
     pub spool: Arc<Control>,
+    /// The memory of the frames that the journal has yet to write.
+    pub frame_bytes: Arc<AtomicUsize>,
     /// Set before `Stage::Loading` ends, if a cluster node has read a journal.
     pub found: OnceLock<Found>,
     pub thread: OnceLock<Thread>,
@@ -244,6 +254,25 @@ impl SharedDisk {
 
     pub fn status(&self) -> MutexGuard<'_, Status> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The memory of the journal, saves and loads.
+    pub fn memory_bytes(&self) -> usize {
+        self.feed.bytes()
+            + self.frame_bytes.load(Ordering::Relaxed)
+            + self.spool.scratch_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of the feed beyond which the writes of clients wait.
+    #[inline]
+    pub fn backlog_bytes_max(&self, is_copying: bool) -> usize {
+        self.feed.memory_part(BACKLOG_PARTS[usize::from(is_copying)], BACKLOG_BYTES)
+    }
+
+    /// The bytes of the feed beyond which the messages of other nodes wait.
+    #[inline]
+    pub fn link_backlog_bytes_max(&self, is_copying: bool) -> usize {
+        self.feed.memory_part(LINK_BACKLOG_PARTS[usize::from(is_copying)], LINK_BACKLOG_BYTES)
     }
 
     /// Changes with the orders, and when an import begins or ends.
@@ -284,6 +313,12 @@ impl SharedDisk {
     pub fn saves_at_end(&self, live: &LiveSettings) -> bool {
         let status = self.status();
         status.saves_at_end.unwrap_or(!live.save_points.is_empty() && !status.has_partial_copy)
+    }
+
+    /// Whether a snapshot or a rewrite of the journal is being made or has been asked for.
+    pub fn is_saving(&self) -> bool {
+        let status = self.status();
+        status.saves.since.or(status.rewrites.since).is_some() || status.downloads > 0
     }
 
     pub fn is_loading(&self) -> bool {

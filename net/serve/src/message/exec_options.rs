@@ -1,7 +1,7 @@
 //! This module defines the options with which a command runs, on any lane or thread.
 
 use ringlane_access::UserId;
-use ringlane_base::Database;
+use ringlane_base::{ClientId, Database};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::keys::keyspace::filtered_handler;
@@ -47,6 +47,8 @@ pub struct ExecOptions {
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.
     pub waiting: Waiting,
+    /// See `Context::client`.
+    pub client: ClientId,
     /// The client has connected to the role port of a replica, so its scripts may not write.
     pub is_read_only: bool,
 }
@@ -65,6 +67,7 @@ impl Default for ExecOptions {
             sender: None,
             limits,
             waiting: Waiting::Never,
+            client: ClientId::NOBODY,
             is_read_only: false,
         }
     }

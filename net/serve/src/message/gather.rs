@@ -1,7 +1,7 @@
 //! A `Gather` is an incomplete reply: the parts that lanes have sent so far, and the destination of the whole.
 
 use ringlane_base::Millis;
-use ringlane_command::{CommandSpec, Flags, Merge};
+use ringlane_command::{Access, CommandSpec, Flags, Merge};
 use ringlane_resp::Version;
 use ringlane_store::regions::RoundId;
 
@@ -39,6 +39,7 @@ pub enum Kind<L> {
 pub enum Merger {
     Row(Merge),
     RegionStatus,
+    RefusedWrites,
 }
 
 impl From<Merge> for Merger {
@@ -51,6 +52,8 @@ impl From<&CommandSpec> for Merger {
     fn from(spec: &CommandSpec) -> Self {
         if spec.flags.contains(Flags::REPORTS_LINKS) {
             Self::RegionStatus
+        } else if spec.flags.contains(Flags::ON_REFUSED_WRITES) && spec.access != Access::Write {
+            Self::RefusedWrites
         } else {
             Self::Row(spec.merge)
         }

@@ -14,7 +14,7 @@ use crate::message::carried::Carried;
 use crate::message::notes::Note;
 use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::slots::{Grant, Holder, LockRequest, LookUp, Release};
-use crate::message::waits::{Number, Unblock, WatchId, WatchRequest};
+use crate::message::waits::{LeaseNote, Number, Unblock, WatchId, WatchRequest};
 
 /// A connection that moves to another lane.
 pub struct Migrant {
@@ -175,6 +175,7 @@ pub enum LaneMessage {
     },
     /// The answer to this request of the receiver will take its time.
     Late(ReturnTo),
+    Lease(Box<LeaseNote>),
     /// Commands of a connection of the receiver were slow here.
     Slow {
         connection: ConnectionId,

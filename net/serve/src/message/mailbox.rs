@@ -6,6 +6,8 @@
 //! slots:  [ . . a b c . . . ]     indices only grow; slot = index & mask
 //!               ^head ^tail       head: next to take (receiver writes), tail: next free (sender writes)
 //! ```
+//! A slot holds a pointer to its message, so that an empty mailbox takes only 256 bytes.
+//!
 //! Either side keeps the other's index as it last saw it, and looks again only when the queue seems
 //! full or empty: as long as there is room the two touch each other's cache line once a batch.
 //! (The technique: `MCRingBuffer`; Lee, Bu and Chandranmenon, IPDPS 2010.)
@@ -15,75 +17,64 @@
 
 #[cfg(loom)]
 use loom::{
-    cell::UnsafeCell,
     sync::Arc,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence},
+    sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, fence},
 };
 #[cfg(not(loom))]
 use std::{
     sync::Arc,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence},
+    sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, fence},
 };
 
-use std::mem::MaybeUninit;
+use std::marker::PhantomData;
 
-/// loom's cell, on top of the real one.
-#[cfg(not(loom))]
-struct UnsafeCell<T>(std::cell::UnsafeCell<T>);
-
-#[cfg(not(loom))]
-impl<T> UnsafeCell<T> {
-    fn new(value: T) -> Self {
-        Self(std::cell::UnsafeCell::new(value))
-    }
-
-    #[inline]
-    fn with<R>(&self, access: impl FnOnce(*const T) -> R) -> R {
-        access(self.0.get())
-    }
-
-    #[inline]
-    fn with_mut<R>(&self, access: impl FnOnce(*mut T) -> R) -> R {
-        access(self.0.get())
-    }
-}
+/// The most messages that a mailbox can hold.
+const CAPACITY_MAX: usize = 8;
 
 /// Alone in two cache lines: x86 fetches lines in pairs.
 #[repr(align(128))]
 struct Padded<T>(T);
 
+/// With the two counts of its `Arc`, this fills two pairs of cache lines: one for each side to write.
+#[repr(C)]
 struct Shared<T> {
     /// Written by the receiver alone.
-    head: Padded<AtomicUsize>,
-    /// Written by the sender alone.
-    tail: Padded<AtomicUsize>,
-    /// The `tail` that the sender has announced it will reach. Written by the sender alone.
-    watermark: Padded<AtomicUsize>,
-    slots: Box<[UnsafeCell<MaybeUninit<T>>]>,
+    head: AtomicU32,
+    _after_head: [u8; 108],
+    /// This and the following fields are written by the sender alone.
+    tail: AtomicU32,
+    /// The `tail` that the sender has announced it will reach.
+    watermark: AtomicU32,
+    capacity: u32,
+    /// The slots from `head` to `tail` own boxed messages. The others hold stale pointers.
+    slots: [AtomicPtr<T>; CAPACITY_MAX],
+    _after_slots: [u8; 48],
+    messages: PhantomData<Box<T>>,
 }
 
-// SAFETY: a slot is touched by one side at a time: the sender writes slot `tail` before it publishes
+#[cfg(not(loom))]
+const _: () = assert!(size_of::<Shared<()>>() + 2 * size_of::<usize>() == 256);
+
+// SAFETY: a message is touched by one side at a time: the sender writes slot `tail` before it publishes
 // `tail + 1`, the receiver reads slots below the `tail` it has seen and gives them back by publishing
 // `head`; `Sender` and `Receiver` are not `Clone` and need `&mut self`. So `T` only has to be sent.
 unsafe impl<T: Send> Sync for Shared<T> {}
-// SAFETY: as above.
-unsafe impl<T: Send> Send for Shared<T> {}
 
 impl<T> Shared<T> {
-    fn slot(&self, index: usize) -> &UnsafeCell<MaybeUninit<T>> {
-        // The length is a power of two.
-        &self.slots[index & (self.slots.len() - 1)]
+    #[inline]
+    fn slot(&self, index: u32) -> &AtomicPtr<T> {
+        &self.slots[index as usize % CAPACITY_MAX]
     }
 }
 
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
         // Both sides are gone: messages that are left will not be taken.
-        let tail = self.tail.0.load(Ordering::Relaxed);
-        let mut head = self.head.0.load(Ordering::Relaxed);
+        let tail = self.tail.load(Ordering::Relaxed);
+        let mut head = self.head.load(Ordering::Relaxed);
         while head != tail {
             // SAFETY: the slots from head to tail hold messages, and no other reference is left.
-            self.slot(head).with_mut(|slot| unsafe { (*slot).assume_init_drop() });
+            drop(unsafe { Box::from_raw(self.slot(head).load(Ordering::Relaxed)) });
             head = head.wrapping_add(1);
         }
     }
@@ -91,42 +82,46 @@ impl<T> Drop for Shared<T> {
 
 /// The position that a sender has announced it will reach.
 #[derive(Clone, Copy, Debug)]
-pub struct Watermark(usize);
+pub struct Watermark(u32);
 
 impl Watermark {
     /// The position so many messages later.
     #[must_use]
     pub fn after(self, messages: usize) -> Self {
-        Self(self.0.wrapping_add(messages))
+        Self(self.0.wrapping_add(messages as u32))
     }
 }
 
 /// The side that pushes; on the sending lane.
 pub struct Sender<T> {
     shared: Arc<Shared<T>>,
-    tail: usize,
+    tail: u32,
     /// `head` as last seen: never more than the truth.
-    head_seen: usize,
+    head_seen: u32,
 }
 
 /// The side that pops; on the receiving lane.
 pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
-    head: usize,
+    head: u32,
     /// `tail` as last seen: never more than the truth.
-    tail_seen: usize,
+    tail_seen: u32,
     /// `head` at the last `take_was_full`.
-    head_checked: usize,
+    head_checked: u32,
 }
 
-/// An empty mailbox for at most `capacity` messages, which must be a power of two.
+/// An empty mailbox for at most `capacity` messages.
 pub fn channel<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
-    assert!(capacity.is_power_of_two(), "a mailbox's capacity is a power of two");
+    assert!((1..=CAPACITY_MAX).contains(&capacity), "a mailbox has so many slots");
     let shared = Arc::new(Shared {
-        head: Padded(AtomicUsize::new(0)),
-        tail: Padded(AtomicUsize::new(0)),
-        watermark: Padded(AtomicUsize::new(0)),
-        slots: (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect(),
+        head: AtomicU32::new(0),
+        _after_head: [0; 108],
+        tail: AtomicU32::new(0),
+        watermark: AtomicU32::new(0),
+        capacity: capacity as u32,
+        slots: std::array::from_fn(|_| AtomicPtr::new(std::ptr::null_mut())),
+        _after_slots: [0; 48],
+        messages: PhantomData,
     });
     let sender = Sender { shared: Arc::clone(&shared), tail: 0, head_seen: 0 };
     (sender, Receiver { shared, head: 0, tail_seen: 0, head_checked: 0 })
@@ -137,19 +132,18 @@ impl<T> Sender<T> {
     /// the sender asks the receiver's `Doze` whether to wake it.
     #[inline]
     pub fn push(&mut self, message: T) -> Result<(), T> {
-        if self.tail.wrapping_sub(self.head_seen) == self.shared.slots.len() {
+        if self.tail.wrapping_sub(self.head_seen) == self.shared.capacity {
             // Acquire: the receiver is done with the slots it gives back.
-            self.head_seen = self.shared.head.0.load(Ordering::Acquire);
-            if self.tail.wrapping_sub(self.head_seen) == self.shared.slots.len() {
+            self.head_seen = self.shared.head.load(Ordering::Acquire);
+            if self.tail.wrapping_sub(self.head_seen) == self.shared.capacity {
                 return Err(message);
             }
         }
-        // SAFETY: head <= tail < head + capacity: the slot is free, and the receiver does not touch
-        // it before it sees the new tail.
-        self.shared.slot(self.tail).with_mut(|slot| unsafe { (*slot).write(message) });
+        // The slot is free, and the receiver does not take it before it sees the new tail.
+        self.shared.slot(self.tail).store(Box::into_raw(Box::new(message)), Ordering::Relaxed);
         self.tail = self.tail.wrapping_add(1);
         // Release: the message is visible to a thread that sees the new tail.
-        self.shared.tail.0.store(self.tail, Ordering::Release);
+        self.shared.tail.store(self.tail, Ordering::Release);
         Ok(())
     }
 
@@ -157,14 +151,14 @@ impl<T> Sender<T> {
     /// receiver will learn of it from `take_was_full`.
     #[inline]
     pub fn has_room(&self) -> bool {
-        let has_room = |head: usize| self.tail.wrapping_sub(head) < self.shared.slots.len();
-        has_room(self.head_seen) || has_room(self.shared.head.0.load(Ordering::Relaxed))
+        let has_room = |head: u32| self.tail.wrapping_sub(head) < self.shared.capacity;
+        has_room(self.head_seen) || has_room(self.shared.head.load(Ordering::Relaxed))
     }
 
     /// Announces that this many messages will be pushed, however long the mailbox stays full.
     pub fn watermark(&mut self, messages: usize) {
         // Release: a lane that learns of any later event, by whatever route, finds the watermark.
-        self.shared.watermark.0.store(self.tail.wrapping_add(messages), Ordering::Release);
+        self.shared.watermark.store(self.tail.wrapping_add(messages as u32), Ordering::Release);
     }
 }
 
@@ -174,28 +168,29 @@ impl<T> Receiver<T> {
     pub fn pop(&mut self) -> Option<T> {
         if self.head == self.tail_seen {
             // Acquire: the messages below this tail are there.
-            self.tail_seen = self.shared.tail.0.load(Ordering::Acquire);
+            self.tail_seen = self.shared.tail.load(Ordering::Acquire);
             if self.head == self.tail_seen {
                 return None;
             }
         }
         // SAFETY: head < tail: the slot holds a message, whose writing has been seen (Acquire), and
         // it is read once, since head moves on.
-        let message =
-            self.shared.slot(self.head).with(|slot| unsafe { (*slot).assume_init_read() });
+        let message = unsafe { Box::from_raw(self.shared.slot(self.head).load(Ordering::Relaxed)) };
         self.head = self.head.wrapping_add(1);
         // Release: the slot has been read before the sender may write it again.
-        self.shared.head.0.store(self.head, Ordering::Release);
-        Some(message)
+        self.shared.head.store(self.head, Ordering::Release);
+        Some(*message)
     }
 
     /// The address of the next message, or one that is in the cache anyway if there is none. It is for prefetching, and has
     /// no branch, so that the cache misses of many mailboxes overlap.
     #[inline]
     pub fn next_address(&self) -> *const u8 {
-        let tail = &self.shared.tail.0;
-        let (next, other) =
-            (std::ptr::from_ref(self.shared.slot(self.head)), std::ptr::from_ref(tail));
+        let tail = &self.shared.tail;
+        let (next, other) = (
+            self.shared.slot(self.head).load(Ordering::Relaxed).cast_const(),
+            std::ptr::from_ref(tail),
+        );
         std::hint::select_unpredictable(
             tail.load(Ordering::Relaxed) == self.head,
             other.cast(),
@@ -214,24 +209,24 @@ impl<T> Receiver<T> {
     #[inline]
     pub fn take_was_full(&mut self) -> bool {
         let before = std::mem::replace(&mut self.head_checked, self.head);
-        self.shared.tail.0.load(Ordering::Relaxed).wrapping_sub(before) >= self.shared.slots.len()
+        self.shared.tail.load(Ordering::Relaxed).wrapping_sub(before) >= self.shared.capacity
     }
 
     /// The sender's latest watermark.
     pub fn watermark(&self) -> Watermark {
-        Watermark(self.shared.watermark.0.load(Ordering::Acquire))
+        Watermark(self.shared.watermark.load(Ordering::Acquire))
     }
 
     /// Whether all messages up to that watermark have been taken.
     pub fn has_taken(&self, watermark: Watermark) -> bool {
         // The indices wrap; neither is ever half of their range ahead.
-        self.head.wrapping_sub(watermark.0) <= usize::MAX / 2
+        self.head.wrapping_sub(watermark.0) <= u32::MAX / 2
     }
 
     /// Whether no message is there now.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.head == self.tail_seen && self.shared.tail.0.load(Ordering::Acquire) == self.head
+        self.head == self.tail_seen && self.shared.tail.load(Ordering::Acquire) == self.head
     }
 }
 
@@ -354,11 +349,11 @@ mod tests {
     #[test]
     fn indices_may_wrap() {
         let (mut sender, mut receiver) = channel(2);
-        let start = usize::MAX - 1;
+        let start = u32::MAX - 1;
         (sender.tail, sender.head_seen) = (start, start);
         (receiver.head, receiver.tail_seen) = (start, start);
-        sender.shared.head.0.store(start, Ordering::Relaxed);
-        sender.shared.tail.0.store(start, Ordering::Relaxed);
+        sender.shared.head.store(start, Ordering::Relaxed);
+        sender.shared.tail.store(start, Ordering::Relaxed);
         for number in 0..5 {
             assert_eq!(sender.push(number), Ok(()));
             assert_eq!(sender.push(number + 100), Ok(()));

@@ -2,6 +2,7 @@
 //! (`block`) with their messages (`lane_message`, `parcel`, `notes`), and replies that are merged from several lanes (`gather`, `merge`). It also
 //! holds the small amount of state that all lanes share (`shared`).
 
+pub mod account;
 pub mod alerts;
 pub mod ask;
 pub mod backlog;
@@ -27,6 +28,7 @@ pub mod parcel;
 pub mod permit;
 pub mod pool;
 pub mod redirect;
+pub mod refused_reply;
 pub mod region_reply;
 pub mod region_sessions;
 pub mod region_status;

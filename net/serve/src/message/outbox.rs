@@ -35,7 +35,9 @@ pub struct Peer {
 /// What waits to go to one lane, in the order of the fields.
 #[derive(Default)]
 struct Pending {
-    full: VecDeque<Block>,
+    /// None rather than empty, because every pair of lanes has this twice.
+    #[allow(clippy::box_collection, reason = "it is small while there is no queue")]
+    full: Option<Box<VecDeque<Block>>>,
     open: OpenBlock,
     /// The parcel that is being filled with requests that are not records.
     parcel: Option<Box<Parcel>>,
@@ -58,17 +60,23 @@ impl Pending {
 
     #[cold]
     fn close_full_block(&mut self) {
-        self.full.push_back(self.open.close());
+        self.full.get_or_insert_default().push_back(self.open.close());
     }
 
     fn blocks(&self) -> usize {
-        self.full.len() + usize::from(!self.open.is_empty() || self.parcel.is_some())
+        self.full.as_ref().map_or(0, |full| full.len())
+            + usize::from(!self.open.is_empty() || self.parcel.is_some())
     }
 
     #[inline]
     fn take_block(&mut self) -> Option<Block> {
         self.block();
-        self.full.pop_front().or_else(|| (!self.open.is_empty()).then(|| self.open.close()))
+        let Some(full) = &mut self.full else {
+            return (!self.open.is_empty()).then(|| self.open.close());
+        };
+        let block = full.pop_front();
+        self.full.take_if(|full| full.is_empty());
+        block
     }
 }
 
@@ -86,6 +94,8 @@ pub struct Outbox {
     tells: bool,
     parcels_sent: u64,
     requests_sent: u64,
+    /// All requests since the start, including those for this lane.
+    requests_made: u64,
     /// How often another lane's mailbox was full.
     mailboxes_full: u64,
 }
@@ -102,6 +112,7 @@ impl Outbox {
             tells: false,
             parcels_sent: 0,
             requests_sent: 0,
+            requests_made: 0,
             mailboxes_full: 0,
         }
     }
@@ -162,6 +173,12 @@ impl Outbox {
         self.requests_sent
     }
 
+    /// All requests since the start. Unlike the other counts, it is never reset.
+    #[inline]
+    pub fn requests_made(&self) -> u64 {
+        self.requests_made
+    }
+
     /// How often another lane's mailbox was too full for a block from this lane.
     pub fn mailboxes_full(&self) -> u64 {
         self.mailboxes_full
@@ -197,7 +214,7 @@ impl Outbox {
         let is_record = to.index() < self.lanes && block::fits_record(request, args);
         if is_record {
             self.records_for(to).add_request(request, name, args);
-            self.requests_sent += u64::from(to != self.me);
+            self.count_request(to);
         }
         is_record
     }
@@ -211,6 +228,12 @@ impl Outbox {
         }
         let parcel = pending.parcel.get_or_insert_with(|| self.parcels.take().unwrap_or_default());
         parcel.push(request, args, blobs);
+        self.count_request(to);
+    }
+
+    #[inline(always)]
+    fn count_request(&mut self, to: LaneId) {
+        self.requests_made += 1;
         self.requests_sent += u64::from(to != self.me);
     }
 
@@ -325,6 +348,11 @@ impl Outbox {
     pub fn trim_pools(&mut self) {
         self.buffers.trim();
         self.parcels.trim();
+    }
+
+    /// Frees all parcels and buffers that are kept for reuse.
+    pub fn empty_pools(&mut self) {
+        (self.buffers, self.parcels) = Default::default();
     }
 
     /// Moves the blocks that wait for the lanes of this node into their mailboxes, as far as they fit. `sent_to` is called

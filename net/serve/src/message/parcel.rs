@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_access::UserId;
-use ringlane_base::{Database, LaneId, Millis, Shard, Slot};
+use ringlane_base::{ClientId, Database, LaneId, Millis, Shard, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::Epoch;
@@ -46,10 +46,16 @@ impl ReturnTo {
     }
 }
 
-/// Tells the connections of a lane apart. Two with the same tag only wait for each other's cold values.
+/// Tells the connections of a lane apart. Two with the same tag only wait for each other's cold values, and share their
+/// leases.
 #[inline]
 pub fn client_tag(connection: ConnectionId) -> u16 {
     connection.index as u16
+}
+
+#[inline]
+pub fn client_id(lane: LaneId, connection: ConnectionId) -> ClientId {
+    ClientId { lane, number: client_tag(connection) }
 }
 
 /// One command for another lane, or for later.
@@ -79,7 +85,7 @@ pub struct Request {
     is_read_only: bool,
     /// In a cluster, the epoch of the key's shard when the request was routed.
     pub epoch: Epoch,
-    /// The `client_tag` of its connection. It is not sent to other nodes.
+    /// The `client_tag` of its connection. Other nodes are told it only while a class has a lease.
     pub client: u16,
 }
 
@@ -125,6 +131,12 @@ impl Request {
             epoch: Epoch(0),
             client: return_to.connection().map_or(0, client_tag),
         }
+    }
+
+    /// Its connection, if it has come from the lane `from`.
+    #[inline]
+    pub fn client_at(&self, from: LaneId) -> ClientId {
+        ClientId { lane: from, number: self.client }
     }
 
     /// See `ExecOptions::user`.
@@ -181,6 +193,7 @@ impl Request {
             sender,
             limits,
             waiting: Waiting::Never,
+            client: ClientId::NOBODY,
             is_read_only: self.is_read_only,
         }
     }

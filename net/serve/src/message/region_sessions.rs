@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use ringlane_base::{Charge, Share};
 
 /// The most new sessions that wait for the thread. Further ones fail, and are tried again later.
 const NEW_SESSIONS_MAX: usize = 8192;
@@ -13,23 +14,59 @@ const NEW_SESSIONS_MAX: usize = 8192;
 pub const REQUESTS_MAX: usize = 128;
 /// The most answers that wait for one lane. The thread then stops reading from that lane's connections.
 pub const ANSWERS_MAX: usize = 32;
+/// The answers that a node has begun to read and not yet merged may take this part of `maxmemory`, or these bytes if they are
+/// more. One that has waited may exceed that by this factor, so that a slow link or a blocked lane does not stop the others.
+const ANSWERS_PART: u64 = Share::RegionAnswers.part() as u64;
+const ANSWER_BYTES_MIN: usize = 2 << 20;
+const OVERDUE_FACTOR: usize = 4;
+/// Shorter answers, such as heartbeats, never wait. The credit of their sessions bounds them.
+const SHORT_ANSWER_BYTES: usize = 1 << 10;
+
+/// The memory of the answers of all lanes.
+#[derive(Default)]
+pub struct AnswerMemory {
+    bytes: Arc<AtomicUsize>,
+    /// It is 0 without `maxmemory`.
+    bytes_max: AtomicUsize,
+}
+
+impl AnswerMemory {
+    pub fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set_limit(&self, maxmemory: Option<u64>) {
+        let part = |bytes| ((bytes / ANSWERS_PART) as usize).max(ANSWER_BYTES_MIN);
+        self.bytes_max.store(maxmemory.map_or(0, part), Ordering::Relaxed);
+    }
+
+    /// The charge for the answers that a lane has taken out of its queue.
+    pub fn charge(&self) -> Charge {
+        Charge::new(&self.bytes, 0)
+    }
+}
 
 /// The sessions that the lanes have opened and the thread has not taken yet.
 pub struct NewSessions {
     sender: flume::Sender<RegionSession>,
     receiver: flume::Receiver<RegionSession>,
+    memory: Arc<AnswerMemory>,
 }
 
 impl Default for NewSessions {
     fn default() -> Self {
         let (sender, receiver) = flume::bounded(NEW_SESSIONS_MAX);
-        Self { sender, receiver }
+        Self { sender, receiver, memory: Arc::default() }
     }
 }
 
 impl NewSessions {
     pub fn receiver(&self) -> flume::Receiver<RegionSession> {
         self.receiver.clone()
+    }
+
+    pub fn memory(&self) -> &AnswerMemory {
+        &self.memory
     }
 
     /// Opens a session whose answers arrive in `answers` under this id. If the queue is full, it has already failed.
@@ -44,9 +81,9 @@ impl NewSessions {
             failure: Arc::clone(&failure),
             _open: open,
         };
-        if let Err(full) =
-            self.sender.try_send(RegionSession { id, region, requests, closed, failure, lane })
-        {
+        let memory = Arc::clone(&self.memory);
+        let session = RegionSession { id, region, requests, closed, failure, lane, memory };
+        if let Err(full) = self.sender.try_send(session) {
             full.into_inner()
                 .fail("Too many connections to other regions are being opened.".to_owned());
         }
@@ -93,6 +130,7 @@ pub struct RegionSession {
     closed: flume::Receiver<Infallible>,
     failure: Arc<OnceLock<String>>,
     lane: Arc<Inlet>,
+    memory: Arc<AnswerMemory>,
 }
 
 impl RegionSession {
@@ -113,11 +151,21 @@ impl RegionSession {
         let Err(flume::RecvError::Disconnected) = self.closed.recv_async().await;
     }
 
+    /// Counts an answer of this length before it is read. Returns None if the node has no room for it yet.
+    pub fn reserve(&self, bytes: usize, is_overdue: bool) -> Option<Charge> {
+        let bytes_max = match self.memory.bytes_max.load(Ordering::Relaxed) {
+            max if max == 0 || bytes <= SHORT_ANSWER_BYTES => usize::MAX,
+            max if is_overdue => max * OVERDUE_FACTOR,
+            max => max,
+        };
+        Charge::within(&self.memory.bytes, bytes, bytes_max)
+    }
+
     /// Passes the content of a bulk reply to the lane, and waits while the lane's queue is full.
-    pub async fn deliver(&self, answer: Bytes) {
+    pub async fn deliver(&self, answer: Bytes, reserved: Charge) {
         let answer = Vec::from(answer);
         let charge = Charge::new(&self.lane.bytes, answer.capacity() + size_of::<Queued>());
-        if self.lane.answers.send_async((self.id, answer, charge)).await.is_ok() {
+        if self.lane.answers.send_async((self.id, answer, [charge, reserved])).await.is_ok() {
             (self.lane.wake)();
         }
     }
@@ -168,32 +216,14 @@ impl AnswerQueue {
     }
 }
 
-type Queued = (u64, Vec<u8>, Charge);
+/// The charges are those of the lane and of the node.
+type Queued = (u64, Vec<u8>, [Charge; 2]);
 
 /// The thread's end of an `AnswerQueue`.
 struct Inlet {
     answers: flume::Sender<Queued>,
     bytes: Arc<AtomicUsize>,
     wake: Box<dyn Fn() + Send + Sync>,
-}
-
-/// Adds to a total for as long as it lives, so that a cancelled delivery is not counted for ever.
-struct Charge {
-    total: Arc<AtomicUsize>,
-    bytes: usize,
-}
-
-impl Charge {
-    fn new(total: &Arc<AtomicUsize>, bytes: usize) -> Self {
-        total.fetch_add(bytes, Ordering::SeqCst);
-        Self { total: Arc::clone(total), bytes }
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Ordering::SeqCst);
-    }
 }
 
 #[cfg(test)]
@@ -229,13 +259,28 @@ mod tests {
         let (_handle, session, answers) = open();
         for count in 1..=ANSWERS_MAX + 1 {
             assert_eq!(
-                poll(session.deliver(vec![1; 1000].into())).is_ready(),
+                poll(session.deliver(vec![1; 1000].into(), session.reserve(1000, false).unwrap()))
+                    .is_ready(),
                 count <= ANSWERS_MAX
             );
         }
         assert!(answers.bytes() >= ANSWERS_MAX * 1000);
         assert_eq!(std::iter::from_fn(|| answers.pop()).count(), ANSWERS_MAX);
         assert_eq!(answers.bytes(), 0);
+    }
+
+    #[test]
+    fn answers_wait_for_their_part_of_maxmemory() {
+        let (_handle, session, _) = open();
+        session.memory.set_limit(Some(256 << 20));
+        let fill = |is_overdue| -> Vec<_> {
+            std::iter::from_fn(|| session.reserve(1 << 20, is_overdue)).collect()
+        };
+        let (prompt, overdue) = (fill(false), fill(true));
+        assert_eq!((prompt.len(), overdue.len()), (8, 24));
+        assert!(session.reserve(SHORT_ANSWER_BYTES, false).is_some());
+        drop((prompt, overdue));
+        assert_eq!(session.memory.bytes(), 0);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use ringlane_disk::cold::ColdFile;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, MEMORY_FACTORS, Store};
 
 use crate::io::ring::Waker;
+use crate::message::account::Account;
 use crate::message::alerts::SharedAlerts;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::denials::Denials;
@@ -44,6 +45,8 @@ pub struct LaneLine {
     pub keys: AtomicUsize,
     /// Bytes that the lane's store takes.
     pub memory: AtomicUsize,
+    /// The part of `memory` that does not hold keys.
+    pub fixed: AtomicUsize,
     /// The part of `memory` that is set aside, but not resident.
     pub reserved: AtomicUsize,
     /// Bytes of the lane's connection buffers, and of large arguments on their way to other lanes.
@@ -56,12 +59,8 @@ pub struct LaneLine {
     pub full_classes: AtomicU64,
     /// Bytes that store and buffers may take, as the controller has decided. 0: no limit.
     pub budget: AtomicUsize,
-    /// Bytes that the lane has ever allocated outside of its slab; wraps.
-    pub taken: AtomicUsize,
-    /// `taken` when the controller last looked.
-    pub taken_at_look: AtomicUsize,
-    /// The lane wants to be woken after the memory controller's next check.
-    pub waits_for_look: AtomicBool,
+    /// The lane wants to be woken after the keeper's next measurement.
+    pub waits_for_memory: AtomicBool,
     /// The lane has had no traffic for a while. It wakes the keeper and the disk thread when that ends.
     pub is_resting: AtomicBool,
     pub drained: AtomicBool,
@@ -74,6 +73,13 @@ pub struct LaneLine {
 }
 
 impl LaneLine {
+    #[inline]
+    pub fn publish_store(&self, memory: &ringlane_store::Memory, reserved_bytes: usize) {
+        self.memory.store(memory.total(), Ordering::Relaxed);
+        self.fixed.store(memory.fixed, Ordering::Relaxed);
+        self.reserved.store(reserved_bytes, Ordering::Relaxed);
+    }
+
     /// Bytes of its store and its buffers.
     pub fn used(&self) -> usize {
         self.memory.load(Ordering::Relaxed) + self.buffers.load(Ordering::Relaxed)
@@ -82,13 +88,6 @@ impl LaneLine {
     /// The part of `used` that is resident.
     pub fn resident(&self) -> usize {
         self.used().saturating_sub(self.reserved.load(Ordering::Relaxed))
-    }
-
-    /// Bytes that it has allocated since the controller last looked.
-    #[inline]
-    pub fn taken_since_look(&self) -> usize {
-        let looked = self.taken_at_look.load(Ordering::Relaxed);
-        self.taken.load(Ordering::Relaxed).wrapping_sub(looked)
     }
 
     /// Whether the lane refuses writes for want of memory.
@@ -200,14 +199,7 @@ pub struct Shared {
     /// The samples and dictionaries for compression, and the queue that wakes the thread which trains them.
     pub dictionaries: Arc<Dictionaries>,
     pub trainer: OnceLock<flume::Sender<()>>,
-    /// The keeper: the thread that shares the memory among the lanes.
-    keeper: OnceLock<std::thread::Thread>,
-    /// The keeper has been woken and has not begun its look yet.
-    keeper_woken: AtomicBool,
-    /// Bytes that a lane may take after a look before it asks the keeper for the next.
-    pub look_after: AtomicUsize,
-    /// Bytes that a lane may take after a look before large input waits for the next.
-    pub credit: AtomicUsize,
+    pub account: Arc<Account>,
     /// Bytes that all lanes could take with each of `MEMORY_FACTORS` times the limit.
     pub pools: [AtomicUsize; MEMORY_FACTORS.len()],
     /// The memory of all lanes. A lane locks it between commands, when its own has changed by a step.
@@ -216,8 +208,6 @@ pub struct Shared {
     pub ledger_version: AtomicU64,
     /// The number of lanes that refuse writes. Each write to several lanes reads it, instead of a line of every lane.
     full_lanes: AtomicI32,
-    /// Looks that the keeper has finished; wraps.
-    pub looks: AtomicUsize,
     /// Bytes in use before the first client came.
     startup_bytes: OnceLock<usize>,
     /// Memory of the process before its first key, measured once it has started.
@@ -230,6 +220,8 @@ pub struct Empty {
     pub resident: usize,
     /// The lanes' stores, a part of `resident`.
     pub stores: usize,
+    /// The sum of `LaneLine::fixed`.
+    pub fixed: usize,
     /// Memory of the machine, or the limit that the process runs under.
     pub machine: usize,
 }
@@ -299,12 +291,8 @@ impl Shared {
             defragmenting: AtomicBool::new(false),
             waiter: OnceLock::new(),
             trainer: OnceLock::new(),
-            keeper: OnceLock::new(),
-            keeper_woken: AtomicBool::new(false),
-            look_after: AtomicUsize::new(usize::MAX),
-            credit: AtomicUsize::new(usize::MAX),
+            account: Arc::default(),
             pools: Default::default(),
-            looks: AtomicUsize::new(0),
             startup_bytes: OnceLock::new(),
             empty: OnceLock::new(),
         }
@@ -354,13 +342,7 @@ impl Shared {
         if let Some(waiter) = self.waiter.get() {
             waiter.unpark();
         }
-        self.wake_keeper();
-    }
-
-    /// Sets the thread that shares the memory.
-    pub fn set_keeper(&self, keeper: std::thread::Thread) {
-        // There is only one.
-        let _ = self.keeper.set(keeper);
+        self.account.wake_keeper();
     }
 
     /// Sets the number of bytes in use before the first client comes.
@@ -372,31 +354,6 @@ impl Shared {
     /// Bytes in use before the first client came; 0 while the server starts.
     pub fn startup_bytes(&self) -> usize {
         self.startup_bytes.get().copied().unwrap_or(0)
-    }
-
-    /// Has the memory shared anew now.
-    pub fn wake_keeper(&self) {
-        if let Some(keeper) = self.keeper.get()
-            && !self.keeper_woken.swap(true, Ordering::AcqRel)
-        {
-            keeper.unpark();
-        }
-    }
-
-    /// The keeper begins to look: lanes that need a look from now on must wake it again.
-    pub fn begin_memory_check(&self) {
-        self.keeper_woken.store(false, Ordering::Release);
-    }
-
-    /// Notes how many bytes a lane has ever allocated. Wakes the keeper if that is many more than
-    /// at its last look.
-    #[inline]
-    pub fn note_taken(&self, lane: LaneId, taken: usize) {
-        let own = &self.lines[lane.index()];
-        own.taken.store(taken, Ordering::Relaxed);
-        if own.taken_since_look() >= self.look_after.load(Ordering::Relaxed) {
-            self.wake_keeper();
-        }
     }
 
     /// Whether a lane refuses writes for want of memory.
@@ -485,32 +442,5 @@ impl Shared {
             // already.
             let _ = rustix::io::write(doorbell, &why.0.to_ne_bytes());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_look_is_asked_for_once_enough_has_been_taken_since_the_last() {
-        let ids = vec![String::new(), String::new()];
-        let shared = Shared::new(ids, String::new(), HashSeed(0), Now::default(), 0, Vec::new());
-        shared.set_keeper(std::thread::current());
-        let woken = |shared: &Shared| shared.keeper_woken.load(Ordering::Relaxed);
-        shared.note_taken(LaneId(0), usize::MAX - 50);
-        assert!(!woken(&shared), "there is no limit");
-        shared.look_after.store(100, Ordering::Relaxed);
-        shared.lines[0].taken_at_look.store(usize::MAX - 50, Ordering::Relaxed);
-        shared.note_taken(LaneId(0), 40);
-        shared.note_taken(LaneId(1), 99);
-        assert!(!woken(&shared));
-        // The count wraps.
-        shared.note_taken(LaneId(0), 50);
-        assert!(woken(&shared));
-        shared.begin_memory_check();
-        assert!(!woken(&shared));
-        shared.note_taken(LaneId(0), 51);
-        assert!(woken(&shared), "it has not looked at this lane yet");
     }
 }

@@ -21,6 +21,8 @@ pub struct StreamQueues {
     queues: Vec<Queue>,
     /// Too much waits at the first lane for a piece with an earlier number.
     is_out_of_order: AtomicBool,
+    /// The first lane's backlog is full of changes that replicas have yet to acknowledge.
+    is_backed_up: AtomicBool,
 }
 
 #[repr(align(128))]
@@ -36,6 +38,7 @@ impl StreamQueues {
             counter: Arc::default(),
             queues: (0..lanes).map(queue).collect(),
             is_out_of_order: false.into(),
+            is_backed_up: false.into(),
         }
     }
 
@@ -66,6 +69,22 @@ impl StreamQueues {
         if self.is_out_of_order.load(Ordering::Relaxed) != (bytes > QUEUED_BYTES_MAX) {
             self.is_out_of_order.store(bytes > QUEUED_BYTES_MAX, Ordering::Relaxed);
         }
+    }
+
+    #[inline]
+    pub fn is_backed_up(&self) -> bool {
+        self.is_backed_up.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this ends a wait of the other lanes.
+    #[inline]
+    pub fn set_backed_up(&self, is_backed_up: bool) -> bool {
+        self.is_backed_up() != is_backed_up
+            && self.is_backed_up.swap(is_backed_up, Ordering::Relaxed)
+    }
+
+    pub fn bytes(&self, lane: LaneId) -> usize {
+        self.queues[lane.index()].bytes.load(Ordering::Relaxed)
     }
 
     /// Whether a lane to which this one sends has fallen behind.

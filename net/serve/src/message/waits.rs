@@ -1,10 +1,10 @@
-//! This module defines the messages about clients that wait for keys (blocked commands and WATCH) or for replicas.
+//! This module defines the messages about clients that wait for keys (blocked commands, leases and WATCH) or for replicas.
 
 use ringlane_base::{Database, LaneId};
 use ringlane_command::CommandError;
 
 use crate::io::ring::ConnectionId;
-use crate::message::parcel::Named;
+use crate::message::parcel::{Named, ReturnTo};
 
 /// The number of a blocked command: when it came, in microseconds, and in the lowest bits the lane
 /// that gave the number. So commands that wait at several lanes have one order, that of their
@@ -30,6 +30,40 @@ pub const UNBLOCKED: CommandError =
 pub const UNCONFIRMED: CommandError = CommandError::Fixed(
     "UNKNOWN The command has run, but the replicas did not acknowledge it in time.",
 );
+
+/// Orders the leases of all lanes by their age. Two lanes can issue the same token, but not for the same slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LeaseId {
+    pub token: u64,
+    pub slot: u16,
+}
+
+/// What the lane of a key tells the lane of a plain GET, ahead of the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseNews {
+    /// The GET's connection holds the lease.
+    Held { lease: LeaseId, left_ms: u64 },
+    /// The GET waits for the lease, which may be that of its own connection.
+    Awaited { lease: LeaseId, number: Number, is_own: bool },
+}
+
+/// What the lane of a connection asks of the lane of a lease. A client is named by its `client_tag`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseOrder {
+    /// This waiting GET is to be answered now.
+    StopWaiting(Number),
+    /// The client has left, so its leases end.
+    Release { client: u16 },
+    /// The connection speaks for many clients, so the lease is not its own.
+    Disown { client: u16, token: u64 },
+}
+
+/// A message about the leases of plain GET.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseNote {
+    News(ReturnTo, LeaseNews),
+    Order(LeaseOrder),
+}
 
 /// Identifies everything that one client watches until it sends EXEC, DISCARD or UNWATCH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

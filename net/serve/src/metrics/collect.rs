@@ -1,12 +1,14 @@
 //! This module builds the report of one lane's metrics for the lane or thread that requested it.
 
 use ringlane_base::{Database, LaneId};
+use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_command::{CommandCounts, CommandStats, Durations, ErrorCodes};
 use ringlane_store::ClassCounts;
 
 use crate::clients::connection::Connection;
 use crate::lane::state::LaneState;
+use crate::metrics::consumers::{Breakdown, Consumer};
 use crate::metrics::rates::Totals;
 use crate::metrics::report::{Changes, ClassNumbers, DatabaseCounts, LaneReport, ticks_to_us};
 use crate::metrics::table;
@@ -23,7 +25,7 @@ impl LaneReport {
         // Errors that scripts have caught, and no client was told of.
         let mut error_codes = counted.error_codes.clone();
         error_codes.merge(&state.scripts.errors);
-        let connections = state.connections.len() * size_of::<Connection>();
+        let breakdown = breakdown_of(state);
         Self {
             lane: state.lane.0,
             values: table::values_of(state),
@@ -32,7 +34,8 @@ impl LaneReport {
             databases: databases_of(state),
             memory: state.store.memory(),
             cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
-            client_bytes: (state.client_memory.sum().owned + connections) as u64,
+            breakdown,
+            has_scratch_store: state.coordinators.has_scratch_store(),
             refused_writes: state.store.stats().refused,
             longest_turn_us: counted.longest_turn_us,
             longest_turn_wall_us: counted.longest_turn_wall_us,
@@ -44,6 +47,42 @@ impl LaneReport {
             last_slow: counted.slowlog.last(),
         }
     }
+}
+
+/// Divides the memory of the lane's store.
+fn breakdown_of_store(state: &LaneState) -> Breakdown {
+    let (store, memory, mut bytes) = (&state.store, state.store.memory(), Breakdown::default());
+    let origins = 0..state.shared.origins.len();
+    let (regions, cold_bytes) = (store.region_stats(), store.cold_usage().buffer_bytes as usize);
+    let undelivered: usize = origins.map(|it| state.caching.deliveries().bytes_for(it)).sum();
+    bytes[Consumer::Outboxes] = undelivered + state.caching.refused_writes().bytes();
+    bytes[Consumer::Regions] = regions.tombstone_bytes + regions.recent_bytes;
+    bytes[Consumer::Keys] = (memory.slab_live + memory.blobs)
+        .saturating_sub(memory.tables + bytes[Consumer::Outboxes] + bytes[Consumer::Regions]);
+    bytes[Consumer::ColdBuffers] = cold_bytes.saturating_sub(store.reserved_bytes());
+    bytes[Consumer::Compression] = store.compression_bytes();
+    bytes[Consumer::Tables] = (memory.tables + memory.ghosts + memory.wheel + memory.fixed)
+        .saturating_sub(cold_bytes + bytes[Consumer::Compression]);
+    bytes[Consumer::FreeCells] = memory.slab_resident.saturating_sub(memory.slab_live);
+    bytes
+}
+
+fn breakdown_of(state: &LaneState) -> Breakdown {
+    let mut bytes = breakdown_of_store(state);
+    bytes[Consumer::Clients] =
+        state.client_memory.sum().owned + state.connections.len() * size_of::<Connection>();
+    bytes[Consumer::Messages] =
+        state.outbox.pooled_bytes() + state.intake.forwarded() + state.pubsub.bytes_under_way();
+    bytes += &state.ring_bytes;
+    bytes[Consumer::Scripts] = state.scripts.memory_bytes();
+    if let (Some(nodes), Some(cluster_state)) = (&state.nodes, &state.shared.cluster_state) {
+        bytes[Consumer::Messages] +=
+            cluster_state.stream_queues().bytes(state.lane) + state.stream.waiting_bytes();
+        bytes[Consumer::Links] = nodes.all_links().memory_bytes();
+        bytes[Consumer::Backlogs] = nodes.replicas().map_or(0, Replicas::backlog_bytes);
+        bytes[Consumer::FullSyncs] = nodes.replicas().map_or(0, Replicas::sync_bytes);
+    }
+    bytes
 }
 
 fn changes(state: &LaneState) -> Changes {
@@ -177,7 +216,7 @@ fn databases_of(state: &LaneState) -> Vec<DatabaseCounts> {
     (0..state.live.databases)
         .map(Database)
         .map(|database| DatabaseCounts {
-            keys: state.store.len(database) as u64,
+            keys: state.store.visible_len(database) as u64,
             expires: state.store.expires(database) as u64,
             average_ttl_ms: state.store.average_ttl_ms(database),
             fielded: state.store.fielded(database) as u64,

@@ -4,6 +4,7 @@
 //! slot, in one table for all lanes.
 
 pub(crate) mod collect;
+pub mod consumers;
 pub(crate) mod hotkeys;
 pub(crate) mod latency_events;
 pub(crate) mod names;

@@ -24,6 +24,8 @@ pub struct Allocator {
     pub usage: fn() -> AllocatorUsage,
     /// Returns free pages to the system; runs on a thread of its own, since it may take long.
     pub purge: fn(),
+    /// Empties the calling thread's cache of free allocations.
+    pub flush_thread_cache: fn(),
 }
 
 static ALLOCATOR: OnceLock<Allocator> = OnceLock::new();

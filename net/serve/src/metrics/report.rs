@@ -9,6 +9,7 @@ use ringlane_store::{ColdHealth, Memory};
 
 use crate::io::clock;
 use crate::io::session::PortKind;
+use crate::metrics::consumers::Breakdown;
 use crate::metrics::latency_events::LatencyEvents;
 use crate::metrics::names::command_name;
 use crate::metrics::stats::SliceCounts;
@@ -119,10 +120,12 @@ pub struct LaneReport {
     /// By the number of the database.
     pub databases: Vec<DatabaseCounts>,
     pub memory: Memory,
+    /// All memory that the lane can attribute to a consumer, including that of its store.
+    pub breakdown: Breakdown,
+    /// It keeps a scratch store for commands over several lanes.
+    pub has_scratch_store: bool,
     /// None if the lane has no cold file.
     pub cold_health: Option<ColdHealth>,
-    /// Bytes of all connections and their buffers together.
-    pub client_bytes: u64,
     pub refused_writes: u64,
     pub longest_turn_us: u64,
     pub longest_turn_wall_us: u64,

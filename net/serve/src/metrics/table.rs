@@ -14,7 +14,7 @@ use ringlane_settings::{LiveSettings, Settings};
 
 use crate::io::clock;
 use crate::lane::state::LaneState;
-use crate::memory::account::Account;
+use crate::memory::figures::Figures;
 use crate::message::alerts::AlertState;
 use crate::message::directory::{Counts, ReplicaNode};
 use crate::message::disk::ImportStatus;
@@ -337,7 +337,7 @@ pub struct Facts<'a> {
     pub told: &'a [LaneReport],
     /// The counts from the shard table. None if the node has not found its cluster yet, or is standalone.
     cluster: Option<Counts>,
-    account: OnceCell<Account>,
+    figures: OnceCell<Figures>,
 }
 
 impl<'a> Facts<'a> {
@@ -359,8 +359,8 @@ impl<'a> Facts<'a> {
             }
             Some(counts)
         });
-        let account = OnceCell::new();
-        Self { shared, settings, live, now, is_cluster, lanes, told, cluster, account }
+        let figures = OnceCell::new();
+        Self { shared, settings, live, now, is_cluster, lanes, told, cluster, figures }
     }
 
     /// The counts from the shard table, if there is one.
@@ -379,8 +379,8 @@ impl<'a> Facts<'a> {
     }
 
     /// The memory of the process, read once.
-    pub fn account(&self) -> &Account {
-        self.account.get_or_init(|| Account::new(self.shared, self.live, self.lanes))
+    pub fn figures(&self) -> &Figures {
+        self.figures.get_or_init(|| Figures::new(self.shared, self.live, self.lanes))
     }
 
     /// A number of the whole server: the first row of this name, over all lanes.

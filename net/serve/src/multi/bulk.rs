@@ -16,7 +16,7 @@ use ringlane_store::KEY_BYTES_MAX;
 use crate::access::check;
 use crate::caching::policy::is_scattered;
 use crate::clients::waits::WaitsFor;
-use crate::cold::replies::{STREAMED_BYTES_MIN, slice_keys_max};
+use crate::cold::replies::slice_keys_max;
 use crate::execute::batch::OwnedCommand;
 use crate::execute::call::Target;
 use crate::execute::refusals::CROSS_SLOT;
@@ -35,6 +35,7 @@ use crate::message::slots::keys::KeyList;
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
 use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
+use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::locks::WIDE_SLOTS_MIN;
 use crate::multi::order::slots_by_lane;
@@ -160,7 +161,7 @@ impl LaneState {
                 return self.release_some(index, bulk, (group, from), ticket);
             }
         }
-        if self.store.has_cold_file() && bulk.spec.merge == Merge::Ordered {
+        if bulk.spec.merge == Merge::Ordered && self.store.may_fetch() {
             bulk.slice_keys = bulk.slice_keys.min(slice_keys_max(self.handler_limits));
         }
         let slice = bulk.slice();
@@ -365,9 +366,8 @@ impl LaneState {
         }
         bulk.take_parts();
         if bulk.next < bulk.keys() && !bulk.merged.is_refused() {
-            // Encoded values may be far more than fits into memory, so they go out as fast as the client reads them.
-            if self.store.encodes_values()
-                && bulk.reply.len() >= STREAMED_BYTES_MIN.get()
+            // Encoded values may be far more than fits into memory.
+            if has_piece(&bulk.reply, bulk.is_streamed || self.store.encodes_values())
                 && let Some(connection) =
                     self.connections.get(bulk.connection).filter(|it| it.socket.is_some())
             {

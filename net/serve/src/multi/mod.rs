@@ -6,6 +6,7 @@
 pub mod bulk;
 mod bulk_check;
 pub mod bulk_commands;
+pub mod bulk_replies;
 pub mod claims;
 mod contention;
 pub mod coordinator;

@@ -20,7 +20,7 @@ use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, WatchedKey};
 use crate::lane::state::LaneState;
-use crate::memory::accounts::SMALL_BYTES;
+use crate::memory::connections::SMALL_BYTES;
 use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::gather::{Gather, Kind, Recipient};
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
@@ -291,7 +291,7 @@ impl LaneState {
             let args = Args::new(&slices, &commands.blobs);
             let Request { spec, routed, .. } = *request;
             let call = Call { connection: id, spec, target: Target::Here, routed, args };
-            if (self.store.has_cold_file()
+            if (self.store.may_fetch()
                 && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
                 || self.execute_here(&call, request.options(self.handler_limits))
                     == Outcome::Offload
@@ -454,7 +454,7 @@ impl LaneState {
             let start = replies.mark();
             if ticks.wrapping_sub(begun) > self.slice_ticks()
                 || exceeds_reply_limit(request, replies.len(), &self.store)
-                || (self.store.has_cold_file()
+                || (self.store.may_fetch()
                     && lacks_values(&mut self.store, &request.reading(args, self.handler_limits)))
                 || self.run_request(from, request, args, &mut replies, &mut ticks)
                     == Outcome::Offload

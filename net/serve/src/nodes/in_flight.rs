@@ -13,7 +13,7 @@ use crate::message::lane_message::{Abandoned, LaneMessage, RemoteTransaction};
 use crate::message::notes::{Message, Note};
 use crate::message::outbox::Outbox;
 use crate::message::parcel::{Parcel, ReturnTo};
-use crate::message::waits::{Unblock, WatchId, WatchRequest};
+use crate::message::waits::{LeaseNote, Unblock, WatchId, WatchRequest};
 use crate::nodes::blocking;
 use crate::nodes::link::write_frame;
 use crate::nodes::notes::PeerNote;
@@ -63,6 +63,8 @@ pub struct InFlight {
     waits: HashSet<u32>,
     /// The version of this lane's users.
     users_version: u64,
+    /// Requests name their clients, which may hold leases.
+    names_clients: bool,
     /// The peer's node is about to stop, and runs nothing that it has not answered.
     is_leaving: bool,
     farewell: Farewell,
@@ -98,6 +100,10 @@ impl InFlight {
         self.users_version = version;
     }
 
+    pub fn set_names_clients(&mut self, names_clients: bool) {
+        self.names_clients = names_clients;
+    }
+
     /// Tells the peer once that this node is about to stop. Returns whether it has seen that.
     pub fn say_leaving(&mut self, out: &mut Vec<u8>) -> bool {
         if self.farewell == Farewell::Unsent {
@@ -130,7 +136,12 @@ impl InFlight {
             LaneMessage::Requests(parcel) => {
                 self.name_users_version(&parcel, out);
                 let (number, parcel) = self.requests.add(parcel, now);
-                write_frame(out, |out| wire::write_requests(number, parcel, parcel.left_ms, out));
+                write_frame(out, |out| {
+                    wire::write_requests(number, parcel, parcel.left_ms, out);
+                    if self.names_clients {
+                        wire::write_clients(parcel, out);
+                    }
+                });
             }
             LaneMessage::Answers(parcel) => {
                 write_frame(out, |out| wire::write_answers(&parcel, out));
@@ -193,6 +204,10 @@ impl InFlight {
                 PeerMessage::RemoteTransactionNotHome { number: transaction.coordinator, returned }
             }
             LaneMessage::Late(return_to) => PeerMessage::Late(id_of(return_to)),
+            LaneMessage::Lease(note) => match *note {
+                LeaseNote::News(return_to, news) => PeerMessage::LeaseNews(id_of(return_to), news),
+                LeaseNote::Order(order) => PeerMessage::LeaseOrder(order),
+            },
             LaneMessage::Unblock { connection, sequence, how } => {
                 let id = self.requests.blocked(connection, sequence)?;
                 if how == Unblock::Gone {
@@ -277,6 +292,10 @@ impl InFlight {
     pub fn receive(&mut self, from: LaneId, message: PeerMessage) -> Option<Received> {
         Some(Received::Message(match message {
             PeerMessage::Late(id) => LaneMessage::Late(self.requests.return_to(id)?),
+            PeerMessage::LeaseNews(id, news) => {
+                LaneMessage::Lease(Box::new(LeaseNote::News(self.requests.return_to(id)?, news)))
+            }
+            PeerMessage::LeaseOrder(order) => LaneMessage::Lease(Box::new(LeaseNote::Order(order))),
             PeerMessage::NotHome { id, returned, left_ms } => {
                 let mut parcel = self.requests.take_back(id)?;
                 parcel.left_ms = left_ms;

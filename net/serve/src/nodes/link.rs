@@ -39,15 +39,20 @@ const CHUNK_BYTES_MAX: Threshold = Threshold::new(64 << 10, 300);
 /// The size with which a channel's output begins. A channel keeps no memory, because a lane has hundreds of them.
 const FIRST_CHUNK_BYTES: usize = 256;
 
-/// A shared link receives no more while it has this many bytes that its carrier has not passed on.
+/// A shared link receives no more while it has this many bytes that its carrier has not passed on. Another link
+/// stops at its part of the lane's share, if that is less and it has a frame to read.
 pub const UNREAD_BYTES_MAX: usize = 1 << 20;
 
 /// While a lane has more requests to run, less output than this may wait for so many turns, to share one send.
 const CORK_BYTES_MAX: usize = 32 << 10;
 const CORK_TURNS_MAX: u8 = 4;
 
-/// What each empty buffer keeps of its memory. A node has hundreds of links.
+/// What each empty buffer of a busy link keeps of its memory, unless the lane has too many links for that.
 const KEEP_BYTES_MAX: usize = 64 << 10;
+const BUFFERS_A_LINK: usize = 5;
+
+/// A link that has moved fewer bytes than this between two ticks is idle, and its buffers keep no more than this.
+const IDLE_BYTES_MAX: usize = 512;
 
 /// Input that has been read is dropped at this size at the latest.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -133,6 +138,10 @@ pub struct Link {
     received_at: Millis,
     /// When the first unanswered probe was sent.
     probed_at: Option<Millis>,
+    /// Its part of the memory for the lane's links.
+    share_bytes: usize,
+    /// The bytes that it has received and sent since the last tick.
+    moved_bytes: usize,
     /// It is in `Links::busy`.
     is_busy: bool,
 }
@@ -204,8 +213,8 @@ impl Link {
     /// Takes the result of a receive, after its bytes have gone to `take_in`. `more` means that the receive goes on.
     pub fn on_received(&mut self, result: i32, more: bool) -> Option<Next> {
         self.is_receiving = more;
-        let is_transient = matches!(-result, libc::ENOBUFS | libc::EINTR | libc::EAGAIN)
-            || (-result == libc::ECANCELED && self.carries == Carries::Channels);
+        let is_transient =
+            matches!(-result, libc::ENOBUFS | libc::EINTR | libc::EAGAIN | libc::ECANCELED);
         if self.is_closing {
             Some(Next::Remove)
         } else if result <= 0 && !is_transient {
@@ -220,7 +229,7 @@ impl Link {
 
     /// Starts the next receive if none is pending, and the link has room for its bytes.
     pub fn resume_receiving(&mut self) -> Option<Next> {
-        if self.is_receiving || self.is_closing || self.is_backed_up() {
+        if self.is_receiving || self.is_closing || self.is_channel() || self.is_backed_up() {
             return None;
         }
         (self.is_receiving, self.is_throttled) = (true, false);
@@ -228,7 +237,46 @@ impl Link {
     }
 
     fn is_backed_up(&self) -> bool {
-        self.carries == Carries::Channels && self.unread_bytes() >= UNREAD_BYTES_MAX
+        match self.carries {
+            Carries::Channels => self.unread_bytes() >= UNREAD_BYTES_MAX,
+            // Two peers whose output is full must still take each other's.
+            Carries::Requests | Carries::Shards => {
+                self.unread_bytes() >= self.share_bytes.clamp(KEEP_BYTES_MAX, UNREAD_BYTES_MAX)
+                    && self.has_input()
+                    && !self.is_full()
+            }
+        }
+    }
+
+    fn keep_bytes_max(&self) -> usize {
+        (self.share_bytes / BUFFERS_A_LINK).clamp(IDLE_BYTES_MAX, KEEP_BYTES_MAX)
+    }
+
+    /// Frees the spare memory of its buffers if it has been idle since the last call.
+    fn trim(&mut self) {
+        if std::mem::take(&mut self.moved_bytes) >= IDLE_BYTES_MAX {
+            return;
+        }
+        self.records.shrink_to(IDLE_BYTES_MAX);
+        let pending_send = (!self.is_sending).then_some(&mut self.pending_send);
+        let buffers = [&mut self.input, &mut self.output].into_iter().chain(pending_send);
+        buffers.filter(|it| it.is_empty()).for_each(|it| it.shrink_to(IDLE_BYTES_MAX));
+        if let Medium::Socket(socket) = &mut self.medium {
+            socket.release_beyond(IDLE_BYTES_MAX);
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        let tls_bytes = match &self.medium {
+            Medium::Socket(socket) => socket.memory_bytes(),
+            Medium::Channel(_) => 0,
+        };
+        let buffers = [&self.input, &self.output, &self.pending_send].map(Vec::capacity);
+        buffers.iter().sum::<usize>()
+            + self.records.capacity()
+            + self.backlog.bytes()
+            + self.held.bytes()
+            + tls_bytes
     }
 
     pub fn unread_bytes(&self) -> usize {
@@ -264,6 +312,7 @@ impl Link {
 
     pub fn take_in(&mut self, bytes: &[u8], now: Millis) {
         (self.received_at, self.probed_at) = (now, None);
+        self.moved_bytes += bytes.len();
         if self.is_encrypted() {
             self.records.extend(bytes);
         } else {
@@ -297,7 +346,7 @@ impl Link {
         socket.take_in(&records[..length], &mut self.input)?;
         self.records.drain(..length);
         if self.records.is_empty() {
-            self.records.shrink_to(KEEP_BYTES_MAX);
+            self.records.shrink_to(self.keep_bytes_max());
         }
         Ok(())
     }
@@ -317,6 +366,11 @@ impl Link {
         // An idle channel is not probed, because its carrier probes the shared link.
         if self.channel().is_some_and(|channel| !channel.is_still_owed(is_owed)) {
             (self.received_at, self.probed_at) = (now, None);
+        }
+        // The peer's probes wait behind frames that this lane has not read, so it gets a sign of life unasked.
+        if !self.is_channel() && !self.is_receiving && self.is_backed_up() {
+            (self.received_at, self.probed_at) = (now, None);
+            return (!self.is_retired).then_some(Due::Probe);
         }
         let stretch = |ms| timeout.stretch(ms);
         let silent_ms = now.since(self.received_at);
@@ -360,7 +414,7 @@ impl Link {
         let Frames { mut bytes, at } = frames;
         if at == bytes.len() {
             bytes.clear();
-            bytes.shrink_to(if self.is_channel() { 0 } else { KEEP_BYTES_MAX });
+            bytes.shrink_to(if self.is_channel() { 0 } else { self.keep_bytes_max() });
             self.start = 0;
         } else if at > READ_BYTES_MAX.min(bytes.len() / 2) {
             bytes.drain(..at);
@@ -496,14 +550,15 @@ impl Link {
 
     /// Takes the result of a send.
     pub fn on_sent(&mut self, result: i32) -> Option<Next> {
+        let keep_bytes_max = self.keep_bytes_max();
         let Medium::Socket(socket) = &mut self.medium else { return None };
         self.is_sending = false;
         self.sent_bytes += socket.on_sent(usize::try_from(result).unwrap_or(0));
         if self.sent_bytes == self.pending_send.len() {
-            self.sent_bytes = 0;
+            self.moved_bytes += std::mem::take(&mut self.sent_bytes);
             self.pending_send.clear();
-            self.pending_send.shrink_to(KEEP_BYTES_MAX);
-            socket.release_beyond(KEEP_BYTES_MAX);
+            self.pending_send.shrink_to(keep_bytes_max);
+            socket.release_beyond(keep_bytes_max);
         }
         let lacked_room = std::mem::take(&mut self.is_trying)
             && matches!(-result, 0 | libc::EAGAIN | libc::EINTR);
@@ -616,6 +671,8 @@ impl Links {
             is_paused: false,
             received_at: now,
             probed_at: None,
+            share_bytes: usize::MAX,
+            moved_bytes: 0,
             is_busy: false,
         });
         id
@@ -725,6 +782,20 @@ impl Links {
     /// Returns the links that have sockets.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
         self.sockets.iter().filter_map(|place| self.places[*place as usize].1.as_ref())
+    }
+
+    /// Divides the memory for the lane's links among them, and takes the buffers of those that are idle.
+    pub fn trim(&mut self, share_bytes: usize) {
+        let share_bytes = share_bytes / self.sockets.len().max(1);
+        self.look_at(std::iter::empty(), |link| {
+            link.share_bytes = share_bytes;
+            link.trim();
+        });
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let links = self.places.iter().filter_map(|(_, link)| link.as_ref());
+        self.places.capacity() * size_of::<Link>() + links.map(Link::memory_bytes).sum::<usize>()
     }
 
     /// Counts the bytes that wait to be sent, including those in channels.

@@ -1,7 +1,7 @@
 //! This file drives the lane's `Replicas` (see `cluster/copies`), and passes their messages to the links and their
 //! reports to the control plane. Each step has to be followed by `flush`.
 
-use ringlane_base::{LaneId, Millis, Shard};
+use ringlane_base::{LaneId, Millis, Shard, Share};
 use ringlane_cluster_copies::disk::Found;
 use ringlane_cluster_copies::stream::{Context, Number, Stream};
 use ringlane_cluster_copies::{Outputs, PendingAck, Replicas};
@@ -17,9 +17,7 @@ use crate::message::stream_queues::Queued;
 use crate::nodes::table::Table;
 use crate::nodes::transport::Transport;
 
-/// A node keeps changes for lagging replicas in at most `maxmemory` divided by this.
-const LOG_DIVISOR: u64 = 16;
-/// The bytes of such changes that each lane keeps if there is no `maxmemory`.
+/// The bytes of changes that each lane keeps for lagging replicas if there is no `maxmemory`.
 const LOG_BYTES: usize = 64 << 20;
 
 /// The parts of the lane that a step of replication changes.
@@ -72,6 +70,7 @@ impl Replication {
             None => Replicas::new(me, log_bytes_max, store),
         };
         replicas.set_delay_ms(self.delay_ms);
+        replicas.wait_for_replicas();
         replicas.count_from(stats.unwrap_or_default());
         self.replicas = Some(replicas);
     }
@@ -238,9 +237,7 @@ impl Replication {
 
 /// Returns how many bytes of changes each lane may keep for lagging replicas.
 pub fn log_bytes_max(maxmemory: Option<u64>, lanes: usize) -> usize {
-    maxmemory.map_or(LOG_BYTES, |limit| {
-        usize::try_from(limit / LOG_DIVISOR).unwrap_or(usize::MAX) / lanes
-    })
+    maxmemory.map_or(LOG_BYTES, |limit| Share::Backlogs.of(limit) / lanes)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! malformed frame is refused as a whole, and has no effect.
 
 use ringlane_access::UserId;
-use ringlane_base::{HashSeed, KeyHash, SHARD_COUNT, Slot};
+use ringlane_base::{ClientId, HashSeed, KeyHash, SHARD_COUNT, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_cluster_core::wire::{
@@ -21,7 +21,7 @@ use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
 use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::waits::{Unblock, WatchId};
+use crate::message::waits::{LeaseId, LeaseNews, LeaseOrder, Unblock, WatchId};
 use crate::metrics::names::{self, SentName};
 use crate::nodes::notes::PeerNote;
 use crate::nodes::sent::RequestId;
@@ -116,6 +116,9 @@ pub enum PeerMessage {
     /// its response require protocol 4.
     Leaving,
     LeavingSeen,
+    /// This and the next message are sent only for the clients that `write_clients` has named.
+    LeaseNews(RequestId, LeaseNews),
+    LeaseOrder(LeaseOrder),
 }
 
 /// A byte string from a client.
@@ -166,6 +169,7 @@ fields! {
     RequestId { parcel, position }
     ConnectionId { index, generation }
     WatchId { client, round }
+    LeaseId { token, slot }
     Mark { connection, remember, noloop }
     Returned { version, is_late }
 }
@@ -174,6 +178,8 @@ choices! {
     Ended { 0 Ran 1 Touched 2 Unknown }
     Unblock { 0 Timeout 1 Error 2 Gone }
     Kind { 0 Channel 1 Pattern 2 Shard }
+    LeaseNews { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } }
+    LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
     PeerMessage {
         0 Late(id)
         1 NotHome { id, returned, left_ms }
@@ -200,6 +206,8 @@ choices! {
         20 Closed { agrees }
         21 Leaving
         22 LeavingSeen
+        80 LeaseNews(id, news)
+        81 LeaseOrder(order)
         48 Note(note)
         65 UsersVersion(version)
     }
@@ -368,6 +376,11 @@ pub fn write_requests(number: u32, parcel: &Parcel, left_ms: Option<u64>, out: &
     parcel.requests.iter().for_each(|request| write_request(parcel, request, left_ms, out));
 }
 
+/// Appends the client of each request to what `write_requests` has written. Only under protocol 4.
+pub fn write_clients(parcel: &Parcel, out: &mut Vec<u8>) {
+    parcel.requests.iter().for_each(|request| request.client.write(out));
+}
+
 /// Returns the address that the receiver of a request uses for its reply.
 fn return_to(id: RequestId, flags: RequestFlags) -> ReturnTo {
     if flags.has(RequestFlags::PART) {
@@ -471,7 +484,7 @@ fn read_request<'a>(
         ..ExecOptions::default()
     };
     let mut request = Request::new(return_to, spec, routed, options);
-    (request.name, request.epoch) = (name, epoch);
+    (request.name, request.epoch, request.client) = (name, epoch, ClientId::NOBODY.number);
     parcel.push(request, &words[1..], &[]);
     Ok(())
 }
@@ -491,9 +504,18 @@ fn read_requests(
     mut parcel: Box<Parcel>,
 ) -> Result<Box<Parcel>, Malformed> {
     let (number, mut previous) = (u32::read(from)?, None);
-    for position in 0..count(from, PARCEL_REQUESTS_MAX)? {
+    let count = count(from, PARCEL_REQUESTS_MAX)?;
+    for position in 0..count {
         let id = RequestId { parcel: number, position: position as u8 };
         read_request(from, (id, seed), &mut previous, &mut parcel)?;
+    }
+    if !from.is_empty() {
+        // A request that has been refused is not in the parcel.
+        let (clients, _) = from.take(count * size_of::<u16>())?.as_chunks();
+        for request in &mut parcel.requests {
+            let position = usize::from(id_of(request.return_to).position);
+            request.client = u16::from_le_bytes(clients[position]);
+        }
     }
     Ok(parcel)
 }
@@ -831,6 +853,7 @@ mod tests {
             (PeerMessage::Closed { agrees: true }, "1401"),
             (PeerMessage::Leaving, "15"),
             (PeerMessage::LeavingSeen, "16"),
+            (PeerMessage::LeaseOrder(LeaseOrder::Release { client: 1 }), "51010100"),
         ] {
             let written: Vec<String> =
                 bytes_of(&message).iter().map(|byte| format!("{byte:02x}")).collect();

@@ -162,7 +162,7 @@ impl LaneState {
             let availability = if exceeds_reply_limit(&request, offload.replies.len(), &self.store)
             {
                 Availability::TooLarge
-            } else if self.store.has_cold_values() {
+            } else if self.store.has_values_to_fetch() {
                 offload.fetch_next(&mut self.store, self.handler_limits)
             } else {
                 Availability::Readable
@@ -303,7 +303,7 @@ impl LaneState {
         let call = offload.script.as_ref().map(|script| &*script.paused);
         match self.look_up_here((&request, call), lookups) {
             Ok(false)
-                if self.store.has_cold_values()
+                if self.store.has_values_to_fetch()
                     && offload.fetch_lookups(&mut self.store, |slot| {
                         self.owners.lane_of(slot) == self.lane
                     }) =>
@@ -367,11 +367,11 @@ impl LaneState {
         }
     }
 
-    /// Sends an order to the helpers, or keeps it until their queue has a place.
+    /// Sends an order to the helpers, or keeps it until their queue has a place and the lane has memory credit.
     pub fn order(&mut self, order: Box<Order>) {
         self.stats.commands_offloaded += u64::from(!order.again);
         let helpers = self.offloads.helpers.as_ref().expect("without them nothing is offloaded");
-        if !self.offloads.waiting.is_empty() {
+        if !self.offloads.waiting.is_empty() || self.credit.is_closed() {
             self.offloads.waiting.push_back(order);
         } else if let Err(order) = helpers.send(order) {
             self.stats.offload_waits += 1;
@@ -388,9 +388,11 @@ impl LaneState {
         self.send_waiting_orders();
     }
 
-    /// Sends the helpers orders that have waited for a place in their queue.
+    /// Sends the helpers the orders that have waited.
     pub fn send_waiting_orders(&mut self) {
-        while let Some(order) = self.offloads.waiting.pop_front() {
+        while !self.credit.is_closed()
+            && let Some(order) = self.offloads.waiting.pop_front()
+        {
             let helpers =
                 self.offloads.helpers.as_ref().expect("without them nothing is offloaded");
             if let Err(order) = helpers.send(order) {

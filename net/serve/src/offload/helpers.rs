@@ -2,13 +2,14 @@
 //! else. A helper touches no lane and no connection: a lane checks values out to it and gets them back whole.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringlane_base::{LaneId, Now, SLOT_COUNT};
 use ringlane_command::{Args, CommandError, HandlerLimits, Lookups};
 use ringlane_script::{Tape, call_offloaded};
 use ringlane_store::{
     Budget, Detail, Exported, Listener, NoticeClasses, Options, PackLimits, Reads, Store,
-    WritePolicy,
+    WritePolicy, thread_taken,
 };
 
 use crate::execute::run::{run_here, run_looking_up};
@@ -19,12 +20,13 @@ use crate::message::inbox::Message;
 use crate::message::parcel::{Named, Parcel, Request};
 use crate::message::returns::{Done, Whose};
 use crate::message::shared::Shared;
+use crate::metrics::process::allocator;
 use crate::threshold::Threshold;
 use crate::wait::attempt::{Attempt, run_waiting};
 
 /// Helpers of a server: one a lane, but no more than this. One very long command leaves the others
 /// to the rest of them.
-const HELPERS_MAX: usize = 4;
+pub const HELPERS_MAX: usize = 4;
 /// Commands of all lanes that may wait for a helper. Further ones wait at their lanes.
 pub const ORDERS_MAX: Threshold = Threshold::new(64, 2);
 /// How far helpers step back for the lanes when they share a core (`nice(2)`): at 10 the scheduler
@@ -32,6 +34,8 @@ pub const ORDERS_MAX: Threshold = Threshold::new(64, 2);
 const NICENESS: i32 = 10;
 /// Units of upkeep between two commands, in which the scratch store frees what the last one left.
 const UPKEEP_UNITS: u32 = 4096;
+/// A helper without orders for this long gives its memory back.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Settings and state of the lane that the scratch store takes over.
 pub struct Surroundings {
@@ -117,8 +121,11 @@ fn work(shared: &Shared, mut worker: OffloadWorker, orders: &flume::Receiver<Box
     // SAFETY: takes integers only; on Linux it concerns the calling thread. If it fails, the helper
     // works all the same.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
-    for order in orders {
+    while let Some(order) = worker.next_order(orders) {
+        let before = thread_taken();
         worker.carry_out(shared, *order);
+        // If this does not fit, the lanes send no further orders for a while.
+        shared.account.reserve(thread_taken().wrapping_sub(before));
     }
 }
 
@@ -134,7 +141,17 @@ impl OffloadWorker {
             slots: 0..SLOT_COUNT as u16,
         });
         scratch.set_excerpt(true);
+        scratch.return_all_memory();
         Self(scratch)
+    }
+
+    /// Waits for an order, and gives memory back if that takes long. None once the last lane has gone.
+    fn next_order(&mut self, orders: &flume::Receiver<Box<Order>>) -> Option<Box<Order>> {
+        orders.recv_timeout(IDLE_AFTER).ok().or_else(|| {
+            self.0.return_all_memory();
+            allocator().inspect(|allocator| (allocator.flush_thread_cache)());
+            orders.recv().ok()
+        })
     }
 
     /// Runs a command and sends the outcome to its lane.

@@ -53,6 +53,7 @@ pub fn tick(state: &mut LaneState) {
     }
     let now = state.store.now();
     state.regions.close_failed_sessions(now);
+    state.regions.count_answers();
     send(state);
     let counts = state.store.region_stats();
     let status = LaneStatus {
@@ -68,6 +69,7 @@ pub fn tick(state: &mut LaneState) {
 
 #[inline(never)]
 fn work(state: &mut LaneState) {
+    state.regions.set_maxmemory(state.live.maxmemory);
     follow_role(state);
     if state.regions.has_answers() {
         state.regions.read_answers(state.store.now());
@@ -75,6 +77,7 @@ fn work(state: &mut LaneState) {
     if state.regions.is_due_within(0, &state.store) {
         step(state, &[]);
     }
+    state.regions.count_answers();
     send(state);
 }
 
@@ -96,7 +99,7 @@ fn must_pause(state: &LaneState) -> bool {
     state.pause.is_some()
         || state.disk.restricts()
         || state.pacer.must_wait()
-        || state.memory_credit.is_closed()
+        || state.credit.is_closed()
         || (state.stream.is_on() && queues.is_some_and(|it| it.is_congested(state.lane)))
 }
 

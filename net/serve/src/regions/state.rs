@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringlane_base::{LaneId, Now, Owners, Shard, ShardSet};
+use ringlane_base::{Charge, LaneId, Now, Owners, Shard, ShardSet};
 use ringlane_cluster_regions::{Identity, Output, Regions, SessionId};
 use ringlane_codec::Totals;
 use ringlane_store::Store;
@@ -31,6 +31,10 @@ pub struct LaneRegions {
     lane: LaneId,
     pub(super) protocol: Regions<Ticket>,
     sessions: Sessions,
+    /// Counts the answers that the protocol holds.
+    queued: Charge,
+    /// The limit that was last passed on.
+    maxmemory: Option<u64>,
     slice_size: SliceSize,
     settings: ringlane_settings::Regions,
     /// The region has a name, or a request has yet to be refused. Otherwise the lane skips this module.
@@ -53,6 +57,8 @@ impl LaneRegions {
             lane,
             protocol: Regions::new(fastrand::u64(..)),
             sessions: Sessions::new(lane, shared),
+            queued: shared.region_sessions.memory().charge(),
+            maxmemory: None,
             slice_size: SliceSize::default(),
             settings: ringlane_settings::Regions::default(),
             is_active: false,
@@ -133,6 +139,19 @@ impl LaneRegions {
         } else {
             0
         }
+    }
+
+    #[inline]
+    pub(super) fn set_maxmemory(&mut self, maxmemory: Option<u64>) {
+        if std::mem::replace(&mut self.maxmemory, maxmemory) != maxmemory {
+            self.shared.region_sessions.memory().set_limit(maxmemory);
+            self.protocol.set_memory(maxmemory.map(|it| it as usize / self.shared.lanes()));
+        }
+    }
+
+    /// Enters the answers that the protocol holds in the node's total.
+    pub(super) fn count_answers(&mut self) {
+        self.queued.set(self.protocol.queued_bytes());
     }
 
     pub(super) fn is_due_within(&self, delay_ms: u64, store: &Store) -> bool {

@@ -42,6 +42,7 @@ pub fn run_waiting(
         database: options.database,
         limits: options.limits,
         waiting: if attempt == Attempt::Last { Waiting::Over } else { Waiting::Allowed },
+        client: options.client,
         scripts: None,
         lookups: None,
         reply: &mut reply,

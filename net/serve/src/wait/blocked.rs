@@ -17,7 +17,7 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::Stretch;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{Outcome, Slices};
+use crate::message::exec_options::{ExecOptions, Outcome, Slices};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
 use crate::message::waits::{Number, UNBLOCKED, Unblock, Waits};
@@ -26,6 +26,7 @@ use crate::multi::locks::Locks;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::key_watchers::Watcher;
+use crate::wait::lease_tasks::lease_news;
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
 
 /// Blocked commands that one slice ends because their time is over.
@@ -126,11 +127,11 @@ impl LaneState {
         // The time is counted where the command came from: it may run many times.
         let counted = Counted::Error;
         let visit = Visit { counted, ..Visit::of(from, &request, args, self.handler_limits) };
+        let options = ExecOptions { client: request.client_at(from), ..visit.options };
         let mut waits = None;
         let ran = self.visit_store(&visit, (&mut replies, &mut 0), |store, _, out| {
-            let mut run = |store: &mut Store| {
-                run_waiting(store, &request, args, (visit.options, attempt), out)
-            };
+            let mut run =
+                |store: &mut Store| run_waiting(store, &request, args, (options, attempt), out);
             let is_counted =
                 attempt != Attempt::First && request.spec.flags.contains(Flags::AWAITS_FILL);
             let result = if is_counted { store.repeating(run) } else { run(store) };
@@ -148,6 +149,9 @@ impl LaneState {
                 Tried::Offload
             }
             (Outcome::Fine | Outcome::Failed, None) => {
+                if let Some(note) = lease_news(&self.store, (from, &parcel), None) {
+                    self.blocked.lease_tasks.send((self.lane, from), note, &mut self.outbox);
+                }
                 let to = parcel.replies.mark();
                 parcel.answers.push((request.return_to, Stretch { from: start, to }));
                 parcel.clear_requests();
@@ -185,11 +189,16 @@ impl LaneState {
         }
         let number = self.blocked.number(self.lane);
         let runner = Runner::Here(from, parcel);
-        let (times, needs_keys) = (Times::of(wait), wait.needs_keys);
-        self.enqueue(number, Waiter { runner, keys, times, needs_keys });
+        let (times, needs_keys, since) = (Times::of(wait), wait.needs_keys, self.store.clock());
+        self.enqueue(number, Waiter { runner, keys, times, needs_keys, since });
     }
 
     fn enqueue(&mut self, number: Number, waiter: Waiter) {
+        if let Runner::Here(from, parcel) = &waiter.runner
+            && let Some(note) = lease_news(&self.store, (*from, parcel), Some(number))
+        {
+            self.blocked.lease_tasks.send((self.lane, *from), note, &mut self.outbox);
+        }
         for key in &waiter.keys {
             let queue = self.blocked.queues.entry(key.clone()).or_default();
             queue.all.insert(number);
@@ -222,7 +231,7 @@ impl LaneState {
     /// take.
     pub fn try_again(&mut self, number: Number) {
         let Some(waiter) = self.dequeue(number) else { return };
-        let Waiter { runner, keys, times, needs_keys } = waiter;
+        let Waiter { runner, keys, times, needs_keys, since } = waiter;
         let Runner::Here(from, parcel) = runner else {
             unreachable!("the coordinating lane runs this command");
         };
@@ -240,17 +249,17 @@ impl LaneState {
             self.attempt(from, parcel, Attempt::Again { needs_keys })
         };
         if let Tried::Waits(parcel, wait) = tried {
-            // The timeout counts from the first attempt.
-            let times = Times { again: wait.again, ..times };
-            let runner = Runner::Here(from, parcel);
-            self.enqueue(number, Waiter { runner, keys, times, needs_keys });
+            // The timeout counts from the first attempt. It can only come nearer, when a lease passes to the same connection.
+            let until = times.until.into_iter().chain(wait.until).min();
+            let (runner, times) = (Runner::Here(from, parcel), Times { until, again: wait.again });
+            self.enqueue(number, Waiter { runner, keys, times, needs_keys, since });
         }
     }
 
     /// Whether another command holds the slot of a key that this blocked command would take from, or a
     /// value has to be fetched first.
     pub fn is_held(&mut self, number: Number) -> bool {
-        (self.locks.any() || self.store.has_cold_values())
+        (self.locks.any() || self.store.has_values_to_fetch())
             && self.blocked.waiters.get(&number).is_some_and(|waiter| {
                 is_held(
                     (number, waiter),
@@ -279,7 +288,8 @@ impl LaneState {
         self.dequeue(waits.number);
         let runner = Runner::Coordinated(waits.coordinator_lane);
         let (times, needs_keys) = (Times::default(), waits.needs_keys);
-        self.enqueue(waits.number, Waiter { runner, keys, times, needs_keys });
+        let since = self.store.clock();
+        self.enqueue(waits.number, Waiter { runner, keys, times, needs_keys, since });
         waits.number
     }
 
@@ -434,7 +444,7 @@ impl LaneState {
             return self.unblock_coordinated(number, how);
         }
         if how == Unblock::Timeout
-            && self.store.has_cold_values()
+            && self.store.has_values_to_fetch()
             && self.is_held(number)
             && let Some(waiter) = self.dequeue(number)
         {

@@ -247,8 +247,15 @@ impl KeyWatchers {
         store.mark_effects_read(Listener::Waiters);
     }
 
+    /// Tells client-side caches that what they know of a key may be out of date, although the store has not changed.
+    pub fn change_for_trackers(&mut self, key: OwnedKey) {
+        if self.all.has(Watcher::Tracked) || self.tracked.find(&key.as_key()).is_some() {
+            self.changes.push(KeyChanged::Key { key, watchers: Watchers(Watcher::Tracked.bit()) });
+        }
+    }
+
     /// Notes that a key has changed, once until the changes are taken.
-    fn change(&mut self, key: &Key<'_>, there: bool) {
+    pub(super) fn change(&mut self, key: &Key<'_>, there: bool) {
         let mut watchers = Watchers::default();
         for table in [&self.waiting, &self.tracked] {
             if table.0.is_empty() {

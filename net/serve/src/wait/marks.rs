@@ -23,6 +23,18 @@ pub(super) struct Marks {
 pub(super) struct Marked {
     pub(super) key: OwnedKey,
     pub(super) ids: SmallVec<[WatchId; 1]>,
+    load: Load,
+}
+
+/// What a load means for the clients that watch a missing key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    /// It would only bring the value that the key has had all along.
+    Harmless,
+    /// The next change is such a load.
+    Pending,
+    /// They may have been told that the origin has no value.
+    Change,
 }
 
 /// All marks of a lane. Clients bound their number: each has `session::WATCHED_KEYS_MAX` at most.
@@ -75,7 +87,11 @@ impl Watches {
     pub(super) fn mark(&mut self, id: WatchId, key: &Key<'_>) -> bool {
         let is_it = |watchers: &Marked| watchers.key.as_key() == *key;
         let entry = self.by_key.entry(key.hash.0, is_it, |watchers| watchers.key.hash.0);
-        let watchers = entry.or_insert_with(|| Marked { key: (*key).into(), ids: SmallVec::new() });
+        let watchers = entry.or_insert_with(|| Marked {
+            key: (*key).into(),
+            ids: SmallVec::new(),
+            load: Load::Harmless,
+        });
         let watchers = watchers.into_mut();
         if watchers.ids.contains(&id) {
             return false;
@@ -85,10 +101,31 @@ impl Watches {
         true
     }
 
+    /// Notes that the key's origin is known to have no value.
+    pub fn note_absent(&mut self, key: &Key<'_>) {
+        if let Some(watchers) = self.watchers_of(key) {
+            watchers.load = Load::Change;
+        }
+    }
+
+    /// Notes that a missing key has just been loaded, before that change is handed out.
+    pub fn note_loaded(&mut self, key: &Key<'_>) {
+        if let Some(watchers) = self.watchers_of(key).filter(|it| it.load == Load::Harmless) {
+            watchers.load = Load::Pending;
+        }
+    }
+
+    fn watchers_of(&mut self, key: &Key<'_>) -> Option<&mut Marked> {
+        self.by_key.find_mut(key.hash.0, |watchers| watchers.key.as_key() == *key)
+    }
+
     /// A key has changed. Returns the clients whose marks had not been touched before.
     pub(super) fn change(&mut self, key: &Key<'_>) -> Vec<(WatchId, (LaneId, ConnectionId))> {
         let is_it = |watchers: &Marked| watchers.key.as_key() == *key;
-        let Some(watchers) = self.by_key.find(key.hash.0, is_it) else { return Vec::new() };
+        let Some(watchers) = self.by_key.find_mut(key.hash.0, is_it) else { return Vec::new() };
+        if std::mem::replace(&mut watchers.load, Load::Harmless) == Load::Pending {
+            return Vec::new();
+        }
         let touched = watchers.ids.iter().filter_map(|id| {
             let marks = self.by_client.get_mut(id).expect("marks stand in both tables");
             let again = std::mem::replace(&mut marks.touched, true);

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use ringlane_base::{LaneId, Millis};
 use ringlane_command::Wait;
-use ringlane_store::OwnedKey;
+use ringlane_store::{OwnedKey, Stamp};
 
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
@@ -12,6 +12,7 @@ use crate::message::parcel::{Parcel, ReturnTo};
 use crate::message::waits::Number;
 use crate::nodes::sent::RequestId;
 use crate::nodes::wire::id_of;
+use crate::wait::lease_tasks::LeaseTasks;
 
 /// Bits of a `Number` that name the lane that gave it.
 const LANE_BITS: u32 = 10;
@@ -23,6 +24,8 @@ pub struct Waiter {
     pub(super) times: Times,
     /// See `Wait::needs_keys`.
     pub(super) needs_keys: bool,
+    /// The store's clock when it began to wait. A load with a greater token has begun later.
+    pub(super) since: Stamp,
 }
 
 impl Waiter {
@@ -118,9 +121,14 @@ pub struct Blocked {
     unreviewed: Vec<Number>,
     reviewed_epoch: u64,
     last: Number,
+    pub(super) lease_tasks: LeaseTasks,
 }
 
 impl Blocked {
+    pub fn lease_tasks(&mut self) -> &mut LeaseTasks {
+        &mut self.lease_tasks
+    }
+
     /// The earliest timeout, by the steady clock.
     pub fn next_timeout(&self) -> Option<Millis> {
         self.timeouts.first().map(|(at, _)| *at)

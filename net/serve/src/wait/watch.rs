@@ -27,6 +27,9 @@ impl LaneState {
             if self.watches.mark(id, &key) {
                 self.key_watchers.want(&mut self.store, Watcher::Watch, &key);
             }
+            if self.store.is_known_absent(&key) {
+                self.watches.note_absent(&key);
+            }
         }
         if let Some(marks) = self.watches.by_client.get_mut(&id) {
             marks.client = Some(client);

@@ -153,6 +153,7 @@ impl Cluster {
             let options = Options {
                 layout: None,
                 standalone_keys: None,
+                origins: None,
                 dir: directory.path().join(at.to_string()),
                 listen: vec![switchboard.behind(at)],
                 source: Some(switchboard.source(at)),

@@ -61,8 +61,13 @@ impl Node {
         let store = &mut self.lane.store;
         let ticket = store.open_ticket(purpose);
         for name in names {
+            let mut idle_steps = 0;
             while !store.fetch(&ticket, &store.key(DATABASE, name.as_ref().as_bytes())) {
-                self.disk.step(store);
+                idle_steps = if self.disk.step(store) { 0 } else { idle_steps + 1 };
+                if idle_steps == 10 {
+                    // A store above its limit paces its reads, and no time passes here.
+                    store.set_limits(Limits::default());
+                }
             }
         }
         ticket

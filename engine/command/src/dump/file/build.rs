@@ -1,10 +1,10 @@
 //! Builds collections of the common encodings straight from their bytes, without a copy of each element. RESTORE cannot
 //! do so, because it must not change anything for a payload that turns out to be malformed.
 
-use ringlane_store::types::{End, Hash, List, Put, Set, SortedSet};
+use ringlane_store::types::{End, Hash, List, Put, Set, SortedSet, Stream};
 use ringlane_store::{Key, Misfit, Store};
 
-use crate::dump::read::{self, Bytes};
+use crate::dump::read::{self, Bytes, Restored};
 use crate::dump::{packed, put, rdb_type};
 
 /// The buffers for a decoded string, and for the first string of a pair.
@@ -45,6 +45,23 @@ pub fn collection(
         }
     };
     built?.filter(|()| bytes.0.is_empty()).ok_or(Misfit::Malformed)
+}
+
+/// Adds a further part to the collection at a key.
+pub fn extension(
+    store: &mut Store,
+    key: &Key<'_>,
+    value @ (kind, body, version): (u8, &[u8], u16),
+    buffers: &mut Buffers,
+) -> Result<(), Misfit> {
+    if !rdb_type::STREAMS.contains(&kind) {
+        return collection(store, key, value, buffers);
+    }
+    let Some(Restored::Stream(part)) = read::body(kind, body, version) else {
+        return Err(Misfit::Malformed);
+    };
+    let fits = store.edit::<Stream, _>(key, 0, |stream| part.append_to(stream))?;
+    if fits { Ok(()) } else { Err(Misfit::Malformed) }
 }
 
 fn strings(

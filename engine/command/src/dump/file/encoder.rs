@@ -1,31 +1,40 @@
 //! Encodes the keys of stores in batches, which a writer on any thread puts into a file.
 
-use std::io;
+use std::io::{self, Read, Seek, Write};
 
 use ringlane_base::wire::{Wire, bytes_of};
-use ringlane_base::{Database, Now};
-use ringlane_store::{KeyState, Name, PlainStrings, SnapshotWalk, Store, TaskStatus, Value};
+use ringlane_base::{Database, Millis, Now};
+use ringlane_store::types::{CollectionType, Stream};
+use ringlane_store::{
+    CollectionView, KeyState, Name, PlainStrings, SnapshotWalk, Store, TaskStatus, TypeName, Value,
+};
 
 use super::format::{FREQ_OFFSET, Flavour, MetadataFields, aux, opcode, write_aux};
-use crate::dump::is_spent;
+use super::outlet::{BATCH_BYTES, Batch, Outlet};
 use crate::dump::lzf::Compressor;
-use crate::dump::write::{Encoding, string};
-
-/// The batches of all databases are passed on when they have reached this size together.
-pub const BATCH_BYTES: usize = 256 << 10;
+use crate::dump::stream::{self, Extent};
+use crate::dump::write::{Encoding, Head, string, visit_parts};
+use crate::dump::{is_spent, rdb_type};
 
 /// The effects for other regions are divided into AUX fields of about this size.
 const REGIONS_FIELD_BYTES: usize = 32 << 10;
 
-/// Encoded keys of one database, or only AUX fields.
-#[derive(Default)]
-pub struct Batch {
-    pub(super) database: Database,
-    pub(super) keys: u64,
-    pub(super) expiring: u64,
-    /// The version that the file needs for these keys.
-    pub(super) version: u16,
-    pub(super) bytes: Vec<u8>,
+/// A value that takes the memory of more than this many batches is passed on in parts.
+const VALUE_BATCHES_MAX: usize = 4;
+
+/// A collection that is in memory only in parts. Their encoded elements wait in a file, because their number comes first.
+pub struct LongCollection<F> {
+    head: Head,
+    extent: Extent,
+    elements: F,
+}
+
+impl<F> LongCollection<F> {
+    /// `elements` is an empty file. No field of a hash may expire before `first_expiry`, or at all if that is None.
+    pub fn new(type_name: TypeName, first_expiry: Option<Millis>, elements: F) -> Self {
+        let head = Head { type_name, count: 0, first_expiry };
+        Self { head, extent: Extent::default(), elements }
+    }
 }
 
 type Visit<'a> = dyn FnMut(Database, &[u8], Value<'_>, &KeyState) -> io::Result<()> + 'a;
@@ -34,13 +43,20 @@ pub struct Encoder {
     encoding: Encoding,
     now: Now,
     metadata: Vec<u8>,
+    /// The batches of all databases are passed on when they have reached this size together.
+    batch_bytes: usize,
 }
 
 impl Encoder {
     /// `now` is the snapshot's instant.
     pub fn new(flavour: Flavour, compresses: bool, now: Now) -> Self {
         let encoding = Encoding { flavour, compressor: compresses.then(Compressor::default) };
-        Self { encoding, now, metadata: Vec::new() }
+        Self { encoding, now, metadata: Vec::new(), batch_bytes: BATCH_BYTES }
+    }
+
+    #[must_use]
+    pub fn with_batch_bytes(self, batch_bytes: usize) -> Self {
+        Self { batch_bytes, ..self }
     }
 
     /// Passes the live keys of a store without cold values to `emit`.
@@ -86,31 +102,28 @@ impl Encoder {
         walk: impl FnOnce(&mut Visit<'_>) -> io::Result<R>,
     ) -> io::Result<R> {
         let mut batches: Vec<Batch> = (0..databases).map(|_| Batch::default()).collect();
-        let mut emit_all = |batches: &mut [Batch]| {
-            batches
-                .iter_mut()
-                .filter(|it| !it.bytes.is_empty())
-                .try_for_each(|it| emit(std::mem::take(it)))
-        };
         let mut bytes = 0;
         let mut visit = |database: Database, key: &[u8], value: Value<'_>, state: &KeyState| {
+            if self.is_long(value) {
+                return self.encode_long(Name { database, bytes: key }, value, state, emit);
+            }
             let batch = &mut batches[database.index()];
             if bytes == 0 {
                 // Nearly always one database has all keys.
-                batch.bytes.reserve(BATCH_BYTES + BATCH_BYTES / 4);
+                batch.bytes.reserve(self.batch_bytes + self.batch_bytes / 4);
             }
             let before = batch.bytes.len();
             batch.database = database;
             self.add(batch, key, value, state)?;
             bytes += batch.bytes.len() - before;
-            if bytes < BATCH_BYTES {
+            if bytes < self.batch_bytes {
                 return Ok(());
             }
             bytes = 0;
-            emit_all(&mut batches)
+            emit_all(&mut batches, emit)
         };
         let result = walk(&mut visit)?;
-        emit_all(&mut batches).map(|()| result)
+        emit_all(&mut batches, emit).map(|()| result)
     }
 
     /// Passes on what the store knows of other regions.
@@ -134,6 +147,120 @@ impl Encoder {
         if effects.is_empty() { Ok(()) } else { emit_field(&mut effects) }
     }
 
+    /// Passes on a string that is in a file.
+    pub fn encode_text(
+        &mut self,
+        (key, state): (Name<'_>, &KeyState),
+        text: &mut (impl Read + Seek),
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut outlet, mut out) = self.open(key, state, rdb_type::TEXT, emit);
+        self.encoding.long_string(text, &mut out, &mut |out| outlet.drain(out))?;
+        outlet.finish(out)
+    }
+
+    /// Adds the elements of the next part to the collection of this key.
+    pub fn add_part(
+        &mut self,
+        (key, long): (Name<'_>, &mut LongCollection<impl Write>),
+        part: CollectionView<'_>,
+    ) -> io::Result<()> {
+        let (mut out, mut result, bytes_max) = (Vec::new(), Ok(()), self.batch_bytes);
+        let times = (long.head.first_expiry, self.now);
+        let count = self.encoding.elements(part, times, &mut out, &mut |out| {
+            if out.len() >= bytes_max && result.is_ok() {
+                result = long.elements.write_all(out);
+                out.clear();
+            }
+        });
+        long.head.count += count.map_err(|_| too_long(key.bytes))?;
+        if part.type_name == TypeName::Stream {
+            long.extent = long.extent.followed_by(Extent::of(Stream::view(part.body, self.now)));
+        }
+        result.and_then(|()| long.elements.write_all(&out))
+    }
+
+    /// Passes on a collection that has all of its parts. Of a stream, `rest` has everything but the entries.
+    pub fn encode_parts(
+        &mut self,
+        (key, state): (Name<'_>, &KeyState),
+        (mut long, rest): (LongCollection<impl Read + Seek>, Option<CollectionView<'_>>),
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if long.head.count == 0 && rest.is_none() {
+            let mut batch = Batch::default();
+            leave_out(key, state, &mut batch);
+            return emit(batch);
+        }
+        let (mut outlet, mut out) = self.open(key, state, self.encoding.kind_of(long.head), emit);
+        self.encoding.head(long.head, &mut out);
+        visit_parts(&mut long.elements, |part| {
+            out.extend_from_slice(part);
+            outlet.drain(&mut out);
+        })?;
+        if let Some(rest) = rest {
+            stream::write_end(Stream::view(rest.body, self.now), long.extent, &mut out);
+        }
+        outlet.finish(out)
+    }
+
+    #[inline]
+    fn is_long(&self, value: Value<'_>) -> bool {
+        let bytes = match value {
+            Value::Text(text) => text.len(),
+            Value::Blob(blob) => blob.len(),
+            Value::Collection(CollectionView { large: Some(large), .. }) => large.bytes(),
+            Value::Collection(_) | Value::Integer(_) => 0,
+        };
+        bytes > VALUE_BATCHES_MAX * self.batch_bytes && !is_spent(value, self.now)
+    }
+
+    #[cold]
+    fn encode_long(
+        &mut self,
+        key: Name<'_>,
+        value: Value<'_>,
+        state: &KeyState,
+        emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let view = match value {
+            Value::Text(text) => {
+                return self.encode_text((key, state), &mut io::Cursor::new(text), emit);
+            }
+            Value::Blob(blob) => {
+                return self.encode_text((key, state), &mut io::Cursor::new(blob), emit);
+            }
+            Value::Integer(_) => unreachable!("an integer is short"),
+            Value::Collection(view) => view,
+        };
+        let head = Head::of(view, self.now);
+        let (mut outlet, mut out) = self.open(key, state, self.encoding.kind_of(head), emit);
+        self.encoding.head(head, &mut out);
+        self.encoding
+            .elements(view, (head.first_expiry, self.now), &mut out, &mut |out| outlet.drain(out))
+            .map_err(|_| too_long(key.bytes))?;
+        if view.type_name == TypeName::Stream {
+            let stream = Stream::view(view.body, self.now);
+            stream::write_end(stream, Extent::of(stream), &mut out);
+        }
+        outlet.finish(out)
+    }
+
+    /// Begins a key whose value is passed on in parts.
+    fn open<'a>(
+        &mut self,
+        key: Name<'_>,
+        state: &KeyState,
+        kind: u8,
+        emit: &'a mut dyn FnMut(Batch) -> io::Result<()>,
+    ) -> (Outlet<'a>, Vec<u8>) {
+        let mut batch = Batch::default();
+        let type_at = self.begin_key(&mut batch, key.bytes, state);
+        (batch.database, batch.version) = (key.database, Encoding::version_of(kind));
+        batch.bytes[type_at] = kind;
+        Outlet::new(batch, self.batch_bytes, emit)
+    }
+
     #[inline]
     fn add(
         &mut self,
@@ -143,12 +270,20 @@ impl Encoder {
         state: &KeyState,
     ) -> io::Result<()> {
         if is_spent(value, self.now) {
-            let name = Name { database: batch.database, bytes: key };
-            if let Some(tombstone) = state.metadata.as_ref().and_then(|it| it.tombstone(name)) {
-                write_aux(aux::REGIONS, &bytes_of(&tombstone), &mut batch.bytes);
-            }
+            leave_out(Name { database: batch.database, bytes: key }, state, batch);
             return Ok(());
         }
+        let type_at = self.begin_key(batch, key, state);
+        let kind =
+            self.encoding.body(value, self.now, &mut batch.bytes).map_err(|_| too_long(key))?;
+        batch.bytes[type_at] = kind;
+        batch.version = batch.version.max(Encoding::version_of(kind));
+        Ok(())
+    }
+
+    /// Writes what precedes a key's value, and returns the position of its type.
+    #[inline]
+    fn begin_key(&mut self, batch: &mut Batch, key: &[u8], state: &KeyState) -> usize {
         let out = &mut batch.bytes;
         if let Some(metadata) = &state.metadata {
             let fields: MetadataFields<'_> =
@@ -168,15 +303,27 @@ impl Encoder {
         let type_at = out.len();
         out.push(0);
         string(key, out);
-        let Ok(kind) = self.encoding.body(value, self.now, out) else {
-            let key = key[..key.len().min(128)].escape_ascii();
-            return Err(io::Error::other(format!(
-                "an entry of the stream '{key}' is too long for an RDB file"
-            )));
-        };
-        out[type_at] = kind;
-        batch.version = batch.version.max(Encoding::version_of(kind));
         batch.keys += 1;
-        Ok(())
+        type_at
     }
+}
+
+fn emit_all(
+    batches: &mut [Batch],
+    emit: &mut dyn FnMut(Batch) -> io::Result<()>,
+) -> io::Result<()> {
+    batches.iter_mut().filter(|it| !it.bytes.is_empty()).try_for_each(|it| emit(std::mem::take(it)))
+}
+
+/// Writes what stands for a key whose elements have all expired.
+fn leave_out(key: Name<'_>, state: &KeyState, batch: &mut Batch) {
+    if let Some(tombstone) = state.metadata.as_ref().and_then(|it| it.tombstone(key)) {
+        write_aux(aux::REGIONS, &bytes_of(&tombstone), &mut batch.bytes);
+    }
+}
+
+#[cold]
+fn too_long(key: &[u8]) -> io::Error {
+    let key = key[..key.len().min(128)].escape_ascii();
+    io::Error::other(format!("an entry of the stream '{key}' is too long for an RDB file"))
 }

@@ -131,4 +131,17 @@ impl Restorer {
             )
         })
     }
+
+    /// Adds a further part of a collection (`Reader::is_within_entry`), unless the key has been left out.
+    pub fn extend(
+        &mut self,
+        store: &mut Store,
+        key: &Key<'_>,
+        entry: &Entry<'_>,
+    ) -> Result<(), Misfit> {
+        let value = (entry.kind, entry.body, entry.version);
+        store.extend_loaded(key, entry.eviction_bits, |store| {
+            build::extension(store, key, value, &mut self.buffers)
+        })
+    }
 }

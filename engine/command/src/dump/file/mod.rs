@@ -11,14 +11,17 @@
 //! | `window` | the part of a source that is in memory |
 //! | `skip` | finding the end of a value |
 //! | `reader` | the items of a file |
+//! | `parts` | reading a long collection in parts |
 //! | `entry`, `build` | one key, and how it is restored |
-//! | `encoder`, `writer` | encoding the keys of stores, and making a file of them |
+//! | `encoder`, `outlet`, `writer` | encoding the keys of stores in batches, and making a file of them |
 
 mod build;
 mod encoder;
 mod entry;
 mod error;
 mod format;
+mod outlet;
+mod parts;
 mod reader;
 mod skip;
 #[cfg(test)]
@@ -26,9 +29,10 @@ mod tests;
 mod window;
 mod writer;
 
-pub use encoder::{BATCH_BYTES, Batch, Encoder};
+pub use encoder::{Encoder, LongCollection};
 pub use entry::{Entry, Restorer};
 pub use error::{Cause, ReadError};
 pub use format::Flavour;
+pub use outlet::{BATCH_BYTES, Batch};
 pub use reader::{Item, Reader};
 pub use writer::{Preface, Target, Writer};

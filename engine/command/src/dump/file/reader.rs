@@ -9,6 +9,7 @@ use ringlane_store::{Classes, Stamp};
 use super::entry::Entry;
 use super::error::{Cause, ReadError};
 use super::format::{self, FREQ_OFFSET, Flavour, HEAD_BYTES, aux, opcode};
+use super::parts::Parts;
 use super::skip;
 use super::window::Window;
 use crate::dump::read::Bytes;
@@ -44,6 +45,7 @@ pub enum Item<'a> {
 /// An item whose bytes are in the reader.
 enum Located {
     Entry { kind: u8, key: Range<usize> },
+    Part { kind: u8 },
     Library,
     Classes(Box<Classes>),
     Clock(Stamp),
@@ -54,7 +56,7 @@ enum Located {
 }
 
 /// What the file has said about the next key.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Pending {
     expiry: Option<Millis>,
     eviction_bits: Option<u8>,
@@ -75,6 +77,9 @@ pub struct Reader<R> {
     database: u32,
     pending: Pending,
     announced_keys: u64,
+    part_bytes: usize,
+    /// The collection of which the last entry was a part, unless that was its last.
+    parts: Option<Parts>,
     /// These buffers hold decoded strings.
     name: Vec<u8>,
     value: Vec<u8>,
@@ -97,6 +102,8 @@ impl<R: Read> Reader<R> {
             offset: 0,
             database: 0,
             announced_keys: 0,
+            part_bytes: usize::MAX,
+            parts: None,
             pending: Pending::default(),
             name: Vec::new(),
             value: Vec::new(),
@@ -108,6 +115,17 @@ impl<R: Read> Reader<R> {
     /// type from a wrong byte.
     pub fn of_whole_file(source: R) -> Result<Self, ReadError> {
         Ok(Self { is_whole_file: true, ..Self::new(source)? })
+    }
+
+    /// Has a longer collection returned as several entries of about this size, each with some of its elements.
+    pub fn split_collections(&mut self, part_bytes: usize) {
+        self.part_bytes = part_bytes;
+    }
+
+    /// Whether the next item is an entry that continues the last one, for `Restorer::extend`.
+    #[inline]
+    pub fn is_within_entry(&self) -> bool {
+        self.parts.is_some()
     }
 
     pub fn version(&self) -> u16 {
@@ -138,25 +156,35 @@ impl<R: Read> Reader<R> {
     #[inline]
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, ReadError> {
         let located = self.locate().map_err(|cause| ReadError { offset: self.offset, cause })?;
+        let entry = |Pending { expiry, eviction_bits, has_metadata }, key, kind, body| {
+            let metadata = if has_metadata { &self.metadata[..] } else { &[] };
+            let (database, version) = (self.database, self.version);
+            Item::Entry(Entry {
+                database,
+                key,
+                expiry,
+                eviction_bits,
+                metadata,
+                version,
+                kind,
+                body,
+            })
+        };
         Ok(Some(match located {
             Located::Entry { kind, key } => {
-                let Pending { expiry, eviction_bits, has_metadata } =
-                    std::mem::take(&mut self.pending);
                 let item = self.window.item();
                 let body = &item[key.end..];
                 let Some(key) = Bytes(&item[key]).string_in(&mut self.name) else {
                     return Err(ReadError { offset: self.offset, cause: Cause::Invalid("a key") });
                 };
-                Item::Entry(Entry {
-                    database: self.database,
-                    key,
-                    expiry,
-                    eviction_bits,
-                    metadata: if has_metadata { &self.metadata } else { &[] },
-                    version: self.version,
-                    kind,
-                    body,
-                })
+                entry(std::mem::take(&mut self.pending), key, kind, body)
+            }
+            Located::Part { kind } => {
+                let pending = self.pending;
+                if self.parts.take_if(|parts| parts.is_done()).is_some() {
+                    self.pending = Pending::default();
+                }
+                entry(pending, &self.name[..], kind, &self.value[..])
             }
             Located::Library => Item::Library(&self.value),
             Located::Classes(classes) => Item::Classes(*classes),
@@ -176,12 +204,19 @@ impl<R: Read> Reader<R> {
     fn locate(&mut self) -> Result<Located, Cause> {
         while !self.has_ended {
             self.window.begin_item();
+            if let Some(parts) = &mut self.parts {
+                parts.advance(&mut self.window, self.part_bytes)?;
+                return Ok(Located::Part { kind: parts.write(&self.window, &mut self.value) });
+            }
             self.offset = self.window.consumed();
             match self.window.byte()? {
                 kind if rdb_type::is_supported(kind, self.version) => {
                     let key = self.window.string()?;
-                    skip::value(&mut self.window, kind, self.version)?;
-                    return Ok(Located::Entry { kind, key });
+                    let form = (kind, self.version);
+                    return match Parts::skip_if_short(&mut self.window, form, self.part_bytes)? {
+                        None => Ok(Located::Entry { kind, key }),
+                        Some(parts) => self.begin_parts(parts, key),
+                    };
                 }
                 opcode::EXPIRY_MS => {
                     self.pending.expiry = expiry_of(i64::from_le_bytes(self.window.array()?));
@@ -202,6 +237,13 @@ impl<R: Read> Reader<R> {
             }
         }
         Ok(Located::End)
+    }
+
+    #[cold]
+    fn begin_parts(&mut self, parts: Parts, key: Range<usize>) -> Result<Located, Cause> {
+        let name = Bytes(&self.window.item()[key]).string();
+        name.ok_or(Cause::Invalid("a key"))?[..].clone_into(&mut self.name);
+        Ok(Located::Part { kind: self.parts.insert(parts).write(&self.window, &mut self.value) })
     }
 
     fn read_other(&mut self, code: u8) -> Result<Option<Located>, Cause> {

@@ -6,7 +6,7 @@ use super::error::Cause;
 use super::window::Window;
 use crate::dump::{VERSION_VALKEY, rdb_type};
 
-const TIME_BYTES: usize = 8;
+pub const TIME_BYTES: usize = 8;
 const STREAM_ID_BYTES: usize = 16;
 
 pub fn value(from: &mut Window<impl Read>, kind: u8, version: u16) -> Result<(), Cause> {
@@ -25,42 +25,59 @@ pub fn value(from: &mut Window<impl Read>, kind: u8, version: u16) -> Result<(),
         | rdb_type::SET_LISTPACK
         | rdb_type::HASH_LISTPACK_EXPIRY_EARLY
         | rdb_type::HASH_LISTPACK_EXPIRY => from.skip_string(),
-        rdb_type::LIST | rdb_type::SET | rdb_type::LIST_ZIPLISTS => elements(from, 0, 1, 0),
-        rdb_type::LIST_LISTPACKS => elements(from, 1, 1, 0),
-        rdb_type::SORTED => elements(from, 0, 1, size_of::<f64>()),
         rdb_type::SORTED_TEXT_SCORES => from.each(|from| {
             from.skip_string()?;
             // The three highest lengths stand for NaN and the infinities.
             let length = from.byte()?;
             from.skip(if length < 253 { length.into() } else { 0 })
         }),
-        rdb_type::HASH => elements(from, 0, 2, 0),
-        rdb_type::HASH_EXPIRY_EARLY if version == VERSION_VALKEY => {
-            elements(from, 0, 2, TIME_BYTES)
+        _ => {
+            let shape = Shape::of(kind, version).ok_or(Cause::UnknownType(kind))?;
+            from.each(|from| shape.skip(from))?;
+            end(from, kind)
         }
-        rdb_type::HASH_EXPIRY_EARLY | rdb_type::HASH_EXPIRY => elements(from, 1, 2, 0),
-        _ if rdb_type::STREAMS.contains(&kind) => stream(from, kind),
-        _ => Err(Cause::UnknownType(kind)),
     }
 }
 
-/// Skips a count and as many elements, each of which consists of so many lengths, strings and bytes.
-fn elements(
-    from: &mut Window<impl Read>,
+/// What each element of a collection consists of.
+#[derive(Clone, Copy)]
+pub struct Shape {
     lengths: usize,
     strings: usize,
     bytes: usize,
-) -> Result<(), Cause> {
-    from.each(|from| {
-        from.skip_lengths(lengths)?;
-        (0..strings).try_for_each(|_| from.skip_string())?;
-        from.skip(bytes)
-    })
 }
 
-/// `dump::stream` describes the layout.
-fn stream(from: &mut Window<impl Read>, kind: u8) -> Result<(), Cause> {
-    elements(from, 0, 2, 0)?;
+impl Shape {
+    /// Returns None unless values of this type have a count and as many elements of one shape.
+    #[inline]
+    pub fn of(kind: u8, version: u16) -> Option<Self> {
+        let (lengths, strings, bytes) = match kind {
+            rdb_type::LIST | rdb_type::SET | rdb_type::LIST_ZIPLISTS => (0, 1, 0),
+            rdb_type::LIST_LISTPACKS => (1, 1, 0),
+            rdb_type::SORTED => (0, 1, size_of::<f64>()),
+            rdb_type::HASH => (0, 2, 0),
+            rdb_type::HASH_EXPIRY_EARLY if version == VERSION_VALKEY => (0, 2, TIME_BYTES),
+            rdb_type::HASH_EXPIRY_EARLY | rdb_type::HASH_EXPIRY => (1, 2, 0),
+            _ if rdb_type::STREAMS.contains(&kind) => (0, 2, 0),
+            _ => return None,
+        };
+        Some(Self { lengths, strings, bytes })
+    }
+
+    /// Skips one element.
+    #[inline]
+    pub fn skip(self, from: &mut Window<impl Read>) -> Result<(), Cause> {
+        from.skip_lengths(self.lengths)?;
+        (0..self.strings).try_for_each(|_| from.skip_string())?;
+        from.skip(self.bytes)
+    }
+}
+
+/// Skips what follows the elements, which only a stream has. `dump::stream` describes its layout.
+pub fn end(from: &mut Window<impl Read>, kind: u8) -> Result<(), Cause> {
+    if !rdb_type::STREAMS.contains(&kind) {
+        return Ok(());
+    }
     from.skip_lengths(if kind == rdb_type::STREAM_5 { 3 } else { 8 })?;
     from.each(|from| consumer_group(from, kind))?;
     if kind < rdb_type::STREAM_8_6 {
@@ -81,9 +98,13 @@ fn consumer_group(from: &mut Window<impl Read>, kind: u8) -> Result<(), Cause> {
     from.each(|from| {
         from.skip_string()?;
         from.skip(if kind >= rdb_type::STREAM_7_2 { 2 * TIME_BYTES } else { TIME_BYTES })?;
-        elements(from, 0, 0, STREAM_ID_BYTES)
+        stream_ids(from)
     })?;
-    if kind >= rdb_type::STREAM_8_8 { elements(from, 0, 0, STREAM_ID_BYTES) } else { Ok(()) }
+    if kind >= rdb_type::STREAM_8_8 { stream_ids(from) } else { Ok(()) }
+}
+
+fn stream_ids(from: &mut Window<impl Read>) -> Result<(), Cause> {
+    from.each(|from| from.skip(STREAM_ID_BYTES))
 }
 
 /// Skips the tagged fields that a module has saved. The window does not keep them, nor anything before them.

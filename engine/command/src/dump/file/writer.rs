@@ -8,8 +8,8 @@ use crc::{Digest, Table};
 use ringlane_base::{Database, Millis};
 use ringlane_store::{Classes, Stamp};
 
-use super::encoder::Batch;
 use super::format::{Flavour, HEAD_BYTES, aux, opcode, write_aux};
+use super::outlet::Batch;
 use crate::dump::checksum::{CRC, with_filled};
 use crate::dump::write::{length, string};
 use crate::dump::{VERSION, VERSION_VALKEY};

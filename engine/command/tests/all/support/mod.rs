@@ -7,7 +7,7 @@ pub mod peer;
 pub mod values;
 
 use bytes::Bytes;
-use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT};
+use ringlane_base::{ClientId, Database, HashSeed, Millis, Now, SLOT_COUNT};
 use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Context, Handler, HandlerLimits, Reply, RoutedKey,
     Run, ServeCommand, Wait, Waiting, merge, table,
@@ -193,6 +193,7 @@ impl Lane {
             database: self.database,
             limits: self.limits,
             waiting: if self.may_block { Waiting::Allowed } else { Waiting::Never },
+            client: ClientId::NOBODY,
             scripts: None,
             lookups: None,
             reply,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT};
+use ringlane_base::{ClientId, Database, HashSeed, Millis, Now, SLOT_COUNT};
 use ringlane_command::{Args, CommandError, Context, HandlerLimits, Reply, Run, Waiting, table};
 use ringlane_script::{
     Clocks, LaneScripts, PausedScript, Registry, ScriptLimits, StoreKind, Tape, TimeLimits,
@@ -89,6 +89,7 @@ impl Lane {
             database: self.database,
             limits,
             waiting: Waiting::Never,
+            client: ClientId::NOBODY,
             scripts: Some(&mut self.scripts),
             lookups: None,
             reply,

@@ -184,8 +184,13 @@ impl Store {
         if is_primary {
             self.caching.may_need_sweep |= self.caching.tags.may_have_invalid();
             self.begin_marking(shard);
-        } else if holds(Rule::DemotionVoidsLeases) {
+            return;
+        }
+        if holds(Rule::DemotionVoidsLeases) {
             self.void_leases_and_copies(shard);
+        }
+        if self.caching.has_had_classes && self.caching.events.back() != Some(&Event::Demoted) {
+            self.caching.events.push_back(Event::Demoted);
         }
     }
 

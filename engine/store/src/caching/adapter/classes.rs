@@ -208,7 +208,8 @@ impl Store {
         let entry = self.entry(found);
         let Some(database) = self.databases.logical(entry.header().physical()) else { return 0 };
         if entry.key().starts_with(OUTBOX_PREFIX) {
-            return self.announce_outbox(self.slot_at(found.slot()));
+            let name = entry.key().to_vec();
+            return self.announce_outbox(self.slot_at(found.slot()), &name);
         }
         // If this region alone has changed a class and changes it back, its old values must not count as new writes.
         let keeps_dot = !self.caching.are_classes_confirmed

@@ -34,11 +34,14 @@ impl Store {
         if entry.extras().sliding_ms().is_some() || self.is_stale(entry, margin_ms) {
             return None;
         }
+        if entry.stored().text_len()? > COPY_BYTES_MAX {
+            return None;
+        }
         let value = match self.value_of(entry, &mut PlainBuffer::default())? {
             Value::Text(text) => Bytes::copy_from_slice(text),
             Value::Integer(integer) => integer.to_string().into(),
-            Value::Blob(blob) if blob.len() <= COPY_BYTES_MAX => blob.clone(),
-            Value::Blob(_) | Value::Collection(_) => return None,
+            Value::Blob(blob) => blob.clone(),
+            Value::Collection(_) => return None,
         };
         let end = now
             .steady

@@ -4,6 +4,7 @@ use ringlane_base::{Database, Shard};
 
 use crate::caching::class::RegionMode;
 use crate::caching::classes::ClassUses;
+use crate::caching::leases::Absences;
 use crate::caching::rule::{Rule, holds};
 use crate::caching::tags::Usage;
 use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
@@ -16,7 +17,7 @@ const SWEEP_PART: usize = 16;
 /// What the invalidation of a tag has met.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Invalidated {
-    /// The number of shards that had the tag.
+    /// The number of shards that had the tag. All keys that were known to be absent count as one.
     pub shards: usize,
     /// A client that uses client-side caching has read one of the keys.
     pub was_tracked: bool,
@@ -26,6 +27,15 @@ impl std::ops::AddAssign for Invalidated {
     fn add_assign(&mut self, other: Self) {
         self.shards += other.shards;
         self.was_tracked |= other.was_tracked;
+    }
+}
+
+impl From<Absences> for Invalidated {
+    fn from(absences: Absences) -> Self {
+        Self {
+            shards: usize::from(absences != Absences::None),
+            was_tracked: absences == Absences::Tracked,
+        }
     }
 }
 
@@ -47,7 +57,9 @@ impl Store {
     /// slot that is locked now, when it is released.
     pub fn invalidate(&mut self, tag: &[u8]) -> Invalidated {
         self.caching.leases.note_invalidated(tag, self.clock());
-        self.kill_both_kinds(tag, None)
+        let mut met = self.kill_both_kinds(tag, None);
+        met += self.caching.leases.take_absent_tag(tag).into();
+        met
     }
 
     fn kill_both_kinds(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
@@ -96,7 +108,10 @@ impl Store {
         let name = [UNVERSIONED_PREFIX, tag].concat();
         self.caching.leases.note_invalidated(&name, self.clock());
         let is_whole_class = self.mode_of_class_tag(tag) == Some(RegionMode::Invalidate);
-        self.kill_records(if is_whole_class { tag } else { &name }, released)
+        let mut met = self.kill_records(if is_whole_class { tag } else { &name }, released);
+        // Absent keys of local classes may have the tag too, so it stays noted.
+        met += self.caching.leases.absent_tag(tag).into();
+        met
     }
 
     fn mode_of_class_tag(&self, tag: &[u8]) -> Option<RegionMode> {
@@ -224,6 +239,8 @@ impl Store {
             for record in self.entry(found).trailer().records {
                 self.caching.tags.note_tracked(record);
             }
+        } else if self.classes().uses(ClassUses::LOADS) {
+            self.note_tracked_absence(key);
         }
     }
 

@@ -1,17 +1,18 @@
 //! This module takes, fills and ends leases.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use ringlane_base::{Due, Millis, Shard};
+use ringlane_base::{ClientId, Due, Millis, Shard};
 
-use crate::caching::class::RegionMode;
-use crate::caching::leases::{Holder, Lease, State};
+use crate::caching::class::{RegionMode, WriteMode};
+use crate::caching::leases::{Absences, Holder, Lease, State};
 use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
 use crate::metadata::{Annotations, Intent, Marks, Stamp, UNVERSIONED_PREFIX, plain_tag};
 use crate::store::Store;
 use crate::table::trailer::Trailer;
-use crate::{Expiry, Key, NewValue, OutOfMemory, Removal, TypeName};
+use crate::{Expiry, Key, NewValue, OutOfMemory, OwnedKey, Removal, TypeName};
 
 /// For this long after an origin has failed to load a key, reads get the same error.
 const FAILURE_MS: u64 = 1000;
@@ -38,6 +39,8 @@ pub enum Lookup {
     Miss(Stamp),
     /// There is no value, and another reader has a lease until this time of the steady clock.
     Busy(Millis),
+    /// The value is missing or stale, and the reader's own connection has a lease until this time.
+    Own(Millis),
     /// It is known that no value exists.
     Absent,
     /// The origin has just failed for this reason.
@@ -69,8 +72,21 @@ impl Store {
         {
             return lookup;
         }
-        let pending = match self.valid_lease(key).map(|lease| (&lease.state, lease.end)) {
-            Some((State::Held(_), end)) => Lookup::Busy(end),
+        // The next load waits for a void one, so that frequent invalidations do not flood the origin.
+        let awaited_load = self.caching.leases.get(key).filter(|it| {
+            terms.holder == Holder::Origin
+                && it.is_load()
+                && it.end > self.now.steady
+                && holds(Rule::OneLoadAtATime)
+        });
+        let lease = awaited_load.or_else(|| self.valid_lease(key));
+        let pending = match lease.map(|lease| (&lease.state, lease.end)) {
+            Some((State::Held(holder @ Holder::PlainClient(client)), end))
+                if *holder == terms.holder && client.is_known() =>
+            {
+                return Lookup::Own(end);
+            }
+            Some((State::Held(_) | State::Outdated, end)) => Lookup::Busy(end),
             Some((State::Absent, _)) => Lookup::Absent,
             Some((State::Failed(reason), _)) if terms.holder == Holder::Origin => {
                 Lookup::Failed(Arc::clone(reason))
@@ -97,8 +113,9 @@ impl Store {
 
     fn valid_lease(&self, key: &Key<'_>) -> Option<&Lease> {
         let leases = &self.caching.leases;
-        let lease =
-            leases.get(key).filter(|it| it.end > self.now.steady && !leases.is_below_floor(it))?;
+        let lease = leases.get(key).filter(|it| {
+            it.end > self.now.steady && it.state != State::Outdated && !leases.is_below_floor(it)
+        })?;
         let is_invalidated = self.classes().find(key.bytes).is_some_and(|(_, class)| {
             self.is_invalidated_since(key, class.tag(), lease.token)
                 || class
@@ -111,8 +128,90 @@ impl Store {
     /// Whether a plain GET has been told that the key is missing, so that the next SET is taken for its fill.
     #[inline]
     pub(crate) fn awaits_plain_fill(&self, key: &Key<'_>) -> bool {
+        !self.caching.leases.is_empty() && self.plain_lease(key).is_some()
+    }
+
+    /// The holder, the token and the end of the key's lease, if a plain GET holds it.
+    pub fn plain_lease(&self, key: &Key<'_>) -> Option<(ClientId, Stamp, Millis)> {
+        let lease = self.valid_lease(key)?;
+        Some((lease.client()?, lease.token, lease.end))
+    }
+
+    /// Whether the key counts as absent for this client, because that is to compute its value.
+    #[inline]
+    pub fn is_leased_to(&self, key: &Key<'_>, client: ClientId) -> bool {
         !self.caching.leases.is_empty()
-            && self.valid_lease(key).is_some_and(|it| it.state == State::Held(Holder::PlainClient))
+            && client.is_known()
+            && self
+                .plain_lease(key)
+                .is_some_and(|it| it.0 == client || !holds(Rule::OnlyHolderMissesStale))
+    }
+
+    /// Ends one lease of these clients, which have left, unless it is newer than `newest`. Returns false if there is none.
+    pub fn end_lease_of(&mut self, clients: &RangeInclusive<ClientId>, newest: Stamp) -> bool {
+        let lease = self.caching.leases.of_clients(clients).find(|it| it.token <= newest);
+        let Some(key) = lease.filter(|_| holds(Rule::DepartureEndsLease)).map(|it| it.key.clone())
+        else {
+            return false;
+        };
+        self.void_lease_as(&key.as_key(), true);
+        self.caching.events.push_back(Event::LeaseEnded(key));
+        true
+    }
+
+    pub fn has_lease_of(&self, clients: &RangeInclusive<ClientId>) -> bool {
+        self.caching.leases.of_clients(clients).next().is_some()
+    }
+
+    /// Lets a lease go on without its connection, which speaks for many clients.
+    pub fn disown_lease(&mut self, client: ClientId, token: Stamp) {
+        let leases = &mut self.caching.leases;
+        if leases.of_clients(&(client..=client)).any(|it| it.token == token)
+            && let Some(lease) = leases.remove(token)
+        {
+            let state = State::Held(Holder::PlainClient(ClientId::NOBODY));
+            leases.insert(Lease { state, ..lease });
+        }
+    }
+
+    /// Whether a read of the key would be told that its origin has no value.
+    pub fn is_known_absent(&self, key: &Key<'_>) -> bool {
+        self.awaits_deletion(key)
+            || self.valid_lease(key).is_some_and(|it| it.state == State::Absent)
+    }
+
+    fn awaits_deletion(&self, key: &Key<'_>) -> bool {
+        self.classes().write_mode(key.database, key.bytes) != WriteMode::No
+            && self.undelivered(key).is_some_and(|write| write.value.is_none())
+    }
+
+    /// Notes that a client which uses client-side caching has found no value.
+    pub(super) fn note_tracked_absence(&mut self, key: &Key<'_>) {
+        if self.awaits_deletion(key) {
+            // Nothing remembers this absence after the delivery, so the client may not either.
+            self.caching.leases.note_ended_absence((*key).into());
+        } else if self.is_known_absent(key) {
+            self.note_absent_tags(key, Absences::Tracked);
+        }
+    }
+
+    fn note_absent_tags(&mut self, key: &Key<'_>, absences: Absences) {
+        let leases = &mut self.caching.leases;
+        let found = self.caching.policy.classes.find(key.bytes);
+        if let Some((_, class)) = found.filter(|it| it.1.origin.is_some()) {
+            leases.note_absent_tag(class.tag(), absences);
+            class.tags_of(key.bytes).for_each(|tag| leases.note_absent_tag(&tag, absences));
+        }
+    }
+
+    #[inline]
+    pub fn has_ended_absences(&self) -> bool {
+        self.caching.leases.has_ended_absences()
+    }
+
+    /// Takes the keys that are no longer known to be absent. Client-side caches must forget them too.
+    pub fn take_ended_absences(&mut self) -> Vec<OwnedKey> {
+        self.caching.leases.take_ended_absences()
     }
 
     /// Whether a tag of this key may have been invalidated since the token was issued, here or by another region.
@@ -124,17 +223,20 @@ impl Store {
                 && leases.is_invalidated_since(&[UNVERSIONED_PREFIX, tag].concat(), token))
     }
 
-    /// Takes the key's lease out of the table if it is valid and has this token.
+    /// Takes the key's lease out of the table if it is valid and has this token. That of a load goes even if it is void.
     fn take_lease(&mut self, key: &Key<'_>, token: Stamp) -> Option<Lease> {
-        self.valid_lease(key)
-            .filter(|it| it.token == token && matches!(it.state, State::Held(_)))?;
-        self.caching.leases.remove(token)
+        let is_valid = self.valid_lease(key).is_some_and(|it| matches!(it.state, State::Held(_)));
+        self.caching
+            .leases
+            .get(key)
+            .filter(|it| it.token == token && (is_valid || it.is_load()))?;
+        self.caching.leases.remove(token).filter(|_| is_valid)
     }
 
     /// Stores the value that was computed under a lease, unless the lease is void. Returns whether it was stored.
     ///
     /// # Errors
-    /// `OutOfMemory`: the lease has ended as a failure.
+    /// `OutOfMemory`: the lease was valid, and has ended.
     pub fn fill(
         &mut self,
         key: &Key<'_>,
@@ -145,23 +247,15 @@ impl Store {
         let is_invalidated = |tag: &&[u8]| self.is_invalidated_since(key, tag, token);
         let is_outdated =
             annotations.tags.iter().any(is_invalidated) && holds(Rule::RecentTagsRefuseFill);
-        let Some(lease) = self.take_lease(key, token).filter(|_| !is_outdated) else {
+        if self.take_lease(key, token).is_none() || is_outdated {
             self.caching.events.push_back(Event::LeaseEnded((*key).into()));
             return Ok(false);
-        };
+        }
         let set =
             |store: &mut Self| store.set_with(key, value, expiry, Intent::Annotated(annotations));
         // A fill changes nothing at the source, so the values of other regions stay valid.
         let is_quiet = self.region_mode(key.bytes) == RegionMode::Invalidate;
         let stored = if is_quiet { self.quietly(set) } else { set(self) };
-        if stored.is_err() {
-            let state = State::Failed("there is no memory for the value".into());
-            self.caching.leases.insert(Lease {
-                state,
-                end: self.now.steady.plus(FAILURE_MS),
-                ..lease
-            });
-        }
         if !self.exists(key) {
             self.caching.events.push_back(Event::LeaseEnded((*key).into()));
         }
@@ -181,6 +275,7 @@ impl Store {
                 } else {
                     self.quietly(remove)
                 };
+                self.note_absent_tags(key, Absences::Some);
                 (State::Absent, ms.max(1))
             }
             LeaseEnd::Failed(reason) => {
@@ -227,7 +322,9 @@ impl Store {
         if !is_filled && matches!(lease.state, State::Held(_)) {
             self.caching.events.push_back(Event::LeaseEnded(lease.key.clone()));
         }
-        if suspect_until > self.now.steady {
+        if lease.is_load() {
+            leases.insert(Lease { state: State::Outdated, ..lease });
+        } else if suspect_until > self.now.steady {
             leases.insert(Lease {
                 state: State::Ended,
                 end: suspect_until,
@@ -240,8 +337,7 @@ impl Store {
     /// Until when a plain SET of this key may come from the holder of a void lease. `is_void` voids the current one.
     fn suspect_until(&self, key: &Key<'_>, is_void: bool) -> Millis {
         let Some(lease) = self.caching.leases.get(key) else { return Millis(0) };
-        let is_suspect = lease.state == State::Held(Holder::PlainClient)
-            && (is_void || self.valid_lease(key).is_none());
+        let is_suspect = lease.client().is_some() && (is_void || self.valid_lease(key).is_none());
         if is_suspect { lease.end.max(lease.suspect_until) } else { lease.suspect_until }
     }
 

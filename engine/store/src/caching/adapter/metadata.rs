@@ -11,7 +11,7 @@ use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::stored::Stored;
 use crate::table::trailer::Trailer;
-use crate::{Detail, Effect, Exported, Key, Name};
+use crate::{Detail, Effect, Exported, Key, Name, OwnedValue};
 
 impl Store {
     /// Sets whether every write gets a stamp. Otherwise only keys that have one renew it.
@@ -132,7 +132,10 @@ impl Store {
     pub(crate) fn exported(&mut self, key: &Key<'_>, found: Found) -> Option<Exported> {
         let value = match self.entry(found).stored() {
             Stored::Plain(value) => value.to_owned(),
-            Stored::Compressed(value) => self.export_compressed(value),
+            stored @ Stored::Compressed(value) => match self.decompressed(stored) {
+                Some(text) => OwnedValue::Blob(text.clone()),
+                None => self.export_compressed(value),
+            },
             Stored::Cold(_) => self.read(key, found)?.to_owned(),
         };
         let entry = self.entry(found);

@@ -1,14 +1,15 @@
-//! This module puts writes into the outboxes of their slots, and takes them out when an origin has them.
+//! This module puts writes into the outboxes of their slots, and takes them out when an origin has them or has finally
+//! refused them. A key's refused write is always its latest, because a new write removes it.
 
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Due, Shard, Slot};
 
 use super::leases::Lookup;
 use crate::caching::class::WriteMode;
-use crate::caching::outbox::{Undelivered, outbox_name};
+use crate::caching::outbox::{Refused, Undelivered, is_refused_name, outbox_name, refused_name};
 use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
-use crate::metadata::Stamp;
+use crate::metadata::{Marks, Stamp};
 use crate::store::Store;
 use crate::types::{Hash, HashView, Item};
 use crate::{Effect, Expiry, Intent, Key, NewValue, OwnedKey, Removal};
@@ -43,45 +44,95 @@ impl Store {
         }
     }
 
-    /// Stores an encoded `Undelivered`. The client's write has been made, so this may exceed the memory limit.
+    /// Stores an encoded `Undelivered` as the key's latest write.
     pub(super) fn put_into_outbox(&mut self, key: &Key<'_>, write: &[u8]) {
+        let stamp = read_whole(write).map_or(Stamp(0), |it: Undelivered<'_>| it.stamp);
         // A scratch store may have issued the stamp.
-        self.raise_clock(read_whole(write).map_or(Stamp(0), |it: Undelivered<'_>| it.stamp));
+        self.raise_clock(stamp);
         let name = outbox_name(key.slot);
-        let outbox = self.key(Database(0), &name);
-        if self.glance::<Hash>(&outbox).is_err() {
-            self.remove(&outbox, Removal::Deleted);
+        let refused = self.refused(key).map(|it| it.write);
+        let has_refused = refused.is_some();
+        // If this write is refused too, the one that it takes off the list must not be lost.
+        let replaced = self.outbox_field(&name, key).map(Box::from).or_else(|| {
+            refused.filter(|it| it.stamp < stamp).map(|it| bytes_of(&it).into_boxed_slice())
+        });
+        self.set_outbox_field(&name, key, write);
+        if has_refused {
+            self.discard_refused(key);
         }
-        self.edit::<Hash, _>(&outbox, 0, |hash| hash.set(key.bytes, write))
-            .expect("the system is out of memory for a slab cell");
         if !self.exists(key) {
             // No entry carries the stamp of a deletion, and a later primary must not fall behind it.
             self.record(&Effect::Clock { shard: Shard::of(key.slot), stamp: self.clock() });
         }
-        self.caching.events.push_back(Event::Queued((*key).into()));
+        self.caching.events.push_back(Event::Written { key: (*key).into(), stamp, replaced });
     }
 
-    fn outbox(&self, slot: Slot) -> Option<HashView<'_>> {
-        self.glance::<Hash>(&self.key(Database(0), &outbox_name(slot))).ok()?
+    /// Puts an encoded `Undelivered` back into the outbox, because the write that replaced it has been refused.
+    pub fn restore_undelivered(&mut self, key: &Key<'_>, write: &[u8]) {
+        self.set_outbox_field(&outbox_name(key.slot), key, write);
+        self.caching.events.push_back(Event::Queued((*key).into()));
     }
 
     /// The key's write that its origin has not taken yet.
     pub fn undelivered(&self, key: &Key<'_>) -> Option<Undelivered<'_>> {
-        let Item::Text(write) = self.outbox(key.slot)?.get(key.bytes)? else { return None };
-        read_whole(write)
-            .ok()
-            .filter(|it: &Undelivered<'_>| usize::from(it.prefix_bytes) <= key.bytes.len())
+        let field = self.outbox_field(&outbox_name(key.slot), key)?;
+        read_whole(field).ok().filter(|write| fits(write, key))
     }
 
     /// Takes a write out of its outbox, unless a newer one has replaced it. Returns whether it did.
     pub fn clear_undelivered(&mut self, key: &Key<'_>, stamp: Stamp) -> bool {
         self.undelivered(key)
             .is_some_and(|write| write.stamp == stamp || !holds(Rule::ClearSameStamp))
-            && self
-                .edit::<Hash, _>(&self.key(Database(0), &outbox_name(key.slot)), 0, |hash| {
-                    hash.remove(key.bytes)
-                })
-                .is_ok()
+            && self.remove_outbox_field(&outbox_name(key.slot), key)
+    }
+
+    /// The key's write that its origin has finally refused.
+    pub fn refused(&self, key: &Key<'_>) -> Option<Refused<'_>> {
+        let field = self.outbox_field(&refused_name(key.slot), key)?;
+        read_whole(field).ok().filter(|it: &Refused<'_>| fits(&it.write, key))
+    }
+
+    /// Copies the key's undelivered write to the refused ones.
+    pub fn add_refused(&mut self, key: &Key<'_>, reason: &str) {
+        let Some(write) = self.undelivered(key) else { return };
+        let field = bytes_of(&Refused { at: self.now.wall, reason, write });
+        self.set_outbox_field(&refused_name(key.slot), key, &field);
+        self.caching.events.push_back(Event::Refused((*key).into()));
+    }
+
+    /// Moves the key's refused write back to the outbox, with its old stamp. Returns false if there is none.
+    pub fn retry_refused(&mut self, key: &Key<'_>) -> bool {
+        let Some(write) = self.refused(key).map(|it| bytes_of(&it.write)) else { return false };
+        // The cache may have loaded the origin's older value since.
+        self.invalidate_key(key);
+        self.put_into_outbox(key, &write);
+        true
+    }
+
+    /// Removes the key's refused write. Returns false if there is none.
+    pub fn discard_refused(&mut self, key: &Key<'_>) -> bool {
+        let is_removed = self.remove_outbox_field(&refused_name(key.slot), key);
+        self.caching.events.extend(is_removed.then(|| Event::Refused((*key).into())));
+        is_removed
+    }
+
+    /// Moves the outboxes back to database 0, after that has been swapped with another.
+    pub fn return_outboxes(&mut self, from: Database) {
+        let was_admitted = self.is_admitted();
+        self.set_admitted(true);
+        for index in 0..self.slots.len() {
+            if self.databases.outboxes(from) == 0 {
+                break;
+            }
+            let slot = Some(self.slot_at(index)).filter(|_| self.slots[index].len() > 0);
+            for name in slot.into_iter().flat_map(|it| [outbox_name(it), refused_name(it)]) {
+                let hash = self.key(Database(0), &name);
+                if self.rename(&self.key(from, &name), &hash).is_ok_and(|is_moved| is_moved) {
+                    self.mark_internal(&hash);
+                }
+            }
+        }
+        self.set_admitted(was_admitted);
     }
 
     /// Answers a read from the outbox, which is newer than the origin.
@@ -102,15 +153,56 @@ impl Store {
         })
     }
 
-    /// Reports each write in a slot's outbox to the lane, and returns their number.
-    pub(super) fn announce_outbox(&mut self, slot: Slot) -> usize {
-        let fields = self.outbox(slot).into_iter().flat_map(HashView::iter);
-        let keys = fields
+    /// Reports each write in a slot's hash of this name to the lane, and returns their number.
+    pub(super) fn announce_outbox(&mut self, slot: Slot, name: &[u8]) -> usize {
+        let event = if is_refused_name(name) { Event::Refused } else { Event::Queued };
+        let hash = self.glance::<Hash>(&self.key(Database(0), name)).ok().flatten();
+        let keys = hash
+            .into_iter()
+            .flat_map(HashView::iter)
             .map(|(field, _)| self.key(Database(0), field.bytes(&mut itoa::Buffer::new())).into());
         let events: Vec<Event> =
-            keys.filter(|key: &OwnedKey| key.slot == slot).map(Event::Queued).collect();
+            keys.filter(|key: &OwnedKey| key.slot == slot).map(event).collect();
         let count = events.len();
         self.caching.events.extend(events);
         count
     }
+
+    fn outbox_field(&self, name: &[u8], key: &Key<'_>) -> Option<&[u8]> {
+        let hash = self.glance::<Hash>(&self.key(Database(0), name)).ok()??;
+        let Item::Text(field) = hash.get(key.bytes)? else { return None };
+        Some(field)
+    }
+
+    /// The client's write has been made, so this may exceed the memory limit.
+    fn set_outbox_field(&mut self, name: &[u8], key: &Key<'_>, field: &[u8]) {
+        let hash = self.key(Database(0), name);
+        if self.glance::<Hash>(&hash).is_err() {
+            self.remove(&hash, Removal::Deleted);
+        }
+        self.edit::<Hash, _>(&hash, 0, |hash| hash.set(key.bytes, field))
+            .expect("the system is out of memory for a slab cell");
+        if !self.caching.affects_writes() {
+            self.mark_internal(&hash);
+        }
+    }
+
+    fn remove_outbox_field(&mut self, name: &[u8], key: &Key<'_>) -> bool {
+        let hash = self.key(Database(0), name);
+        self.outbox_field(name, key).is_some()
+            && self.edit::<Hash, _>(&hash, 0, |hash| hash.remove(key.bytes)).is_ok()
+    }
+
+    /// Protects a hash from eviction. Its write does that only while there are classes.
+    fn mark_internal(&mut self, hash: &Key<'_>) {
+        if let Some(found) = self.find(hash).filter(|it| !self.entry(*it).is_kept()) {
+            let mut trailer = self.entry(found).trailer();
+            trailer.attributes.marks.insert(Marks::INTERNAL);
+            self.replace_metadata(hash, found, None, &trailer);
+        }
+    }
+}
+
+fn fits(write: &Undelivered<'_>, key: &Key<'_>) -> bool {
+    usize::from(write.prefix_bytes) <= key.bytes.len()
 }

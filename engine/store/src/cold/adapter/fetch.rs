@@ -1,4 +1,5 @@
 //! This module makes cold values readable through tickets, decodes them, and promotes those that clients have read.
+//! The same tickets make long compressed values readable, whether they are cold or not.
 
 use ringlane_base::{Database, Shard, ShardSet, Slot};
 
@@ -14,7 +15,7 @@ use crate::store::Store;
 use crate::table::entry::Entry;
 use crate::table::found::{Found, handle_at};
 use crate::table::hashing::Hashing;
-use crate::table::stored::{ColdValue, Compressed, PlainBuffer};
+use crate::table::stored::{ColdValue, Compressed, PlainBuffer, StoredBytes};
 use crate::{BLOB_BYTES_MIN, Key, Removal, Value};
 
 /// While this part of the memory is free, a promotion causes no spill and needs no budget.
@@ -34,7 +35,16 @@ impl Store {
 
     #[inline]
     pub(crate) fn is_entry_readable(&self, entry: Entry<'_>) -> bool {
+        if self.is_decompressed_in_slices(entry) {
+            return self.decompressed(entry.stored()).is_some();
+        }
         entry.cold().is_none_or(|value| self.cold.is_readable(value))
+    }
+
+    /// Whether an entry's value is cold, or long and compressed.
+    #[inline]
+    pub(crate) fn needs_ticket(&self, entry: Entry<'_>) -> bool {
+        entry.header().is_cold() || self.is_decompressed_in_slices(entry)
     }
 
     pub fn is_cold(&self, key: &Key<'_>) -> bool {
@@ -59,12 +69,12 @@ impl Store {
         self.cold.fetches.open(Some(purpose))
     }
 
-    /// Adds the key's value to the ticket if it is cold, and returns whether the key is readable now. A ticket holds
+    /// Adds the key's value to the ticket if it needs one, and returns whether the key is readable now. A ticket holds
     /// values and not keys, so call this again for all keys once it is fetched. While the disk is stalled, a key
     /// that a client would have to wait for is evicted.
     pub fn fetch(&mut self, ticket: &FetchTicket, key: &Key<'_>) -> bool {
         match self.find_entry(key) {
-            Some((found, entry)) if entry.header().is_cold() && !self.is_gone(entry) => {
+            Some((found, entry)) if self.needs_ticket(entry) && !self.is_gone(entry) => {
                 let is_readable = self.fetch_found(ticket, found);
                 if self.cold.in_flight.are_reads_stalled() {
                     self.tidy(found.slot(), found.piece());
@@ -77,6 +87,17 @@ impl Store {
 
     /// Does the same for an entry. The table's layout stays the same, even if the entry is removed.
     pub(crate) fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool {
+        if !self.fetch_cold(ticket, found) {
+            return true;
+        }
+        if self.cold.fetches.has_purpose(ticket) {
+            self.decompress_for(ticket.id(), found);
+        }
+        self.is_entry_readable(self.entry(found))
+    }
+
+    /// Adds an entry's value to the ticket if it is cold. Returns false if the entry has been evicted instead.
+    fn fetch_cold(&mut self, ticket: &FetchTicket, found: Found) -> bool {
         let (cold, entry) =
             (&mut self.cold, Entry::of(&self.slab, handle_at(&mut self.slots, found)));
         let Some(value) = entry.cold() else { return true };
@@ -86,13 +107,13 @@ impl Store {
         {
             self.stats.cold.timeouts += 1;
             self.lose_cold(found);
-            return true;
+            return false;
         }
         let id = cold.fetches.add(ticket, record_of(entry, value.len as usize), value);
         if let Some(bytes) = cold.writer.get(value).filter(|_| cold.reads_buffers()) {
             cold.fetches.deliver_copy(id, bytes);
         }
-        cold.fetches.pending(id).is_none()
+        true
     }
 
     /// Whether none of the ticket's reads is outstanding.
@@ -121,12 +142,16 @@ impl Store {
         self.cold.fetch_bytes() + self.cold.fetches.queued_bytes()
             < self.cold.options.fetch_bytes_max() / parts
             && !self.cold.in_flight.are_reads_stalled()
+            && self.may_decompress_ahead(parts)
     }
 
     /// Ends a ticket, whether it is fetched or not. This may promote and spill values, but removes no key.
     pub fn release_ticket(&mut self, ticket: FetchTicket) {
+        self.release_decompressed(ticket.id());
         let released = self.cold.fetches.release(ticket);
-
+        if self.cold.overdraft.bytes() > 0 {
+            self.cold.count_overdraft();
+        }
         if self.cold.options.spills_all {
             return;
         }
@@ -218,9 +243,8 @@ impl Store {
         buffer: &'a mut PlainBuffer,
     ) -> Option<Value<'a>> {
         if let Some(codec) = value.codec {
-            return self
-                .compression
-                .decompress(Compressed { codec, block: self.cold.get(value)? }, buffer);
+            let blocks = StoredBytes::Whole(self.cold.get(value)?);
+            return self.compression.decompress(Compressed { codec, blocks }, buffer);
         }
         Some(match self.cold.fetches.get(value) {
             Some(bytes) if bytes.len() >= BLOB_BYTES_MIN => buffer.share(bytes),

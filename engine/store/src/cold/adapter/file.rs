@@ -9,6 +9,8 @@ use crate::store::Store;
 
 /// The number of queued fetches that a stalled disk ends in one call.
 const ENDED_AT_ONCE: usize = 128;
+/// The reads of clients slow down while a store with a limit of its own exceeds that by this part.
+const EXCESS_PART: usize = 64;
 
 impl Store {
     /// Gives the store a cold file, whose contents do not matter.
@@ -50,7 +52,25 @@ impl Store {
             return None;
         }
         self.run_cold_timers();
-        self.cold.next_job()
+        let is_short = self.cold.fetches.queued() > 0 && self.is_making_room();
+        self.cold.overdraft.set_short(is_short);
+        if self.limits.bytes_max.is_none() {
+            // Nothing has to make room, so no read waits for the next turn.
+            self.cold.count_overdraft();
+        }
+        let job = self.cold.next_job();
+        if job.is_none() {
+            // The reads that this allows begin in the next turn, when the node knows of their memory.
+            self.cold.count_overdraft();
+        }
+        job
+    }
+
+    /// Whether the node is well above its limit, and this store can do something about that.
+    fn is_making_room(&self) -> bool {
+        let is_over = |max: usize| self.used_bytes() > max.saturating_add(max / EXCESS_PART);
+        self.sharing.map_or_else(|| self.limits.bytes_max.is_some_and(is_over), |it| it.room == 0)
+            && (self.has_spillable() || self.may_evict())
     }
 
     /// The milliseconds within which `next_cold_job` should be called again.

@@ -6,7 +6,7 @@ use crate::cold::status::{Spill, SpillRoom};
 use crate::store::Store;
 use crate::table::entry::{Entry, Payload};
 use crate::table::found::{Found, handle_at};
-use crate::table::stored::{ColdValue, Compressed};
+use crate::table::stored::{ColdValue, Compressed, StoredBytes};
 use crate::{BLOB_BYTES_MIN, Key, NewValue};
 
 /// Moving a value counts for these units of upkeep, and for one more for each of these many bytes.
@@ -45,7 +45,7 @@ impl Store {
 
     /// The stored length of a value that is cold or could be spilled.
     pub(crate) fn file_bytes_of(&self, entry: Entry<'_>) -> Option<usize> {
-        let in_memory = || self.cold.eligibility().value_of(entry).map(|(bytes, _)| bytes.len());
+        let in_memory = || self.cold.eligibility().value_of(entry).map(|it| it.0.bytes());
         entry.cold().map(|value| value.len as usize).or_else(in_memory)
     }
 
@@ -62,18 +62,21 @@ impl Store {
         }
         let (cold, entry) =
             (&mut self.cold, Entry::of(&self.slab, handle_at(&mut self.slots, found)));
-        let Some((bytes, codec)) = cold.eligibility().value_of(entry) else { return Spill::Unfit };
-        let record = record_of(entry, bytes.len());
+        let Some((stored, codec)) = cold.eligibility().value_of(entry) else { return Spill::Unfit };
+        let record = record_of(entry, stored.bytes());
         cold.last_record_bytes = record.bytes();
         if cold.refuses_appends() {
             return self.refuse_spill();
         }
-        let Some(value) =
-            cold.writer.append((record, bytes), Source::Spill, &mut cold.extents, &cold.options)
-        else {
+        let Some(value) = cold.writer.append(
+            (record, &stored.all()),
+            Source::Spill,
+            &mut cold.extents,
+            &cold.options,
+        ) else {
             return self.refuse_spill();
         };
-        cold.units += units_to_move(bytes.len());
+        cold.units += units_to_move(stored.bytes());
         if self.reencode(found, Payload::Cold(ColdValue { codec, ..value })).is_err() {
             return Spill::NoRoom;
         }
@@ -103,7 +106,9 @@ impl Store {
     /// Gives a cold entry its stored bytes back. Returns false if the system has no memory for them.
     pub(super) fn move_to_memory(&mut self, found: Found, bytes: &[u8]) -> bool {
         let payload = match self.entry(found).cold().expect("the entry is cold").codec {
-            Some(codec) => Payload::Compressed(Compressed { codec, block: bytes }),
+            Some(codec) => {
+                Payload::compressed(Compressed { codec, blocks: StoredBytes::Whole(bytes) })
+            }
             None if bytes.len() < BLOB_BYTES_MIN => Payload::Text(bytes),
             None => Payload::of(NewValue::Text(bytes)),
         };

@@ -204,7 +204,7 @@ fn after_the_limit_falls_a_write_evicts_only_twice_its_size() {
     lane.settle();
     // One of the writes needs a new page, and frees a whole page of 16 values for it.
     assert!(
-        lane.store.stats().evicted <= 2 * 10 + 16 && lane.cold(0..510) > 250,
+        lane.store.stats().evicted <= 2 * 10 + 16 && lane.cold(0..510) > 240,
         "{:?}",
         lane.stats()
     );

@@ -1,5 +1,7 @@
 //! This module holds the methods of `Store` that turn compression on and report on it.
 
+mod long;
+mod reads;
 mod scratch;
 mod upkeep;
 mod writes;
@@ -55,6 +57,12 @@ impl Store {
         }
     }
 
+    /// The memory of the store's share of the dictionaries, and of the values that are being compressed or have been
+    /// decompressed for tickets. It is a part of `Memory::fixed`.
+    pub fn compression_bytes(&self) -> usize {
+        self.compression.bytes()
+    }
+
     /// Whether some value may be compressed. Once true, it stays so.
     #[inline]
     pub fn has_had_dictionaries(&self) -> bool {
@@ -64,7 +72,7 @@ impl Store {
     /// Whether some value may be compressed or cold, so that a read may have to wait. Once true, it stays so.
     #[inline]
     pub fn encodes_values(&self) -> bool {
-        self.has_cold_file() | self.has_had_dictionaries()
+        self.has_cold_file() | self.compression.is_used()
     }
 
     /// Whether this turn has compressed and decompressed as much as a turn should.
@@ -73,15 +81,17 @@ impl Store {
         self.compression.turn_units.get() >= TURN_UNITS
     }
 
-    /// The work of decompressing a key's value, in the units of `Budget`.
+    /// The work of decompressing a key's value, in the units of `Budget`. There is none if a ticket has done it.
     pub fn decompression_units(&self, key: &Key<'_>) -> usize {
-        let compression = self.find_entry(key).and_then(|(_, entry)| entry.stored().compression());
+        let entry = self.find_entry(key).map(|it| it.1);
+        let entry = entry.filter(|it| self.decompressed(it.stored()).is_none());
+        let compression = entry.and_then(|it| it.stored().compression());
         compression.map_or(0, |(codec, _)| decompression_units(codec.plain_len()))
     }
 
     /// The key's class, if that compresses strings of this length.
     #[inline]
-    fn compressing_class(&self, key: &[u8], plain_bytes: usize) -> Option<ClassIndex> {
+    pub(crate) fn compressing_class(&self, key: &[u8], plain_bytes: usize) -> Option<ClassIndex> {
         let (index, class) =
             VALUE_BYTES.contains(&plain_bytes).then(|| self.classes().find(key))??;
         class.is_compressed.then_some(index)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::OwnedValue;
 use crate::compression::owned::OwnedCompressed;
 use crate::store::Store;
-use crate::table::entry::Payload;
+use crate::table::entry::{Payload, charge_of};
 use crate::table::stored::Compressed;
 
 impl Store {
@@ -17,10 +17,23 @@ impl Store {
     /// Whether `value` is an unchanged export of `stored`.
     pub(crate) fn is_export_of(&self, stored: Compressed<'_>, value: &OwnedValue) -> bool {
         let dictionary = &self.compression.numbers.get(stored.codec.dictionary).dictionary;
-        matches!(value, OwnedValue::Compressed(it) if Arc::ptr_eq(&it.dictionary, dictionary) && it.as_stored().block == stored.block)
+        matches!(value, OwnedValue::Compressed(it) if Arc::ptr_eq(&it.dictionary, dictionary) && it.as_stored().blocks == stored.blocks)
     }
 
-    /// Calls `write` with the payload of a value from another store. Only a scratch store takes it compressed.
+    /// The payload of a string that has come back with spare room. It has been patched, so it stays plain.
+    pub(crate) fn patched_payload(&self, value: &mut OwnedValue) -> Option<Payload<'static>> {
+        let OwnedValue::Blob(blob) = value else { return None };
+        if !self.compression.is_on() || !blob.is_unique() {
+            return None;
+        }
+        let text = Vec::from(std::mem::take(blob));
+        let charged = charge_of(text.capacity());
+        *blob = text.into();
+        (charged > charge_of(blob.len())).then(|| Payload::Outside(blob.clone(), charged))
+    }
+
+    /// Calls `write` with the payload of a value from another store. A lane's store takes it compressed only if it
+    /// is long.
     #[inline]
     pub(crate) fn with_payload<R>(
         &mut self,
@@ -28,12 +41,13 @@ impl Store {
         write: impl FnOnce(&mut Self, Payload<'_>) -> R,
     ) -> R {
         if let OwnedValue::Compressed(value) = value
-            && self.is_excerpt()
+            && (self.is_excerpt()
+                || (value.as_stored().codec.is_long() && self.has_had_long_values()))
             && let Some(number) = self.compression.numbers.hold(&value.dictionary)
         {
             let mut stored = value.as_stored();
             stored.codec.dictionary = number;
-            let result = write(self, Payload::Compressed(stored));
+            let result = write(self, Payload::compressed(stored));
             self.compression.numbers.release(number);
             return result;
         }

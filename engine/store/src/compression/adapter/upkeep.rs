@@ -1,20 +1,20 @@
-//! This module compresses values that are stored already. A queue holds the keys that their turn had no time for, and a
-//! walk through all keys finds those that are older than their class's dictionary. Both also cover replicas.
+//! This module compresses values that are stored already. A queue holds the long ones and those that their turn had no
+//! time for, and a walk through all keys finds those that are older than their class's dictionary. Both also cover replicas.
 
 use std::sync::Arc;
 
 use crate::caching::classes::ClassIndex;
-use crate::compression::deferred::Deferred;
+use crate::compression::deferred::{Cause, Deferred};
 use crate::compression::state::{LocalClass, compression_units};
 use crate::store::Store;
-use crate::table::entry::Payload;
+use crate::table::entry::{Entry, Payload};
 use crate::table::found::Found;
 use crate::table::slot_table::Position;
-use crate::table::stored::{Codec, PlainBuffer};
+use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, PlainBuffer};
 use crate::{Budget, Key, NewValue, Value};
 
 /// Loads and full syncs pause while this many bytes of their values wait to be compressed, or while any do and less than
-/// that is free. So do the writes of clients while this many of their bytes are in the queue.
+/// that is free. So do the writes of clients while this many bytes of their short values are in the queue.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
 /// Clients' writes also pause for this backlog of replicated values, which is more than a full sync causes.
 const COPIED_BYTES_MAX: usize = 4 * BACKLOG_BYTES_MAX;
@@ -68,20 +68,26 @@ impl Store {
             && (!compression.deferred.is_empty() || compression.walk.next(&self.pinned).is_some())
     }
 
-    /// Does one slice of upkeep. It exceeds the budget by at most one value.
+    /// Does one slice of upkeep. It exceeds the budget by at most one block.
     pub fn work_on_compression(&mut self, budget: Budget) {
         let until = self.compression.turn_units.get() + budget.units as usize;
+        self.compression.is_turn_of_walk ^= true;
         while self.compression.turn_units.get() < until {
-            if !self.compression.deferred.is_empty() {
-                self.compress_deferred();
-            } else if let Some((slot, position)) = self.compression.walk.next(&self.pinned) {
+            let deferred = &self.compression.deferred;
+            let may_walk = deferred.plain_bytes(Cause::Found) == 0
+                && deferred
+                    .front()
+                    .is_none_or(|it| it.is_long() && self.compression.is_turn_of_walk);
+            if may_walk && let Some((slot, position)) = self.compression.walk.next(&self.pinned) {
                 let next = self.compress_segment(slot, position, until);
                 self.compression.walk.advance(slot, next.map(|it| (slot, it)));
                 if self.compression.walk.is_finished() {
                     self.end_compression_walk();
                 }
-            } else {
+            } else if deferred.is_empty() {
                 break;
+            } else {
+                self.compress_deferred();
             }
         }
         self.update_backlog();
@@ -94,11 +100,15 @@ impl Store {
         bytes > 0 && (bytes >= BACKLOG_BYTES_MAX || !self.has_room(0, BACKLOG_BYTES_MAX, 0))
     }
 
-    /// Whether clients should pause their writes, whose values would otherwise pile up plain and cause evictions.
+    /// Whether a client's write of this length should wait, because values would otherwise pile up plain and cause
+    /// evictions.
     #[inline]
-    pub fn do_writes_outrun_compression(&self) -> bool {
+    pub fn do_writes_outrun_compression(&self, bytes: usize) -> bool {
         let deferred = &self.compression.deferred;
-        deferred.written_bytes() >= BACKLOG_BYTES_MAX || deferred.copied_bytes() >= COPIED_BYTES_MAX
+        deferred.plain_bytes(Cause::Written) >= BACKLOG_BYTES_MAX
+            || deferred.plain_bytes(Cause::Copied) >= COPIED_BYTES_MAX
+            || self.is_compression_swamped()
+            || (bytes > COMPRESSED_BLOCK_BYTES && self.do_long_writes_wait())
     }
 
     /// Adds a value that is still to be compressed to the backlog, if it comes from a file or a primary. Returns whether it does.
@@ -113,14 +123,20 @@ impl Store {
             && self.compression.walk.next(&self.pinned).is_none()
             && !self.compression.classes.iter().flatten().any(LocalClass::awaits_dictionary)
         {
-            self.compression.backlog_bytes = self.compression.deferred.copied_bytes();
+            self.compression.backlog_bytes = self.compression.deferred.plain_bytes(Cause::Copied);
         }
     }
 
     #[cold]
     pub(super) fn defer_compression(&mut self, key: &Key<'_>, plain_bytes: usize) {
-        let is_copy = self.add_to_backlog(key, plain_bytes);
-        if self.compression.deferred.push(key, plain_bytes, is_copy) {
+        let cause = if self.add_to_backlog(key, plain_bytes) {
+            Cause::Copied
+        } else if plain_bytes > COMPRESSED_BLOCK_BYTES {
+            Cause::WrittenLong
+        } else {
+            Cause::Written
+        };
+        if self.compression.defer(key, plain_bytes, cause) {
             return;
         }
         if self.compression.walk.is_finished() {
@@ -130,12 +146,17 @@ impl Store {
         }
     }
 
+    /// Compresses the first value of the queue, or its next block.
     fn compress_deferred(&mut self) {
-        let Some(Deferred { key, plain_bytes, is_copy }) = self.compression.deferred.pop() else {
-            return;
-        };
-        self.compression.backlog_bytes -= if is_copy { plain_bytes } else { 0 };
         self.compression.spend(compression_units(0));
+        if self.compression.deferred.front().is_some_and(Deferred::is_long) {
+            self.compression.compressing = self.compress_long();
+            if self.compression.compressing.is_none() {
+                self.compression.pop_deferred();
+            }
+            return;
+        }
+        let Some(Deferred { key, .. }) = self.compression.pop_deferred() else { return };
         match self.find(&key.as_key()) {
             Some(found) if self.is_pinned(found.slot()) => self.compression.walk.add(found.slot()),
             Some(found) => self.compress_entry(found, true),
@@ -170,7 +191,8 @@ impl Store {
         }
     }
 
-    /// Goes on in a segment until the turn's work reaches `until`. Returns the next position in the slot.
+    /// Goes on in a segment until the turn's work reaches `until`, or a long value has been queued. Returns the next
+    /// position in the slot.
     fn compress_segment(
         &mut self,
         slot: usize,
@@ -190,7 +212,9 @@ impl Store {
             if self.slots[slot].segment(piece).table.get_bucket(bucket).is_some() {
                 self.compression.spend(1);
                 self.compress_entry(Found::new(slot, piece, bucket), false);
-                if self.compression.turn_units.get() >= until {
+                if self.compression.turn_units.get() >= until
+                    || self.compression.deferred.plain_bytes(Cause::Found) > 0
+                {
                     return Some(Position { bucket: bucket as u32 + 1, ..position });
                 }
             }
@@ -198,23 +222,29 @@ impl Store {
         self.slots[slot].after(piece)
     }
 
+    /// The class of an entry, if its value should be compressed and does not have the current dictionary.
+    pub(super) fn class_to_compress(&self, entry: Entry<'_>) -> Option<ClassIndex> {
+        let class = self.compressing_class(entry.key(), entry.stored().text_len()?)?;
+        let current = self.compression.classes[class].as_ref().and_then(|it| it.current);
+        let is_current =
+            entry.stored().compression().is_some_and(|it| Some(it.0.dictionary) == current);
+        (!is_current && !entry.header().is_cold() && !self.is_gone(entry)).then_some(class)
+    }
+
     /// Compresses an entry with its class's current dictionary. `is_new` means that it was sampled when it was written,
     /// and counts for the ratio of new values.
     fn compress_entry(&mut self, found: Found, is_new: bool) {
         let entry = self.entry(found);
-        let (key_bytes, old) = (entry.key().len(), entry.stored().compression());
-        let Some(class) =
-            entry.stored().text_len().and_then(|it| self.compressing_class(entry.key(), it))
-        else {
-            return;
-        };
-        let current = self.compression.classes[class].as_ref().and_then(|it| it.current);
-        if entry.header().is_cold()
-            || self.is_gone(entry)
-            || old.is_some_and(|it| Some(it.0.dictionary) == current)
-        {
+        let old = entry.stored().compression();
+        let Some(class) = self.class_to_compress(entry) else { return };
+        if entry.stored().text_len() > Some(COMPRESSED_BLOCK_BYTES) {
+            // A long value that has replaced a queued one has a place of its own in the queue, unless it is patched.
+            if !is_new {
+                self.queue_found(found, class);
+            }
             return;
         }
+        let current = self.compression.classes[class].as_ref().and_then(|it| it.current);
         let text = match self.value_of(entry, &mut PlainBuffer::default()) {
             Some(Value::Text(text)) => bytes::Bytes::copy_from_slice(text),
             Some(Value::Blob(blob)) => blob.clone(),
@@ -224,7 +254,7 @@ impl Store {
         if !is_new && (old.is_none() || current.is_none()) {
             self.compression.sample(class, &text);
         }
-        let new = self.compress_in(class, key_bytes, &text);
+        let new = self.compress_in(class, &text);
         if is_new {
             self.compression.note_ratio(class, text.len(), new.map(|it| it.1));
         }
@@ -244,7 +274,7 @@ impl Store {
     }
 
     /// Whether a value should keep an old dictionary, without which it would take `new_bytes`.
-    fn keeps_dictionary(
+    pub(super) fn keeps_dictionary(
         &mut self,
         class: ClassIndex,
         (codec, block_bytes): (Codec, usize),

@@ -1,17 +1,14 @@
-//! This module compresses a string before it is stored, so that room is made only for its compressed form.
+//! This module compresses a string before it is stored, so that room is made only for its compressed form. A long one is
+//! stored plain and queued.
 
 use crate::caching::classes::ClassIndex;
 use crate::compression::ratio::stored_bytes;
-use crate::memory::classes::Class;
 use crate::store::{Room, Store, Written};
-use crate::table::entry::{Payload, string_entry_bytes};
+use crate::table::entry::{Payload, charge_of};
 use crate::table::found::Found;
-use crate::table::stored::{Codec, Compressed};
+use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, Compressed, StoredBytes};
 use crate::table::trailer::Trailer;
-use crate::{BLOB_BYTES_MIN, Detail, Expiry, Key, OutOfMemory};
-
-/// About what an entry of a class takes besides its key and value.
-const ENTRY_OVERHEAD_BYTES: usize = 40;
+use crate::{Detail, Expiry, Key, OutOfMemory};
 
 impl Store {
     /// Whether a write has to go through `write_compressed`.
@@ -56,65 +53,61 @@ impl Store {
         write: impl FnOnce(&mut Self, Payload<'_>) -> R,
     ) -> R {
         let block = std::mem::take(&mut self.compression.block);
-        let result = write(self, Payload::Compressed(Compressed { codec, block: &block }));
+        let blocks = StoredBytes::Whole(&block);
+        let result = write(self, Payload::compressed(Compressed { codec, blocks }));
         self.compression.block = block;
         result
     }
 
     /// Compresses a value that is being written, unless it should be stored plain for now.
     #[inline]
-    fn compress_new(&mut self, key: &Key<'_>, text: &[u8]) -> Option<Codec> {
+    pub(super) fn compress_new(&mut self, key: &Key<'_>, text: &[u8]) -> Option<Codec> {
         if let Some(number) = self.compression.for_everything {
             return self.compression.compress(number, text);
         }
         let index = self.compressing_class(key.bytes, text.len())?;
+        let is_long = text.len() > COMPRESSED_BLOCK_BYTES;
+        if is_long {
+            self.note_long_value();
+        }
         self.compression.sample(index, text);
         if self.compression.class(index).awaits_dictionary() {
             self.add_to_backlog(key, text.len());
         }
         let class = self.compression.class(index);
         if class.current.is_none() || class.monitor.skips() {
-            self.compression.note_ratio(index, text.len(), None);
+            self.compression.note_ratio(index, text.len().min(COMPRESSED_BLOCK_BYTES), None);
             return None;
         }
-        if !self.compression.has_time_to_compress(text.len()) {
+        if is_long || !self.compression.has_time_to_compress(text.len()) {
             self.defer_compression(key, text.len());
             return None;
         }
-        let compressed = self.compress_in(index, key.bytes.len(), text);
+        let compressed = self.compress_in(index, text);
         self.compression.note_ratio(index, text.len(), compressed.map(|it| it.1));
         compressed.map(|it| it.0)
     }
 
     /// Compresses a value with its class's dictionary. Returns its codec and stored length if that saves enough.
     #[inline]
-    pub(super) fn compress_in(
-        &mut self,
-        class: ClassIndex,
-        key_bytes: usize,
-        text: &[u8],
-    ) -> Option<(Codec, usize)> {
+    pub(super) fn compress_in(&mut self, class: ClassIndex, text: &[u8]) -> Option<(Codec, usize)> {
         let number = self.compression.class(class).current?;
         let codec = self.compression.compress(number, text)?;
-        let stored = stored_bytes(text.len(), self.compression.block.len())?;
-        // The slab's largest cells are so far apart that one may exceed the allocation of the plain value.
-        let is_wasteful = text.len() >= BLOB_BYTES_MIN
-            && Class::of_entry(ENTRY_OVERHEAD_BYTES + key_bytes + stored).is_some_and(|cell| {
-                cell.bytes() >= string_entry_bytes(key_bytes, text.len(), false)
-            });
-        (!is_wasteful).then_some((codec, stored))
+        Some((codec, stored_bytes(text.len(), self.compression.block.len())?))
     }
 }
 
+/// The string that a payload holds, unless it has spare room for further patches.
 #[inline]
 fn text_of<'a>(payload: &'a Payload<'_>) -> Option<&'a [u8]> {
     match payload {
         Payload::Text(text) => Some(text),
-        Payload::Outside(blob, _) => Some(blob),
+        Payload::Outside(blob, charged) => (*charged <= charge_of(blob.len())).then_some(&blob[..]),
         Payload::Integer(_)
         | Payload::Packed(..)
         | Payload::Large(..)
-        | Payload::Compressed(_)
+        | Payload::Compressed(..)
+        | Payload::Chunked(..)
         | Payload::Cold(_) => None,
     }
 }

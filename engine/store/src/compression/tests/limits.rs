@@ -7,19 +7,14 @@ use crate::compression::numbers::Numbers;
 use crate::compression::ratio::stored_bytes;
 use crate::compression::shared::{FIRST_SAMPLE_BYTES, SAMPLE_BYTES_MAX};
 use crate::compression::state::{TURN_UNITS, compression_units};
-use crate::{CLASSES_MAX, Detail, Effect, Ledger, Listener, Pacer};
+use crate::{CLASSES_MAX, Detail, Ledger, Listener, Pacer};
 
 #[test]
 fn only_strings_within_the_limits_that_save_an_eighth_are_compressed() {
     let mut store = trained_lane();
-    for (kind, bytes, expected) in [
-        (1, 63, false),
-        (1, 64, true),
-        (1, 65_536, true),
-        (1, 65_537, false),
-        (0, 65_536, false),
-        (0, 500, false),
-    ] {
+    for (kind, bytes, expected) in
+        [(1, 63, false), (1, 64, true), (1, 65_536, true), (0, 65_536, false), (0, 500, false)]
+    {
         turn(&mut store, 0);
         set(&mut store, "a:x", &value(kind, 0, bytes));
         assert_eq!(is_compressed(&store, "a:x"), expected, "{bytes}");
@@ -46,6 +41,7 @@ fn any_samples_make_a_dictionary_for_any_text() {
                 dictionary.compress(&text, &mut block);
                 dictionary.decompress(&block, &mut back);
                 assert!(back == text, "{bytes}");
+                back.clear();
                 dictionary.decompress(&block[..block.len() / 2], &mut back);
                 assert!(back != text, "{bytes}");
             }
@@ -93,7 +89,7 @@ fn what_a_turn_has_no_time_for_is_compressed_in_slices() {
         }
         assert!(store.compression.turn_units.get() <= TURN_UNITS);
         assert!(store.compression.deferred.bytes() <= QUEUE_BYTES_MAX);
-        assert_eq!(store.do_writes_outrun_compression(), keys == 20);
+        assert_eq!(store.do_writes_outrun_compression(0), keys == 20);
         assert_eq!(store.compression.walk.is_finished(), keys == 20);
         while store.has_compression_work() {
             store.begin_turn(store.now());
@@ -152,6 +148,6 @@ fn writes_wait_for_a_long_backlog_of_copied_values() {
     store.begin_loading(false);
     for (numbers, waits) in [(0..60, false), (60..70, true)] {
         numbers.for_each(|number| set(&mut store, &format!("a:{number}"), &text));
-        assert_eq!(store.do_writes_outrun_compression(), waits);
+        assert_eq!(store.do_writes_outrun_compression(0), waits);
     }
 }

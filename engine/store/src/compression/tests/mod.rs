@@ -1,6 +1,7 @@
 //! These helpers drive stores as their lanes and the trainer thread would.
 
 mod limits;
+mod long;
 mod model;
 mod training;
 
@@ -8,10 +9,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Database, Now};
 
 use crate::tests::small_store;
-use crate::{Budget, Class, Classes, Dictionaries, Expiry, Key, NewValue, Store, Value};
+use crate::{
+    Budget, Class, Classes, Copied, Dictionaries, Effect, Expiry, FetchFor, FetchTicket,
+    GROUP_HEAD_BYTES, Key, NewValue, Store, SyncId, Value,
+};
 
 const SLICE: Budget = Budget { units: 400 };
 
@@ -56,17 +61,47 @@ fn set(store: &mut Store, name: &str, text: &[u8]) {
     store.set(&key(store, name), NewValue::Text(text), Expiry::Never).unwrap();
 }
 
+/// Waits until a key's value is readable.
+fn fetch(store: &mut Store, name: &str) -> FetchTicket {
+    let ticket = store.open_ticket(FetchFor::Client);
+    if store.has_values_to_fetch() {
+        store.fetch(&ticket, &key(store, name));
+    }
+    while !store.is_fetched(&ticket) {
+        assert!(store.has_decompression_work());
+        store.decompress_fetched();
+    }
+    ticket
+}
+
 fn get(store: &mut Store, name: &str) -> Option<Vec<u8>> {
-    store.get(&key(store, name)).map(|value| match value {
+    let ticket = fetch(store, name);
+    let text = store.get(&key(store, name)).map(|value| match value {
         Value::Text(text) => text.to_vec(),
         Value::Blob(blob) => blob.to_vec(),
         Value::Integer(integer) => integer.to_string().into(),
         Value::Collection(_) => panic!("{name} is no string"),
-    })
+    });
+    store.release_ticket(ticket);
+    text
 }
 
 fn is_compressed(store: &Store, name: &str) -> bool {
     store.decompression_units(&key(store, name)) > 0
+}
+
+/// Sends one part of a full sync and returns its length, or None after the last.
+fn copy_part(source: &mut Store, sync: SyncId, target: &mut Store) -> Option<usize> {
+    source.decompress_fetched();
+    let (progress, group) = source.next_sync_part(sync, 32 << 10);
+    let mut reader = Reader::new(&group[GROUP_HEAD_BYTES..]);
+    while !reader.is_empty() {
+        target.apply(&Effect::read(&mut reader).unwrap()).unwrap();
+    }
+    if progress == Copied::All {
+        source.end_sync(sync);
+    }
+    (progress != Copied::All).then_some(group.len())
 }
 
 /// Ends a turn, trains what is due, and begins the next turn after this time.

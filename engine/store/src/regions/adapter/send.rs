@@ -1,6 +1,6 @@
 //! This module writes the states that another region lacks, from the list of recent writes or by a scan. Neither counts
-//! as a use of a key, and both wait for pinned slots, whose values may be checked out. At a cold value they start its fetch
-//! and those of the next few, and wait as well.
+//! as a use of a key, and both wait for pinned slots, whose values may be checked out. At a value that needs a ticket they
+//! start its fetch and those of the next few, and wait as well.
 
 use std::collections::BTreeSet;
 
@@ -310,6 +310,11 @@ impl Writer<'_> {
             || extras.marks().contains(Marks::STALE)
             || self.store.region_mode(key.bytes) != RegionMode::Copy
         {
+            self.write(&state);
+            return true;
+        }
+        if entry.stored().text_len() > Some(VALUE_BYTES_MAX) {
+            self.oversized += 1;
             self.write(&state);
             return true;
         }

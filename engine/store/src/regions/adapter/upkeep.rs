@@ -1,7 +1,7 @@
 //! This module forgets tombstones, and keeps them and the list of recent writes within their limits. A tombstone is freed
 //! only once `forgotten` covers it. Replicas receive that vector and sweep by themselves.
 
-use ringlane_base::{Shard, ShardSet};
+use ringlane_base::{Shard, ShardSet, Share};
 
 use crate::metadata::Stamp;
 use crate::regions::counters::changes_of;
@@ -12,10 +12,10 @@ use crate::store::Store;
 use crate::{Body, Role};
 
 /// Tombstones may take this fraction of the lane's memory, or these bytes if that has no limit.
-const TOMBSTONES_PART: usize = 16;
+const TOMBSTONES_PART: usize = Share::Tombstones.part();
 const TOMBSTONE_BYTES_MAX: usize = 256 << 20;
 /// The list of recent writes may take this fraction of the lane's memory, up to these bytes.
-const RECENT_PART: usize = 64;
+const RECENT_PART: usize = Share::RecentWrites.part();
 const RECENT_BYTES_MAX: usize = 8 << 20;
 /// When tombstones lack room, about this fraction of it is freed. A sample says which are the oldest.
 const FORGOTTEN_PART: usize = 8;

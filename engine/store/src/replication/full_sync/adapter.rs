@@ -12,7 +12,7 @@ use crate::read_ahead::{READS_AHEAD_MAX, ReadAhead};
 use crate::replication::effect::{PART_BYTES, write_entry, write_part};
 use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
 use crate::table::entry::Entry;
-use crate::table::stored::PlainBuffer;
+use crate::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
 use crate::types::Changes;
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
 
@@ -72,7 +72,7 @@ impl Store {
         let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
         let mut how_far = sync.go_on(self, bytes_max, &mut group);
         let was_blocked = sync.needs_fetch(self);
-        if how_far != Copied::All && self.has_cold_values() {
+        if how_far != Copied::All && self.has_values_to_fetch() {
             sync.read_ahead(self);
         }
         // A fetch that fails at once evicts its key, and that effect must be taken before the next part.
@@ -86,9 +86,9 @@ impl Store {
         (how_far, group)
     }
 
-    /// Whether the next part of a full sync waits for a read from the cold file.
+    /// Whether the next part of a full sync waits for a value to be read from the cold file or decompressed.
     pub fn is_sync_fetching(&self, id: SyncId) -> bool {
-        self.has_cold_values()
+        self.has_values_to_fetch()
             && self
                 .log
                 .syncs_in_progress()
@@ -146,7 +146,7 @@ impl FullSync {
     }
 
     fn needs_fetch(&self, store: &Store) -> bool {
-        let long = self.long.as_ref().filter(|it| store.has_cold_values() && !it.is_replaced);
+        let long = self.long.as_ref().filter(|it| store.has_values_to_fetch() && !it.is_replaced);
         long.is_some_and(|it| store.needs_fetch(&store.key(it.database, &it.key)))
     }
 
@@ -225,7 +225,10 @@ impl FullSync {
                         names_bytes += key.bytes.len() + NAME_BYTES;
                         long.push(key);
                     }
-                    Some(key) if entry.charged() > PART_BYTES => {
+                    Some(key)
+                        if entry.charged() > PART_BYTES
+                            || store.is_decompressed_in_slices(entry) =>
+                    {
                         names_bytes += key.bytes.len() + NAME_BYTES;
                         long.push(key);
                     }
@@ -273,7 +276,20 @@ impl Long {
         write_usage(store, entry, group);
         let (is_first, expiry) = (self.copy.is_beginning(), entry.expiry());
         let is_last = match value {
-            // An encoded value is sent at once, because each part would have to decode all of it.
+            Value::Blob(blob) if is_for_compression(store, entry) => {
+                // The replica would compress a first part that came as a value. The empty patch tells it when to begin.
+                let (bytes, offset) = self.copy.next_bytes(blob);
+                if is_first {
+                    Effect::Text { key, text: b"", expiry }.write(group);
+                }
+                Effect::Patch { key, offset: offset as u64, bytes }.write(group);
+                let is_last = offset + bytes.len() == blob.len();
+                if is_last {
+                    Effect::Patch { key, offset: blob.len() as u64, bytes: b"" }.write(group);
+                }
+                is_last
+            }
+            // Any other encoded value is sent at once, because each part would have to decode all of it.
             Value::Blob(blob) if !entry.header().is_encoded() => {
                 let (bytes, offset) = self.copy.next_bytes(blob);
                 if is_first {
@@ -302,6 +318,15 @@ impl Long {
         }
         is_last
     }
+}
+
+/// Whether an entry has a long string that is compressed, or that is plain in memory and in a class that compresses.
+fn is_for_compression(store: &Store, entry: Entry<'_>) -> bool {
+    let is_compressible = |bytes: usize| {
+        bytes > COMPRESSED_BLOCK_BYTES && store.compressing_class(entry.key(), bytes).is_some()
+    };
+    store.is_decompressed_in_slices(entry)
+        || entry.plain().and_then(|it| it.text_len()).is_some_and(is_compressible)
 }
 
 fn is_free(store: &Store, slot: Slot) -> bool {

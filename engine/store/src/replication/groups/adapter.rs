@@ -135,7 +135,7 @@ impl Store {
         let (mut misfits, mut effects) =
             (ShardSet::default(), ArrayVec::<_, EFFECTS_TOGETHER>::new());
         for (shard, ..) in groups {
-            self.prefetch_role(*shard);
+            self.prefetch_account(*shard);
         }
         self.replaying(|store| {
             for &(shard, group, made_at) in groups {

@@ -14,16 +14,20 @@ impl Store {
     /// Counts an entry that was added to this slot. Returns whether the store is its primary.
     #[inline]
     pub(crate) fn count_in(&mut self, slot: usize, entry: Counted) -> bool {
-        let Counted { physical, clock, expiry, fielded, weight, charged } = entry;
+        let Counted { physical, clock, expiry, fielded, is_outbox, weight, charged } = entry;
         self.outside_bytes += charged;
-        if let Some(account) = self.shards.account(slot) {
+        if let Some((account, role)) = self.shards.account(slot) {
             account.counts.keys += 1;
+            account.counts.outboxes += usize::from(is_outbox);
             account.counts.fields_changed((false, fielded));
             account.counts.expiry_came(expiry);
             account.queues.came(clock, weight);
-            if account.role != Role::Own {
+            if role != Role::Own {
                 return false;
             }
+        }
+        if is_outbox {
+            *self.databases.outboxes_mut(physical) += 1;
         }
         self.databases.came(physical, expiry);
         self.databases.fields_changed(physical, (false, fielded));
@@ -34,18 +38,22 @@ impl Store {
     /// The entry is about to go, or to change.
     #[inline]
     pub(crate) fn count_out(&mut self, slot: usize, entry: Counted) {
-        let Counted { physical, clock, expiry, fielded, weight, charged } = entry;
+        let Counted { physical, clock, expiry, fielded, is_outbox, weight, charged } = entry;
         self.outside_bytes -= charged;
-        if let Some(account) = self.shards.account(slot) {
+        if let Some((account, role)) = self.shards.account(slot) {
             account.counts.keys -= 1;
+            account.counts.outboxes -= usize::from(is_outbox);
             account.counts.fields_changed((fielded, false));
             account.counts.expiry_went(expiry);
             account.queues.went(clock, weight);
-            if account.role != Role::Own {
+            if role != Role::Own {
                 return;
             }
         }
         self.databases.fields_changed(physical, (fielded, false));
+        if is_outbox {
+            *self.databases.outboxes_mut(physical) -= 1;
+        }
         self.databases.went(physical, expiry);
         self.eviction.went(clock, weight);
     }
@@ -61,10 +69,10 @@ impl Store {
         if before.is_none() && now.is_none() {
             return;
         }
-        if let Some(account) = self.shards.account(slot) {
+        if let Some((account, role)) = self.shards.account(slot) {
             account.counts.expiry_went(before);
             account.counts.expiry_came(now);
-            if account.role != Role::Own {
+            if role != Role::Own {
                 return;
             }
         }
@@ -78,9 +86,9 @@ impl Store {
         if fielded.0 == fielded.1 {
             return;
         }
-        if let Some(account) = self.shards.account(slot) {
+        if let Some((account, role)) = self.shards.account(slot) {
             account.counts.fields_changed(fielded);
-            if account.role != Role::Own {
+            if role != Role::Own {
                 return;
             }
         }
@@ -90,10 +98,10 @@ impl Store {
     /// An entry of such bits had this weight; now it has those bits and that weight.
     #[inline]
     pub(crate) fn weight_changed(&mut self, slot: usize, before: (u8, usize), now: (u8, usize)) {
-        if let Some(account) = self.shards.account(slot) {
+        if let Some((account, role)) = self.shards.account(slot) {
             account.queues.went(before.0, before.1);
             account.queues.came(now.0, now.1);
-            if account.role != Role::Own {
+            if role != Role::Own {
                 return;
             }
         }
@@ -107,7 +115,8 @@ impl Store {
         assert!(self.is_empty(), "the store must be empty");
         let slots = [usize::from(self.first_slot), self.slots.len()];
         assert!(slots.iter().all(|count| count.is_multiple_of(SLOTS_PER_SHARD)), "whole shards");
-        self.shards.accounts = vec![ShardAccount::default(); self.slots.len() / SLOTS_PER_SHARD];
+        self.shards.roles = vec![Role::Own; self.slots.len() / SLOTS_PER_SHARD];
+        self.shards.accounts = vec![None; self.shards.roles.len()];
     }
 
     /// Replicates the store as a whole from now on. It keeps these shards, and starts passive.
@@ -171,59 +180,53 @@ impl Store {
 
     /// Where the store has no shards, all are its own.
     pub fn role(&self, shard: Shard) -> Role {
-        if self.shards.accounts.is_empty() {
+        if self.shards.roles.is_empty() {
             return Role::Own;
         }
-        self.shards
-            .accounts
-            .get(self.shard_index(shard))
-            .map_or(Role::Absent, |account| account.role)
+        self.shards.roles.get(self.shard_index(shard)).copied().unwrap_or(Role::Absent)
     }
 
-    /// Prefetches what `role` reads.
+    /// Prefetches the account that a write to the shard changes.
     #[inline]
-    pub(crate) fn prefetch_role(&self, shard: Shard) {
-        if let Some(account) = self.shards.accounts.get(self.shard_index(shard)) {
-            prefetch(std::ptr::from_ref(&account.role).cast());
+    pub(crate) fn prefetch_account(&self, shard: Shard) {
+        if let Some(Some(account)) = self.shards.accounts.get(self.shard_index(shard)) {
+            prefetch(std::ptr::from_ref::<ShardAccount>(account).cast());
         }
     }
 
     /// Whether keys may be stored in this database.
     pub fn has_database(&self, database: Database) -> bool {
-        let has_all = self.shards.accounts.is_empty() || self.shards.is_whole;
+        let has_all = self.shards.roles.is_empty() || self.shards.is_whole;
         database.0 < if has_all { self.databases() } else { 1 }
     }
 
     /// The first shard, if the store has shards.
     pub(crate) fn first_shard(&self) -> Option<Shard> {
-        (!self.shards.accounts.is_empty()).then(|| Shard::of(self.slot_at(0)))
+        (!self.shards.roles.is_empty()).then(|| Shard::of(self.slot_at(0)))
     }
 
     /// The queues of a shard that is the store's own, and how many of its evictable keys expire.
     pub(crate) fn own_account(&self, shard: Shard) -> Option<(Queues, usize)> {
-        let account = self.shards.accounts.get(self.shard_index(shard))?;
-        (account.role == Role::Own).then_some((
-            account.queues,
-            account.counts.expiring
-                - account.queues.kept_expiring.entries
-                - account.queues.cold_expiring.entries,
-        ))
+        let index = self.shard_index(shard);
+        (*self.shards.roles.get(index)? == Role::Own).then(|| {
+            let ShardAccount { counts, queues } = self.shards.totals(index);
+            (queues, counts.expiring - queues.kept_expiring.entries - queues.cold_expiring.entries)
+        })
     }
 
     /// The queues of the store's own keys and of its replicas together.
     pub(crate) fn queues_of_all_roles(&self) -> Queues {
         let mut all = self.eviction.queues();
-        self.shards
-            .accounts
-            .iter()
-            .filter(|it| it.role == Role::Replica)
-            .for_each(|it| all.add(it.queues));
+        for (account, role) in self.shards.accounts.iter().zip(&self.shards.roles) {
+            if let (Some(account), Role::Replica) = (account, role) {
+                all.add(account.queues);
+            }
+        }
         all
     }
 
     pub fn shard_counts(&self, shard: Shard) -> ShardCounts {
-        let account =
-            self.shards.accounts.get(self.shard_index(shard)).copied().unwrap_or_default();
+        let account = self.shards.totals(self.shard_index(shard));
         let Counts { keys, expiring, .. } = account.counts;
         ShardCounts { keys, expiring, bytes: account.queues.bytes() }
     }
@@ -238,9 +241,8 @@ impl Store {
     /// are dropped if the new role is `Absent`. No effect is recorded.
     pub fn set_role(&mut self, shard: Shard, role: Role) {
         let index = self.shard_index(shard);
-        let account = &mut self.shards.accounts[index];
-        let before = std::mem::replace(&mut account.role, role);
-        let ShardAccount { counts, queues, .. } = *account;
+        let before = std::mem::replace(&mut self.shards.roles[index], role);
+        let ShardAccount { counts, queues } = self.shards.totals(index);
         let owns = role == Role::Own;
         self.upkeep.stuck = false;
         if owns != (before == Role::Own) {
@@ -289,10 +291,9 @@ impl Store {
         self.upkeep.bury(taken);
         self.spills.forget(Some(index));
         self.cold.slots_emptied(index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD);
-        let account = &mut self.shards.accounts[index];
-        let ShardAccount { role, counts, queues } = *account;
-        *account = ShardAccount { role, ..ShardAccount::default() };
-        if role == Role::Own {
+        let ShardAccount { counts, queues } = self.shards.totals(index);
+        self.shards.accounts[index] = None;
+        if self.shards.roles[index] == Role::Own {
             self.databases.moved(&counts, false);
             self.eviction.moved(&queues, false);
         }
@@ -303,13 +304,13 @@ impl Store {
         if self.shards.is_whole {
             return false;
         }
-        for index in 0..self.shards.accounts.len() {
-            if self.shards.accounts[index].role == Role::Own {
+        for index in 0..self.shards.roles.len() {
+            if self.shards.roles[index] == Role::Own {
                 let slot = self.slot_at(index * SLOTS_PER_SHARD);
                 self.remove_keys_of(Shard::of(slot));
             }
         }
-        !self.shards.accounts.is_empty()
+        !self.shards.roles.is_empty()
     }
 
     fn set_occupied(&mut self, slot: usize, occupied: bool) {

@@ -20,7 +20,11 @@ impl Store {
     pub(crate) fn replay_spill(&mut self, key: &Key<'_>) {
         let Some(found) = self.find(key) else { return };
         self.set_spilled(found, true);
-        if self.can_spill_replicas() && self.spill_found(found) == Spill::Lagging {
+        // A cold value is never compressed, so one that is about to be has to wait for that.
+        if self.can_spill_replicas()
+            && (self.awaits_compression(self.entry(found))
+                || self.spill_found(found) == Spill::Lagging)
+        {
             self.spills.push(key.database, key.bytes);
         }
     }
@@ -100,7 +104,7 @@ impl Store {
         let header = self.entry(found).header();
         let is_wanted =
             header.is_spilled() && !header.is_cold() && !self.shards.is_own(found.slot());
-        if is_wanted {
+        if is_wanted && !self.awaits_compression(self.entry(found)) {
             self.spill_found(found);
         }
         self.take_spill_units()

@@ -187,7 +187,7 @@ fn refreshing_a_stale_value_invalidates_nothing() {
         let mut store = region("a");
         store.set(&key(CACHED), NewValue::Integer(1), Expiry::At(after(&store, 5))).unwrap();
         let terms = LeaseTerms {
-            holder: Holder::PlainClient,
+            holder: Holder::PlainClient(ringlane_base::ClientId::NOBODY),
             lease_ms: 50,
             stale_ms: 9,
             only_looks: false,

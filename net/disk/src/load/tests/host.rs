@@ -188,6 +188,14 @@ impl Host for Threads {
         LOADED
     }
 
+    fn maxmemory(&self) -> Option<u64> {
+        None
+    }
+
+    fn scratch_bytes(&self) -> Arc<AtomicUsize> {
+        Arc::default()
+    }
+
     fn run(&self, lane: LaneId, task: Task) -> Result<(), Stopped> {
         if self.tasks_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok() {
             let (queue, unfinished) = &self.queues[lane.index()];

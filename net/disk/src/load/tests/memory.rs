@@ -12,7 +12,7 @@ use super::host::{Threads, WRITTEN, stores};
 use super::save;
 use super::writer::{STANDALONE, Writer};
 use crate::load::Loaded;
-use crate::load::lanes::{BATCH_BYTES, Lanes, TASKS_MAX};
+use crate::load::lanes::{BATCH_BYTES_MAX, Lanes, TASKS_MAX};
 
 const POOL: usize = 12 << 20;
 const KEYS: usize = 24_000;
@@ -69,7 +69,7 @@ fn the_hottest_keys_of_all_lanes_are_loaded_within_the_limit() {
             (POOL / 8 * 7..=POOL).contains(&bytes) && loaded.keys > 8000,
             "{bytes} bytes, {loaded:?}"
         );
-        assert!(peak <= POOL + 2 * usize::from(lanes) * TASKS_MAX * BATCH_BYTES, "{peak}");
+        assert!(peak <= POOL + 2 * usize::from(lanes) * TASKS_MAX * BATCH_BYTES_MAX, "{peak}");
         assert!(host.most_tasks.load(Relaxed) <= TASKS_MAX);
     }
     let host = Threads::limited(Owners::in_runs(2), POOL, Policy::NoEviction);
@@ -83,7 +83,7 @@ fn a_lane_with_a_full_queue_gets_no_task_of_any_kind() {
         let (_open_on_return, gate) = flume::bounded::<()>(0);
         for _ in 0..TASKS_MAX {
             let gate = gate.clone();
-            lanes.run(LaneId(0), move |_| {
+            lanes.run((LaneId(0), 0), move |_| {
                 gate.recv().unwrap_err();
                 // Meanwhile, the loader tries to queue the tasks that finish the load.
                 std::thread::sleep(Duration::from_millis(20));

@@ -30,6 +30,9 @@ const NOT_PROPOSED: &str =
 const NEEDS_CLUSTER_PASSWORD: &str = "ERR Set cluster-password on every node before you change the user 'default'. \
     Without it the nodes authenticate each other with requirepass.";
 
+const NEEDS_UPGRADE: &str = "TRYAGAIN Rules for tags need a cluster whose nodes all run this version or a later one: \
+    see `ringlane cluster status`";
+
 type Receipt = [u8; 8];
 
 /// Makes a change. The deadline is by `clock::since_boot`, and the error is the client's reply.
@@ -69,6 +72,7 @@ fn propose(
         let (users, deleted) =
             change.apply(&live.users, &live).map_err(|error| format!("ERR {error}"))?;
         check_cluster_password(change, &live)?;
+        check_protocol(&users, cluster_state)?;
         // The first change brings the configured users along.
         let writes_default =
             change.names_default_user() || (version == 0 && settings.declares_default_user());
@@ -79,6 +83,13 @@ fn propose(
         (based_on, count) = (Some(version), deleted);
     }
     Err(if based_on.is_some() { NOT_CONFIRMED } else { NOT_PROPOSED }.to_owned())
+}
+
+/// A node disables a user whose rules it cannot read.
+fn check_protocol(users: &Users, cluster_state: &SharedClusterState) -> Result<(), String> {
+    let needed = users.iter().map(|user| user.protocol()).max().unwrap_or_default();
+    let speaks = cluster_state.directory().is_some_and(|it| it.published.table.speaks(needed));
+    if needed > 3 && !speaks { Err(NEEDS_UPGRADE.to_owned()) } else { Ok(()) }
 }
 
 /// The log holds only hashes, and the node port needs a password itself.

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use ringlane_base::Share;
 use ringlane_cluster_core::interface::Report;
 use ringlane_command::{CommandError, Reply, table};
 use ringlane_resp::Version;
@@ -17,7 +18,7 @@ use crate::message::exec_options::ExecOptions;
 use crate::message::gather::{Recipient, Spread};
 
 /// Without `outbox-max`, outboxes may take this part of `maxmemory`, or this many bytes if there is none.
-const OUTBOX_PART: u64 = 8;
+const OUTBOX_PART: u64 = Share::Outboxes.part() as u64;
 const OUTBOX_BYTES: u64 = 256 << 20;
 
 /// Makes a change, and answers once it applies to all keys.
@@ -131,18 +132,22 @@ pub(super) fn compare_shares(state: &mut LaneState) {
     apply_limits(state);
 }
 
+/// The lane's part of `outbox-max`.
+pub(super) fn outbox_bytes_max(state: &LaneState) -> usize {
+    let bytes = state.live.outbox_bytes_max.or(state.live.maxmemory.map(|it| it / OUTBOX_PART));
+    bytes.unwrap_or(OUTBOX_BYTES) as usize / state.shared.lanes()
+}
+
 /// Tells the store which classes to evict first, and in which to refuse writes.
 pub(super) fn apply_limits(state: &mut LaneState) {
-    let (classes, shared, live) = (state.store.classes(), &state.shared, &state.live);
+    let (classes, shared) = (state.store.classes(), &state.shared);
     if !classes.uses(ClassUses::SHARES | ClassUses::ORIGIN_WRITES) {
         return;
     }
+    let bytes_max = outbox_bytes_max(state) / shared.origins.len().max(1);
     let over_share =
         state.caching.shares.over(classes, state.pacer.over_share(), state.store.now().steady);
     let is_over = |index, class: &Class| class.share_percent > 0 && over_share.has(index);
-    let outbox_bytes =
-        live.outbox_bytes_max.or(live.maxmemory.map(|it| it / OUTBOX_PART)).unwrap_or(OUTBOX_BYTES);
-    let bytes_max = outbox_bytes as usize / shared.lanes() / shared.origins.len().max(1);
     let has_full_outbox = |class: &Class| {
         class.write != WriteMode::No
             && class.origin.as_ref().is_some_and(|name| {

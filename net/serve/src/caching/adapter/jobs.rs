@@ -87,7 +87,11 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
             return Status::WaitsHere;
         }
         state.store.begin_command();
-        match job.step(&mut state.store, &state.locks.held().to_set()) {
+        match job.step(
+            &mut state.store,
+            &state.locks.held().to_set(),
+            &state.caching.refused_writes,
+        ) {
             JobProgress::More => {
                 if let Some(nodes) = &mut state.nodes {
                     nodes.log_changes(&mut state.store);
@@ -159,10 +163,11 @@ fn await_replicas(state: &mut LaneState, job: &mut Running) -> Status {
 fn answer(state: &mut LaneState, job: Running, is_done: bool) {
     let (count, request, mut parcel) = (job.count(), job.parcel.requests[0], job.parcel);
     let mut reply = RespReply::new(&mut parcel.replies, request.version);
-    match count {
+    match (job.refused.part(), count) {
         _ if !is_done => reply.error(&Failure::Incomplete.error()),
-        Some(count) => reply.integer(count),
-        None => reply.simple("OK"),
+        (Some(part), _) => reply.bulk(part.bytes()),
+        (None, Some(count)) => reply.integer(count),
+        (None, None) => reply.simple("OK"),
     }
     parcel.answers.push((request.return_to, parcel.replies.whole()));
     parcel.clear_requests();

@@ -1,13 +1,17 @@
 //! This module connects the parts of `caching` to the lane.
 
+mod answers;
 mod broadcast;
+mod calls;
 pub mod classes;
 mod jobs;
+mod loads;
 mod origins;
+mod refused;
 
 use std::sync::atomic::Ordering;
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::{LaneId, Shard, Slot};
 use ringlane_store::OwnedKey;
 
 use crate::io::clock;
@@ -41,6 +45,8 @@ fn work(state: &mut LaneState) {
     if is_round_due(state) {
         broadcast::send_round(state);
     }
+    // The jobs must know of all refused writes.
+    while origins::take_event(state) {}
     let mut left = state.caching.jobs.begin_round();
     repeat(state, |state| {
         left.checked_sub(1).is_some_and(|rest| {
@@ -60,8 +66,10 @@ fn work(state: &mut LaneState) {
     });
     repeat(state, |state| {
         let has_freed = state.caching.deliveries.free_one();
-        origins::send_writes(state) || has_freed
+        let has_tidied = refused::tidy(state);
+        calls::begin(state) || has_freed || has_tidied
     });
+    calls::release(state);
     state.shared.lines[state.lane.index()]
         .undelivered
         .store(state.caching.deliveries.count(), Ordering::Relaxed);
@@ -83,10 +91,7 @@ pub fn tick(state: &mut LaneState) {
     if state.caching.hot_copies.tick(state.store.now().steady) {
         state.store.forget_ended_copies();
     }
-    let leads = Slot::new(0).is_some_and(|slot| {
-        state.store.is_primary_of(ringlane_base::Shard::of(slot))
-            && (state.is_spread || state.owns(slot))
-    });
+    let leads = Slot::new(0).is_some_and(|slot| is_primary(state, slot));
     state.shared.lines[state.lane.index()].leads_first_shard.store(leads, Ordering::Relaxed);
     state.store.sweep_if_urgent();
     state.store.review_broadcast();
@@ -99,6 +104,12 @@ pub fn tick(state: &mut LaneState) {
     classes::compare_shares(state);
     classes::record_region(state);
     origins::tick(state);
+    answers::give_up_overdue(state);
+}
+
+/// Whether the lane is the primary of a slot, even if it is handing it over or has no lease.
+fn is_primary(state: &LaneState, slot: Slot) -> bool {
+    state.store.is_primary_of(Shard::of(slot)) && (state.is_spread || state.owns(slot))
 }
 
 /// Whether the lane may read and write the keys of a slot as their primary.

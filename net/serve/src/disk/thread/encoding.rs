@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use ringlane_base::Shard;
 use ringlane_base::wire::Wire;
+use ringlane_base::{Charge, Shard};
 use ringlane_cluster_copies::disk::Piece;
 use ringlane_disk::Host;
 use ringlane_journal::Record;
@@ -13,7 +13,7 @@ use ringlane_store::Classes;
 use super::host::Server;
 
 /// A larger buffer is not kept for the next frame.
-const BUFFER_BYTES_MAX: usize = 4 << 20;
+const BUFFER_BYTES_MAX: usize = 2 << 20;
 
 /// The record of a piece that has one. A slice has one only if it belongs to this copy.
 pub fn record_of<'a>(piece: &'a Piece, copy: Option<u64>, server: &Server) -> Option<Record<'a>> {
@@ -37,13 +37,18 @@ pub fn owners_of(server: &Server) -> Vec<u8> {
 }
 
 /// The records that wait to become the next frame of one file of the journal.
-#[derive(Default)]
 pub struct Unwritten {
     definitions: Definitions,
     bytes: Vec<u8>,
+    charge: Charge,
 }
 
 impl Unwritten {
+    pub fn new(server: &Server) -> Self {
+        let charge = Charge::new(&server.shared.disk.frame_bytes, 0);
+        Self { definitions: Definitions::default(), bytes: Vec::new(), charge }
+    }
+
     /// Adds these pieces, with the slices of this copy.
     pub fn push(&mut self, pieces: &[Piece], copy: Option<u64>, server: &Server) {
         self.definitions.write_changes(server, &mut self.bytes);
@@ -54,6 +59,7 @@ impl Unwritten {
                 record.write(&mut self.bytes);
             }
         }
+        self.charge.set(self.bytes.capacity());
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -63,6 +69,13 @@ impl Unwritten {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(BUFFER_BYTES_MAX);
+        self.charge.set(self.bytes.capacity());
+    }
+
+    /// Frees the room for later frames.
+    pub fn shrink(&mut self) {
+        self.bytes.shrink_to_fit();
+        self.charge.set(self.bytes.capacity());
     }
 }
 

@@ -1,6 +1,7 @@
 //! This file shows the server to `net/disk`, and knows where its files are.
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -188,6 +189,14 @@ impl Host for Server {
 
     fn now(&self) -> Now {
         clock::now()
+    }
+
+    fn maxmemory(&self) -> Option<u64> {
+        self.settings.live().maxmemory
+    }
+
+    fn scratch_bytes(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.shared.disk.spool.scratch_bytes)
     }
 
     fn run(&self, lane: LaneId, mut task: Task) -> Result<(), Stopped> {

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use super::host::Server;
 use super::left_out;
+use super::start::Start;
 use super::writer::Writer;
 use crate::message::disk::{Position, Problem, Promise};
 
@@ -58,8 +59,8 @@ pub struct Journaling {
 }
 
 impl Journaling {
-    /// Continues the files that were loaded. With them comes whether the stores have all of their keys.
-    pub fn new(journal: Option<Journal>, chain: Option<(Chain, bool)>, server: &Server) -> Self {
+    /// Continues the files that were loaded.
+    pub fn new(Start { journal, chain, needs_rewrite, .. }: Start, server: &Server) -> Self {
         let place = &server.paths.journal;
         let mut this = Self {
             is_cluster: server.is_cluster(),
@@ -67,7 +68,9 @@ impl Journaling {
             is_stale: chain.is_none() && (journal::exists(place) || place.avoids_unowned()),
             ..Self::default()
         };
+        // The lanes of a cluster node copy nothing before it serves, so `tend` begins that rewrite.
         if server.settings.live().append_only
+            && !needs_rewrite
             && let Err(error) = this.start(journal, chain, server)
         {
             this.note_failed_rewrite(&error, server);

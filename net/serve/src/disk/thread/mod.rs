@@ -25,8 +25,8 @@ use journaling::Journaling;
 use saving::Saving;
 use start::Start;
 
-/// A frame of this size takes no further piece.
-const FRAME_BYTES: usize = 1 << 20;
+/// A frame of this size, or of half the backlog, takes no further piece.
+const FRAME_BYTES_MAX: usize = 1 << 20;
 
 /// The longest sleep while the clock can make something due.
 const TICK: Duration = Duration::from_millis(50);
@@ -66,10 +66,11 @@ impl Persistence {
     /// Data that the settings promise to keep may be lost.
     pub fn run(server: Server, start: Start, serving: flume::Sender<()>) -> Result<(), String> {
         server.shared.disk.thread.get_or_init(std::thread::current);
+        let flavour = start.flavour.unwrap_or_default();
         let mut this = Self {
             stage: if server.shared.disk.is_loading() { Stage::Preparing } else { Stage::Serving },
-            journaling: Journaling::new(start.journal, start.chain, &server),
-            saving: Saving::new(start.flavour.unwrap_or_default(), &server),
+            journaling: Journaling::new(start, &server),
+            saving: Saving::new(flavour, &server),
             server,
             copy: None,
             last_copy: 0,
@@ -132,6 +133,7 @@ impl Persistence {
         let mut taken_at = Instant::now();
         loop {
             let (has_more, live) = (self.take_pieces(), self.server.settings.live());
+            self.server.shared.disk.feed.set_memory(live.maxmemory);
             self.tend(&live);
             let orders = self.give_orders(&live);
             if is_done(self) {
@@ -159,7 +161,9 @@ impl Persistence {
     /// Writes one frame. Returns false if there was nothing to take.
     fn take_pieces(&mut self) -> bool {
         let mut pieces = std::mem::take(&mut self.pieces);
-        self.position.feed = self.server.shared.disk.feed.take(FRAME_BYTES, &mut pieces);
+        let disk = &self.server.shared.disk;
+        let frame_bytes = FRAME_BYTES_MAX.min(disk.backlog_bytes_max(self.copy.is_some()) / 2);
+        self.position.feed = disk.feed.take(frame_bytes, &mut pieces);
         let has_pieces = !pieces.is_empty();
         let order = self.copy.as_ref().map(|copy| copy.order);
         let copy_for = |journal| order.filter(|it| it.is_for_journal == journal).map(|it| it.id);

@@ -45,6 +45,8 @@ pub struct Start {
     pub journal: Option<Journal>,
     /// The files that were loaded, and whether the stores have all of their keys.
     pub chain: Option<(Chain, bool)>,
+    /// A cluster node has loaded a part of a journal and set that aside, so no file has the keys in its stores.
+    pub needs_rewrite: bool,
     pub flavour: Option<Flavour>,
 }
 
@@ -222,6 +224,10 @@ fn continue_journal(
 ) -> Result<(), String> {
     let directory = &server.paths.journal;
     let note = JournalNote::read(directory);
+    if server.is_cluster() && loaded.skipped_keys > 0 {
+        start.flavour = note.map(|it| it.flavour);
+        return replace_journal(server, start);
+    }
     start.chain = Some((chain, loaded.skipped_keys == 0));
     start.flavour = note.as_ref().map(|it| it.flavour);
     let writer_capacity_bytes = note.as_ref().map(|it| it.capacity_bytes);
@@ -263,14 +269,33 @@ fn continue_journal(
     Ok(())
 }
 
-/// Whether keys were left out of a file whose writer may have had more room. A full cache loses a few keys at each restart
-/// even with the same capacity, which is ordinary eviction.
-fn is_too_large(server: &Server, loaded: &Loaded, writer_capacity_bytes: Option<u64>) -> bool {
-    loaded.skipped_keys > 0 && writer_capacity_bytes.is_none_or(|it| it > server.capacity_bytes())
+/// Sets aside the journal of a cluster node that has left keys out. Its replicas are partial, which a journal cannot record.
+fn replace_journal(server: &Server, start: &mut Start) -> Result<(), String> {
+    let place = set_journal_aside(server, start, "unloaded").map_err(|error| {
+        format!(
+            "the journal in {} does not fit into maxmemory, and cannot be set aside: {error}. Raise maxmemory, or move \
+             the journal away",
+            server.paths.journal.display()
+        )
+    })?;
+    warn!(
+        "Not all keys fit into maxmemory, so the shards of this node need full syncs, and it begins a new journal. The \
+         old one is kept in {}. Delete it once you no longer need it.",
+        place.display()
+    );
+    start.needs_rewrite = true;
+    Ok(())
 }
 
-/// Whether this is a cluster node whose keys may not fit. It loads all of them, and evicts only once it serves. Half of
-/// the limit counts, because the process needs memory of its own.
+/// Whether keys are left out of a file whose writer may have had more room. A full cache loses a few keys at each restart
+/// even with the same capacity, which is ordinary eviction.
+fn is_too_large(server: &Server, loaded: &Loaded, writer_capacity_bytes: Option<u64>) -> bool {
+    (loaded.skipped_keys > 0 || loaded.is_crowded)
+        && writer_capacity_bytes.is_none_or(|it| it > server.capacity_bytes())
+}
+
+/// Whether this is a cluster node that may have to evict keys once it serves. Half of the limit counts, because its links
+/// and backlogs then need memory too.
 fn may_evict_after_load(server: &Server) -> bool {
     let Some(maxmemory) = server.settings.live().maxmemory.filter(|_| server.is_cluster()) else {
         return false;
@@ -320,7 +345,12 @@ fn load_journal(server: &Server) -> Result<Option<(Chain, Loaded)>, LoadError> {
             .as_mut()
             .map(|it| (std::mem::take(&mut it.cluster), std::mem::take(&mut it.replicas)));
         let (cluster, replicas) = found.unwrap_or_default();
-        server.shared.disk.found.get_or_init(|| Found::new(cluster, replicas));
+        let is_partial = result.as_ref().is_ok_and(|it| it.skipped_keys > 0);
+        server
+            .shared
+            .disk
+            .found
+            .get_or_init(|| Found::new(cluster, replicas).partial_if(is_partial));
     }
     let loaded = result?;
     note_loaded(server, &loaded, begun);

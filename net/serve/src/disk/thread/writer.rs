@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ringlane_base::Millis;
+use ringlane_base::{Millis, Share};
 use ringlane_cluster_copies::disk::Piece;
 use ringlane_codec::Compressor;
 use ringlane_disk::Host;
@@ -18,7 +18,6 @@ use ringlane_settings::Fsync;
 
 use super::encoding::Unwritten;
 use super::host::Server;
-use crate::disk::state::BACKLOG_BYTES_MAX;
 use crate::message::disk::Position;
 
 /// The intervals of syncs under `everysec` and under `no`. A cluster has to learn what is on disk under `no` too.
@@ -28,12 +27,16 @@ const RARELY_MS: u64 = 30_000;
 /// Under `everysec`, new writes wait once a sync has taken this long.
 const LATE_MS: u64 = 2000;
 
-/// While more than this waits for the writer, it spends no time on compression.
-const LAG_BYTES: usize = BACKLOG_BYTES_MAX / 4;
+/// While more than this waits for the writer, or writes wait for it, it spends no time on compression.
+const LAG_BYTES: usize = 8 << 20;
 
-/// The interval at which a stalled writer tries again, and the most that it keeps meanwhile.
+/// The interval at which a stalled writer tries again. Meanwhile it keeps this part of `maxmemory`, within these bounds.
 const STALL_RETRY_MS: u64 = 250;
-const STALLED_BYTES_MAX: usize = 2 * BACKLOG_BYTES_MAX;
+const STALLED_PART: usize = Share::StalledJournal.part();
+const STALLED_BYTES: (usize, usize) = (8 << 20, 64 << 20);
+
+/// The buffer for frames is freed when none has been written for this long.
+const BUFFER_KEPT_MS: u64 = 1000;
 
 pub struct Writer {
     journal: Journal,
@@ -54,6 +57,7 @@ pub struct Writer {
     /// No frame records the last sync yet.
     lacks_mark: bool,
     last_sync: Millis,
+    last_write: Millis,
     /// What the sync in progress covers.
     syncing: Option<Position>,
     jobs: flume::Sender<SyncJob>,
@@ -87,7 +91,7 @@ impl Writer {
         })?;
         Ok(Self {
             journal,
-            current: loaded.is_some().then(Unwritten::default),
+            current: loaded.is_some().then(|| Unwritten::new(server)),
             loaded,
             stall: None,
             rewrite: None,
@@ -98,6 +102,7 @@ impl Writer {
             is_dirty: false,
             lacks_mark: false,
             last_sync: server.now().steady,
+            last_write: server.now().steady,
             syncing: None,
             jobs,
             results,
@@ -143,7 +148,7 @@ impl Writer {
 
     pub fn begin_rewrite(&mut self, server: &Server) -> io::Result<()> {
         self.journal.begin_rewrite(server.now())?;
-        let mut unwritten = Unwritten::default();
+        let mut unwritten = Unwritten::new(server);
         unwritten.push(&[], None, server);
         self.rewrite = Some((unwritten, Rewrite::Copying));
         Ok(())
@@ -169,7 +174,8 @@ impl Writer {
         if self.stall.is_none_or(|it| server.now().steady >= it.retry_at) {
             self.flush(server);
         }
-        if self.current.as_ref().is_some_and(|it| it.bytes().len() > STALLED_BYTES_MAX) {
+        let bytes_max = server.shared.disk.feed.memory_part(STALLED_PART, STALLED_BYTES);
+        if self.current.as_ref().is_some_and(|it| it.bytes().len() > bytes_max) {
             self.give_up_current();
         }
     }
@@ -234,7 +240,7 @@ impl Writer {
         };
         let Some(unwritten) = unwritten.filter(|it| !it.bytes().is_empty()) else { return Ok(()) };
         let (disk, records) = (&server.shared.disk, unwritten.bytes());
-        if disk.feed.bytes() <= LAG_BYTES
+        if disk.feed.bytes() <= LAG_BYTES.min(disk.backlog_bytes_max(false))
             && server.settings.live().rdb_compression
             && let Some(content) = compress_records(records, &mut self.compressor)
         {
@@ -244,7 +250,7 @@ impl Writer {
             self.journal.append_to(target, records, server.now())?;
         }
         unwritten.clear();
-        (self.is_dirty, self.lacks_mark) = (true, true);
+        (self.is_dirty, self.lacks_mark, self.last_write) = (true, true, server.now().steady);
         Ok(())
     }
 
@@ -310,6 +316,9 @@ impl Writer {
     /// Syncs the current file or completes the rewrite, if that is due.
     pub fn tend(&mut self, policy: Fsync, server: &Server) {
         self.poll(false, server);
+        if !self.is_stalled() && server.now().steady.since(self.last_write) >= BUFFER_KEPT_MS {
+            self.current.iter_mut().for_each(Unwritten::shrink);
+        }
         if self.is_syncing() {
             return;
         }

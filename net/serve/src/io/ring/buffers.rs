@@ -2,6 +2,7 @@
 //! backends track which buffers are in use.
 
 use std::io;
+use std::ops::Range;
 
 use crate::threshold::Threshold;
 
@@ -31,7 +32,7 @@ impl Brings {
     }
 
     /// The numbers of its buffers.
-    pub fn numbers(self) -> std::ops::Range<u16> {
+    pub fn numbers(self) -> Range<u16> {
         match self {
             Self::Usual => 0..BUFFERS_USED.get().next_power_of_two() as u16,
             Self::LongValues => RECEIVE_BUFFERS..RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS,
@@ -43,12 +44,40 @@ impl Brings {
 pub struct Buffers(*mut u8);
 
 impl Buffers {
-    const COUNT: u16 = RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS;
+    pub const COUNT: u16 = RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS;
+    const BYTES: usize = Self::COUNT as usize * RECEIVE_BUFFER_BYTES;
 
     /// # Errors
     /// The machine has no memory left.
     pub fn new() -> io::Result<Self> {
-        map(usize::from(Self::COUNT) * RECEIVE_BUFFER_BYTES).map(Self)
+        let start = map(Self::BYTES)?;
+        // SAFETY: a hint about our own mapping. With a huge page, buffers that are never used would be resident.
+        unsafe { libc::madvise(start.cast(), Self::BYTES, libc::MADV_NOHUGEPAGE) };
+        Ok(Self(start))
+    }
+
+    /// The bytes that are backed by memory. It takes a system call.
+    pub fn resident_bytes(&self) -> usize {
+        // A byte for each page, and no system has smaller pages.
+        let mut pages = [0u8; Self::BYTES / 4096];
+        // SAFETY: the range is our mapping, and the array is long enough. A failure leaves it unchanged.
+        unsafe { libc::mincore(self.0.cast(), Self::BYTES, pages.as_mut_ptr()) };
+        pages.iter().filter(|page| **page & 1 == 1).count() * rustix::param::page_size()
+    }
+
+    /// Gives the memory of these buffers back to the system, as far as they fill whole pages.
+    ///
+    /// # Safety
+    /// None of them holds bytes that are still to be read.
+    pub unsafe fn discard(&self, buffers: Range<u16>) {
+        let page_bytes = rustix::param::page_size();
+        let start =
+            (usize::from(buffers.start) * RECEIVE_BUFFER_BYTES).next_multiple_of(page_bytes);
+        let end = usize::from(buffers.end) * RECEIVE_BUFFER_BYTES / page_bytes * page_bytes;
+        if start < end && end <= Self::BYTES {
+            // SAFETY: inside the mapping, and the caller's word. A failure leaves the pages resident.
+            unsafe { libc::madvise(self.0.add(start).cast(), end - start, libc::MADV_DONTNEED) };
+        }
     }
 
     /// Where a buffer begins.
@@ -63,7 +92,7 @@ impl Buffers {
 impl Drop for Buffers {
     fn drop(&mut self) {
         // SAFETY: no address of it is in use any more, because the backend is dropped before its buffers.
-        unsafe { unmap(self.0, usize::from(Self::COUNT) * RECEIVE_BUFFER_BYTES) };
+        unsafe { unmap(self.0, Self::BYTES) };
     }
 }
 

@@ -256,6 +256,16 @@ impl Channels {
         }
     }
 
+    /// Frees the buffers for received data if none is in use. Returns the memory that remains.
+    pub fn trim(&mut self) -> usize {
+        if self.free_buffers.len() == self.buffers.len() {
+            self.buffers.clear();
+            self.free_buffers.clear();
+        }
+        let trunks: usize = self.bundles.iter().map(|(_, it)| it.trunk.memory_bytes()).sum();
+        trunks + self.buffers.len() * DATA_BYTES_MAX + self.table.capacity() * size_of::<Channel>()
+    }
+
     pub fn set_room(&mut self, room: Room) {
         self.room = room;
     }

@@ -484,6 +484,12 @@ impl Epoll {
     pub fn recycle(&mut self, buffer: u16) {
         self.free[Brings::of(buffer) as usize].push(buffer);
     }
+
+    /// Whether no buffer holds bytes that are still to be read.
+    pub fn are_buffers_free(&self) -> bool {
+        let is_whole = |brings: Brings| self.free[brings as usize].len() == brings.numbers().len();
+        is_whole(Brings::Usual) && is_whole(Brings::LongValues)
+    }
 }
 
 impl Socket {

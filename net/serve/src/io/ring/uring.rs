@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering, fence};
 use std::time::Duration;
 
 use io_uring::{IoUring, cqueue, opcode, squeue, types};
+use ringlane_base::Share;
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS, map, unmap};
 use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
@@ -32,15 +33,15 @@ impl Depth {
     /// The same with fewer receive buffers, if those of so many lanes would take too much of `maxmemory`.
     #[must_use]
     pub fn within(self, maxmemory: Option<u64>, lanes: usize) -> Self {
-        let bytes = maxmemory.map_or(u64::MAX, |it| (it / BUFFERS_PART).max(BUFFERS_BYTES_MIN));
+        let share = |limit| (Share::ReceiveBuffers.of(limit) as u64).max(BUFFERS_BYTES_MIN);
+        let bytes = maxmemory.map_or(u64::MAX, share);
         let buffers = bytes / (lanes * RECEIVE_BUFFER_BYTES) as u64;
         Self { buffers: buffers.clamp(BUFFERS_MIN, self.buffers.into()) as u16, ..self }
     }
 }
 
-/// The receive buffers of all lanes take one part in this many of `maxmemory`, unless that is less than the minimum for a
-/// node in bytes, or the minimum for a lane in buffers.
-const BUFFERS_PART: u64 = 32;
+/// The receive buffers of all lanes keep to their share of `maxmemory`, unless that is less than the minimum for a node in
+/// bytes, or the minimum for a lane in buffers.
 const BUFFERS_BYTES_MIN: u64 = 8 << 20;
 const BUFFERS_MIN: u64 = 32;
 
@@ -62,6 +63,13 @@ pub struct Uring {
     kernel: IoUring,
     usual_buffers: BufferRing,
     long_buffers: BufferRing,
+    /// The usual buffers with a lower number than this go back to the kernel when they are recycled.
+    buffers_wanted: u16,
+    /// The others, and whether some of them may still be resident.
+    parked: Vec<u16>,
+    has_resident_parked: bool,
+    /// The buffers that completions have named, and that have not been recycled.
+    lent: usize,
     tick: Box<types::Timespec>,
     /// Whether the kernel's table of registered files holds the socket of the connection at a place.
     registered: Vec<bool>,
@@ -80,6 +88,10 @@ impl Uring {
             kernel,
             usual_buffers: BufferRing::new(Brings::Usual)?,
             long_buffers: BufferRing::new(Brings::LongValues)?,
+            buffers_wanted: depth.buffers,
+            parked: Brings::Usual.numbers().skip(depth.buffers.into()).collect(),
+            has_resident_parked: false,
+            lent: 0,
             tick: Box::new(types::Timespec::new().nsec(TICK_MS as u32 * 1_000_000)),
             registered: Vec::new(),
         };
@@ -324,10 +336,12 @@ impl Uring {
 
     pub fn reap(&mut self, into: &mut Vec<Completion>) {
         for entry in self.kernel.completion() {
+            let buffer = cqueue::buffer_select(entry.flags());
+            self.lent += usize::from(buffer.is_some());
             into.push(Completion {
                 token: Token::unpack(entry.user_data()),
                 result: entry.result(),
-                buffer: cqueue::buffer_select(entry.flags()),
+                buffer,
                 more: cqueue::more(entry.flags()),
             });
         }
@@ -335,10 +349,39 @@ impl Uring {
 
     /// The kernel sees the buffer after the next `enter`.
     pub fn recycle(&mut self, buffer: u16, buffers: &Buffers) {
+        self.lent -= 1;
         match Brings::of(buffer) {
-            Brings::Usual => self.usual_buffers.recycle(buffer, buffers),
+            Brings::Usual if buffer < self.buffers_wanted => {
+                self.usual_buffers.recycle(buffer, buffers);
+            }
+            Brings::Usual => self.parked.push(buffer),
             Brings::LongValues => self.long_buffers.recycle(buffer, buffers),
         }
+    }
+
+    /// Changes the number of usual buffers to that of this depth. Those that are too many leave as they are recycled, and
+    /// a later call gives their memory back.
+    pub fn fit_buffers(&mut self, depth: Depth, buffers: &Buffers) {
+        let wanted = depth.buffers;
+        if std::mem::replace(&mut self.buffers_wanted, wanted) != wanted {
+            self.has_resident_parked = true;
+            for buffer in self.parked.extract_if(.., |buffer| *buffer < wanted) {
+                self.usual_buffers.recycle(buffer, buffers);
+            }
+        }
+        let surplus = wanted..Brings::Usual.numbers().end;
+        if self.has_resident_parked && self.parked.len() == surplus.len() {
+            self.has_resident_parked = false;
+            // SAFETY: all of them are parked.
+            unsafe { buffers.discard(surplus) };
+        }
+    }
+
+    /// Whether no buffer holds bytes that are still to be read. The kernel fills buffers only while the ring is entered.
+    pub fn are_buffers_free(&mut self) -> bool {
+        self.lent == 0
+            && self.kernel.completion().is_empty()
+            && !self.kernel.submission().cq_overflow()
     }
 
     fn publish_buffers(&mut self) {

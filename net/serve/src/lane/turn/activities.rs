@@ -25,13 +25,15 @@ use crate::disk::adapter as disk;
 use crate::execute::stale_reads;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::lane::state::SLICE_US;
-use crate::memory::budget::EVICTION_UNITS;
+use crate::memory::budget::{self, EVICTION_UNITS};
 use crate::memory::client_memory::CLIENTS_LOOKED_AT;
 use crate::memory::trainer;
 use crate::message::outbox::MAILBOX_BLOCKS_MAX;
 use crate::message::scan::SLICE_KEYS;
+use crate::metrics::consumers::Consumer;
 use crate::metrics::stats::Activity;
 use crate::multi::bulk::SLICE_KEYS_MAX;
+use crate::multi::bulk_replies;
 use crate::multi::coordinator::grants::{GRANTED_KEYS_MAX, send_grants};
 use crate::nodes::adapter::revoked::review_sent;
 use crate::nodes::adapter::{leaving, repeat_unconfirmed_reads};
@@ -44,6 +46,7 @@ use crate::regions::slice::STEP_US;
 use crate::tracking::queue::INVALIDATIONS_A_SLICE;
 use crate::tracking::table::KEYS_A_SLICE;
 use crate::wait::blocked::ENDED_A_SLICE;
+use crate::wait::leases::{self, LEASES_SLICE_US};
 use crate::wait::revoked;
 
 /// An activity of the section `each tick`.
@@ -138,6 +141,10 @@ activities! {
         "caching" within CACHING_SLICE_US "microseconds for each kind of work",
             due |lane| caching::is_due(&lane.state),
             slice |lane| caching::turn(&mut lane.state);
+        // After the commands of this turn, so that a GET which stops waiting sees a SET that was queued behind it.
+        "leases" within LEASES_SLICE_US "microseconds",
+            due |lane| leases::is_due(&lane.state),
+            slice |lane| if leases::is_due(&lane.state) { leases::work(&mut lane.state) };
         // Before notices and replicas are told what this turn has changed.
         "eviction" within EVICTION_UNITS "entries",
             due |lane| lane.state.pacer.is_due(&lane.state.store), slice |lane| lane.state.evict_at_pace();
@@ -203,7 +210,13 @@ activities! {
         "numbers" within 1 "check", slice |lane| { lane.state.publish(); lane.state.sample_rates(); false };
         "client_memory" within CLIENTS_LOOKED_AT "connections",
             slice |lane| { lane.state.keep_clients_within_bound(); false };
-        "pools" within 1 "check", slice |lane| { lane.state.outbox.trim_pools(); false };
+        "pools" within 1 "check", slice |lane| {
+            budget::tick(&mut lane.state);
+            lane.state.ring_bytes[Consumer::Relays] = lane.ring.channels_mut().trim();
+            lane.state.ring_bytes[Consumer::Clients] = lane.ring.buffer_bytes();
+            false
+        };
+        "spare_memory" within 1 "kind of memory", slice Lane::return_spare_memory;
         "doors" within 1 "check", slice Lane::open_resting_listeners;
         "spreading" within HANDED_OVER_A_TICK "connections", slice Lane::spread_connections;
         "idle_clients" within IDLE_CHECKS_A_TICK "connections", slice Lane::check_idle_clients;
@@ -235,7 +248,8 @@ activities! {
         "scans" within SLICE_KEYS "keys",
             due |lane| !lane.state.own_scans.is_empty(), slice |lane| lane.state.work_on_own_scans();
         "many_keys" within SLICE_KEYS_MAX "keys",
-            due |lane| lane.state.bulk_commands.is_due(), slice |lane| lane.state.work_on_bulk_commands();
+            due |lane| lane.state.bulk_commands.is_due() || bulk_replies::can_resume(&lane.state),
+            slice |lane| { bulk_replies::resume(&mut lane.state); lane.state.work_on_bulk_commands() };
         "held_slots" within SLICE_US "microseconds",
             due |lane| lane.state.offloads.is_due(), slice |lane| lane.state.work_on_offloads();
         "several_lanes" within SLICE_US "microseconds",

@@ -23,7 +23,7 @@ impl Lane {
             && !self.state.disk.is_overfull()
         {
             // The links have had their part of this turn.
-            self.read_link(id, self.state.pacer.must_wait());
+            self.read_link(id, self.do_requests_of_peers_wait());
         }
     }
 

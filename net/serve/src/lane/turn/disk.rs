@@ -68,6 +68,12 @@ impl Lane {
         {
             self.state.close(output.connection);
         }
+        if self.state.disk.waits().has_held_calls {
+            // A journal that has failed must not keep writes from their origins.
+            let safe = safe.filter(|_| !self.state.disk.is_broken());
+            let position = adapter::position(&self.state);
+            self.state.disk.waits().has_held_calls = self.state.caching.on_journal(position, safe);
+        }
         adapter::end_turn(&mut self.state);
     }
 }

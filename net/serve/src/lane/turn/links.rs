@@ -98,10 +98,15 @@ impl Lane {
         }
     }
 
+    #[inline]
+    pub(super) fn do_requests_of_peers_wait(&self) -> bool {
+        self.state.pacer.must_wait() || self.state.store.is_compression_swamped()
+    }
+
     /// Whether a link has frames that can be read now.
     pub(super) fn has_frames(&self) -> bool {
         let Some(nodes) = &self.state.nodes else { return false };
-        let has_frames = || nodes.all_links().has_frames(self.state.pacer.must_wait());
+        let has_frames = || nodes.all_links().has_frames(self.do_requests_of_peers_wait());
         !self.state.disk.is_overfull() && (has_frames() || nodes.transport().has_carrier_events())
     }
 
@@ -122,7 +127,7 @@ impl Lane {
         }
         self.take_carrier_events();
         for at in 0.. {
-            let do_requests_wait = !takes_requests || self.state.pacer.must_wait();
+            let do_requests_wait = !takes_requests || self.do_requests_of_peers_wait();
             let Some(link) = self.links().and_then(|links| links.busy_link(at)) else { break };
             let id = link.id();
             self.read_link(id, do_requests_wait);
@@ -139,10 +144,8 @@ impl Lane {
     pub(super) fn read_link(&mut self, id: ConnectionId, do_requests_wait: bool) {
         let Some(link) = self.link(id) else { return };
         if !link.is_readable(do_requests_wait) {
-            if link.has_ended() {
-                self.lose_link(id);
-            }
-            return;
+            let next = if link.has_ended() { Some(Next::Lose) } else { link.resume_receiving() };
+            return self.advance_link(id, next);
         }
         let (peer, carries) = (link.peer(), link.carries());
         if let Err(error) = link.decrypt() {
@@ -154,9 +157,11 @@ impl Lane {
         } else {
             let mut frames = link.take_input();
             let result = self.read_frames(peer, carries, &mut frames);
-            if let Some(link) = self.link(id) {
+            let next = self.link(id).and_then(|link| {
                 link.put_back(frames);
-            }
+                link.resume_receiving()
+            });
+            self.advance_link(id, next);
             result
         };
         if let Err(error) = result {

@@ -84,7 +84,7 @@ impl Lane {
         let rests = self.rest.begins(self.activity(), clock::since_boot());
         let line = &self.state.shared.lines[self.state.lane.index()];
         if line.is_resting.swap(rests, Ordering::AcqRel) && !rests {
-            self.state.shared.wake_keeper();
+            self.state.shared.account.wake_keeper();
             self.state.shared.disk.wake_thread();
         }
         if !rests {
@@ -176,6 +176,7 @@ impl Lane {
             && state.offloads.len() == 0
             && state.fetches.is_idle()
             && !state.pacer.must_wait()
+            && state.ready.is_empty()
             && !state.disk.is_loading()
             && !state.stream.has_checkpoints()
             && state.caching.is_calm()

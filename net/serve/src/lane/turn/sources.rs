@@ -3,11 +3,16 @@
 
 use std::collections::VecDeque;
 
+use ringlane_store::thread_taken;
+
 use super::Lane;
 use crate::clients::connection::Connection;
 use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::batch::{InputBytes, Source};
 use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
+use crate::lane::state::LaneState;
+use crate::memory::intake::discard_long_commands;
+use crate::message::account::Standing;
 
 /// Bytes that have arrived and wait for their batch.
 pub(super) struct Arrival {
@@ -18,6 +23,8 @@ pub(super) struct Arrival {
     pub(super) turn: u64,
     /// The connection has received all pushes that were under way when these bytes arrived.
     pub(super) has_passed_barrier: bool,
+    /// They have waited for memory credit for so long that they must leave the ring's buffer.
+    pub(super) is_overdue: bool,
 }
 
 /// Input that waits until the lane has memory credit again.
@@ -25,23 +32,78 @@ pub(super) struct Arrival {
 pub(super) struct DeferredInput {
     /// In the order of their coming.
     arrivals: VecDeque<Arrival>,
-    /// Connections whose receiving ended since all buffers were in use.
-    pub(super) connections: Vec<ConnectionId>,
+    /// The connections that are not read meanwhile.
+    connections: Vec<ConnectionId>,
+}
+
+impl DeferredInput {
+    /// Stops reading from a connection once its present receive has ended.
+    pub(super) fn hold(&mut self, connection: &mut Connection) {
+        if !connection.waits_for.contains(WaitsFor::MEMORY) {
+            connection.waits_for.insert(WaitsFor::MEMORY);
+            self.connections.push(connection.id);
+        }
+    }
 }
 
 impl Lane {
-    /// Takes up input that waited for memory credit, if the lane has credit again.
-    pub(super) fn take_up_credit(&mut self) {
-        if !self.state.memory_credit.open_if_looked(&self.state.shared) {
+    /// Acts on a new measurement of the process. It takes up the input that has waited, if the lane has credit again.
+    #[inline]
+    pub(super) fn follow_account(&mut self) {
+        let LaneState { credit, shared, lane, .. } = &mut self.state;
+        let was_closed = credit.is_closed();
+        let waits = &shared.lines[lane.index()].waits_for_memory;
+        if let Some(standing) = credit.follow(&shared.account, waits)
+            && (was_closed || standing >= Standing::Overdrawn)
+        {
+            self.take_up_credit(standing);
+        }
+    }
+
+    #[cold]
+    fn take_up_credit(&mut self, standing: Standing) {
+        self.state.pacer.note_news();
+        if standing == Standing::Exhausted {
+            discard_long_commands(&mut self.state);
+        }
+        let is_closed = self.state.credit.is_closed();
+        // Links need the ring's buffers too, and they bring the evictions for which a replica waits.
+        if is_closed && self.state.nodes.is_none() {
             return;
         }
-        self.state.resume.append(&mut self.deferred.connections);
         while let Some(arrival) = self.deferred.arrivals.pop_back() {
-            if let Some(connection) = self.state.connections.get(arrival.connection) {
-                connection.waits_for.remove(WaitsFor::MEMORY);
-            }
-            self.arrivals.push_front(arrival);
+            self.arrivals.push_front(Arrival { is_overdue: is_closed, ..arrival });
         }
+        if is_closed {
+            return;
+        }
+        self.state.send_waiting_orders();
+        for id in self.deferred.connections.drain(..) {
+            if let Some(connection) = self.state.connections.get(id) {
+                connection.waits_for.remove(WaitsFor::MEMORY);
+                self.state.resume.push(id);
+            }
+        }
+    }
+
+    /// Moves the input of clients out of the ring's buffers while requests wait, because the links need those buffers.
+    pub(super) fn free_receive_buffers(&mut self) {
+        if self.state.nodes.is_some() && self.state.pacer.must_wait() {
+            self.tls.begin_batch();
+            let source = self.next_arrived(true);
+            debug_assert!(source.is_none(), "all input is kept");
+        }
+    }
+
+    /// Whether input that was left over from earlier turns may run.
+    #[inline]
+    pub(super) fn may_run_left_overs(&self) -> bool {
+        !self.state.credit.is_closed() && self.transit_room() > 0
+    }
+
+    #[inline]
+    fn transit_room(&self) -> usize {
+        self.state.transit.room(self.state.outbox.requests_made())
     }
 
     /// Whether bytes of a connection are in the ring's buffers.
@@ -57,6 +119,7 @@ impl Lane {
         }
         self.tls.begin_batch();
         let mut batch = std::mem::take(&mut self.batch);
+        batch.limit(self.transit_room());
         while !batch.is_full()
             && batch.sources.len() < usize::from(crate::io::ring::RECEIVE_BUFFERS)
         {
@@ -67,7 +130,11 @@ impl Lane {
         }
         let any = !batch.sources.is_empty();
         self.state.prefetch(&mut batch, &self.ring);
+        let allocated = self.state.credit.is_closed().then(thread_taken);
         let taken = self.state.execute_batch(&batch, &self.ring);
+        if let Some(before) = allocated {
+            self.state.credit.note_short_commands(thread_taken().wrapping_sub(before));
+        }
         batch.fit(taken, self.state.batch_ticks);
         self.state.finish_batch(&mut batch, &mut self.ring);
         self.batch = batch;
@@ -78,15 +145,17 @@ impl Lane {
     /// that neither single commands nor pipelines of many batches starve the others.
     fn next_source(&mut self) -> Option<Source> {
         let left_over = self.state.ready.front().map_or(u64::MAX, |(_, turn)| *turn);
+        let keeps_all = self.transit_room() == 0;
         if self.arrivals.front().is_some_and(|arrival| arrival.turn <= left_over) {
-            self.next_arrived().or_else(|| self.next_left_over())
+            self.next_arrived(keeps_all).or_else(|| self.next_left_over())
         } else {
-            self.next_left_over().or_else(|| self.next_arrived())
+            self.next_left_over().or_else(|| self.next_arrived(keeps_all))
         }
     }
 
-    /// The next connection's bytes that have just arrived.
-    fn next_arrived(&mut self) -> Option<Source> {
+    /// The next connection's bytes that have just arrived. With `keeps_all`, they are all added to their connections' input
+    /// instead.
+    fn next_arrived(&mut self, keeps_all: bool) -> Option<Source> {
         while let Some(arrival) = self.arrivals.pop_front() {
             let (id, buffer, length) = (arrival.connection, arrival.buffer, arrival.length);
             let Some(connection) = self.state.connections.get(id) else {
@@ -98,20 +167,24 @@ impl Lane {
                 continue;
             }
             connection.session.active_ms = self.state.store.now().steady.0;
-            // Input that fits into one buffer passes: it takes little.
-            if self.state.memory_credit.is_closed()
-                && (connection.waits_for.contains(WaitsFor::MEMORY)
-                    || length == RECEIVE_BUFFER_BYTES
-                    || !connection.input.is_empty()
-                    || !connection.input.parser.is_idle())
-            {
-                connection.waits_for.insert(WaitsFor::MEMORY);
-                // If its client begins to receive pushes, this must not wait behind later input.
-                self.deferred.arrivals.push_back(Arrival { has_passed_barrier: true, ..arrival });
-                continue;
+            let credit = &self.state.credit;
+            let lacks_credit = credit.is_closed()
+                && (credit.stops_short_commands() || !is_short(connection, length));
+            if lacks_credit {
+                self.deferred.hold(connection);
+                if !arrival.is_overdue {
+                    // If its client begins to receive pushes, this must not wait behind later input.
+                    self.deferred
+                        .arrivals
+                        .push_back(Arrival { has_passed_barrier: true, ..arrival });
+                    continue;
+                }
             }
             self.state.client_memory.tell(connection);
-            let waits = !connection.input.is_empty() || !connection.may_execute();
+            let waits = !connection.input.is_empty()
+                || !connection.may_execute()
+                || lacks_credit
+                || keeps_all;
             if connection.lists.contains(Lists::BATCH) {
                 // Earlier bytes of the connection are in this very batch: these wait for the next.
                 self.arrivals.push_front(arrival);
@@ -145,6 +218,9 @@ impl Lane {
 
     /// The next connection's bytes that were left over from an earlier turn.
     fn next_left_over(&mut self) -> Option<Source> {
+        if !self.may_run_left_overs() {
+            return None;
+        }
         for _ in 0..self.state.ready.len() {
             let (id, turn) = self.state.ready.pop_front()?;
             let Some(connection) = self.state.connections.get(id) else { continue };
@@ -168,6 +244,14 @@ impl Lane {
         }
         None
     }
+}
+
+/// Whether this many new bytes are all of a connection's input. They take little memory, unless their replies are long.
+fn is_short(connection: &Connection, length: usize) -> bool {
+    length < RECEIVE_BUFFER_BYTES
+        && !connection.waits_for.contains(WaitsFor::MEMORY)
+        && connection.input.is_empty()
+        && connection.input.parser.is_idle()
 }
 
 /// Lends a connection's buffered input to the batch.

@@ -83,6 +83,7 @@ impl Lane {
         while let Some((confirmation, is_kept)) = self.state.stream.take_confirmed()
             && let Some(nodes) = &mut self.state.nodes
         {
+            self.state.caching.on_stream_confirmed(confirmation, is_kept);
             for id in nodes.unconfirmed_output().take(confirmation) {
                 if is_kept
                     && self.state.connections.get(id).is_some_and(|it| it.phase != Phase::Closing)

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use ringlane_base::{HashSeed, LaneId, Now};
-use ringlane_command::Args;
+use ringlane_command::{Args, CommandError};
 use ringlane_settings::{Machine, Settings, Sources};
 
 use super::*;
@@ -16,6 +16,8 @@ use crate::io::reply_buffer::Stretch;
 use crate::io::ring::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS};
 use crate::lane::clients::STALL_MS_MAX;
 use crate::lanes::{Lanes, Pending};
+use crate::memory::controller;
+use crate::message::account::{Grant, Standing};
 use crate::message::block::testing::{block_of, messages_of};
 use crate::message::exec_options::ExecOptions;
 use crate::message::inbox::{Caller, MESSAGES_MAX};
@@ -306,29 +308,48 @@ fn only_small_senders_are_read_continuously_when_all_could_exceed_the_budget() {
     bench.read(&mut calm.1, b"+OK\r\n");
 }
 
-/// Makes the lane seem to have taken so many bytes since the last look.
-fn has_taken(bench: &Bench, bytes: usize) {
-    let taken = ringlane_store::thread_taken();
-    bench.lane.state.shared.lines[0]
-        .taken_at_look
-        .store(taken.wrapping_sub(bytes), Ordering::Relaxed);
+/// Does what the keeper would after a measurement.
+fn grant(bench: &Bench, standing: Standing, room: usize) {
+    let shared = &bench.lane.state.shared;
+    let grant = Grant { standing, room, ..Grant::UNLIMITED };
+    controller::publish(shared, shared.account.begin_measurement(), grant);
 }
 
 #[test]
-fn large_input_waits_for_a_look_once_the_credit_is_used_up() {
-    const CREDIT: usize = 1000;
+fn a_long_command_that_is_arriving_gets_oom_when_the_account_is_exhausted() {
+    let mut bench = Bench::new(&[("maxmemory", "1gb")]);
+    let (_, mut client) = bench.connect();
+    client.write_all(b"MULTI\r\n").expect("a socket");
+    bench.read(&mut client, b"+OK\r\n");
+    let mut set = set_command(0);
+    let mut rest = set.split_off(set.len() - 100);
+    while !set.is_empty() || bench.lane.state.intake.bytes() < 16 << 10 {
+        fill(&mut client, &mut set);
+        bench.turn();
+    }
+    grant(&bench, Standing::Exhausted, 1 << 30);
+    for _ in 0..100 {
+        bench.turn();
+    }
+    assert!(bench.lane.state.intake.bytes() < 1024);
+    rest.extend(b"EXEC\r\nPING\r\n");
+    client.write_all(&rest).expect("a socket");
+    let discarded = "-EXECABORT Transaction discarded because of previous errors.";
+    let replies = format!("-{}\r\n{discarded}\r\n+PONG\r\n", CommandError::OutOfMemory);
+    bench.read(&mut client, replies.as_bytes());
+}
+
+#[test]
+fn large_input_waits_while_the_account_is_overdrawn() {
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     let (_, mut small) = bench.connect();
     let mut large: Vec<UnixStream> =
         (0..usize::from(RECEIVE_BUFFERS)).map(|_| bench.connect().1).collect();
     bench.turn();
-    bench.lane.state.shared.credit.store(CREDIT, Ordering::Relaxed);
-    has_taken(&bench, CREDIT - 1);
+    assert!(!bench.lane.state.credit.is_closed());
+    grant(&bench, Standing::Overdrawn, 0);
     bench.turn();
-    assert!(!bench.lane.state.memory_credit.is_closed());
-    has_taken(&bench, CREDIT);
-    bench.turn();
-    assert!(bench.lane.state.memory_credit.is_closed());
+    assert!(bench.lane.state.credit.is_closed());
     // Beginnings of large values wait in their buffers, and other clients are served.
     for (number, client) in large[..9].iter_mut().enumerate() {
         client.write_all(&set_command(number)[..PIECE_BYTES]).expect("a socket");
@@ -339,7 +360,7 @@ fn large_input_waits_for_a_look_once_the_credit_is_used_up() {
     small.write_all(b"PING\r\n").expect("a socket");
     bench.read(&mut small, b"+PONG\r\n");
     assert_eq!(bench.lane.state.intake.bytes(), 0);
-    // Even if they take all buffers: then the lane sleeps until it hears that the look is over.
+    // Even if they take all buffers: then the lane sleeps until it hears that there is room.
     for client in &mut large[9..] {
         client.write_all(&set_command(0)[..PIECE_BYTES]).expect("a socket");
     }
@@ -351,10 +372,9 @@ fn large_input_waits_for_a_look_once_the_credit_is_used_up() {
     while bench.lane.is_upkeep_due() {
         bench.lane.upkeep();
     }
-    assert!(bench.lane.prepare_to_wait(), "it has nothing to do before the look");
+    assert!(bench.lane.prepare_to_wait(), "it has nothing to do before the next measurement");
     bench.lane.state.shared.lines[0].doze.awake();
-    has_taken(&bench, 0);
-    crate::memory::credit::finish_look(&bench.lane.state.shared);
+    grant(&bench, Standing::Within, 1 << 30);
     let rung = rustix::io::read(&bench.lane.doorbell, &mut [0; 8]);
     assert_eq!(rung, Ok(8), "nothing would wake it");
     for client in &mut large {
@@ -368,7 +388,7 @@ fn large_input_waits_for_a_look_once_the_credit_is_used_up() {
         }
         bench.read(client, b"+OK\r\n");
     }
-    assert!(!bench.lane.state.memory_credit.is_closed());
+    assert!(!bench.lane.state.credit.is_closed());
     assert_eq!(bench.lane.state.stats.looks_awaited, 1);
 }
 

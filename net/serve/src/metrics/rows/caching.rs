@@ -1,6 +1,7 @@
 //! These are the rows of the metrics about tags, leases, hot copies, classes and origins.
 
-use crate::metrics::table::Source::{Class, ClassCompression, Origin, Sum};
+use crate::message::origins::{OriginState, failing};
+use crate::metrics::table::Source::{Class, ClassCompression, Greatest, Origin, Process, Sum};
 use crate::metrics::table::{Metric, metrics};
 
 pub const CACHING: &[Metric] = metrics! {
@@ -8,6 +9,14 @@ pub const CACHING: &[Metric] = metrics! {
     "leases" Gauge Count Sum(|lane| lane.store.lease_count() as u64), "Leases, including remembered absences and failures.";
     "undelivered_writes" Gauge Count Sum(|lane| lane.caching.deliveries().count() as u64),
         "Writes that their origins have not taken yet.";
+    "oldest_undelivered_seconds" Gauge Seconds Greatest(|lane| lane.caching.deliveries().oldest_age_ms(lane.store.now().steady) / 1000),
+        "How long the oldest of those writes has waited.";
+    "origin_refused_writes" Gauge Count Sum(|lane| lane.caching.refused_writes().count() as u64),
+        "Writes in the list of those that origins have refused, which CLASS REFUSED shows.";
+    "origin_dropped_writes" Counter Count Sum(|lane| lane.caching.refused_writes().dropped()),
+        "Acknowledged writes that will never reach their origins, because that list was full or a flush has removed them.";
+    "origins_failing" Gauge Count Process(|it| (failing(&it.shared.origins).count() as u64).into()),
+        "Origins that are not healthy, and whose last error is less than 90 seconds old.";
     "hot_copy_hits" Counter Count Sum(|lane| lane.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
 };
 
@@ -28,9 +37,10 @@ pub const CLASSES: &[Metric] = metrics! {
 };
 
 pub const ORIGINS: &[Metric] = metrics! {
-    "healthy" Gauge Count Origin(|it| (!it.health().is_failing).into()), "0 if the latest call has failed, otherwise 1.";
+    "healthy" Gauge Count Origin(|it| (it.health().state() == OriginState::Healthy).into()),
+        "0 if the latest call has failed, or the last three loads or writes were refused. Otherwise 1.";
     "queued" Gauge Count Origin(|it| it.jobs().len() as u64), "Calls that wait for a connection.";
     "calls" Counter Count Origin(|it| it.health().calls), "Loads, writes and deletions.";
     "failures" Counter Count Origin(|it| it.health().failures), "Calls that have failed or timed out.";
-    "refusals" Counter Count Origin(|it| it.health().refusals), "Calls that the origin has refused for good.";
+    "refusals" Counter Count Origin(|it| it.health().refusals), "Calls that the origin has refused.";
 };

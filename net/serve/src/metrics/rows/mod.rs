@@ -6,6 +6,7 @@ mod cold;
 mod compression;
 mod http;
 mod lanes;
+mod memory;
 mod nodes;
 mod persistence;
 mod process;
@@ -20,7 +21,7 @@ use crate::metrics::table::{Each, Section, Shown};
 pub static SECTIONS: &[Section] = &[
     section("server", "Server", Shown::Default, Each::Server, process::SERVER),
     section("clients", "Clients", Shown::Default, Each::Server, traffic::CLIENTS),
-    section("memory", "Memory", Shown::Default, Each::Server, process::MEMORY),
+    section("memory", "Memory", Shown::Default, Each::Server, memory::MEMORY),
     section("persistence", "Persistence", Shown::Default, Each::Server, persistence::PERSISTENCE),
     section("stats", "Stats", Shown::Default, Each::Server, traffic::STATS),
     section("replication", "Replication", Shown::Default, Each::Server, process::REPLICATION),

@@ -242,7 +242,7 @@ pub const STATS: &[Metric] = metrics! {
     "receive_buffers_exhausted" Counter Count Sum(|lane| lane.stats.receive_buffers_exhausted),
         "Number of times that a client had to wait because all receive buffers were in use.";
     "memory_looks_awaited" Counter Count Sum(|lane| lane.stats.looks_awaited),
-        "Number of times that large input had to wait for a check of the process's memory.";
+        "Number of times that input had to wait for room in the memory account.";
     "web_request_disconnections" Counter Count Sum(|lane| lane.stats.web_requests),
         "Clients disconnected because they sent an HTTP request to a RESP port.";
     "commands_run_aside" Counter Count Sum(|lane| lane.stats.commands_offloaded),

@@ -303,6 +303,17 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
+    pub fn has_scratch_store(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// Gives back the memory of the scratch store that is kept for the next command.
+    pub fn return_memory(&mut self) {
+        if let Some(store) = &mut self.store {
+            store.return_all_memory();
+        }
+    }
+
     /// Whether the command that was just executed is counted here once it has run. Resets the answer.
     #[inline]
     pub fn take_counts_later(&mut self) -> bool {

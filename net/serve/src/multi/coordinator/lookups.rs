@@ -141,8 +141,8 @@ impl LaneState {
             let on_scratch =
                 named.binary_search_by(|it| (it.0, &*it.1).cmp(&(database, &name[..])));
             let on_scratch = on_scratch.is_ok() && !scratch.store.has_stub(&key);
-            let is_here =
-                lane == self.lane && !(self.store.has_cold_values() && self.store.is_cold(&key));
+            let is_here = lane == self.lane
+                && !(self.store.has_values_to_fetch() && self.store.fetch_len(&key).is_some());
             if on_scratch || is_here {
                 lookups.push(if on_scratch {
                     look_up(scratch.store_mut(), &key, field.as_deref())

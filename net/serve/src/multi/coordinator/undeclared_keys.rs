@@ -132,7 +132,7 @@ impl LaneState {
                 }
                 let is_full = on_scratch.len() + missing.len() > KEYS_ON_SCRATCH_MAX.get()
                     || undeclared_keys.cold_bytes > self.handler_limits.cold_bytes_max;
-                let read = if self.store.has_cold_file() {
+                let read = if self.store.may_fetch() {
                     keys_read_by(call, self.live.databases)
                 } else {
                     Vec::new()

@@ -6,6 +6,7 @@ use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
 use ringlane_cluster_core::interface::{self, Carries};
 use ringlane_cluster_core::wire::Malformed;
+use ringlane_store::ClassUses;
 use smallvec::SmallVec;
 
 use crate::io::clock;
@@ -17,6 +18,7 @@ use crate::nodes::outputs::Failure;
 use crate::nodes::users;
 use crate::nodes::wire::id_of;
 use crate::nodes::work::Work;
+use crate::wait::lease_tasks::{LeaseTask, clients_of};
 use crate::wait::queues::Departed;
 
 /// Messages to and from peers.
@@ -31,8 +33,10 @@ impl LaneState {
             let Some(nodes) = &mut self.nodes else { return };
             let speaks_3 = nodes.speaks(3);
             let version = self.live.users.version();
+            let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
             if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
                 peer.in_flight.set_users_version(version);
+                peer.in_flight.set_names_clients(names_clients);
             }
             // The users have no version until the Raft log holds them.
             let has_own_users = !speaks_3
@@ -197,11 +201,12 @@ impl LaneState {
         }
     }
 
-    /// Whether a message in the outbox, a handover, a watch or a cached key depends on the request link to a peer.
+    /// Whether a message in the outbox, a handover, a watch, a lease or a cached key depends on the request link to a peer.
     fn needs_link(&self, peer: LaneId) -> bool {
         self.outbox.has_messages(peer)
             || self.nodes.as_ref().is_some_and(|nodes| nodes.table.awaits_handover(peer))
             || self.tracking.needs_link(peer)
+            || self.store.has_lease_of(&clients_of(peer))
             || self.watches.ids().any(|id| is_of_peer(id, peer))
     }
 
@@ -237,7 +242,8 @@ impl LaneState {
         let Some(nodes) = &mut self.nodes else { return };
         let unsent = nodes.transport.take_back_unsent(peer, &mut self.outbox);
         self.apply_outputs(unsent);
-        // The peer's own commands and watches end too.
+        // The peer's own commands, leases and watches end too.
+        self.blocked.lease_tasks().push(LeaseTask::Release(clients_of(peer), self.store.clock()));
         self.end_waiting_of(peer);
         self.fetches.withdraw(&mut self.store, |from, _| from == peer);
         self.cut_parcels.retain(|(from, ..)| *from != peer);

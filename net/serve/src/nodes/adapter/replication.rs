@@ -4,12 +4,13 @@ mod waits;
 
 use std::borrow::Cow;
 
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, Shard, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_command::{Args, CommandError, Flags};
 
 use crate::caching::policy::writes_through;
+use crate::caching::write_waits::WriteWait;
 use crate::clients::waits::WaitsFor;
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
@@ -139,8 +140,12 @@ impl LaneState {
                 .filter(|it| it.stamp > clock)
         {
             let origin = self.shared.origins.get(self.shared.origin_position(write.origin));
-            let deadline = self.store.now().steady.plus(origin.map_or(0, |it| it.timeout_ms));
-            return self.caching.write_waits().add(&args[1], write.stamp, deadline, (from, alone));
+            let (stamp, timeout_ms) = (write.stamp, origin.map_or(0, |it| it.timeout_ms));
+            let shard = Shard::of(Slot::of(&args[1]));
+            let ack = (self.nodes.as_mut().filter(|_| self.is_spread))
+                .and_then(|nodes| nodes.replication.pending_ack(shard, true, &mut self.store));
+            let wait = WriteWait::new((from, alone), ack, self.store.now().steady, timeout_ms);
+            return self.caching.write_waits().add(&args[1], stamp, wait);
         }
         self.deliver(from, alone);
     }

@@ -96,6 +96,11 @@ impl Trunk {
         }
     }
 
+    pub fn memory_bytes(&self) -> usize {
+        let buffers = [&self.input, &self.output, &self.pending_send].map(Vec::capacity);
+        buffers.iter().sum::<usize>() + self.socket.memory_bytes()
+    }
+
     pub fn socket(&self) -> &Socket {
         &self.socket
     }

@@ -8,8 +8,9 @@ mod limits;
 mod origin;
 mod promises;
 mod world;
+mod writes;
 
-use self::promises::{LOST_WRITE, STALE_READ, TWO_HOLDERS};
+use self::promises::{LOST_WRITE, OLDER_THAN_ORIGIN, STALE_READ, TWO_HOLDERS};
 use self::world::World;
 use crate::lane::turn::simulation::Seeded;
 use crate::rule::Rule;
@@ -77,6 +78,11 @@ fn it_finds_a_lock_without_a_majority() {
 #[test]
 fn it_finds_a_write_that_leaves_the_cache_before_its_delivery() {
     assert_found(Rule::ValueInOutbox, LOST_WRITE);
+}
+
+#[test]
+fn it_finds_a_delivery_that_does_not_wait_for_replicas() {
+    assert_found(Rule::DeliveryAwaitsReplicas, OLDER_THAN_ORIGIN);
 }
 
 #[test]

@@ -23,6 +23,7 @@ pub const HASH_TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
 pub const TICK_MS: u64 = 100;
 const ROWS: [&str; 8] =
     ["rows", "row:", "origin", "db", "write", "behind", "consistency", "quorum"];
+const USERS: [&str; 6] = ["users", "user:", "origin", "db", "write", "through"];
 
 pub fn shards() -> [Shard; HASH_TAGS.len()] {
     HASH_TAGS.map(|tag| Shard::of(Slot::of(tag.as_bytes())))
@@ -45,15 +46,21 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Keys that begin with `row:` are written behind to an origin. No shard has a replica yet.
+    /// Keys that begin with `row:` are written behind to an origin, and those with `user:` are written through. No shard
+    /// has a replica yet.
     pub fn new(lanes: u16) -> Self {
+        Self::speaking(PROTOCOL_NEWEST, lanes)
+    }
+
+    pub fn speaking(protocol: u16, lanes: u16) -> Self {
         let setup = Setup { lanes, settings: &[("join", "nobody")], has_helpers: false };
         let add_origin = |shared: &mut Shared| shared.origins.push(OriginQueue::new("db", 2000, 4));
         let nodes = (0..NODES).map(|_| Node::without_ticks(&setup, add_origin, |_, _| None));
         let mut nodes = Nodes::of(nodes.collect());
         let classes = Classes::default().with(Class::parse(&ROWS).unwrap()).unwrap();
+        let classes = classes.with(Class::parse(&USERS).unwrap()).unwrap();
         for entry in [
-            Entry::Settings(SettingsChange::Upgrade { protocol: PROTOCOL_NEWEST, hash_seed: 1 }),
+            Entry::Settings(SettingsChange::Upgrade { protocol, hash_seed: 1 }),
             Entry::Classes(ClassesChange::new(0, classes.encode().into()).unwrap()),
         ] {
             assert!(nodes.table.apply(&entry).is_empty());

@@ -10,7 +10,7 @@ use crate::message::origins::{JOBS_MAX, OriginAction};
 use crate::threshold;
 
 /// Returns a cluster in which only the shard of `{a}` has a replica, the primary of that shard, and a client of it.
-fn begin() -> (Seeded, Cluster, usize, Client) {
+pub fn begin() -> (Seeded, Cluster, usize, Client) {
     let seeded = Seeded::new(0, None);
     threshold::drawn::from_seed(None);
     let mut cluster = Cluster::new(1);
@@ -20,7 +20,7 @@ fn begin() -> (Seeded, Cluster, usize, Client) {
     (seeded, cluster, node, client)
 }
 
-fn pass(cluster: &mut Cluster, ms: u64) {
+pub fn pass(cluster: &mut Cluster, ms: u64) {
     for _ in 0..ms / TICK_MS {
         cluster.tick();
         cluster.decide();

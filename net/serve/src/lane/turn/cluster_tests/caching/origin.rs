@@ -10,6 +10,7 @@ use crate::lane::turn::harness::Nodes;
 use crate::message::origins::{OriginAction, OriginAnswer, OriginJob};
 use crate::rule::{Rule, holds};
 
+#[derive(Clone)]
 struct Write {
     key: Vec<u8>,
     version: Stamp,
@@ -23,11 +24,20 @@ pub struct Origin {
     calls: Vec<(usize, OriginJob, Option<OriginAnswer>)>,
     /// The writes that have timed out and are still on their way.
     late: Vec<Write>,
+    /// Every write that has been stored or ignored.
+    taken: Vec<Write>,
 }
 
 impl Origin {
     pub fn value(&self, key: &[u8]) -> Option<&Bytes> {
         self.rows.get(key).map(|row| &row.value)
+    }
+
+    /// The values of a key that are older than the one that has been delivered. None stands for no value.
+    pub fn replaced(&self, key: &[u8]) -> Vec<Option<&[u8]>> {
+        let Some(row) = self.rows.get(key) else { return Vec::new() };
+        let older = self.taken.iter().filter(|it| it.key == key && it.version < row.version);
+        older.map(|it| Some(&it.value[..])).chain([None]).collect()
     }
 
     /// Runs or answers one call.
@@ -73,6 +83,7 @@ impl Origin {
     }
 
     fn store(&mut self, write: Write) {
+        self.taken.push(write.clone());
         let is_newer = self.rows.get(&write.key).is_none_or(|row| row.version < write.version);
         if is_newer || !holds(Rule::OriginComparesVersions) {
             self.rows.insert(write.key.clone(), write);

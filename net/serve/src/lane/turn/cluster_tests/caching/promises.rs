@@ -8,11 +8,13 @@ use ringlane_base::Millis;
 use ringlane_resp::Value;
 
 use super::cluster::HASH_TAGS;
+use super::origin::Origin;
 use crate::io::clock;
 
 pub const STALE_READ: &str = "a read is stale";
 pub const TWO_HOLDERS: &str = "a lock has two holders";
 pub const LOST_WRITE: &str = "the origin lacks a write";
+pub const OLDER_THAN_ORIGIN: &str = "a read is older than a delivered write";
 
 const TAGS: [&str; 3] = ["red", "green", "blue"];
 const LOCK_MS: u64 = 4000;
@@ -30,6 +32,10 @@ pub enum Meaning {
     /// The reply must be none of these.
     Read {
         outdated: Vec<Option<u64>>,
+    },
+    /// The same for the values that the origin had replaced when the read began.
+    ReadDelivered {
+        replaced: Vec<Option<u64>>,
     },
     Change {
         adds: Option<Fact>,
@@ -72,15 +78,25 @@ pub fn rows() -> [String; HASH_TAGS.len()] {
     HASH_TAGS.map(|slot| format!("row:{slot}"))
 }
 
+/// The keys that are written through at the level `async`, and never expire.
+pub fn users() -> [String; HASH_TAGS.len()] {
+    HASH_TAGS.map(|slot| format!("user:{slot}"))
+}
+
+pub fn read_delivered(key: &str, origin: &Origin) -> Command {
+    let replaced = origin.replaced(key.as_bytes()).into_iter().map(|it| it.map(number)).collect();
+    (format!("GET {key}"), Meaning::ReadDelivered { replaced })
+}
+
 fn number(digits: &[u8]) -> u64 {
     str::from_utf8(digits).unwrap().parse().unwrap()
 }
 
 impl Promises {
-    pub fn draw(&mut self, random: &mut Rng) -> Command {
+    pub fn draw(&mut self, random: &mut Rng, origin: &Origin) -> Command {
         let (item, row) = (random.choice(items()).unwrap(), random.choice(rows()).unwrap());
         let tag = random.choice(TAGS).unwrap();
-        match random.u8(..32) {
+        match random.u8(..36) {
             0..7 => self.read(&item),
             7..12 => self.write_item(item),
             12..14 => (format!("DEL {item}"), Meaning::Nothing),
@@ -89,6 +105,8 @@ impl Promises {
             19 => self.invalidate(&format!("KEYS {item}"), &item),
             20..22 => self.read(&row),
             22..25 => self.write_row(row, random.choice(["", " PX 200"]).unwrap()),
+            25..28 => self.write_user(&random.choice(users()).unwrap()),
+            28 => read_delivered(&random.choice([users(), rows()].concat()).unwrap(), origin),
             _ => self.use_lock(random),
         }
     }
@@ -125,6 +143,11 @@ impl Promises {
         (line, Meaning::Change { adds: Some((key, Some(self.last_value))), outdates })
     }
 
+    pub fn write_user(&mut self, key: &str) -> Command {
+        self.last_value += 1;
+        (format!("SET {key} {}", self.last_value), Meaning::Nothing)
+    }
+
     fn invalidate(&self, arguments: &str, part_of_keys: &str) -> Command {
         let outdates = self.current_of(part_of_keys);
         (format!("INVALIDATE {arguments}"), Meaning::Change { adds: None, outdates })
@@ -153,7 +176,10 @@ impl Promises {
         let value = if let Value::Bulk(digits) = reply { Some(number(digits)) } else { None };
         match meaning {
             Meaning::Read { outdated } if outdated.contains(&value) => return Err(STALE_READ),
-            Meaning::Read { .. } | Meaning::Nothing => {}
+            Meaning::ReadDelivered { replaced } if replaced.contains(&value) => {
+                return Err(OLDER_THAN_ORIGIN);
+            }
+            Meaning::Read { .. } | Meaning::ReadDelivered { .. } | Meaning::Nothing => {}
             Meaning::Change { adds, outdates } => {
                 self.current.extend(adds);
                 for fact in outdates {

@@ -11,7 +11,7 @@ use ringlane_resp::Value;
 
 use super::cluster::{Cluster, NODES, node_of, shards};
 use super::origin::Origin;
-use super::promises::{Command, LOST_WRITE, Promises, items, rows};
+use super::promises::{Command, LOST_WRITE, Promises, items, read_delivered, rows, users};
 use crate::io::session::PortKind;
 use crate::lane::turn::cluster_tests::Client;
 use crate::lane::turn::harness::member;
@@ -83,6 +83,10 @@ impl World {
                 let command = self.promises.write_item(key);
                 self.send(at, command);
             }
+            for (at, key) in (items().len()..).zip(users()) {
+                let command = self.promises.write_user(&key);
+                self.send(at, command);
+            }
             self.settle()?;
             self.work(20)?;
             self.disturb()?;
@@ -92,6 +96,9 @@ impl World {
             self.settle()?;
             for (at, key) in items().into_iter().chain(rows()).enumerate() {
                 self.send(at, self.promises.read(&key));
+            }
+            for (at, key) in (items().len() + rows().len()..).zip(users()) {
+                self.send(at, read_delivered(&key, &self.origin));
             }
             self.settle()?;
         }
@@ -171,8 +178,11 @@ impl World {
         for _ in 0..self.random.usize(..steps_max) {
             let at = self.random.usize(..CLIENTS);
             if self.callers[at].unanswered.is_none() {
-                let draw = if at == 0 { Promises::draw_for_class } else { Promises::draw };
-                let command = draw(&mut self.promises, &mut self.random);
+                let command = if at == 0 {
+                    self.promises.draw_for_class(&mut self.random)
+                } else {
+                    self.promises.draw(&mut self.random, &self.origin)
+                };
                 self.send(at, command);
             }
             self.step()?;

@@ -234,12 +234,17 @@ impl World {
         lane.store_is_due = true;
         lane.turn().expect("the ring works");
         lane.upkeep();
+        self.follow_reports(member);
+        true
+    }
+
+    /// Opens the links that the lanes of this member's node have asked for.
+    fn follow_reports(&mut self, member: Member) {
         for report in self.nodes.nodes[member.node.0 as usize - 1].cluster_state().take_reports() {
             if let Report::Connect { lane, to, carries } = report {
                 self.connect(Member { lane, ..member }, to, carries);
             }
         }
-        true
     }
 
     /// Does what the control planes would.
@@ -251,7 +256,8 @@ impl World {
             return;
         }
         if from > to {
-            return self.lane(to).state.on_invited(from);
+            self.lane(to).state.on_invited(from);
+            return self.follow_reports(to);
         }
         let (one, other) = UnixStream::pair().expect("descriptors are left");
         for (near, peer, socket) in [(from, to, one), (to, from, other)] {

@@ -104,6 +104,8 @@ pub struct Intake {
     /// The paused connections, in the order in which they will resume.
     pub(super) waiting: VecDeque<ConnectionId>,
     pub(super) guest: Option<Guest>,
+    /// The place of the connection that was last checked for a command to discard.
+    pub(super) next_check: usize,
 }
 
 impl Intake {

@@ -1,16 +1,13 @@
-//! This module keeps a growing sequence of bytes for each shard in one file. A shard takes the file's space in extents.
+//! This module keeps many growing sequences of bytes in one file. A sequence takes the file's space in extents.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 
-use ringlane_base::{SHARD_COUNT, Shard};
-
-/// The bounds of a shard's buffer. Between them, the buffers of all shards take at most this part of `maxmemory`.
-const TAIL_BYTES_MIN: usize = 1 << 10;
+/// The bounds of a sequence's buffer.
+const TAIL_BYTES_MIN: usize = 64;
 const TAIL_BYTES_MAX: usize = 8 << 10;
-const TAILS_PART: u64 = 128;
-pub const EXTENT_BYTES: usize = 128 << 10;
+const EXTENT_BYTES: usize = 128 << 10;
 
 #[derive(Default)]
 struct Sequence {
@@ -21,7 +18,7 @@ struct Sequence {
     tail: Vec<u8>,
 }
 
-pub struct ShardFile {
+pub struct SequenceFile {
     file: File,
     /// The offset of the next extent.
     end: u64,
@@ -32,21 +29,15 @@ pub struct ShardFile {
     buffer_bytes: usize,
 }
 
-impl ShardFile {
-    pub fn new(file: File, maxmemory: Option<u64>) -> Self {
-        let share = maxmemory.unwrap_or(u64::MAX) / TAILS_PART / SHARD_COUNT as u64;
-        let tail_bytes = 1 << share.clamp(TAIL_BYTES_MIN as u64, TAIL_BYTES_MAX as u64).ilog2();
-        let sequences = Shard::all().map(|_| Sequence::default()).collect();
-        Self { file, end: 0, sequences, tail_bytes, buffer_bytes: 0 }
+impl SequenceFile {
+    /// The buffers of this many sequences take at most `buffer_bytes`. Any further sequence can be used too.
+    pub fn new(file: File, count: usize, buffer_bytes: usize) -> Self {
+        let tail_bytes = 1 << (buffer_bytes / count).clamp(TAIL_BYTES_MIN, TAIL_BYTES_MAX).ilog2();
+        Self { file, end: 0, sequences: Vec::new(), tail_bytes, buffer_bytes: 0 }
     }
 
-    pub fn is_empty(&self, shard: Shard) -> bool {
-        self.len(shard) == 0
-    }
-
-    pub fn len(&self, shard: Shard) -> usize {
-        let sequence = &self.sequences[shard.index()];
-        sequence.written + sequence.tail.len()
+    pub fn len(&self, index: usize) -> usize {
+        self.sequences.get(index).map_or(0, |it| it.written + it.tail.len())
     }
 
     /// The memory that it uses.
@@ -55,12 +46,15 @@ impl ShardFile {
     }
 
     #[inline]
-    pub fn append(&mut self, shard: Shard, mut bytes: &[u8]) -> io::Result<()> {
-        let capacity = self.sequences[shard.index()].tail.capacity();
-        if self.sequences[shard.index()].tail.len() + bytes.len() >= self.tail_bytes {
-            bytes = self.spill(shard, bytes)?;
+    pub fn append(&mut self, index: usize, mut bytes: &[u8]) -> io::Result<()> {
+        if index >= self.sequences.len() {
+            self.sequences.resize_with(index + 1, Sequence::default);
         }
-        let tail = &mut self.sequences[shard.index()].tail;
+        let capacity = self.sequences[index].tail.capacity();
+        if self.sequences[index].tail.len() + bytes.len() >= self.tail_bytes {
+            bytes = self.spill(index, bytes)?;
+        }
+        let tail = &mut self.sequences[index].tail;
         tail.reserve_exact((tail.len() + bytes.len()).next_power_of_two() - tail.len());
         tail.extend_from_slice(bytes);
         self.buffer_bytes += tail.capacity() - capacity;
@@ -68,21 +62,21 @@ impl ShardFile {
     }
 
     /// Writes the tail and these bytes as far as they fill whole buffers, and returns the rest.
-    fn spill<'a>(&mut self, shard: Shard, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
-        let mut tail = std::mem::take(&mut self.sequences[shard.index()].tail);
+    fn spill<'a>(&mut self, index: usize, bytes: &'a [u8]) -> io::Result<&'a [u8]> {
+        let mut tail = std::mem::take(&mut self.sequences[index].tail);
         let (first, rest) = bytes.split_at(self.tail_bytes - tail.len());
         let (whole, rest) = rest.split_at(rest.len() - rest.len() % self.tail_bytes);
         tail.reserve_exact(first.len());
         tail.extend_from_slice(first);
-        self.write(shard, &tail)?;
-        self.write(shard, whole)?;
+        self.write(index, &tail)?;
+        self.write(index, whole)?;
         tail.clear();
-        self.sequences[shard.index()].tail = tail;
+        self.sequences[index].tail = tail;
         Ok(rest)
     }
 
-    fn write(&mut self, shard: Shard, mut bytes: &[u8]) -> io::Result<()> {
-        let sequence = &mut self.sequences[shard.index()];
+    fn write(&mut self, index: usize, mut bytes: &[u8]) -> io::Result<()> {
+        let sequence = &mut self.sequences[index];
         while !bytes.is_empty() {
             if sequence.written.is_multiple_of(EXTENT_BYTES) {
                 sequence.extents.push(self.end);
@@ -96,9 +90,17 @@ impl ShardFile {
         Ok(())
     }
 
-    pub fn reader(&self, shard: Shard) -> impl Read {
-        let sequence = &self.sequences[shard.index()];
-        Extents { file: &self.file, sequence, position: 0 }.chain(&sequence.tail[..])
+    /// Writes the buffer of a sequence, and frees it.
+    pub fn flush(&mut self, index: usize) -> io::Result<()> {
+        let Some(sequence) = self.sequences.get_mut(index) else { return Ok(()) };
+        let tail = std::mem::take(&mut sequence.tail);
+        self.buffer_bytes -= tail.capacity();
+        self.write(index, &tail)
+    }
+
+    /// Reads a sequence that has bytes and has been flushed.
+    pub fn reader(&self, index: usize, position: usize) -> impl Read {
+        Extents { file: &self.file, sequence: &self.sequences[index], position }
     }
 }
 
@@ -135,28 +137,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_get_their_bytes_back_and_memory_stays_bounded() {
-        check(None, TAIL_BYTES_MAX);
-        check(Some(400 << 20), 2 << 10);
-        check(Some(1), TAIL_BYTES_MIN);
+    fn sequences_get_their_bytes_back_and_memory_stays_bounded() {
+        check(usize::MAX, TAIL_BYTES_MAX);
+        check(7000, 2 << 10);
+        check(1, TAIL_BYTES_MIN);
     }
 
-    fn check(maxmemory: Option<u64>, tail_bytes: usize) {
-        let mut file = ShardFile::new(tempfile::tempfile().unwrap(), maxmemory);
+    fn check(buffer_bytes: usize, tail_bytes: usize) {
+        let mut file = SequenceFile::new(tempfile::tempfile().unwrap(), 3, buffer_bytes);
         let (mut random, mut expected) = (fastrand::Rng::with_seed(1), vec![Vec::new(); 3]);
-        for _ in 0..400 {
-            let (shard, bits) = (Shard::new(random.u16(..3)).unwrap(), random.u32(..20));
+        for round in 0..400 {
+            let (index, bits) = (random.usize(..3), random.u32(..20));
             let mut bytes = vec![0; random.usize(..1 << bits)];
             random.fill(&mut bytes);
-            file.append(shard, &bytes).unwrap();
-            expected[shard.index()].extend(bytes);
+            file.append(index, &bytes).unwrap();
+            expected[index].extend(bytes);
+            if round == 100 {
+                file.flush(index).unwrap();
+            }
         }
         let extents: usize = file.sequences.iter().map(|it| size_of_val(&it.extents[..])).sum();
         assert_eq!(file.bytes(), 3 * tail_bytes + extents);
-        for (shard, expected) in Shard::all().zip(expected) {
+        for (index, expected) in expected.iter().enumerate() {
             let mut bytes = Vec::new();
-            file.reader(shard).read_to_end(&mut bytes).unwrap();
-            assert!(bytes == expected);
+            file.flush(index).unwrap();
+            file.reader(index, 5).read_to_end(&mut bytes).unwrap();
+            assert!(bytes == expected[5..]);
         }
+        assert_eq!(file.buffer_bytes, 0);
     }
 }

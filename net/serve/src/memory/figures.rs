@@ -1,15 +1,20 @@
 //! This module computes the memory figures of the process from the lanes' reports, the allocator's statistics and the
 //! kernel's.
 
+use std::sync::atomic::Ordering;
+
 use ringlane_settings::LiveSettings;
 
+use crate::memory::breakdown::{self, Totals};
+use crate::memory::controller;
 use crate::message::shared::Shared;
+use crate::metrics::consumers::{Breakdown, Consumer};
 use crate::metrics::process::{self, AllocatorUsage, Resident};
 use crate::metrics::report::LaneReport;
 
 /// The memory of the process as commands show it, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct Figures {
     /// Bytes in use: entries and tables in the stores, and everything else that the allocator has
     /// handed out.
     pub used: usize,
@@ -26,14 +31,29 @@ pub struct Account {
     pub allocator: AllocatorUsage,
     /// `maxmemory`, 0 without one.
     pub limit: u64,
+    pub breakdown: Breakdown,
 }
 
-impl Account {
+impl Figures {
     pub fn new(shared: &Shared, live: &LiveSettings, reports: &[LaneReport]) -> Self {
         let allocator = process::allocator().map(|allocator| (allocator.usage)());
         let limit = live.maxmemory.unwrap_or(0);
         let startup = shared.startup_bytes();
-        Self { startup, ..Self::of(reports, allocator, Resident::read(), limit) }
+        let figures = Self::of(reports, allocator, Resident::read(), limit);
+        let totals = Totals {
+            resident: figures.resident.now,
+            files: controller::file_bytes().unwrap_or(0),
+            used: figures.used.saturating_sub(breakdown::unused_slot_bytes(reports)),
+            unused: figures.allocator.resident.saturating_sub(figures.allocator.allocated),
+            in_replies: shared
+                .lines
+                .iter()
+                .map(|line| line.clients.load(Ordering::Relaxed))
+                .sum::<usize>()
+                .saturating_sub(figures.clients),
+        };
+        let breakdown = breakdown::complete(breakdown::reported(shared, reports), totals);
+        Self { startup, breakdown, ..figures }
     }
 
     fn of(
@@ -42,22 +62,22 @@ impl Account {
         resident: Resident,
         limit: u64,
     ) -> Self {
-        let mut account = Self { resident, limit, ..Self::default() };
+        let mut figures = Self { resident, limit, ..Self::default() };
         let mut slabs = 0;
         let mut stores = 0;
         for report in reports {
             let memory = &report.memory;
             slabs += memory.slab_live;
             stores += memory.total() + memory.slab_live - memory.slab_resident;
-            account.tables += memory.tables + memory.ghosts + memory.wheel + memory.fixed;
-            account.dataset += memory.slab_live.saturating_sub(memory.tables) + memory.blobs;
-            account.clients += report.client_bytes as usize;
-            account.keys += report.keys();
+            figures.tables += memory.tables + memory.ghosts + memory.wheel + memory.fixed;
+            figures.dataset += memory.slab_live.saturating_sub(memory.tables) + memory.blobs;
+            figures.clients += report.breakdown[Consumer::Clients];
+            figures.keys += report.keys();
         }
         // The stores map their slabs themselves; all else comes from the allocator.
-        account.used = allocator.map_or(stores, |usage| slabs + usage.allocated);
-        account.allocator = allocator.unwrap_or_default();
-        account
+        figures.used = allocator.map_or(stores, |usage| slabs + usage.allocated);
+        figures.allocator = allocator.unwrap_or_default();
+        figures
     }
 
     /// Used bytes other than keys and values.
@@ -93,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn account() -> Account {
+    fn figures() -> Figures {
         let memory = Memory {
             slab_resident: 1000,
             slab_ahead: 100,
@@ -107,20 +127,20 @@ mod tests {
         let reports = [LaneReport { memory, ..LaneReport::default() }];
         let usage = AllocatorUsage { allocated: 500, active: 600, resident: 700, free: 50 };
         let resident = Resident { now: 3000, peak: 4000 };
-        assert_eq!(Account::of(&reports, None, resident, 0).used, memory.total() - 200);
-        Account::of(&reports, Some(usage), resident, 0)
+        assert_eq!(Figures::of(&reports, None, resident, 0).used, memory.total() - 200);
+        Figures::of(&reports, Some(usage), resident, 0)
     }
 
     #[test]
     fn nothing_is_counted_twice() {
-        let account = account();
-        assert_eq!(account.used, 800 + 500);
-        assert_eq!(account.dataset, 800 - 100 + 300);
-        assert_eq!(account.tables, 160);
-        assert_eq!(account.overhead(), 300);
-        let grown = Account { startup: 100, ..account };
+        let figures = figures();
+        assert_eq!(figures.used, 800 + 500);
+        assert_eq!(figures.dataset, 800 - 100 + 300);
+        assert_eq!(figures.tables, 160);
+        assert_eq!(figures.overhead(), 300);
+        let grown = Figures { startup: 100, ..figures };
         assert!((grown.dataset_percentage() - 100.0 * 1000.0 / 1200.0).abs() < 1e-9);
-        assert_eq!(account.peak(), 4000);
-        assert!((account.fragmentation() - 3000.0 / 1300.0).abs() < 1e-9);
+        assert_eq!(figures.peak(), 4000);
+        assert!((figures.fragmentation() - 3000.0 / 1300.0).abs() < 1e-9);
     }
 }

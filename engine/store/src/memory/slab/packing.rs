@@ -1,0 +1,189 @@
+//! This module squeezes the free cells out of a class's pages. Entries move from the end of the emptiest page into
+//! holes, and that page's unused end goes back to the system. Tables can only be moved by their owners, so for them
+//! the module only chooses the pages to be emptied.
+
+use super::{
+    CellPlace, Handle, LeavingPage, Metadata, NONE_CELL, NONE_PAGE, PageState, Slab, UNIT,
+};
+use crate::memory::arena::system_page_bytes;
+use crate::memory::classes::{Class, PAGE_BYTES};
+
+/// The pages of a class among which `pack` looks for the emptiest.
+const CANDIDATES_MAX: usize = 64;
+
+/// The pages of tables that one call of `choose_leaving_tables` looks at in each class.
+const TABLE_PAGES_MAX: usize = 1024;
+
+/// Tables are moved if their class has this many free bytes.
+const TABLE_FREE_BYTES_MIN: usize = 16 << 10;
+
+/// An entry that has been copied to another cell. Its handle still has to follow.
+#[derive(Clone, Copy)]
+pub struct Move {
+    pub from: CellPlace,
+    pub to: CellPlace,
+}
+
+impl Move {
+    /// To fill arrays with.
+    pub const NONE: Self = Self { from: CellPlace::NONE, to: CellPlace::NONE };
+
+    /// Points the entry's handle at its new cell.
+    pub fn apply(self, handle: &mut Handle) {
+        assert!(handle.is_at(self.from), "the handle is that of the entry");
+        *handle = Handle::new(self.to.0);
+    }
+}
+
+/// A set of the cells of one page.
+pub(super) struct Cells([u64; PAGE_BYTES / 16 / 64]);
+
+impl Cells {
+    pub(super) fn has(&self, cell: usize) -> bool {
+        self.0[cell / 64] >> (cell % 64) & 1 == 1
+    }
+
+    fn flip(&mut self, cell: usize) {
+        self.0[cell / 64] ^= 1 << (cell % 64);
+    }
+}
+
+impl Slab {
+    /// The bytes of the free cells of a class that are backed by memory.
+    pub fn free_bytes_of(&self, class: Class) -> usize {
+        self.metadata.borrow().classes[class.index()].free_cells * class.bytes()
+    }
+
+    /// Moves up to `moves.len()` entries off the end of an almost empty page of the class, and gives that page's unused
+    /// end back. Returns the number of moves. Without any, the class has no holes left.
+    ///
+    /// # Safety
+    /// The caller applies each move before the entry's handle is used. `moves` is empty for a class of tables.
+    pub unsafe fn pack(&self, class: Class, moves: &mut [Move]) -> usize {
+        let mut metadata = self.metadata.borrow_mut();
+        let candidates = metadata.partial_pages(class).take(CANDIDATES_MAX);
+        let Some(number) = candidates.min_by_key(|page| metadata.pages[*page as usize].used) else {
+            return 0;
+        };
+        let offset_of = |cell: usize| number as usize * PAGE_BYTES + cell * class.bytes();
+        let place_of = |offset: usize| CellPlace((offset / UNIT) as u64);
+        let mut free = self.freed_cells(&metadata, number);
+        let mut end = usize::from(metadata.pages[number as usize].fresh);
+        let (mut other, mut hole, mut count) = (metadata.classes[class.index()].partial, 0, 0);
+        loop {
+            end = (0..end).rfind(|cell| !free.has(*cell)).map_or(0, |last| last + 1);
+            if end == 0 || count == moves.len() {
+                break;
+            }
+            let to = if let Some(offset) = metadata.cell_beside(self, number, &mut other) {
+                offset
+            } else {
+                let Some(found) = (hole..end).find(|cell| free.has(*cell)) else { break };
+                hole = found;
+                free.flip(hole);
+                offset_of(hole)
+            };
+            end -= 1;
+            // SAFETY: both cells are in the arena and of this class. The first is live, and the second was free.
+            unsafe {
+                let base = self.base.get();
+                base.add(to).copy_from_nonoverlapping(base.add(offset_of(end)), class.bytes());
+            }
+            moves[count] = Move { from: place_of(offset_of(end)), to: place_of(to) };
+            count += 1;
+        }
+        metadata.shorten(self, number, end, &free);
+        count
+    }
+
+    /// Chooses pages of tables whose tables fit elsewhere. They give no cells until they are empty or
+    /// `keep_tables` is called.
+    pub fn choose_leaving_tables(&self) -> Vec<LeavingPage> {
+        let mut metadata = self.metadata.borrow_mut();
+        let mut leaving = Vec::new();
+        for class in Class::all().filter(|class| !class.holds_entries()) {
+            // Emptying a page takes its free cells away, and fills as many others as it has tables.
+            let mut holes = metadata.classes[class.index()].free_cells;
+            let mut pages: Vec<u32> = metadata.partial_pages(class).take(TABLE_PAGES_MAX).collect();
+            pages.sort_unstable_by_key(|page| metadata.pages[*page as usize].used);
+            for number in pages {
+                if holes * class.bytes() < TABLE_FREE_BYTES_MIN {
+                    break;
+                }
+                holes = holes.saturating_sub(metadata.pages[number as usize].backed_cells.into());
+                leaving.push(metadata.leave(number));
+            }
+        }
+        leaving
+    }
+
+    /// Whether the address lies in a page that is being emptied.
+    pub fn is_leaving(&self, address: *const u8) -> bool {
+        let number = address.addr().wrapping_sub(self.base.get().addr()) / PAGE_BYTES;
+        self.metadata.borrow().pages.get(number).is_some_and(|it| it.state == PageState::Leaving)
+    }
+
+    /// Lets the pages of `choose_leaving_tables` that have not become empty give cells again.
+    pub fn keep_tables(&self, pages: &[LeavingPage]) {
+        for page in pages {
+            // One that became empty may hold entries by now, and be leaving for their sake.
+            if !self.metadata.borrow().pages[page.0 as usize].class.holds_entries() {
+                self.stay(*page);
+            }
+        }
+    }
+
+    /// The cells of a page that were used and are free again.
+    pub(super) fn freed_cells(&self, metadata: &Metadata, number: u32) -> Cells {
+        let page = &metadata.pages[number as usize];
+        let (mut free, mut cell) = (Cells([0; _]), page.free);
+        while cell != NONE_CELL {
+            free.flip(cell.into());
+            cell = self.next_free(number, page.class, cell);
+        }
+        free
+    }
+}
+
+impl Metadata {
+    fn partial_pages(&self, class: Class) -> impl Iterator<Item = u32> {
+        let listed = |number: u32| Some(number).filter(|number| *number != NONE_PAGE);
+        let first = listed(self.classes[class.index()].partial);
+        std::iter::successors(first, move |number| listed(self.pages[*number as usize].next))
+    }
+
+    /// Takes a backed cell for an entry of page `number` from another page of its class, beginning the search at
+    /// `other`. The entry then no longer counts for its own page.
+    fn cell_beside(&mut self, slab: &Slab, number: u32, other: &mut u32) -> Option<usize> {
+        while *other == number || !self.pages.get(*other as usize)?.has_backed_cell() {
+            *other = self.pages[*other as usize].next;
+        }
+        let class = self.pages[number as usize].class;
+        // A page that becomes full keeps its link to the next.
+        let offset = self.cell_of(slab, *other, class);
+        self.pages[number as usize].used -= 1;
+        self.live_bytes -= class.bytes();
+        self.cells_came(class, 1);
+        Some(offset)
+    }
+
+    /// Makes a page end before cell `end`. The cells before it that are in `free` are its holes.
+    #[allow(clippy::cast_ptr_alignment)] // Cells are 8-aligned.
+    fn shorten(&mut self, slab: &Slab, number: u32, end: usize, free: &Cells) {
+        let page = &mut self.pages[number as usize];
+        (page.fresh, page.free) = (end as u16, NONE_CELL);
+        for cell in (0..end).rev().filter(|cell| free.has(*cell)) {
+            let offset = number as usize * PAGE_BYTES + cell * page.class.bytes();
+            // SAFETY: the cell is free, and in a page that is in use.
+            unsafe { slab.base.get().add(offset).cast::<u16>().write(page.free) };
+            page.free = cell as u16;
+        }
+        let needed = (end * page.class.bytes()).next_multiple_of(system_page_bytes());
+        if end == 0 {
+            self.close_page(number);
+        } else if needed < page.backed_bytes() {
+            slab.arena.get().expect("a page is of the arena").give_back_end(number, needed);
+            self.set_backed(number, needed);
+        }
+    }
+}

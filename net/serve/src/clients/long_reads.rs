@@ -1,0 +1,73 @@
+//! This file paces a connection's reads of whole collections and ranges, such as HGETALL. A few bytes ask for a reply of
+//! any length, and once such a request has left for another lane or a helper, its reply comes whether or not the client
+//! reads. So they leave in rounds, which grow while the replies are short.
+
+use ringlane_command::{Access, CommandSpec, Flags, Run};
+
+/// A round has at most this many reads, and at most this many bytes at the length of the longest recent reply.
+const ROUND_READS_MAX: u8 = 64;
+const ROUND_BYTES_MAX: u32 = 2 << 20;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LongReads {
+    /// The reads of the present round, and how many of them may still leave.
+    round: u8,
+    left: u8,
+    /// The longest reply since the round began.
+    reply_bytes: u32,
+    /// The place of the read that has completed the round.
+    last_place: Option<u32>,
+}
+
+impl LongReads {
+    /// Whether a command's reply may be much longer than any one value.
+    #[inline]
+    pub fn includes(spec: &CommandSpec) -> bool {
+        let others = Flags::FAST | Flags::BLOCKING | Flags::AWAITS_FILL | Flags::LONG_POLL;
+        !spec.flags.intersects(others)
+            && spec.access == Access::Read
+            && matches!(spec.run, Run::Store(_))
+    }
+
+    /// Notes a read whose reply will come later, in this place.
+    pub fn note_sent(&mut self, place: u32) {
+        if self.left == 0 {
+            let fitting = ROUND_BYTES_MAX / std::mem::take(&mut self.reply_bytes).max(1);
+            let doubled = (2 * self.round.max(1)).min(ROUND_READS_MAX);
+            self.round = fitting.clamp(1, doubled.into()) as u8;
+            self.left = self.round;
+        }
+        self.left -= 1;
+        self.last_place = (self.left == 0).then_some(place);
+    }
+
+    #[inline]
+    pub fn note_reply(&mut self, bytes: usize) {
+        self.reply_bytes = self.reply_bytes.max(u32::try_from(bytes).unwrap_or(u32::MAX));
+    }
+
+    /// The place whose reply the connection's next command waits for, unless that has come.
+    #[inline]
+    pub fn last_place(self) -> Option<u32> {
+        self.last_place
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_double_while_replies_are_short() {
+        let mut reads = LongReads::default();
+        let rounds = [0, 0, 0, 0, 0, 0, 100 << 10, 1 << 20, 9 << 20, 0, 0].map(|bytes| {
+            let round = (1..100).find(|place| {
+                reads.note_sent(*place);
+                reads.last_place().is_some()
+            });
+            reads.note_reply(bytes);
+            round.unwrap()
+        });
+        assert_eq!(rounds, [2, 4, 8, 16, 32, 64, 64, 20, 2, 1, 2]);
+    }
+}

@@ -1,0 +1,102 @@
+//! This file makes a lane with little traffic give back the memory that it keeps for speed: its buffers, its scratch
+//! store, its scripts' garbage, the unused part of its stack and its cache of the allocator. A busy lane only
+//! fits its receive buffers to `maxmemory`.
+
+use std::mem::MaybeUninit;
+
+use ringlane_base::Millis;
+
+use super::Lane;
+use crate::metrics::process::allocator;
+
+/// A lane has little traffic if it takes fewer turns than this in a period.
+const PERIOD_MS: u64 = 2000;
+const QUIET_TURNS_MAX: u64 = 512;
+
+/// The stack below the current frame that stays, for the calls that give the rest back.
+const STACK_KEPT_BYTES: usize = 8 << 10;
+
+/// What a quiet lane does, each in a slice of its own. The allocator comes last, because the others free memory.
+const STEPS: [fn(&mut Lane); 6] = [
+    |lane| lane.ring.return_buffers(),
+    |lane| lane.state.outbox.empty_pools(),
+    |lane| lane.state.store.return_buffers(),
+    |lane| lane.state.coordinators.return_memory(),
+    |lane| lane.state.scripts.return_memory(),
+    |_| return_thread_memory(),
+];
+
+#[derive(Default)]
+pub(super) struct SpareMemory {
+    /// When the present period began by the steady clock, and the lane's turns until then.
+    began: Millis,
+    turns: u64,
+    steps_left: usize,
+}
+
+impl SpareMemory {
+    /// The position in `STEPS` of the step that is due, if any.
+    fn next_step(&mut self, now: Millis, turns: u64) -> Option<usize> {
+        if now.since(self.began) >= PERIOD_MS {
+            let is_quiet = turns.wrapping_sub(self.turns) < QUIET_TURNS_MAX;
+            *self = Self { began: now, turns, steps_left: if is_quiet { STEPS.len() } else { 0 } };
+        }
+        self.steps_left = self.steps_left.checked_sub(1)?;
+        Some(STEPS.len() - 1 - self.steps_left)
+    }
+}
+
+impl Lane {
+    /// Does one step, and returns whether another may follow.
+    pub(super) fn return_spare_memory(&mut self) -> bool {
+        let state = &self.state;
+        self.ring.fit_buffers(state.live.maxmemory, state.shared.lanes());
+        let step = self.spare_memory.next_step(state.store.now().steady, state.stats.turns);
+        step.inspect(|step| STEPS[*step](self)).is_some()
+    }
+}
+
+fn return_thread_memory() {
+    if let Some(allocator) = allocator() {
+        (allocator.flush_thread_cache)();
+    }
+    let Some(stack) = own_stack() else { return };
+    let here = std::ptr::from_ref(&stack).addr();
+    let page_bytes = rustix::param::page_size();
+    let (start, end) = (stack.start.next_multiple_of(page_bytes), here - STACK_KEPT_BYTES);
+    if stack.contains(&here) && start < end {
+        let bytes = (end - start) / page_bytes * page_bytes;
+        // SAFETY: no frame lies in that part of this thread's stack. A failure leaves it resident.
+        unsafe { libc::madvise(start as *mut libc::c_void, bytes, libc::MADV_DONTNEED) };
+    }
+}
+
+/// The addresses of the calling thread's stack.
+fn own_stack() -> Option<std::ops::Range<usize>> {
+    let (mut attributes, mut start, mut bytes) = (MaybeUninit::uninit(), std::ptr::null_mut(), 0);
+    // SAFETY: the attributes are read and destroyed only after they have been filled in.
+    unsafe {
+        if libc::pthread_getattr_np(libc::pthread_self(), attributes.as_mut_ptr()) != 0 {
+            return None;
+        }
+        libc::pthread_attr_getstack(attributes.as_ptr(), &raw mut start, &raw mut bytes);
+        libc::pthread_attr_destroy(attributes.as_mut_ptr());
+    }
+    Some(start.addr()..start.addr() + bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_period_with_few_turns_is_followed_by_the_steps() {
+        let mut spare = SpareMemory::default();
+        let mut steps = |now_ms, turns| -> Vec<usize> {
+            std::iter::from_fn(|| spare.next_step(Millis(now_ms), turns)).collect()
+        };
+        assert_eq!(steps(PERIOD_MS, QUIET_TURNS_MAX), [0; 0]);
+        assert_eq!(steps(2 * PERIOD_MS - 1, QUIET_TURNS_MAX), [0; 0]);
+        assert_eq!(steps(2 * PERIOD_MS, QUIET_TURNS_MAX + 10), [0, 1, 2, 3, 4, 5]);
+    }
+}

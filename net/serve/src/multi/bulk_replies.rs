@@ -1,0 +1,59 @@
+//! This file sends the long reply of a bulk command in pieces, as fast as the client reads them. The command pauses
+//! after each piece.
+
+use crate::clients::connection::Phase;
+use crate::clients::replies::SendState;
+use crate::io::reply_buffer::ReplyBuffer;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::threshold::Threshold;
+
+/// The length of a piece.
+const PIECE_BYTES_MIN: Threshold = Threshold::new(256 << 10, 20);
+/// A reply of plain values is sent whole, unless it has copied this many bytes.
+const WHOLE_BYTES_MAX: usize = 8 << 20;
+
+/// Whether the reply so far should be sent. Once a reply is sent in pieces, an error can no longer replace it, so that
+/// begins late unless `is_eager`.
+pub(super) fn has_piece(reply: &ReplyBuffer, is_eager: bool) -> bool {
+    if is_eager {
+        reply.len() >= PIECE_BYTES_MIN.get()
+    } else {
+        reply.len() - reply.blob_bytes() >= WHOLE_BYTES_MAX
+    }
+}
+
+#[inline]
+pub fn can_resume(state: &LaneState) -> bool {
+    state.bulk_commands.paused().any(|id| !has_full_socket(state, id))
+}
+
+/// Whether a connection's output waits for an event that will wake the lane. A send that succeeds at once is none.
+fn has_full_socket(state: &LaneState, id: ConnectionId) -> bool {
+    state.connections.at(id.index as usize).is_some_and(|it| {
+        it.id == id
+            && it.phase == Phase::Open
+            && it.waits_for_its_reader()
+            && it.pending_send.send_state != SendState::Tried
+    })
+}
+
+/// Lets the commands go on whose clients have read.
+#[inline]
+pub fn resume(state: &mut LaneState) {
+    if state.bulk_commands.paused().next().is_none() {
+        return;
+    }
+    if state.stream.is_draining() {
+        // A handover must not wait for a client that does not read.
+        for id in state.bulk_commands.paused().collect::<Vec<_>>() {
+            state.close(id);
+        }
+    }
+    state.bulk_commands.resume(|id| {
+        state
+            .connections
+            .get(id)
+            .is_none_or(|it| it.phase != Phase::Open || !it.waits_for_its_reader())
+    });
+}

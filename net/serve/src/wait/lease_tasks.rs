@@ -1,0 +1,87 @@
+//! This module queues what a lane has to do for the leases of plain GET. `leases` does it after the commands of the turn.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+use ringlane_base::{ClientId, LaneId};
+use ringlane_store::{ClassUses, Stamp, Store};
+
+use crate::caching::policy::may_take_lease;
+use crate::io::ring::ConnectionId;
+use crate::message::lane_message::LaneMessage;
+use crate::message::outbox::Outbox;
+use crate::message::parcel::Parcel;
+use crate::message::waits::{LeaseId, LeaseNews, LeaseNote, Number};
+
+pub enum LeaseTask {
+    /// A note of the lane to itself.
+    Note(LeaseNote),
+    /// A command has queued behind a GET that waits for this connection's own lease.
+    Review(ConnectionId),
+    /// These clients have left, so their leases up to this token end.
+    Release(RangeInclusive<ClientId>, Stamp),
+}
+
+/// Each task stands for a command or a closed connection, and takes less time than that did.
+#[derive(Default)]
+pub struct LeaseTasks(VecDeque<LeaseTask>);
+
+impl LeaseTasks {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn push(&mut self, task: LeaseTask) {
+        self.0.push_back(task);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<LeaseTask> {
+        self.0.pop_front()
+    }
+
+    /// Sends a note from this lane to any lane.
+    pub(super) fn send(
+        &mut self,
+        (me, to): (LaneId, LaneId),
+        note: LeaseNote,
+        outbox: &mut Outbox,
+    ) {
+        if to == me {
+            self.push(LeaseTask::Note(note));
+        } else {
+            outbox.post(to, LaneMessage::Lease(Box::new(note)));
+        }
+    }
+}
+
+/// All connections of a lane.
+pub fn clients_of(lane: LaneId) -> RangeInclusive<ClientId> {
+    ClientId { lane, number: 0 }..=ClientId { lane, number: u16::MAX - 1 }
+}
+
+/// What the lane `from` must learn about its request, which has been answered or `waits` under this number.
+pub(super) fn lease_news(
+    store: &Store,
+    (from, parcel): (LaneId, &Parcel),
+    waits: Option<Number>,
+) -> Option<LeaseNote> {
+    let (request, client) = (&parcel.requests[0], parcel.requests[0].client_at(from));
+    if !(store.classes().uses(ClassUses::LEASES)
+        && may_take_lease(request.spec)
+        && client.is_known())
+    {
+        return None;
+    }
+    let key = store.key(request.database, parcel.argument(request, 0));
+    let (holder, Stamp(token), end) = store.plain_lease(&key)?;
+    let lease = LeaseId { token, slot: key.slot.number() };
+    let news = match waits {
+        Some(number) => LeaseNews::Awaited { lease, number, is_own: holder == client },
+        None if holder == client => {
+            LeaseNews::Held { lease, left_ms: end.since(store.now().steady) }
+        }
+        None => return None,
+    };
+    Some(LeaseNote::News(request.return_to, news))
+}

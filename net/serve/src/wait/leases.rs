@@ -1,0 +1,140 @@
+//! This module connects the leases of plain GET to their connections, which may be on another lane or node than their keys.
+//! The lane of the key reports each lease that a GET takes or waits for. The lane of the connection orders the end of a wait
+//! (`held_leases`), or of the leases when the connection closes.
+
+use ringlane_base::{ClientId, LaneId};
+use ringlane_store::{LEASE_MS_MAX, Stamp};
+
+use crate::caching::policy::may_take_lease;
+use crate::clients::connection::Phase;
+use crate::io::clock;
+use crate::io::ring::ConnectionId;
+use crate::lane::state::LaneState;
+use crate::message::parcel::{ReturnTo, client_tag};
+use crate::message::waits::{LeaseNews, LeaseNote, LeaseOrder, Number, Unblock};
+use crate::wait::held_leases::WaitingGet;
+use crate::wait::lease_tasks::LeaseTask;
+use crate::wait::queues::{Runner, Times};
+
+pub const LEASES_SLICE_US: u64 = 50;
+
+#[inline]
+pub fn is_due(state: &LaneState) -> bool {
+    !state.blocked.lease_tasks.is_empty() || state.store.has_ended_absences()
+}
+
+#[inline(never)]
+pub fn work(state: &mut LaneState) {
+    for key in state.store.take_ended_absences() {
+        // A write has been reported already.
+        if !state.store.exists(&key.as_key()) {
+            state.key_watchers.change_for_trackers(key);
+        }
+    }
+    state.hand_out_changes();
+    let begun = clock::ticks();
+    while clock::ticks().wrapping_sub(begun) <= LEASES_SLICE_US * state.ticks_per_us
+        && let Some(task) = state.blocked.lease_tasks.pop()
+    {
+        match task {
+            LeaseTask::Note(note) => on_note(state, state.lane, note),
+            LeaseTask::Review(id) => {
+                let followed = state.connections.get(id).map(|it| it.leases.take_followed());
+                stop_waits(state, followed.unwrap_or_default());
+            }
+            LeaseTask::Release(clients, newest) => {
+                if state.store.end_lease_of(&clients, newest) {
+                    state.blocked.lease_tasks.push(LeaseTask::Release(clients, newest));
+                }
+            }
+        }
+    }
+}
+
+/// Ends the leases of a connection that will run no more commands.
+pub fn release(state: &mut LaneState, id: ConnectionId) {
+    let Some(connection) = state.connections.get(id) else { return };
+    for lane in connection.leases.take_lanes(state.store.now().steady) {
+        order(state, lane, LeaseOrder::Release { client: client_tag(id) });
+    }
+}
+
+pub fn on_note(state: &mut LaneState, from: LaneId, note: LeaseNote) {
+    let client_id = |number| ClientId { lane: from, number };
+    match note {
+        LeaseNote::News(ReturnTo::Place { connection, sequence }, news) => {
+            on_news(state, from, (connection, sequence), news);
+        }
+        // A GET is never a part of another command.
+        LeaseNote::News(ReturnTo::Part { .. } | ReturnTo::Slice { .. }, _) => {}
+        LeaseNote::Order(LeaseOrder::StopWaiting(number)) => end_wait(state, from, number),
+        LeaseNote::Order(LeaseOrder::Release { client }) => {
+            let task =
+                LeaseTask::Release(client_id(client)..=client_id(client), state.store.clock());
+            state.blocked.lease_tasks.push(task);
+        }
+        LeaseNote::Order(LeaseOrder::Disown { client, token }) => {
+            state.store.disown_lease(client_id(client), Stamp(token));
+        }
+    }
+}
+
+fn on_news(state: &mut LaneState, from: LaneId, (id, place): (ConnectionId, u32), news: LeaseNews) {
+    let client = client_tag(id);
+    let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open) else {
+        return match news {
+            LeaseNews::Held { .. } => order(state, from, LeaseOrder::Release { client }),
+            LeaseNews::Awaited { .. } => {}
+        };
+    };
+    let (is_proxy, bytes_in) =
+        (connection.session.speaks_for.is_some(), connection.session.bytes_in);
+    connection.leases.forget_answered(|place| connection.replies.is_owed(place));
+    match news {
+        LeaseNews::Held { lease, .. } if is_proxy => {
+            order(state, from, LeaseOrder::Disown { client, token: lease.token });
+        }
+        LeaseNews::Held { lease, left_ms } => {
+            let until = state.store.now().steady.plus(left_ms.min(LEASE_MS_MAX));
+            let stopped = connection.leases.note_held((from, until), lease, bytes_in);
+            stop_waits(state, stopped);
+        }
+        LeaseNews::Awaited { lease, number, is_own } => {
+            let (get, other) = ((place, (from, number)), (!is_own).then_some(lease));
+            if connection.replies.is_owed(place)
+                && !connection.leases.note_waiting(get, other, bytes_in)
+            {
+                order(state, from, LeaseOrder::StopWaiting(number));
+            }
+        }
+    }
+}
+
+fn stop_waits(state: &mut LaneState, gets: Vec<WaitingGet>) {
+    for (lane, number) in gets {
+        order(state, lane, LeaseOrder::StopWaiting(number));
+    }
+}
+
+fn order(state: &mut LaneState, to: LaneId, order: LeaseOrder) {
+    state.blocked.lease_tasks.send((state.lane, to), LeaseNote::Order(order), &mut state.outbox);
+}
+
+/// Answers a GET of the lane `from` as at its timeout, unless it has been answered meanwhile.
+fn end_wait(state: &mut LaneState, from: LaneId, number: Number) {
+    let is_held = state.is_held(number);
+    let Some(waiter) = state.blocked.waiters.get_mut(&number) else { return };
+    if !matches!(&waiter.runner, Runner::Here(lane, it) if *lane == from && may_take_lease(it.requests[0].spec))
+    {
+        return;
+    }
+    if is_held {
+        // Its timer makes the last attempt when the key can be read.
+        let now = Times { until: Some(state.store.now().steady), again: None };
+        let before = std::mem::replace(&mut waiter.times, now);
+        state.blocked.end_timer(before, number);
+        state.blocked.set_timer(now, number);
+    } else {
+        state.unblock(number, Unblock::Timeout);
+    }
+}
