@@ -49,6 +49,12 @@ install_debian_redis() {
     [ -e "$tools/debian/etc/redis/redis.conf" ] || unpack_debian redis-server redis-tools
 }
 
+# The HTML of Python's manual, which the tests of compression use as real web pages. python3-doc only names its package.
+install_pages() {
+    compgen -G "$tools/debian/usr/share/doc/python3.*/html/index.html" >/dev/null ||
+        unpack_debian "$(apt-cache depends python3-doc | sed -n 's/.*Depends: \(python3\..*-doc\)$/\1/p')"
+}
+
 # Prints the address from which this machine gets Debian's packages, or nothing on another system.
 debian_source() {
     local release

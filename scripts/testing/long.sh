@@ -98,11 +98,20 @@ stage_clients() {
 stage_restarts() {
     need ss:iproute2
     install_debian_redis
+    install_pages
     install_redis_py_suite && from_npm tests/clients/node || return 1
     TEST_KILLS=${TEST_KILLS:-200} with_python_clients tests/clients/python \
         test_journal.py test_cluster_recovery.py test_moving_in.py -k 'a_kill_under_load or cluster_recovery or moving_in' &&
         with_python_clients tests/clients/python -m long --ignore=test_{client_recovery,cluster_recovery,moving_in,scaling,zones,copies}.py \
-            --ignore-glob='test_regions*'
+            --ignore-glob='test_regions*' --ignore-glob='test_*memory*' --ignore=test_{pages,address_space}.py
+}
+
+# The long tests of maxmemory. They use the release build, because the code of the test build takes 6 MB more.
+stage_memory() {
+    install_pages
+    cargo build --release --locked -p ringlane || return 1
+    RINGLANE_BINARY=$target/release/ringlane with_python_clients tests/clients/python -m long \
+        test_{memory_limit,{lane,save,restart,buffer}_memory,pages,address_space}.py
 }
 
 # The long tests of zones, scaling and regions, with real processes.

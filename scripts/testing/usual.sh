@@ -92,8 +92,10 @@ stage_python() {
     need sidekiq:ruby-sidekiq ss:iproute2
     [ -x "$tools/debian/usr/sbin/nginx" ] || unpack_debian nginx
     install_debian_redis
+    install_pages
     # The tests of origins start a database of their own. Debian keeps its programs off the PATH.
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb:postgresql
+    [ -x /usr/sbin/pgbouncer ] || need pgbouncer:pgbouncer
     # One example in docs/clients.md is for Node, and so are two clients in test_secured_clients.py.
     from_npm tests/clients/node || return 1
     # Most of these tests wait for timers, so three files run at a time.
@@ -117,17 +119,40 @@ stage_browser() {
     with_node tests/clients/browser && tests/clients/browser/node_modules/.bin/tsc -p tests/clients/browser
 }
 
+# Builds the packages of clients/ into $target/libraries, and installs them for the tests in tests/libraries.
+install_libraries() {
+    local built=$target/libraries unpacked=tests/libraries/node_modules/ringlane pip=$tools/libraries/bin/pip requirements
+    mapfile -t requirements <tests/libraries/requirements.txt
+    from_pypi libraries "${requirements[@]}" && from_npm clients/typescript && from_npm tests/libraries &&
+        rm -rf "$built" "$unpacked" && mkdir -p "$built" "$unpacked" &&
+        "$pip" wheel --quiet --no-index --no-deps --no-build-isolation --wheel-dir "$built" ./clients/python &&
+        "$pip" install --quiet --no-index --no-deps --force-reinstall "$built"/*.whl &&
+        (cd clients/typescript && npm pack --loglevel=error --pack-destination "$built") &&
+        tar -xf "$built"/*.tgz --strip-components=1 -C "$unpacked"
+}
+
+# The client libraries, as users install them. Building the TypeScript package checks its types.
+stage_libraries() {
+    install_libraries || return 1
+    local code=0
+    "$tools/libraries/bin/mypy" --strict --cache-dir "$target/mypy-libraries" clients/python/src || code=1
+    with_node tests/libraries || code=1
+    with_pytest libraries tests/libraries/requirements.txt tests/libraries || code=1
+    return $code
+}
+
 # Lints shell, Python and JavaScript, and type-checks the Python that is not a test.
 stage_lint() {
     need shellcheck:shellcheck
     from_pypi lint ruff==0.17.7 mypy==2.5.0 && from_npm tests/clients/node || return 1
-    local python=(tests/clients/python tests/packages tests/upgrade packaging) bin=$tools/lint/bin
+    local python=(tests/clients/python tests/{libraries,packages,upgrade} clients/python packaging) bin=$tools/lint/bin
     shellcheck --external-sources --check-sourced --source-path=scripts --severity=warning \
         scripts/{chaos,cluster,package,release,run,soak,test} perf/{http,scaling} packaging/root packaging/debian/p* &&
         "$bin/ruff" check "${python[@]}" &&
         "$bin/ruff" format --check "${python[@]}" &&
         "$bin/mypy" --strict --cache-dir "$target/mypy" packaging &&
-        tests/clients/node/node_modules/.bin/oxlint --deny-warnings tests/clients/{node,browser} net/http/console
+        tests/clients/node/node_modules/.bin/oxlint --deny-warnings \
+            tests/clients/{node,browser} tests/libraries clients/typescript net/http/console
 }
 
 stage_redis_rs() {

@@ -1,0 +1,76 @@
+"""The options, results and errors of the package."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, NamedTuple, Protocol, TypedDict
+
+# Text such as "500ms", "30s", "10m", "2h" or "7d", a number of seconds, or a timedelta.
+Duration = str | float | timedelta
+
+
+class Serializer(Protocol):
+    """Turns values into bytes or text, and back. The modules `json` and `pickle` are serializers."""
+
+    def dumps(self, value: Any, /) -> bytes | str: ...
+    def loads(self, data: bytes, /) -> Any: ...
+
+
+class Settings(TypedDict, total=False):
+    """The options of a cache. README.md describes them."""
+
+    serializer: Serializer
+    prefix: str
+    lease: Duration
+    timeout: Duration
+    fallback: bool
+
+
+class Options(TypedDict, total=False):
+    """The options of a computed value. README.md describes them."""
+
+    ttl: Duration | None
+    stale: Duration | None
+    tags: Iterable[str] | Callable[[str], Iterable[str]]
+    lease: Duration | None
+
+
+class Versioned(NamedTuple):
+    """A value with its version. A missing key has the value None and the version 0."""
+
+    value: Any
+    version: int
+
+
+@dataclass(frozen=True)
+class RateLimit:
+    """The answer of a rate limit, which is true if the request is allowed. Times are in seconds."""
+
+    allowed: bool
+    remaining: int
+    # None if the request is allowed, or costs more than the bucket holds.
+    retry_after: int | None
+    reset_after: int
+
+    def __bool__(self) -> bool:
+        return self.allowed
+
+
+class Error(Exception):
+    """The base of this package's errors. A command that the server refuses raises redis-py's own error."""
+
+
+class Unavailable(Error):
+    """The cache did not confirm a command within `timeout`. The command may or may not have run."""
+
+
+class UnknownOutcome(Error):
+    """The reply to a versioned write was lost, and the key has changed, perhaps by that very write."""
+
+
+class LockBusy(Error):
+    """Another caller held the lock for the whole wait."""
+
+
+class LockLost(Error):
+    """The lock expired or was removed while it was in use, so another caller may have held it."""

@@ -1,0 +1,69 @@
+// Gives one interface to the clients of ioredis and node-redis. It imports neither, so an application needs only its own.
+import type { Client } from './types.js'
+
+type Bytes = string | Buffer
+
+export interface Adapter {
+  /** The client's `keyPrefix`. Neither library adds it to commands that it does not know. */
+  prefix: Buffer
+  /** Sends a command to the node of `key`, and returns a reply with Buffers. It calls `onSent` for each transmission. */
+  call: (words: Bytes[], key: Buffer | undefined, onSent: () => void) => Promise<unknown>
+}
+
+interface IoredisCommand {
+  promise: Promise<unknown>
+  getKeys: () => Buffer[]
+  toWritable: (socket: unknown) => Bytes
+}
+
+interface Ioredis {
+  options: { keyPrefix?: Bytes }
+  callBuffer: (this: unknown, ...words: Bytes[]) => Promise<unknown>
+  sendCommand: (command: IoredisCommand) => unknown
+}
+
+interface NodeRedis {
+  _keyPrefix?: Bytes
+  _execute: (isReadonly: boolean, run: (client: NodeRedis) => Promise<unknown>) => Promise<unknown>
+  sendCommand: (...args: unknown[]) => Promise<unknown>
+}
+
+// The types of RESP are numbered by their first characters.
+const RAW = { typeMapping: { ['$'.charCodeAt(0)]: Buffer, ['%'.charCodeAt(0)]: Array } }
+
+export function adapt (client: Client): Adapter {
+  if (typeof client?.sendCommand !== 'function') throw new TypeError('Cache needs a client of ioredis or node-redis')
+  return 'callBuffer' in client ? ioredis(client as Ioredis) : nodeRedis(client as NodeRedis)
+}
+
+function ioredis (client: Ioredis): Adapter {
+  const call: Adapter['call'] = (words, key, onSent) => {
+    // ioredis builds the command for this stand-in, which has no prefix, and names its key. A cluster client would
+    // otherwise send it to a random node, and fetch the map of slots after each MOVED.
+    const sendCommand = (command: IoredisCommand): Promise<unknown> => {
+      const toWritable = command.toWritable.bind(command)
+      command.getKeys = () => key ? [key] : []
+      command.toWritable = socket => {
+        onSent()
+        return toWritable(socket)
+      }
+      client.sendCommand(command)
+      return command.promise
+    }
+    return client.callBuffer.call({ options: {}, sendCommand }, ...words)
+  }
+  return { prefix: Buffer.from(client.options.keyPrefix ?? ''), call }
+}
+
+function nodeRedis (client: NodeRedis): Adapter {
+  const call: Adapter['call'] = (words, key, onSent) => {
+    if ('masters' in client) return client.sendCommand(key, false, words, RAW)
+    const send = (target: NodeRedis): Promise<unknown> => {
+      onSent()
+      return target.sendCommand(words, RAW)
+    }
+    // Only a Sentinel client repeats a command whose connection broke.
+    return '_execute' in client ? client._execute(false, send) : send(client)
+  }
+  return { prefix: Buffer.from(client._keyPrefix ?? ''), call }
+}

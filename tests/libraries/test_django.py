@@ -1,0 +1,89 @@
+"""The Django backend, with its own connections and with the application's client."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+import ringlane
+from django.core.cache.backends.redis import RedisCache
+from ringlane.django import RinglaneCache
+
+from cluster import PATIENCE_SECONDS, free_port
+from kinds import HOST
+
+
+@pytest.fixture(params=["location", "sentinel", "cluster"])
+def backend(request, server, raw):
+    """Makes a backend, as Django does for each thread."""
+    options = {"ringlane": {"lease": PATIENCE_SECONDS}}
+    if request.param == "sentinel":
+        options["client"] = redis.Sentinel([(HOST, server.sentinel_port)]).master_for("mymaster")
+    elif request.param == "cluster":
+        options["client"] = redis.RedisCluster(HOST, server.port)
+    location = "" if "client" in options else f"redis://{HOST}:{server.port}"
+    return lambda: RinglaneCache(location, {"KEY_PREFIX": "shop", "OPTIONS": options})
+
+
+def test_get_or_set_computes_once(backend):
+    arrived, calls = threading.Semaphore(0), []
+
+    def compute():
+        calls.append(1)
+        assert all(arrived.acquire(timeout=PATIENCE_SECONDS) for _ in range(20))
+        return {1, 2}
+
+    with ThreadPoolExecutor(20) as pool:
+        values = list(
+            pool.map(lambda _: arrived.release() or backend().get_or_set("key", compute), range(20))
+        )
+    assert values == [{1, 2}] * 20 and calls == [1]
+
+
+def test_every_write_takes_tags(backend, raw):
+    cache, keys = backend(), list("abcdef")
+    cache.set("a", 1, tags=["t"])
+    assert cache.add("b", 1, tags=["t"]) and not cache.add("b", 2, tags=["t"])
+    assert cache.set_many({"c": 1, "d": 1}, tags=iter(["t"])) == []
+    assert cache.get_or_set("e", 1, tags=["t"]) == 1
+    cache.set("f", 1)
+    assert cache.get_many(keys) == dict.fromkeys(keys, 1)
+    cache.invalidate(tags=["t"])
+    assert raw.keys() == ["shop:1:f"]
+    cache.invalidate(keys=["f"])
+    assert cache.get_many(keys) == {}
+
+
+def test_the_asynchronous_methods_take_tags(backend, raw):
+    async def use(cache):
+        await cache.aset("a", 1, tags=["t"])
+        await cache.aset_many({"b": 1}, tags=["t"])
+        assert await cache.aadd("c", 1, tags=["t"])
+        assert await cache.aget_or_set("d", lambda: 1, tags=["t"]) == 1
+        assert len(raw.keys()) == 4
+        await cache.ainvalidate(tags=["t"])
+
+    asyncio.run(use(backend()))
+    assert raw.keys() == []
+
+
+def test_values_timeouts_and_versions_are_those_of_djangos_backend(backend, server, raw):
+    cache, stock = backend(), RedisCache(f"redis://{HOST}:{server.port}", {"KEY_PREFIX": "shop"})
+    stock.set("old", None)
+    assert cache.get_or_set("old", "new") is None
+    assert cache.get_or_set("count", 1, None, version=2) == 1
+    assert stock.incr("count", version=2) == 2 and raw.ttl("shop:2:count") == -1
+    cache.set("flag", True)
+    assert stock.get("flag") is True and 0 < raw.ttl("shop:1:flag") <= 300
+    cache.set("flag", True, 0)
+    assert cache.get_or_set("flag", 5, 0) == 5 and cache.add("flag", 5, 0) and not stock.has_key("flag")
+    with cache.ringlane.lock("report") as token:
+        assert raw.get("lock:report") == str(token)
+
+
+def test_get_or_set_computes_while_the_cache_is_down():
+    cache = RinglaneCache(f"redis://{HOST}:{free_port()}", {"OPTIONS": {"ringlane": {"timeout": "10ms"}}})
+    assert cache.get_or_set("key", lambda: 1) == 1
+    with pytest.raises(ringlane.Unavailable):
+        cache.invalidate(tags=["t"])

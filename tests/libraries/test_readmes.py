@@ -1,0 +1,75 @@
+"""Checks the types of the examples in the READMEs against the installed packages, and runs them."""
+
+import pathlib
+import re
+import subprocess
+import sys
+
+import pytest
+
+from server import PATIENCE_SECONDS, ROOT
+
+HERE = pathlib.Path(__file__).parent
+TSC = ROOT / "clients/typescript/node_modules/.bin/tsc"
+TSC_OPTIONS = ["--strict", "--module", "nodenext", "--target", "es2022"]
+
+
+def examples(page, kind):
+    return re.findall(rf"^```{kind}\n(.*?)^```", (ROOT / page).read_text(), re.M | re.S)
+
+
+def run(*command, directory):
+    done = subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=PATIENCE_SECONDS * 3
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.splitlines()
+
+
+def promised(text):
+    return re.findall(r"^ *(?:print|console\.log)\(.* (?:#|//) (.*)$", text, re.M)
+
+
+[MAIN] = examples("README.md", "python")
+BLOCKING, ASYNCIO, DJANGO = examples("clients/python/README.md", "python")
+[TYPESCRIPT] = examples("clients/typescript/README.md", "ts")
+
+
+@pytest.mark.parametrize(
+    "text", [MAIN, BLOCKING, ASYNCIO, DJANGO], ids=["main", "blocking", "asyncio", "django"]
+)
+def test_a_python_example_prints_what_its_comments_say(server, raw, tmp_path, text):
+    assert run(sys.executable, "-c", text.replace("6379", str(server.port)), directory=tmp_path) == promised(
+        text
+    )
+
+
+def test_the_wheel_has_the_types_of_its_functions(tmp_path):
+    # With --strict, mypy reports an `ignore` that no error needs.
+    wrong = ["page('7')", "page(7) + 1", "cache.invalidate(tag=[])", "cache.get_or_compute('k', str, tll=1)"]
+    (tmp_path / "blocking.py").write_text(BLOCKING + "".join(f"{line}  # type: ignore\n" for line in wrong))
+    (tmp_path / "awaiting.py").write_text(ASYNCIO)
+    cache = f"--cache-dir={pathlib.Path(sys.prefix) / 'mypy'}"
+    run(sys.executable, "-m", "mypy", "--strict", cache, "blocking.py", "awaiting.py", directory=tmp_path)
+
+
+def test_the_typescript_example_has_types_and_prints_what_its_comments_say(server, raw, tmp_path):
+    (tmp_path / "node_modules").symlink_to(HERE / "node_modules")
+    unused = """
+        import { Cluster } from 'ioredis'
+        import { createClient, createCluster, createSentinel } from 'node-redis-6'
+        import v8 from 'node:v8'
+        export const clients = () => [
+          new Cache(new Cluster([]), { serializer: v8 }), new Cache(createClient()),
+          new Cache(createCluster({ rootNodes: [] })), new Cache(createSentinel({ name: '', sentinelRootNodes: [] }))
+        ]
+        // @ts-expect-error
+        export const argument = () => page('7')
+        // @ts-expect-error
+        export const result: () => Promise<number> = () => page(7)
+        // @ts-expect-error
+        export const duration = () => cache.getOrCompute('key', () => 1, { ttl: 'soon' })
+    """
+    (tmp_path / "example.mts").write_text(TYPESCRIPT.replace("6379", str(server.port)) + unused)
+    run(TSC, *TSC_OPTIONS, "example.mts", directory=tmp_path)
+    assert run("node", "example.mjs", directory=tmp_path) == promised(TYPESCRIPT)
