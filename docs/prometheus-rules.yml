@@ -225,7 +225,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Tombstones are filling their room; once it is full, regions that lag are reset."
+          summary: "Tombstones are filling their room; once it is full, they are folded into less exact summaries."
           description: "{{ $labels.instance }}: {{ $value }}"
       - alert: RinglaneRegionClock
         expr: ringlane_region_clock_offset_seconds >= 1

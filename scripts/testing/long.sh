@@ -118,7 +118,7 @@ stage_memory() {
 stage_regions() {
     need ip:iproute2
     TEST_REGION_SECONDS=${TEST_REGION_SECONDS:-300} with_python_clients tests/clients/python -m long \
-        test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links}.py
+        test_{scaling,zones,copies,regions}.py test_regions_{chaos,cluster,counters,disk,invalidation,links,outages}.py
 }
 
 # The comparisons with the peers and the tests of clients, with every string compressed, cold, or both.

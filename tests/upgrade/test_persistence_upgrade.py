@@ -64,6 +64,27 @@ def test_a_saved_acl_file_is_read(persistent, tmp_path):
         assert instance.call("ACL LIST") == users
 
 
+@pytest.mark.parametrize("busy", [0, 1])
+def test_flushes_and_long_outages_reach_a_region_of_another_version(persistent, tmp_path, busy):
+    kinds = {"us": "standalone", "eu": "standalone"}
+    with Regions(tmp_path, {"maxmemory": "64mb"}, binary=persistent, **kinds) as regions:
+        regions.all[0].nodes.stop(regions.all[0].port)
+        regions.all[0].start(binary=BINARY)
+        regions.link()
+        sender, receiver = regions.all[busy], regions.all[1 - busy]
+        sender("MSET copy:{a}deleted 1 copy:{a}kept 1")
+        regions.pass_markers("a")
+        with regions.partition(sender, receiver):
+            sender("DEL copy:{a}deleted")
+            for batch in range(20):
+                sender("DEL", *(f"copy:{batch}:{number:0500}" for number in range(1000)))
+            until(lambda: sender.status()["tombstones_dropped"] > 10_000)
+        until(lambda: receiver("MGET copy:{a}deleted copy:{a}kept") == [None, "1"])
+        sender("FLUSHALL")
+        until(lambda: receiver("DBSIZE") == 0)
+        regions.pass_markers("a")
+
+
 def test_linked_regions_are_upgraded_one_at_a_time(persistent, tmp_path):
     with Regions(
         tmp_path, {"appendonly": "yes"}, binary=persistent, us="standalone", eu="standalone"

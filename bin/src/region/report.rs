@@ -22,17 +22,15 @@ pub fn page(status: &Json) -> String {
     let Some(name) = status["region"].as_str() else {
         return "This server is in no region. Name one with the setting region.\n".to_owned();
     };
-    let dropped = status["tombstones_dropped"].as_u64().filter(|count| *count > 0).map(|count| {
-        format!(
-            "{count} tombstones were dropped for lack of room. A region that lacks one is reset.\n"
-        )
+    let dropped = (status["summaries"].as_u64() > Some(0)).then(|| {
+        "Some tombstones were folded into summaries for lack of room. A region that has missed them may lose keys of the same classes.\n".to_owned()
     });
     let Some(links) = status["links"].as_object().filter(|links| !links.is_empty()) else {
         return format!("The region {name} has no links. Add one with `ringlane region add`.\n")
             + &dropped.unwrap_or_default();
     };
     let number = |field| status[field].as_f64().unwrap_or(0.0);
-    let summary = format!(
+    let mut summary = format!(
         "The region {name} {}. Links up: {} of {}. Tombstones: {}, in {:.0}% of their room.\n",
         if status["ready"] == 1 { "is ready" } else { "waits for its first sync" },
         links.values().filter(|link| link["state"] == "up").count(),
@@ -40,6 +38,15 @@ pub fn page(status: &Json) -> String {
         status["tombstones"],
         100.0 * number("tombstone_bytes") / number("tombstone_bytes_max").max(1.0),
     );
+    if let Some(seconds) = status["outage_seconds_max"].as_u64() {
+        summary += "The present rate of evictions and deletions allows an outage of ";
+        summary += &match seconds {
+            0..120 => format!("{seconds} s.\n"),
+            120..7200 => format!("{} minutes.\n", seconds / 60),
+            7200..604_800 => format!("{} hours.\n", seconds / 3600),
+            604_800.. => "a week or more.\n".to_owned(),
+        };
+    }
     let row =
         |first: &str, rest: [String; COLUMNS.len()]| [&[first.to_owned()], &rest[..]].concat();
     let cell = |value: &Json| value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -1,4 +1,4 @@
-//! This module drops the tombstones that every other region has reported to have. The store itself drops further ones
+//! This module drops the tombstones that every other region has reported to have. The store itself folds further ones
 //! when they run out of room.
 //!
 //! Forgetting has a price: a region that links later is reset, and loses its older keys. So a shard forgets nothing
@@ -60,6 +60,9 @@ pub struct Forgetting {
     /// What all regions had seen, oldest first. A pass adds at most one entry, and only one is kept beyond
     /// `REPORT_AGE_MS`.
     history: ShardMap<VecDeque<(Millis, VersionVector)>>,
+    /// The newest report that has reached that age. It still holds during an outage, so the evictions of the values that it
+    /// covers need no tombstones.
+    confirmed: ShardMap<VersionVector>,
     /// The shards that the present pass has still to visit.
     unvisited: ShardSet,
     next_pass_at: Millis,
@@ -78,7 +81,8 @@ impl Forgetting {
 
     /// Discards the reports about these shards.
     pub fn discard(&mut self, shards: &ShardSet) {
-        for shard in (self.history.keys() & *shards).iter() {
+        for shard in ((self.history.keys() | self.confirmed.keys()) & *shards).iter() {
+            self.confirmed.remove(shard);
             self.history.remove(shard);
         }
     }
@@ -111,19 +115,28 @@ impl Forgetting {
             charge(&mut allowance, seen);
             match reports(shard) {
                 Reports::All { seen: by_all, heard_at } => {
-                    self.visit(store, shard, Report { seen: &by_all.meet(seen), heard_at }, now);
+                    self.visit(shard, Report { seen: &by_all.meet(seen), heard_at }, now);
                 }
                 Reports::Nobody if self.is_releasing(now) => {
-                    self.visit(store, shard, Report { seen: &seen.clone(), heard_at: now }, now);
+                    self.visit(shard, Report { seen, heard_at: now }, now);
                 }
-                Reports::Nobody | Reports::Incomplete => drop(self.history.remove(shard)),
+                Reports::Nobody => self.discard(&ShardSet::from_iter([shard])),
+                Reports::Incomplete => drop(self.history.remove(shard)),
+            }
+            if store.has_tombstones(shard)
+                && let Some(report) = self.confirmed.remove(shard)
+            {
+                store.forget_up_to(shard, &report);
             }
         }
     }
 
-    fn visit(&mut self, store: &mut Store, shard: Shard, of_all: Report<'_>, now: Millis) {
+    fn visit(&mut self, shard: Shard, of_all: Report<'_>, now: Millis) {
         let Report { seen: seen_by_all, heard_at } = of_all;
         let history = self.history.get_or_default(shard);
+        if self.confirmed.get(shard).is_some_and(|it| !seen_by_all.covers_all(it)) {
+            self.confirmed.remove(shard);
+        }
         // A region has lost something, or one more region pulls.
         if history.back().is_some_and(|(_, last)| !seen_by_all.covers_all(last)) {
             history.clear();
@@ -137,9 +150,6 @@ impl Forgetting {
             return;
         }
         history.drain(..aged - 1);
-        let (_, report) = &history[0];
-        if store.has_tombstones(shard) && !store.forgotten(shard).covers_all(report) {
-            store.forget_up_to(shard, report);
-        }
+        self.confirmed.get_or_default(shard).clone_from(&history[0].1);
     }
 }

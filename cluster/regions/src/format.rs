@@ -18,6 +18,8 @@ use crate::output::SessionId;
 pub const PLAIN_VERSION: u8 = 1;
 /// The version of a compressed answer, and of the first request of a receiver that can read one.
 pub const COMPRESSED_VERSION: u8 = 2;
+/// The version of the first request of a receiver that can also read listings.
+pub const LISTING_VERSION: u8 = 3;
 pub const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// An answer has one slice of states, of which the last may have any size.
 pub const ANSWER_BYTES_MAX: usize = STATE_BYTES_MAX + (2 << 20);
@@ -65,6 +67,19 @@ pub enum ScanKind {
     Missing,
     /// Sends everything, because the receiver has dropped values that its `seen` covers.
     Full,
+    /// Sends a listing instead of states.
+    Listing,
+}
+
+impl ScanKind {
+    /// The sender runs the more urgent scans first. A listing completes a scan that has already ended.
+    pub fn urgency(self) -> u8 {
+        match self {
+            Self::Routine => 0,
+            Self::Missing | Self::Full => 1,
+            Self::Listing => 2,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +134,11 @@ choices! {
         6 ScanEnd { shard: Shard, seen: VersionVector }
         /// The sender may hold states that its `seen` does not cover, which only a scan finds.
         7 Uncovered { shard: Shard }
+        /// It precedes `ScanEnd` if the sender has only summaries of some tombstones. `dots` covers those.
+        8 Summarized { shard: Shard, dots: VersionVector }
+        9 ListingPart { shard: Shard, listing: &'a [u8] }
+        /// A whole listing, of the sender's own flushes. It precedes the `Writes` that cover their dots.
+        10 Flushes { shard: Shard, listing: &'a [u8] }
     }
 }
 
@@ -131,11 +151,14 @@ impl Item<'_> {
             | Self::Writes { shard, .. }
             | Self::ScanPart { shard, .. }
             | Self::ScanEnd { shard, .. }
+            | Self::Summarized { shard, .. }
+            | Self::ListingPart { shard, .. }
+            | Self::Flushes { shard, .. }
             | Self::Uncovered { shard } => Some(*shard),
         }
     }
 
-    /// The greatest version in the item, apart from those of its states.
+    /// The greatest version in the item, apart from those of its states and summaries.
     pub fn newest_version(&self) -> Stamp {
         match self {
             Self::Vectors { seen, forgotten, .. } => seen.newest().max(forgotten.newest()),
@@ -145,6 +168,9 @@ impl Item<'_> {
             | Self::Shards { .. }
             | Self::Dropped { .. }
             | Self::ScanPart { .. }
+            | Self::Summarized { .. }
+            | Self::ListingPart { .. }
+            | Self::Flushes { .. }
             | Self::Uncovered { .. } => Stamp(0),
         }
     }
@@ -157,7 +183,7 @@ fields! {
 }
 
 choices! {
-    ScanKind { 0 Routine 1 Missing 2 Full }
+    ScanKind { 0 Routine 1 Missing 2 Full 3 Listing }
     Answer { 0 Items(head) 1 Ended(ending) }
     Ending { 0 Restart 1 Malformed 2 OtherFormatVersion }
 }
@@ -182,8 +208,8 @@ pub fn decode<'a, H: Wire<'a>>(
 ) -> Result<(H, Reader<'a>), Malformed> {
     let mut reader = Reader::new(payload);
     match u8::read(&mut reader)? {
-        PLAIN_VERSION | COMPRESSED_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
-        PLAIN_VERSION | COMPRESSED_VERSION => Ok((H::read(&mut reader)?, reader)),
+        PLAIN_VERSION..=LISTING_VERSION if payload.len() > bytes_max => Err(Malformed::TooLong),
+        PLAIN_VERSION..=LISTING_VERSION => Ok((H::read(&mut reader)?, reader)),
         other => Err(Malformed::OtherFormatVersion(other)),
     }
 }

@@ -27,6 +27,8 @@ const QUEUED_BYTES_MAX: usize = 128 << 20;
 const QUEUED_BYTES_CROWDED: usize = 4 << 20;
 /// Neither those bytes nor the credit of a session may exceed this part of the lane's memory.
 const MEMORY_PART: usize = 16;
+/// A link still counts as syncing for this long after its last scan, because the next may follow.
+const SYNC_PAUSE_MS_MAX: u64 = 5000;
 
 /// A lane's part in the replication between regions. `T` identifies a `REGION PULL` that waits for its reply.
 ///
@@ -37,11 +39,14 @@ pub struct Regions<T> {
     /// The classes from which the description was made.
     classes: Classes,
     description: Description,
+    /// `Store::summarizes`, which decides the format of the sessions.
+    summarizes: bool,
     primaries: ShardSet,
     paused: ShardSet,
     sender: Sender<T>,
     links: Vec<Link>,
     forgetting: Forgetting,
+    syncs_until: Millis,
     outputs: Outputs<T>,
     codec: Codec,
     random: Rng,
@@ -60,11 +65,13 @@ impl<T> Regions<T> {
             identity: Identity::default(),
             classes: Classes::default(),
             description: Description::default(),
+            summarizes: true,
             primaries: ShardSet::default(),
             paused: ShardSet::default(),
             sender: Sender::new(random.u64(..)),
             links: Vec::new(),
             forgetting: Forgetting::default(),
+            syncs_until: Millis(0),
             outputs: Outputs::new(),
             codec: Codec::default(),
             random,
@@ -182,6 +189,9 @@ impl<T> Regions<T> {
     /// Does one slice of work, which may write to the store.
     pub fn step(&mut self, store: &mut Store, now: Now) {
         self.refresh_description(store);
+        if mem::replace(&mut self.summarizes, store.summarizes()) != self.summarizes {
+            self.links.iter_mut().for_each(|link| link.restart(&mut self.outputs));
+        }
         if !self.primaries.is_empty() && store.take_refill_request() {
             self.links.iter_mut().for_each(|link| link.refill(&self.primaries));
         }
@@ -219,6 +229,10 @@ impl<T> Regions<T> {
         for link in &mut self.links {
             self.sender.announce_uncovered(&link.take_uncovered());
         }
+        if self.sender.is_syncing() || self.links.iter().any(Link::is_syncing) {
+            self.syncs_until = now.steady.plus(SYNC_PAUSE_MS_MAX);
+        }
+        store.set_region_syncing(now.steady < self.syncs_until && self.is_active(now));
         self.forgetting
             .step(store, &writable, now.steady, |shard| reports(&self.links, &self.sender, shard));
         self.due = self.is_active(now).then(|| {

@@ -39,7 +39,8 @@ shares! {
     Outboxes 8,
     /// The values in the calls of origins, half for writes and half for loads.
     OriginCalls 16,
-    Tombstones 16,
+    /// What other regions must learn of removed keys, half for evictable keys and half for the others.
+    Tombstones 8,
     /// The list of recent writes for other regions.
     RecentWrites 64,
     /// The answers of other regions that have not been merged.

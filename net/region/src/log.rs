@@ -1,4 +1,4 @@
-//! This module logs when a link fails or works again, once for all lanes and sessions of the node.
+//! This module logs when a link fails, works again or resets shards, once for all lanes and sessions of the node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +21,11 @@ pub async fn watch(settings: Arc<Settings>, lanes: Lanes) {
         for link in lanes.region_status().of_node(&regions).links {
             let (name, now) = (&link.region, Instant::now());
             let log = logs.entry(name.clone()).or_default();
+            if log.admits_resets(link.counts.resets, now) {
+                tracing::warn!(
+                    "The link to the region {name} is resetting shards, because this region has missed deletions, evictions or a flush there. Older shared keys that {name} does not have are removed. To restore a backup in all regions, use `ringlane import`."
+                );
+            }
             if let Some(error) = &link.error {
                 if log.admits(error, now) {
                     let verdict = if link.state < LinkState::Down {
@@ -42,9 +47,21 @@ pub async fn watch(settings: Arc<Settings>, lanes: Lanes) {
 struct LinkLog {
     last: String,
     logged_at: Vec<Instant>,
+    resets: u64,
+    resets_logged_at: Option<Instant>,
 }
 
 impl LinkLog {
+    /// Whether there are new resets, and none has been logged in this period.
+    fn admits_resets(&mut self, resets: u64, now: Instant) -> bool {
+        let is_due = std::mem::replace(&mut self.resets, resets) < resets
+            && self.resets_logged_at.is_none_or(|at| now - at >= PERIOD);
+        if is_due {
+            self.resets_logged_at = Some(now);
+        }
+        is_due
+    }
+
     /// Whether this state is to be logged now.
     fn admits(&mut self, state: &str, now: Instant) -> bool {
         self.logged_at.retain(|at| now - *at < PERIOD);

@@ -383,5 +383,9 @@ def test_alerts_report_an_outage_and_its_consequences(tmp_path):
                 until(lambda: raised() >= {"region-links", "region-lag", "region-tombstones"})
             until(lambda: "region-conflicts" in raised() and "region-links" not in raised())
         assert not raised() & {"region-resets", "region-clock"}
-        eu("FLUSHALL")
+        with regions.partition(us, eu):
+            eu("DEL copy:a")
+            for batch in range(20):
+                eu("DEL", *(f"copy:{batch}:{number:01000}" for number in range(1000)))
+            assert eu.status()["summaries"] > 0
         until(lambda: "region-resets" in raised())

@@ -103,6 +103,8 @@ impl Region {
             b'e' => _ = store.set_expiry(&key, Some(Due::after(argument.into(), store.now()))),
             b'i' => store.end_incarnation(Shard::FIRST),
             b'g' => store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone()),
+            b'm' => store.set_region_memory(Some(usize::from(argument) << 8)),
+            b'o' => store.set_summarizes(argument % 2 == 1),
             b'u' => self.protocol.set_slice_units(argument.into()),
             b'c' => self.protocol.set_compression(argument % 2 == 1),
             b'f' => {
@@ -230,6 +232,20 @@ fn no_changed_byte_of_a_session_does_harm() {
                         b".4s0s2",
                     ]
                     .concat(),
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn no_changed_byte_of_a_listing_or_a_flush_does_harm() {
+    for round in b'5'..=b'9' {
+        for position in 0..=u8::MAX {
+            for (bits, last) in [(1, b"i0"), (0x80, b"i0"), (1, b"f0")] {
+                check(
+                    &[&b"S0S2m\0s2s3d0d1i0"[..], last, &[b'.', round, b'x', position, bits], b".8"]
+                        .concat(),
                 );
             }
         }

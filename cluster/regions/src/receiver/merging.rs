@@ -1,8 +1,8 @@
-//! This module merges the states of one item into the store, in slices.
+//! This module applies the states or the listing of one item to the store, in slices.
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, Shard};
-use ringlane_store::regions::{Content, Merged, Refusal, State, VersionVector};
+use ringlane_store::regions::{Comparison, Content, Merged, Refusal, Sent, State, VersionVector};
 
 use super::progress::Progress;
 use super::source::Source;
@@ -22,6 +22,26 @@ pub enum Applied {
     Blocked(Shard),
 }
 
+impl Applied {
+    pub fn of(sent: Sent, shard: Shard) -> Self {
+        match sent {
+            Sent::All => Self::All,
+            Sent::More => Self::Partly,
+            Sent::Waits => Self::Blocked(shard),
+        }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Malformed => Malformed::Meaningless.into(),
+            Refusal::ClockAhead => Self::VersionAhead,
+            Refusal::NotPrimary => Self::Interrupted,
+        }
+    }
+}
+
 /// The merging of the states of one answer.
 pub struct Merging {
     /// The sender's steady clock in the answer, and the local one at its arrival.
@@ -30,9 +50,43 @@ pub struct Merging {
     pub merged_bytes: usize,
     /// The invalidations that the sender had applied.
     pub invalidated: VersionVector,
+    /// The comparison for the present item, if that has flushes.
+    pub flushes: Option<Box<Comparison>>,
 }
 
 impl Merging {
+    pub fn end_item(&mut self) {
+        (self.merged_bytes, self.flushes) = (0, None);
+    }
+
+    pub fn read_listing(
+        &mut self,
+        listing: &[u8],
+        comparison: &mut Comparison,
+        turn: &mut Turn<'_>,
+    ) -> Result<Sent, Failure> {
+        let mut reader = Reader::new(&listing[self.merged_bytes..]);
+        let sent = comparison.read(turn.store, &mut reader, &mut turn.allowance)?;
+        self.merged_bytes = listing.len() - reader.left();
+        Ok(sent)
+    }
+
+    pub fn apply_flushes(
+        &mut self,
+        shard: Shard,
+        listing: &[u8],
+        turn: &mut Turn<'_>,
+    ) -> Result<Applied, Failure> {
+        let mut comparison =
+            self.flushes.take().unwrap_or_else(|| Box::new(Comparison::new(shard)));
+        let mut sent = self.read_listing(listing, &mut comparison, turn)?;
+        if sent == Sent::All {
+            sent = comparison.evict(turn.store, &mut turn.allowance);
+        }
+        self.flushes = Some(comparison);
+        Ok(Applied::of(sent, shard))
+    }
+
     pub fn merge(
         &mut self,
         shard: Shard,
@@ -58,22 +112,21 @@ impl Merging {
             if state.content != Content::Tombstone && !turn.store.has_database(state.key.database) {
                 progress.missing_database.get_or_insert(state.key.database);
             }
-            // A value that a forgotten tombstone may have deleted counts as received and evicted. Any merge can make
-            // the store forget more.
-            let floor = source.value_floor(shard, turn.store);
+            // A value that a forgotten or folded tombstone may have deleted counts as received and evicted. Any merge can
+            // make the store forget or fold more.
+            let forgotten = source.value_floor(shard, turn.store);
+            let floor = forgotten.max(source.summary_floor(shard, &state, turn.store));
             if matches!(state.content, Content::Value(_)) && floor >= Some(state.dot.stamp) {
                 state.content = Content::Tombstone;
-                progress.refused.insert(shard);
+                // The sender drops what matches a summary, so asking for it again would be in vain.
+                progress.refused.extend((forgotten >= Some(state.dot.stamp)).then_some(shard));
             } else if turn.store.is_outdated(&state, &self.invalidated) {
                 state.content = Content::Tombstone;
             }
-            match turn.store.merge_above(floor, &state, &source.seen, &mut turn.allowance) {
-                Ok(Merged::Applied | Merged::Ignored) => progress.counts.keys_received += 1,
-                Ok(Merged::More) => return Ok(Applied::Partly),
-                Ok(Merged::Waits) => return Ok(Applied::Blocked(shard)),
-                Err(Refusal::Malformed) => return Err(Malformed::Meaningless.into()),
-                Err(Refusal::ClockAhead) => return Err(Failure::VersionAhead),
-                Err(Refusal::NotPrimary) => return Err(Failure::Interrupted),
+            match turn.store.merge_above(floor, &state, &source.seen, &mut turn.allowance)? {
+                Merged::Applied | Merged::Ignored => progress.counts.keys_received += 1,
+                Merged::More => return Ok(Applied::Partly),
+                Merged::Waits => return Ok(Applied::Blocked(shard)),
             }
             self.merged_bytes = states.len() - reader.left();
         }

@@ -90,6 +90,12 @@ impl Link {
         })
     }
 
+    /// Whether some shards have a session and have not caught up.
+    pub fn is_syncing(&self) -> bool {
+        self.behind_since.is_some()
+            && self.union(Subscriptions::confirmed) != self.union(Subscriptions::current)
+    }
+
     pub fn take_uncovered(&mut self) -> ShardSet {
         mem::take(&mut self.progress.uncovered)
     }
@@ -275,7 +281,7 @@ impl Link {
                 route,
                 name,
                 &mut self.progress,
-                turn.now,
+                turn,
                 out,
             )));
         }

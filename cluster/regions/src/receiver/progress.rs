@@ -4,7 +4,7 @@ use ringlane_base::{Database, Shard, ShardSet};
 
 use crate::status::LinkCounts;
 
-/// At most one in this many of a lane's shards is between a reset and the end of its refill.
+/// At most one in this many of a lane's shards is being compared, or is between a reset and the end of its refill.
 const RESET_SHARE: usize = 32;
 
 #[derive(Default)]
@@ -13,7 +13,7 @@ pub struct Progress {
     pub synced: ShardSet,
     /// The shards whose next scan must send everything.
     pub unfilled: ShardSet,
-    /// The shards that were reset and whose refill has not ended.
+    /// The shards that are being compared, or that were reset and whose refill has not ended.
     pub refilling: ShardSet,
     /// The shards that have refused values, and ask for them again once the sender has caught up.
     pub refused: ShardSet,

@@ -16,8 +16,8 @@ use crate::compression::Decompressing;
 use crate::failure::Failure;
 use crate::format::{
     ANSWER_BYTES_MAX, Answer, AnswerHead, COMPRESSED_VERSION, Ending, HEARTBEAT_MS_MAX,
-    HEARTBEAT_MS_MIN, Instruction, Item, PLAIN_VERSION, RETRY_MS, RequestHead, decode, encode_as,
-    has_compressed_version,
+    HEARTBEAT_MS_MIN, Instruction, Item, LISTING_VERSION, PLAIN_VERSION, RETRY_MS, RequestHead,
+    decode, encode_as, has_compressed_version,
 };
 use crate::output::{Output, Outputs, SessionId};
 use crate::turn::Turn;
@@ -40,6 +40,7 @@ pub struct Session {
     pub credit: Credit,
     /// The instructions of the first request, until it is answered. A sender that refuses its version gets them again.
     opening: Option<Vec<u8>>,
+    version: u8,
     blocks: BlockReader,
     queue: VecDeque<Queued>,
     pub blocked_on: Option<Shard>,
@@ -76,9 +77,10 @@ impl Session {
         route: Shard,
         name: &str,
         progress: &mut Progress,
-        now: Millis,
+        turn: &Turn<'_>,
         out: &mut Outputs<T>,
     ) -> Self {
+        let now = turn.now;
         let opening = bytes_of(&Instruction::Open { region: name.as_bytes(), route });
         let mut session = Self {
             id,
@@ -88,6 +90,7 @@ impl Session {
             subscriptions: Subscriptions::default(),
             credit: Credit::default(),
             opening: Some(opening.clone()),
+            version: if turn.store.summarizes() { LISTING_VERSION } else { COMPRESSED_VERSION },
             blocks: BlockReader::default(),
             queue: VecDeque::new(),
             blocked_on: None,
@@ -113,7 +116,10 @@ impl Session {
             (Answer::Ended(Ending::Restart), _) => return Err(Failure::Interrupted),
             (Answer::Ended(Ending::Malformed), _) => return Err(Failure::MalformedRequest),
             (Answer::Ended(Ending::OtherFormatVersion), _) => {
-                let opening = opening.ok_or(Failure::FormatRefused)?;
+                let opening = opening
+                    .filter(|_| self.version > PLAIN_VERSION)
+                    .ok_or(Failure::FormatRefused)?;
+                (self.opening, self.version) = (Some(opening.clone()), self.version - 1);
                 self.credit = Credit::default();
                 self.pull(&opening, progress, now.steady, out);
                 return Ok(0);
@@ -131,6 +137,7 @@ impl Session {
         let merging = Merging {
             clocks: (head.steady, now.steady),
             merged_bytes: 0,
+            flushes: None,
             invalidated: head.invalidated.clone(),
         };
         let decompressing =
@@ -228,7 +235,7 @@ impl Session {
         now: Millis,
         out: &mut Outputs<T>,
     ) {
-        let version = if self.opening.is_some() { COMPRESSED_VERSION } else { PLAIN_VERSION };
+        let version = if self.opening.is_some() { self.version } else { PLAIN_VERSION };
         let head = RequestHead { session: self.id, number: self.credit.send(now) };
         let payload = encode_as(version, &head, instructions);
         progress.counts.bytes_sent += payload.len() as u64;
@@ -281,7 +288,7 @@ impl Session {
             if applied != Applied::All {
                 return Ok(applied);
             }
-            answer.merging.merged_bytes = 0;
+            answer.merging.end_item();
             turn.spend(1);
         }
         Ok(Applied::All)
@@ -303,6 +310,7 @@ impl Session {
             return Err(Failure::Interrupted);
         }
         (self.lane, self.offered) = (Some(lane), shards);
+        self.subscriptions.may_compare = self.version >= LISTING_VERSION;
         Ok(())
     }
 
@@ -345,7 +353,24 @@ impl Session {
                 return merging.merge(shard, states, source, progress, turn);
             }
             Item::ScanEnd { shard, seen } => {
-                subscriptions.on_scan_end(shard, &seen, progress, turn)?;
+                let applied = subscriptions.on_scan_end(shard, seen, progress, turn)?;
+                if applied != Applied::All {
+                    return Ok(applied);
+                }
+            }
+            Item::Summarized { shard, dots } => {
+                subscriptions.source_of_states(shard)?.is_summarized =
+                    !turn.store.seen(shard).covers_all(&dots);
+            }
+            Item::ListingPart { shard, listing } => {
+                let source = subscriptions.source_of_states(shard)?;
+                let (comparison, _) =
+                    source.comparison.as_deref_mut().ok_or(Malformed::Meaningless)?;
+                return Ok(Applied::of(merging.read_listing(listing, comparison, turn)?, shard));
+            }
+            Item::Flushes { shard, listing } => {
+                subscriptions.source_of_states(shard)?;
+                return merging.apply_flushes(shard, listing, turn);
             }
             Item::Uncovered { shard } => subscriptions.on_uncovered(shard),
         }

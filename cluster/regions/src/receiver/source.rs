@@ -1,7 +1,7 @@
 //! This module holds what a receiver knows about one shard of a sender, and compares it with the local shard.
 
 use ringlane_base::{Millis, Shard};
-use ringlane_store::regions::{Dot, Rule, VersionVector, holds};
+use ringlane_store::regions::{Comparison, Dot, Rule, State, VersionVector, holds};
 use ringlane_store::{Stamp, Store};
 
 use crate::format::ScanKind;
@@ -20,6 +20,12 @@ pub struct Source {
     pub scan: Option<ScanKind>,
     pub has_scan_begun: bool,
     pub routine_scan_at: Millis,
+    /// The sender has only summaries of some tombstones that the present scan should have brought.
+    pub is_summarized: bool,
+    /// The vector to which `seen` rises after the comparison.
+    pub scanned: Option<VersionVector>,
+    /// The comparison that is under way, and the sender's `forgotten` before it.
+    pub comparison: Option<Box<(Comparison, VersionVector)>>,
     run: Option<Run>,
     /// A `seen` of the sender that the local one did not cover at that time.
     lacked: Option<(Millis, VersionVector)>,
@@ -92,6 +98,19 @@ impl Source {
     pub fn value_floor(&self, shard: Shard, store: &Store) -> Option<Stamp> {
         let missed = unknown(store.forgotten(shard), &self.seen, &self.forgotten);
         missed.map(|dot| dot.stamp).max().filter(|_| holds(Rule::RefuseOldValues))
+    }
+
+    /// The same as `value_floor`, for one key and the tombstones that were folded here.
+    pub fn summary_floor(&self, shard: Shard, state: &State<'_>, store: &Store) -> Option<Stamp> {
+        let is_known = |dot| self.seen.covers(dot) || self.forgotten.covers(dot);
+        let floor = store.summaries(shard).horizon(state.subject, state.key, is_known);
+        floor.filter(|_| holds(Rule::RefuseSummarizedValues))
+    }
+
+    /// Whether the vector covers every forgotten tombstone that is missing here.
+    pub fn has_missed_only(&self, vector: &VersionVector, shard: Shard, store: &Store) -> bool {
+        unknown(&self.forgotten, store.seen(shard), store.forgotten(shard))
+            .all(|dot| vector.covers(dot))
     }
 
     /// Whether the shard was reset and has not been filled since. Only then is `forgotten` ahead of `seen`, so this

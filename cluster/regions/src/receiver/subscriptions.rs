@@ -1,13 +1,14 @@
 //! This module tracks the shards of one session at the receiver. It decides when `seen` rises, and when a shard needs
-//! a scan or a reset.
+//! a scan, a comparison or a reset.
 
 use std::mem;
 
 use ringlane_base::wire::{Malformed, Wire};
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_store::Stamp;
-use ringlane_store::regions::{Dot, Rule, VersionVector, holds};
+use ringlane_store::regions::{Comparison, Dot, Rule, VersionVector, holds};
 
+use super::merging::Applied;
 use super::progress::Progress;
 use super::source::Source;
 use crate::failure::Failure;
@@ -24,6 +25,8 @@ const ROUTINE_SCAN_SPACING_MS: u64 = 100;
 
 #[derive(Default)]
 pub struct Subscriptions {
+    /// The sender can send listings.
+    pub may_compare: bool,
     sources: ShardMap<Source>,
     /// The shards for which `Subscribe` or `Unsubscribe` has still to be sent.
     joining: ShardSet,
@@ -35,6 +38,8 @@ pub struct Subscriptions {
     current: ShardSet,
     /// The shards with merged states over which `seen` has not risen yet.
     uncovered: ShardSet,
+    needs_comparison: ShardSet,
+    last_compared: Option<Shard>,
     needs_reset: ShardSet,
     needs_scan: ShardSet,
     needs_routine_scan: ShardSet,
@@ -104,6 +109,7 @@ impl Subscriptions {
             &mut self.confirmed,
             &mut self.current,
             &mut self.uncovered,
+            &mut self.needs_comparison,
             &mut self.needs_reset,
             &mut self.needs_scan,
             &mut self.needs_routine_scan,
@@ -143,13 +149,16 @@ impl Subscriptions {
             } else {
                 self.needs_scan.insert(shard);
             }
-        } else if must_reset && self.current.has(shard) && source.forgotten.covers_all(&source.seen)
+        } else if must_reset
+            && !self.may_compare
+            && self.current.has(shard)
+            && source.forgotten.covers_all(&source.seen)
         {
-            // The sender was flushed, which is to take effect at once.
-            return self.reset(shard, progress, turn);
+            // A sender without summaries was flushed, which is to take effect at once.
+            return self.reset(Comparison::new(shard), progress, turn);
         } else if must_reset && source.scan == Some(ScanKind::Full) && !source.has_scan_begun {
             // The coming scan serves this reset too. A sender may forget more often than once in a round trip.
-            self.reset(shard, progress, turn);
+            self.reset(Comparison::new(shard), progress, turn);
             self.needs_scan.remove(shard);
             return progress.unfilled.remove(shard);
         }
@@ -180,30 +189,77 @@ impl Subscriptions {
     pub fn on_scan_end(
         &mut self,
         shard: Shard,
-        seen: &VersionVector,
+        seen: VersionVector,
         progress: &mut Progress,
         turn: &mut Turn<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Applied, Failure> {
         let source = self.sources.get_or_default(shard);
+        if source.scan == Some(ScanKind::Listing) {
+            return self.on_listing_end(shard, &seen, progress, turn);
+        }
         let kind = source.scan.take().ok_or(Malformed::Meaningless)?;
         source.routine_scan_at =
             turn.now.plus(ROUTINE_SCAN_MS - ROUTINE_SCAN_SPACING_MS * u64::from(shard.number()));
         self.scanning.remove(shard);
         progress.counts.scans += 1;
-        // The scan begins anew if the sender has meanwhile forgotten something that is missing here.
-        if self.needs_reset.has(shard) || progress.unfilled.has(shard) {
-            self.needs_scan.insert(shard);
-            if kind == ScanKind::Full {
-                progress.unfilled.insert(shard);
-            }
-            return Ok(());
+        if kind == ScanKind::Full && self.needs_reset.has(shard) {
+            progress.unfilled.insert(shard);
         }
+        source.scanned = Some(seen);
+        if mem::take(&mut source.is_summarized) && holds(Rule::CompareBeforeSeen) {
+            self.needs_comparison.insert(shard);
+        } else {
+            self.complete_scan(shard, progress, turn);
+        }
+        Ok(Applied::All)
+    }
+
+    /// Evicts the keys that may be stale. `seen` is the sender's vector at the start of the listing.
+    fn on_listing_end(
+        &mut self,
+        shard: Shard,
+        seen: &VersionVector,
+        progress: &mut Progress,
+        turn: &mut Turn<'_>,
+    ) -> Result<Applied, Failure> {
+        if turn.store.is_resetting(shard) {
+            return Ok(Applied::Blocked(shard));
+        }
+        let source = self.sources.get_or_default(shard);
+        let mut running = source.comparison.take().ok_or(Malformed::Meaningless)?;
+        let applied = Applied::of(running.0.evict(turn.store, &mut turn.allowance), shard);
+        if applied != Applied::All {
+            source.comparison = Some(running);
+            return Ok(applied);
+        }
+        let (comparison, mut survived) = *running;
+        survived.join(seen);
+        source.scan = None;
+        self.scanning.remove(shard);
+        if self.needs_reset.has(shard) {
+            // The listed keys have survived only the tombstones that the sender had before it began.
+            let is_valid = source.has_missed_only(&survived, shard, turn.store);
+            source.scanned = None;
+            self.reset(if is_valid { comparison } else { Comparison::new(shard) }, progress, turn);
+        } else {
+            progress.counts.resets += u64::from(comparison.evicted() > 0);
+            self.complete_scan(shard, progress, turn);
+        }
+        Ok(Applied::All)
+    }
+
+    /// Raises `seen` over a scan. It begins anew if the sender has meanwhile forgotten something that is missing here.
+    fn complete_scan(&mut self, shard: Shard, progress: &mut Progress, turn: &mut Turn<'_>) {
+        let source = self.sources.get_or_default(shard);
+        let is_whole = !self.needs_reset.has(shard) && !progress.unfilled.has(shard);
+        let Some(seen) = source.scanned.take().filter(|_| is_whole) else {
+            return self.needs_scan.insert(shard);
+        };
         progress.refilling.remove(shard);
         seen.iter().for_each(|dot| turn.store.raise_seen(shard, dot));
-        source.close_gap(seen);
+        source.close_gap(&seen);
         self.catch_up(shard, progress);
         self.cover_writes(shard, turn);
-        Ok(())
     }
 
     pub fn on_uncovered(&mut self, shard: Shard) {
@@ -264,7 +320,7 @@ impl Subscriptions {
         self.unreviewed.remove(shard);
         let source = self.sources.get_or_default(shard);
         report_seen(source, shard, turn, out);
-        if source.scan.is_some() {
+        if source.scan.is_some() || source.scanned.is_some() {
             return;
         }
         if source.take_overdue(turn.store.seen(shard), turn.now) {
@@ -279,34 +335,65 @@ impl Subscriptions {
         }
     }
 
-    fn start_resets(&mut self, progress: &mut Progress, turn: &mut Turn<'_>, out: &[u8]) {
+    /// Starts resets and comparisons. A reset follows a comparison if the shard has keys that might stay.
+    fn start_resets(&mut self, progress: &mut Progress, turn: &mut Turn<'_>, out: &mut Vec<u8>) {
         // A shard that must be reset once more keeps its place among the few.
-        let (waiting, refilling) = (self.needs_reset & turn.writable, progress.refilling);
-        for shard in (waiting & refilling).iter().chain((waiting - refilling).iter()) {
+        let busy = if self.may_compare { self.scanning } else { ShardSet::default() };
+        let waiting = ((self.needs_reset | self.needs_comparison) & turn.writable) - busy;
+        let refilling = progress.refilling;
+        // The shards take turns, because under a heavy load the first ones may soon be due again.
+        let (others, last) = (waiting - refilling, self.last_compared);
+        let is_later = |shard: &Shard| Some(*shard) > last;
+        let others = others.iter().filter(is_later).chain(others.iter().filter(|it| !is_later(it)));
+        for shard in (waiting & refilling).iter().chain(others) {
             if !(refilling.has(shard) || progress.may_reset(&turn.primaries))
                 || !self.has_room(shard, turn, out)
             {
                 return;
             }
-            self.reset(shard, progress, turn);
+            if !(self.needs_comparison.has(shard)
+                || (self.may_compare && turn.store.may_have_keys(shard)))
+            {
+                self.reset(Comparison::new(shard), progress, turn);
+            } else if self.scanning.len() < SCANS_MAX {
+                self.start_comparison(shard, progress, turn, out);
+            }
         }
     }
 
-    fn reset(&mut self, shard: Shard, progress: &mut Progress, turn: &mut Turn<'_>) {
+    fn start_comparison(
+        &mut self,
+        shard: Shard,
+        progress: &mut Progress,
+        turn: &Turn<'_>,
+        out: &mut Vec<u8>,
+    ) {
+        let source = self.sources.get_or_default(shard);
+        source.comparison = Some(Box::new((Comparison::new(shard), source.forgotten.clone())));
+        report_seen(source, shard, turn, out);
+        Instruction::Scan { shard, kind: *source.scan.insert(ScanKind::Listing) }.write(out);
+        progress.refilling.insert(shard);
+        self.last_compared = Some(shard);
+        self.needs_comparison.remove(shard);
+        self.scanning.insert(shard);
+    }
+
+    fn reset(&mut self, comparison: Comparison, progress: &mut Progress, turn: &mut Turn<'_>) {
+        let shard = comparison.shard();
         self.needs_reset.remove(shard);
         self.needs_scan.insert(shard);
         self.current.remove(shard);
         let source = self.sources.get_or_default(shard);
         // Another region may have supplied the tombstones in the meantime.
         if let Some(horizon) = source.reset_horizon(shard, turn.store) {
-            turn.store.begin_reset(shard, horizon, &source.forgotten);
+            turn.store.begin_reset(comparison, horizon, &source.forgotten);
             turn.reset.insert(shard);
             progress.note_reset(shard);
         }
     }
 
     fn start_scans(&mut self, progress: &mut Progress, turn: &mut Turn<'_>, out: &mut Vec<u8>) {
-        let ready = self.confirmed - self.scanning - self.needs_reset;
+        let ready = self.confirmed - self.scanning - self.needs_reset - self.needs_comparison;
         let needed = (self.needs_scan | progress.unfilled) & ready;
         let routine = (self.needs_routine_scan & ready) - needed;
         for (shards, kind, limit) in
@@ -359,7 +446,7 @@ impl Subscriptions {
         if !is_covered {
             self.current.remove(shard);
         }
-        match (self.scanning.has(shard), is_covered) {
+        match (self.scanning.has(shard) || self.needs_comparison.has(shard), is_covered) {
             (true, _) => {}
             (false, true) => self.uncovered.remove(shard),
             (false, false) => self.needs_scan.insert(shard),

@@ -1,8 +1,11 @@
 //! This module turns the writes, scans and version vectors of one shard into items for one receiver.
 
+use std::borrow::Cow;
+
 use ringlane_base::Shard;
 use ringlane_base::wire::Wire;
-use ringlane_store::regions::{Dot, RecentCursor, Rule, Scan, Sent, VersionVector, holds};
+use ringlane_store::Store;
+use ringlane_store::regions::{Dot, Listing, RecentCursor, Rule, Scan, Sent, VersionVector, holds};
 
 use crate::format::{Item, ScanKind, take_changes};
 use crate::turn::Turn;
@@ -30,24 +33,54 @@ impl Buffers {
 #[derive(Default)]
 pub struct Feed {
     pub receiver_seen: VersionVector,
+    /// The receiver can read listings.
+    pub may_list: bool,
     /// This shard's vectors as the receiver knows them.
     seen: VersionVector,
     forgotten: VersionVector,
     has_reported: bool,
     cursor: Option<RecentCursor>,
+    /// Covers the flushes that have been sent.
+    flushed: VersionVector,
+    /// The summaries at the start of the last listing. If their writes were lost with their region, no `seen` will ever
+    /// cover them, and the receiver would compare its keys after every scan.
+    listed: Option<Revision>,
+}
+
+/// The revision of a shard's summaries, and the part of their dots that the shard has applied.
+#[derive(PartialEq)]
+struct Revision(u64, VersionVector);
+
+impl Revision {
+    fn of(store: &Store, shard: Shard) -> Self {
+        let summaries = store.summaries(shard);
+        Self(summaries.revision(), summaries.dots().meet(store.seen(shard)))
+    }
+}
+
+enum Position {
+    States(Scan),
+    Listing(Listing),
 }
 
 /// A scan that a receiver has asked for.
 pub struct ScanJob {
     pub shard: Shard,
     pub kind: ScanKind,
-    /// Once it has begun, its position and the shard's `seen` at that time.
-    progress: Option<(Scan, VersionVector)>,
+    position: Position,
+    /// Once it has begun, the shard's `seen` at that time.
+    seen: Option<VersionVector>,
 }
 
 impl ScanJob {
     pub fn new(shard: Shard, kind: ScanKind) -> Self {
-        Self { shard, kind, progress: None }
+        let position = match kind {
+            ScanKind::Routine | ScanKind::Missing | ScanKind::Full => {
+                Position::States(Scan::new(shard))
+            }
+            ScanKind::Listing => Position::Listing(Listing::new(shard)),
+        };
+        Self { shard, kind, position, seen: None }
     }
 }
 
@@ -60,7 +93,8 @@ impl Feed {
     /// Sends what the receiver does not know of the shard's vectors.
     pub fn send_vectors(&mut self, shard: Shard, turn: &Turn<'_>, items: &mut Vec<u8>) {
         let seen = take_changes(&mut self.seen, turn.store.seen(shard));
-        let forgotten = take_changes(&mut self.forgotten, turn.store.forgotten(shard));
+        let forgotten = self.forgotten_of(turn.store, shard);
+        let forgotten = take_changes(&mut self.forgotten, &forgotten);
         if !(self.has_reported && seen.is_empty() && forgotten.is_empty()) {
             self.has_reported = true;
             Item::Vectors { shard, seen, forgotten }.write(items);
@@ -77,11 +111,38 @@ impl Feed {
         if !self.has_reported {
             self.send_vectors(shard, turn, &mut buffers.items);
         }
+        if self.may_list
+            && !turn.store.summaries(shard).is_empty()
+            && holds(Rule::FlushBeforeWrites)
+        {
+            self.send_flushes(shard, turn, buffers);
+        }
         let sent = self.send_recent(shard, turn, buffers);
-        if self.forgotten != *turn.store.forgotten(shard) {
+        if self.forgotten != *self.forgotten_of(turn.store, shard) {
             self.send_vectors(shard, turn, &mut buffers.items);
         }
         sent
+    }
+
+    /// Covers the tombstones that this receiver cannot get in any form.
+    fn forgotten_of<'a>(&self, store: &'a Store, shard: Shard) -> Cow<'a, VersionVector> {
+        if self.may_list {
+            Cow::Borrowed(store.forgotten(shard))
+        } else {
+            Cow::Owned(store.forgotten_or_summarized(shard))
+        }
+    }
+
+    fn send_flushes(&mut self, shard: Shard, turn: &mut Turn<'_>, buffers: &mut Buffers) {
+        let Some(incarnation) = turn.store.incarnation(shard) else { return };
+        let stamp = self.flushed.get(incarnation).max(self.receiver_seen.get(incarnation));
+        buffers.states.clear();
+        Listing::write_flushes(turn.store, shard, Dot { stamp, incarnation }, &mut buffers.states);
+        if !buffers.states.is_empty() {
+            self.flushed.raise(Dot { stamp: turn.store.seen(shard).get(incarnation), incarnation });
+            Item::Flushes { shard, listing: &buffers.states }.write(&mut buffers.items);
+            turn.allowance.bytes = turn.allowance.bytes.saturating_sub(buffers.states.len());
+        }
     }
 
     fn send_recent(&mut self, shard: Shard, turn: &mut Turn<'_>, buffers: &mut Buffers) -> Sent {
@@ -122,20 +183,40 @@ impl Feed {
         buffers: &mut Buffers,
     ) -> Sent {
         let (shard, is_full) = (job.shard, job.kind == ScanKind::Full);
-        let (scan, seen) =
-            job.progress.get_or_insert_with(|| (Scan::new(shard), turn.store.seen(shard).clone()));
+        if job.seen.is_none() && job.kind == ScanKind::Listing {
+            self.listed = Some(Revision::of(turn.store, shard));
+        }
+        let seen = job.seen.get_or_insert_with(|| turn.store.seen(shard).clone());
         // A scan carries the writes of all regions, because their origin may be cut off or gone.
         let own = turn.store.incarnation(shard);
         let is_sent = |dot: Dot| holds(Rule::ScanRelays) || Some(dot.incarnation) == own;
         let wants = |dot| is_sent(dot) && (is_full || !self.receiver_seen.covers(dot));
         buffers.states.clear();
-        let sent = turn.store.send_scan(scan, wants, &mut turn.allowance, &mut buffers.states);
+        let (allowance, out) = (&mut turn.allowance, &mut buffers.states);
+        let (sent, part) = match &mut job.position {
+            Position::States(scan) => (
+                turn.store.send_scan(scan, wants, allowance, out),
+                Item::ScanPart { shard, states: &buffers.states },
+            ),
+            Position::Listing(listing) => (
+                listing.write(turn.store, &self.receiver_seen, allowance, out),
+                Item::ListingPart { shard, listing: &buffers.states },
+            ),
+        };
         if !buffers.states.is_empty() {
             self.send_vectors(shard, turn, &mut buffers.items);
-            Item::ScanPart { shard, states: &buffers.states }.write(&mut buffers.items);
+            part.write(&mut buffers.items);
         }
         if sent == Sent::All {
             self.send_vectors(shard, turn, &mut buffers.items);
+            let dots = turn.store.summaries(shard).dots();
+            if self.may_list
+                && job.kind != ScanKind::Listing
+                && !self.receiver_seen.covers_all(&dots)
+                && self.listed != Some(Revision::of(turn.store, shard))
+            {
+                Item::Summarized { shard, dots }.write(&mut buffers.items);
+            }
             Item::ScanEnd { shard, seen: seen.iter().filter(|dot| is_sent(*dot)).collect() }
                 .write(&mut buffers.items);
         }

@@ -10,7 +10,7 @@ use ringlane_base::{Millis, SHARD_COUNT, Shard, ShardSet};
 use ringlane_store::Store;
 
 use crate::forgetting::Report;
-use crate::format::{Ending, REQUEST_BYTES_MAX, RequestHead, decode, has_compressed_version};
+use crate::format::{Ending, REQUEST_BYTES_MAX, RequestHead, decode};
 use crate::output::Outputs;
 use crate::turn::Turn;
 use feed::Buffers;
@@ -66,7 +66,7 @@ impl<T> Sender<T> {
             Ok(session) => session,
             Err(ending) => return refuse(ticket, ending, out),
         };
-        session.may_compress |= has_compressed_version(payload);
+        session.version = session.version.max(payload[0]);
         if let Err(ending) = session.on_pull(ticket, head.number, instructions, primaries, now) {
             self.end_if(|session| session.id == head.session, ending, out);
         }
@@ -102,6 +102,11 @@ impl<T> Sender<T> {
         self.sessions.iter().filter_map(move |it| {
             Some((it.region.as_str(), Report { seen: it.report(shard)?, heard_at: it.heard_at }))
         })
+    }
+
+    /// Whether a receiver is catching up.
+    pub fn is_syncing(&self) -> bool {
+        self.sessions.iter().any(|session| session.is_syncing())
     }
 
     pub fn is_blocked_on(&self, shard: Shard) -> bool {

@@ -12,8 +12,9 @@ use ringlane_store::regions::{Sent, VersionVector};
 use super::feed::{Buffers, Feed, ScanJob};
 use crate::compression::Compressing;
 use crate::format::{
-    Answer, AnswerHead, CREDIT_MAX, CREDIT_MIN, Ending, HEARTBEAT_MS_MAX, HEARTBEAT_MS_MIN,
-    Instruction, Item, PULLS_MAX, REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
+    Answer, AnswerHead, COMPRESSED_VERSION, CREDIT_MAX, CREDIT_MIN, Ending, HEARTBEAT_MS_MAX,
+    HEARTBEAT_MS_MIN, Instruction, Item, LISTING_VERSION, PLAIN_VERSION, PULLS_MAX,
+    REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
 };
 use crate::output::{Output, Outputs, SessionId};
 use crate::shard_map::ShardMap;
@@ -30,8 +31,8 @@ pub struct Session<T> {
     /// The shard by which the requests find this lane.
     pub route: Shard,
     pub heard_at: Millis,
-    /// The receiver can read compressed answers.
-    pub may_compress: bool,
+    /// The newest format that the receiver can read.
+    pub version: u8,
     blocks: BlockWriter,
     /// The last answer, until it has been compressed. No other is made meanwhile.
     unfinished: Option<(T, Compressing)>,
@@ -81,7 +82,7 @@ impl<T> Session<T> {
             region: region.to_owned(),
             route,
             heard_at: now,
-            may_compress: false,
+            version: PLAIN_VERSION,
             blocks: BlockWriter::default(),
             unfinished: None,
             held: VecDeque::new(),
@@ -164,6 +165,10 @@ impl<T> Session<T> {
         self.blocked.has(shard) && !self.held.is_empty()
     }
 
+    pub fn is_syncing(&self) -> bool {
+        self.scans.front().is_some_and(|job| job.kind != ScanKind::Routine)
+    }
+
     pub fn shard_count(&self) -> usize {
         self.feeds.keys().len()
     }
@@ -237,7 +242,8 @@ impl<T> Session<T> {
         match instruction {
             Instruction::Open { .. } => return Err(Ending::Malformed),
             Instruction::Subscribe { shard, seen } if primaries.has(shard) => {
-                self.feeds.get_or_default(shard).receiver_seen = seen;
+                let feed = self.feeds.get_or_default(shard);
+                (feed.receiver_seen, feed.may_list) = (seen, self.version >= LISTING_VERSION);
                 self.changed.insert(shard);
             }
             Instruction::Unsubscribe { shard }
@@ -254,8 +260,7 @@ impl<T> Session<T> {
                 return Err(Ending::Malformed);
             }
             Instruction::Scan { shard, kind } => {
-                let goes_first =
-                    |job: &ScanJob| kind == ScanKind::Routine || job.kind != ScanKind::Routine;
+                let goes_first = |job: &ScanJob| job.kind.urgency() >= kind.urgency();
                 self.scans
                     .insert(self.scans.partition_point(goes_first), ScanJob::new(shard, kind));
             }
@@ -405,7 +410,7 @@ impl<T> Session<T> {
         };
         (self.answers, self.answered_at) = (self.answers + 1, turn.now);
         let head = Answer::Items(head);
-        if self.may_compress && turn.codec.should_compress(items) {
+        if self.version >= COMPRESSED_VERSION && turn.codec.should_compress(items) {
             self.unfinished = Some((ticket, Compressing::new(&head, items)));
         } else {
             out.push_back(Output::Answer { ticket, payload: encode(&head, items) });

@@ -40,18 +40,22 @@ fn the_setting_changes_within_a_session() {
 
 #[test]
 fn answers_are_plain_if_either_end_knows_only_format_1() {
-    // A sender refuses the version 99 as an older one refuses the version 2.
+    // A sender refuses the version 99 as an older one refuses the versions 2 and 3.
     for version in [PLAIN_VERSION, 99] {
         let mut pair = compressing();
-        for mut output in pair.receiver.step() {
-            if let Output::Pull { payload, .. } = &mut output {
-                payload[0] = version;
+        while pair.status().sessions == 0 {
+            for mut output in pair.receiver.step().into_iter().chain(pair.sender.step()) {
+                if let Output::Pull { payload, .. } = &mut output
+                    && payload[0] != PLAIN_VERSION
+                {
+                    payload[0] = version;
+                }
+                pair.deliver(output);
             }
-            pair.deliver(output);
         }
         let session = pair.session;
         assert!(carry(&mut pair, &[1; 3000]) > 3000 && pair.session == session);
-        assert!(pair.requests[1..].iter().chain(&pair.answers).all(|it| it[0] == PLAIN_VERSION));
+        assert!(pair.requests[2..].iter().chain(&pair.answers).all(|it| it[0] == PLAIN_VERSION));
     }
 }
 

@@ -24,7 +24,14 @@ fn record() -> Vec<u8> {
     let mut pair = Pair::new();
     pair.sender.regions.set_compression(true);
     pair.sender.set(KEY, b"scanned");
-    pair.sender.store.end_incarnation(super::shard());
+    let store = &mut pair.sender.store;
+    store.remove(&key(store, "p:{k}deleted"), Removal::Deleted);
+    store.set_counted(&key(store, "s:{k}listed"), |_| Ok::<_, ()>(1)).unwrap().unwrap();
+    store.end_incarnation(super::shard());
+    // This folds the tombstone.
+    store.set_region_memory(Some(0));
+    pair.sender.step();
+    pair.sender.store.set_region_memory(None);
     pair.run_for(200);
     let store = &mut pair.sender.store;
     let expiry = Expiry::At(Due::after(60_000, store.now()));
@@ -35,7 +42,7 @@ fn record() -> Vec<u8> {
         })
         .unwrap();
     store.set_counted(&key(store, "s:{k}"), |_| Ok::<_, ()>(5)).unwrap().unwrap();
-    store.remove(&key(store, "p:{k}deleted"), Removal::Deleted);
+    store.flush(Some(Database(1)));
     store.remove(&key(store, "i:{k}"), Removal::Deleted);
     pair.run_for(2000);
     let list = |payloads: &[Vec<u8>]| {
@@ -46,11 +53,11 @@ fn record() -> Vec<u8> {
 
 #[test]
 fn a_session_of_each_format_is_understood_at_both_ends() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-2");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-3");
     if env::var_os("RINGLANE_WRITE").is_some() && !path.exists() {
         fs::write(&path, record()).unwrap();
     }
-    for name in ["format-1", "format-2"] {
+    for name in ["format-1", "format-2", "format-3"] {
         let bytes = fs::read(path.with_file_name(name)).unwrap();
         let (requests, answers): (Payloads<'_>, Payloads<'_>) = read_whole(&bytes).unwrap();
         check_requests(&requests);

@@ -7,8 +7,7 @@ use std::sync::LazyLock;
 use fastrand::Rng;
 use ringlane_base::{Database, Shard};
 use ringlane_store::regions::{
-    Dot, JobProgress, Pattern, Round, RoundId, RoundJob, RoundReply, Rule, Target, VersionVector,
-    leave_out,
+    Dot, JobProgress, Pattern, Round, RoundId, RoundJob, RoundReply, Rule, Target, leave_out,
 };
 use ringlane_store::{Annotations, Expiry, Intent, Invalidated, NewValue, PatternWalk, Stamp};
 
@@ -20,6 +19,8 @@ use super::world::World;
 const SHARDS: usize = 3;
 const HOUR_MS: i64 = 3_600_000;
 const HEALING_MS: u64 = 65_000;
+/// A lane with a slow clock and no shard is promoted 12 s after its region has applied a pattern, and takes a write at once.
+const SLOW_SUCCESSOR_SEED: u64 = 1487;
 
 static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let counts = [("copy", 10), ("invalidate", 6), ("local", 2)];
@@ -108,9 +109,6 @@ struct Write {
     key: &'static str,
     tag: u8,
     version: Option<Stamp>,
-    /// The invalidations that its region had already applied, if no round had raised the clock of its new primary yet. The
-    /// write is newer than these, whatever its version says.
-    follows: VersionVector,
 }
 
 #[derive(Debug)]
@@ -140,10 +138,7 @@ impl Invalidation {
 
     fn outdates(&self, value: usize, write: &Write) -> bool {
         let is_older = match write.version {
-            Some(version) => {
-                (version < self.dot.stamp && !write.follows.covers(self.dot))
-                    || self.present.contains(&value)
-            }
+            Some(version) => version < self.dot.stamp || self.present.contains(&value),
             None => {
                 value < self.writes_before
                     && (write.region == self.region || !write.key.starts_with("local"))
@@ -274,20 +269,15 @@ impl Trace {
             (KEYS[self.random.usize(..KEYS.len())].as_str(), self.random.u8(b'a'..=b'c'));
         let value = NewValue::Integer(self.writes.len() as i64);
         let here = &mut self.world.regions[region];
-        let (version, is_informed) = here.on_key(key, self.world.at, |store, key| {
+        let version = here.on_key(key, self.world.at, |store, key| {
             let annotations = Annotations { tags: &[&[tag]], ..Annotations::default() };
             store.set_with(key, value, Expiry::Never, Intent::Annotated(annotations)).unwrap();
-            (store.dot(key).map(|it| it.stamp), store.knows_invalidations())
+            store.dot(key).map(|it| it.stamp)
         });
-        let follows = if self.is_rough && !is_informed {
-            here.lanes[here.owners[0]].store.seen(Shard::FIRST).clone()
-        } else {
-            VersionVector::default()
-        };
-        self.writes.push(Write { region, key, tag, version, follows });
+        self.writes.push(Write { region, key, tag, version });
         let latest =
             self.invalidations.iter().filter(|it| it.region == region).map(|it| it.dot.stamp).max();
-        if version.is_some() && version < latest && !self.is_rough {
+        if version.is_some() && version < latest {
             return Err(format!(
                 "order: {key} got {version:?} after an invalidation at {latest:?}"
             ));
@@ -380,17 +370,17 @@ fn invalidations_remove_the_older_values_and_no_others() {
     }
 }
 
-/// A lane with a slow clock and no shard is promoted 12 s after its region has applied a pattern, and takes a write at once.
 #[test]
-fn a_write_after_an_invalidation_may_stay_despite_a_lower_version() {
-    assert_eq!(Trace::run(1487), Ok(()));
+fn a_new_primary_writes_above_the_invalidations_of_its_region() {
+    assert_eq!(Trace::run(SLOW_SUCCESSOR_SEED), Ok(()));
 }
 
 #[test]
 fn each_rule_is_needed() {
     for rule in Rule::OF_TARGETS {
         leave_out(Some(rule));
-        let seed = (0..500).find(|seed| Trace::run(*seed).is_err());
+        let seed =
+            [SLOW_SUCCESSOR_SEED].into_iter().chain(0..500).find(|seed| Trace::run(*seed).is_err());
         let seed = seed.unwrap_or_else(|| panic!("no seed fails without {rule:?}"));
         println!("Without {rule:?}, seed {seed} fails.");
         leave_out(None);

@@ -6,6 +6,7 @@
 //! | stale | A region holds a value although some region has applied a later write or delete of it. |
 //! | order | A write got a smaller version than one that its region had applied before. |
 //! | count | A counter lacks an increment that some region has. |
+//! | lost | A region lacks a value that all regions held, and that nobody has touched since. |
 //! | missing | A region lacks a value that it had no reason to lose. |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +16,28 @@ use ringlane_base::wire::{Reader, Wire};
 use ringlane_store::regions::{Allowance, Content, Dot, Scan, State};
 use ringlane_store::{Key, Store, Value};
 
+/// The keys with this prefix only fill summaries, and are not judged.
+pub const FLOOD_PREFIX: &str = "copy:flood";
+
 /// What a run may do besides writes, failovers and faults of the network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     Calm,
     /// The first region evicts.
     Evicting,
+    /// All regions evict far more than their summaries can hold. That must cost no session and no increment.
+    Crowded,
+    /// They also forget tombstones too early, which must cost nothing that all hold.
+    Forgetful,
     /// All regions evict, expire, flush, run out of room for tombstones and start from old disks.
     Rough,
+}
+
+impl Severity {
+    /// Whether the run begins with keys that all regions hold.
+    pub fn has_idle_keys(self) -> bool {
+        matches!(self, Self::Crowded | Self::Forgetful)
+    }
 }
 
 /// What a region knows about a key.
@@ -54,6 +69,9 @@ impl Knowledge {
         while !reader.is_empty() {
             let State { key, dot, content, .. } =
                 State::read(&mut reader).expect("the store wrote it");
+            if key.bytes.starts_with(FLOOD_PREFIX.as_bytes()) {
+                continue;
+            }
             let fact = if key.bytes.starts_with(b"sum") {
                 Fact::Counted(read(store, &store.key(key.database, key.bytes)).unwrap_or(0))
             } else if matches!(content, Content::Tombstone) {
@@ -105,6 +123,27 @@ pub struct Evidence {
 
 impl Evidence {
     pub fn judge_copy(&self) -> Result<(), &'static str> {
+        self.judge_value(self.severity)
+    }
+
+    /// Judges a key of a class with `evict no`.
+    pub fn judge_kept(&self) -> Result<(), &'static str> {
+        self.judge_value(if self.severity <= Severity::Crowded {
+            Severity::Calm
+        } else {
+            self.severity
+        })
+    }
+
+    pub fn judge_idle(&self) -> Result<(), &'static str> {
+        if self.severity.has_idle_keys() && self.values.iter().any(|it| *it != Some(1)) {
+            Err("lost")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn judge_value(&self, severity: Severity) -> Result<(), &'static str> {
         let newest = self.known_writes().map(|(_, dot)| dot).max();
         if self.held().min() != self.held().max() {
             return Err("differs");
@@ -116,10 +155,10 @@ impl Evidence {
         }
         let had_newest =
             |facts: &BTreeSet<Fact>| newest.is_some_and(|dot| facts.contains(&Fact::Held(dot)));
-        let must_hold = |region: usize| match self.severity {
+        let must_hold = |region: usize| match severity {
             Severity::Calm => self.facts.iter().any(had_newest),
             Severity::Evicting => region > 0 && had_newest(&self.facts[region]),
-            Severity::Rough => false,
+            Severity::Crowded | Severity::Forgetful | Severity::Rough => false,
         };
         let is_missing =
             self.values.iter().enumerate().any(|(region, it)| it.is_none() && must_hold(region));
@@ -135,7 +174,8 @@ impl Evidence {
         let add =
             |all, fact: &Fact| if let Fact::Counted(total) = fact { all | total } else { all };
         let total = self.facts.iter().flatten().fold(0, add);
-        if self.severity != Severity::Rough && self.values.iter().any(|it| it.unwrap_or(0) != total)
+        if self.severity <= Severity::Crowded
+            && self.values.iter().any(|it| it.unwrap_or(0) != total)
         {
             return Err("count");
         }

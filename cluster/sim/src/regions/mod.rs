@@ -6,11 +6,14 @@
 //! | `world.rs` | the connections and the time |
 //! | `trace.rs`, `judge.rs` | random commands and faults, and what must hold after them |
 //! | `scenarios.rs` | tests of delays, traffic, forgetting and resets |
+//! | `outages.rs` | tests of what long outages cost |
 //! | `invalidations.rs` | random traces with invalidated tags, classes and patterns |
 
 #[cfg(test)]
 mod invalidations;
 mod judge;
+#[cfg(test)]
+mod outages;
 mod region;
 #[cfg(test)]
 mod scenarios;
@@ -41,20 +44,30 @@ mod tests {
     /// A seed that fails without the rule. If a change makes it pass, the test searches for another and prints it.
     const REVEALING_SEEDS: [(Rule, u64); Rule::ALL.len()] = [
         (Rule::DeleteLeavesTombstone, 1),
-        (Rule::AbsentDeleteLeavesTombstone, 0),
-        (Rule::EvictionLeavesTombstone, 27),
-        (Rule::EvictionKeepsDot, 13),
-        (Rule::NewIncarnation, 49),
-        (Rule::CellForEachIncarnation, 64),
+        (Rule::AbsentDeleteLeavesTombstone, 6),
+        (Rule::EvictionLeavesTombstone, 5),
+        (Rule::EvictionKeepsDot, 21),
+        (Rule::NewIncarnation, 5),
+        (Rule::CellForEachIncarnation, 28),
         (Rule::HybridClock, 0),
-        (Rule::ScanRelays, 4),
-        (Rule::SeenAfterData, 6),
-        (Rule::VectorsWithShard, 10),
-        (Rule::Reset, 2),
-        (Rule::InheritForgotten, 15),
-        (Rule::RefuseOldValues, 15),
-        (Rule::RestartScan, 418),
-        (Rule::InvalidateWithoutClocks, 3),
+        (Rule::ScanRelays, 0),
+        (Rule::SeenAfterData, 1),
+        (Rule::VectorsWithShard, 20),
+        (Rule::Reset, 18),
+        (Rule::InheritForgotten, 25),
+        (Rule::RefuseOldValues, 25),
+        (Rule::RestartScan, 59),
+        (Rule::InvalidateWithoutClocks, 66),
+        (Rule::CompareBeforeSeen, 9),
+        (Rule::KeepSummaries, 16),
+        (Rule::RefuseSummarizedValues, 9),
+        (Rule::SendFoldedWrites, 3),
+        (Rule::SummariesWithShard, 16),
+        (Rule::SummariesCountAsForgotten, 40),
+        (Rule::FlushBeforeWrites, 11),
+        (Rule::SummaryHasScope, 9),
+        (Rule::KeepCommon, 2),
+        (Rule::ProtectedRoom, 121),
     ];
 
     #[test]

@@ -9,8 +9,13 @@ use super::judge::Knowledge;
 
 /// The wall clock at the start of a run.
 const START_MS: u64 = 1_800_000_000_000;
-/// Each mode has a class whose name and prefix are the mode's name.
-const MODES: [&str; 3] = ["copy", "invalidate", "sum"];
+/// The name of each class, which is its prefix too, and its options.
+const CLASSES: [(&str, &[&str]); 4] = [
+    ("copy", &["regions", "copy"]),
+    ("kept", &["regions", "copy", "evict", "no"]),
+    ("invalidate", &["regions", "invalidate"]),
+    ("sum", &["regions", "sum"]),
+];
 
 /// A connection, and the position of a request on it.
 pub type Ticket = (SessionId, u64);
@@ -192,11 +197,11 @@ impl Lane {
         store.keep_shards();
         store.listen(Listener::Replicas, Detail::Changes);
         store.set_region(Some(region));
-        let add = |classes: Classes, mode: &&str| {
-            classes.with(Class::parse(&[mode, mode, "regions", mode])?)
+        let add = |classes: Classes, (name, options): &(&str, &[&str])| {
+            classes.with(Class::parse(&[&[*name, *name], *options].concat())?)
         };
         store.set_classes(
-            &MODES.iter().try_fold(Classes::default(), add).expect("the classes are valid"),
+            &CLASSES.iter().try_fold(Classes::default(), add).expect("the classes are valid"),
         );
         Self { store, protocol: Regions::new(random.u64(..)), has_upkeep: true }
     }

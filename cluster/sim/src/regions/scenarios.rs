@@ -13,21 +13,21 @@ use super::world::World;
 const DELETE_MS_MAX: u64 = 210;
 
 impl World {
-    fn linked(lanes: &[usize], shards: usize) -> Self {
+    pub(super) fn linked(lanes: &[usize], shards: usize) -> Self {
         let mut world = Self::new(1, lanes, shards);
         world.link_all();
         world.settle();
         world
     }
 
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         self.run_until(60_000, |it| {
             (0..it.regions.len()).all(|region| it.status(region).state == LinkState::Up)
         });
     }
 
     #[track_caller]
-    fn run_until(&mut self, limit_ms: u64, mut is_done: impl FnMut(&mut Self) -> bool) {
+    pub(super) fn run_until(&mut self, limit_ms: u64, mut is_done: impl FnMut(&mut Self) -> bool) {
         let end = self.at + limit_ms;
         while !is_done(self) {
             assert!(self.at < end, "{:?}", self.status(1));
@@ -35,11 +35,11 @@ impl World {
         }
     }
 
-    fn status(&self, region: usize) -> LinkStatus {
+    pub(super) fn status(&self, region: usize) -> LinkStatus {
         self.regions[region].status(self.at)
     }
 
-    fn set(&mut self, region: usize, key: &str, value: i64) {
+    pub(super) fn set(&mut self, region: usize, key: &str, value: i64) {
         self.regions[region].on_key(key, self.at, |store, key| {
             store.set(key, NewValue::Integer(value), Expiry::Never).unwrap();
         });
@@ -52,7 +52,7 @@ impl World {
         keys.inspect(|key| self.set(region, key, 1)).collect()
     }
 
-    fn delete(&mut self, region: usize, key: &str) {
+    pub(super) fn delete(&mut self, region: usize, key: &str) {
         self.regions[region].on_key(key, self.at, |store, key| store.remove(key, Removal::Deleted));
     }
 
@@ -60,7 +60,7 @@ impl World {
         self.regions[region].on_key(key, self.at, read)
     }
 
-    fn count(&mut self, region: usize, keys: &[String]) -> usize {
+    pub(super) fn count(&mut self, region: usize, keys: &[String]) -> usize {
         keys.iter().filter(|key| self.get(region, key).is_some()).count()
     }
 
@@ -68,14 +68,14 @@ impl World {
         self.regions[region].lanes.iter().map(|lane| lane.store.region_stats().tombstones).sum()
     }
 
-    fn on_stores(&mut self, region: usize, run: impl Fn(&mut Store)) {
+    pub(super) fn on_stores(&mut self, region: usize, run: impl Fn(&mut Store)) {
         for lane in 0..self.regions[region].lanes.len() {
             self.regions[region].on_lane(lane, self.at, |lane| run(&mut lane.store));
         }
     }
 
     /// Cuts the first two regions off from each other, until their sessions have ended.
-    fn partition(&mut self) {
+    pub(super) fn partition(&mut self) {
         self.stalled.extend([(0, 1), (1, 0)]);
         self.run_for(60_000);
     }
@@ -153,17 +153,20 @@ fn a_steady_flow_of_deletes_is_batched_and_arrives_in_time() {
 
 #[test]
 fn a_link_catches_up_with_a_sender_that_keeps_writing_and_forgetting() {
-    let mut world = World::new(1, &[1, 1], 16);
-    world.on_stores(0, |store| store.set_region_memory(Some(1 << 20)));
-    let (values, mut deleted) = (world.fill(0, 500), keys("copy", 16));
-    deleted.by_ref().take(3000).for_each(|key| world.delete(0, &key));
-    world.link_all();
-    world.run_until(10_000, |world| {
-        deleted.by_ref().take(20).for_each(|key| world.delete(0, &key));
-        world.status(1).state == LinkState::Up
-    });
-    assert!(world.status(1).counts.resets > 0);
-    assert_eq!(world.count(1, &values), values.len());
+    for summarizes in [true, false] {
+        let mut world = World::new(1, &[1, 1], 16);
+        world.on_stores(0, |store| store.set_summarizes(summarizes));
+        world.on_stores(0, |store| store.set_region_memory(Some(1 << 20)));
+        let (values, mut deleted) = (world.fill(0, 500), keys("copy", 16));
+        deleted.by_ref().take(3000).for_each(|key| world.delete(0, &key));
+        world.link_all();
+        world.run_until(10_000, |world| {
+            deleted.by_ref().take(20).for_each(|key| world.delete(0, &key));
+            world.status(1).state == LinkState::Up
+        });
+        assert_eq!(world.status(1).counts.resets == 0, summarizes);
+        assert_eq!(world.count(1, &values), values.len());
+    }
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use fastrand::Rng;
-use ringlane_base::{Due, Shard, ShardSet};
+use ringlane_base::{Database, Due, Shard, ShardSet};
 use ringlane_cluster_regions::{LinkState, LinkStatus};
 use ringlane_store::regions::{Dot, Incarnation};
 use ringlane_store::{Expiry, Key, NewValue, Removal, Stamp, Store, Value};
 
-use super::judge::{Evidence, Fact, Knowledge, Severity, read};
+use super::judge::{Evidence, FLOOD_PREFIX, Fact, Knowledge, Severity, read};
 use super::region::{Succession, shard_of};
 use super::world::World;
 
@@ -21,7 +21,25 @@ const TAIL_MS_MAX: u64 = 4000;
 const HEALING_MS: u64 = 65_000;
 /// The interval of the routine scans, and a margin.
 const ROUTINE_MS: u64 = 630_000;
+/// Its room fits the tombstones of `SESSIONS`, and filters of a few blocks.
+const SMALL_MEMORY_BYTES: usize = 16 * 400;
+/// This many evictions saturate such a filter.
+const FLOOD_KEYS: usize = 100;
+const SEVERITIES: [Severity; 7] = [
+    Severity::Calm,
+    Severity::Evicting,
+    Severity::Crowded,
+    Severity::Forgetful,
+    Severity::Rough,
+    Severity::Rough,
+    Severity::Rough,
+];
 
+static SESSIONS: LazyLock<Vec<String>> = LazyLock::new(|| keys("kept", SHARDS).take(3).collect());
+/// All regions have these keys before the first fault.
+static IDLE: LazyLock<Vec<String>> = LazyLock::new(|| {
+    ["copy:idle", "sum:idle"].into_iter().flat_map(|it| keys(it, SHARDS).take(2)).collect()
+});
 static COPIES: LazyLock<Vec<String>> = LazyLock::new(|| keys("copy", SHARDS).take(8).collect());
 static FILLS: LazyLock<Vec<String>> =
     LazyLock::new(|| keys("invalidate", SHARDS).take(3).collect());
@@ -54,8 +72,10 @@ enum Operation {
     Delete(&'static str),
     Increment(&'static str),
     Evict(&'static str),
+    /// Many keys in the slot of this one are written and evicted.
+    Flood(&'static str),
     Flush,
-    /// The shard's tombstones run out of room.
+    /// The shard forgets its tombstones too early.
     Forget(Shard),
     Move(Shard, Succession),
     /// A command holds a key's slot, or a shard is paused, for a moment.
@@ -75,18 +95,31 @@ impl Trace {
         let mut random = Rng::with_seed(seed);
         let mut world = World::new(random.u64(..), &[(); 3].map(|()| random.usize(1..=3)), SHARDS);
         world.delay_ms = pick(&mut random, &[1, 5, 40, 150]);
+        let severity = SEVERITIES[seed as usize % SEVERITIES.len()];
         for region in &mut world.regions {
+            let is_small =
+                severity == Severity::Crowded || (severity > Severity::Crowded && random.bool());
+            // Without any room, the tombstones of sessions and counters are folded too.
+            let memory =
+                if severity > Severity::Crowded && random.bool() { 0 } else { SMALL_MEMORY_BYTES };
+            let is_upgraded = severity != Severity::Rough || is_small || random.bool();
             region.knowledge = Some(Knowledge::default());
             region.skew_ms = pick(&mut random, &[0, 0, HOUR_MS, -HOUR_MS]);
             let units = pick(&mut random, &[4, 20, usize::MAX]);
             for lane in &mut region.lanes {
+                lane.store.set_region_memory(is_small.then_some(memory));
+                lane.store.set_summarizes(is_upgraded);
                 lane.protocol.set_slice_units(units);
                 lane.protocol.set_compression(seed.is_multiple_of(3));
             }
         }
         world.link_all();
-        let severity = [Severity::Calm, Severity::Evicting, Severity::Rough, Severity::Rough]
-            [(seed % 4) as usize];
+        if severity.has_idle_keys() {
+            IDLE.iter().for_each(|key| {
+                world.regions[0].on_key(key, 0, |store, key| increment(store, key, 1))
+            });
+            world.run_for(3 * TAIL_MS_MAX);
+        }
         Self {
             world,
             random,
@@ -129,21 +162,23 @@ impl Trace {
     fn choose(&mut self, region: usize) -> Operation {
         let (random, at, is_rough) =
             (&mut self.random, self.world.at, self.severity == Severity::Rough);
-        let [copy, fill, counter] =
-            [&COPIES, &FILLS, &COUNTERS].map(|keys| keys[random.usize(..keys.len())].as_str());
+        let (is_crowded, forgets) =
+            (self.severity >= Severity::Crowded, self.severity >= Severity::Forgetful);
+        let [copy, fill, counter, session] = [&COPIES, &FILLS, &COUNTERS, &SESSIONS]
+            .map(|keys| keys[random.usize(..keys.len())].as_str());
         let shard = shard_of(pick(random, &[copy, copy, fill, counter]));
         match random.u8(..100) {
             0..10 => Operation::Delete(copy),
             10..18 => Operation::Set { key: fill, ttl_ms: None },
             18..22 => Operation::Delete(fill),
             22..30 if self.increments < 60 => Operation::Increment(counter),
-            30..32 if is_rough => Operation::Delete(counter),
-            32..40 if is_rough || (self.severity == Severity::Evicting && region == 0) => {
+            30..32 if forgets => Operation::Delete(counter),
+            32..40 if is_crowded || (self.severity == Severity::Evicting && region == 0) => {
                 Operation::Evict(copy)
             }
-            40..44 if is_rough => Operation::Set { key: copy, ttl_ms: Some(random.u64(1..5000)) },
+            40..44 if is_crowded => Operation::Set { key: copy, ttl_ms: Some(random.u64(1..5000)) },
             44 if is_rough => Operation::Flush,
-            45..50 if is_rough => Operation::Forget(shard),
+            45..50 if forgets => Operation::Forget(shard),
             50..53 if is_rough => {
                 Operation::Move(shard, Succession::Failover { since: random.u64(..at) })
             }
@@ -157,6 +192,9 @@ impl Trace {
             63 => Operation::SetClock { skew_ms: pick(random, &[0, -HOUR_MS]) },
             64..72 => Operation::ToggleLink { sender: (region + random.usize(1..3)) % 3 },
             72..78 => Operation::DisturbConnection,
+            78..82 => Operation::Set { key: session, ttl_ms: None },
+            82..84 => Operation::Delete(session),
+            84..86 if is_crowded => Operation::Flood(pick(random, &[copy, session])),
             _ => Operation::Set { key: copy, ttl_ms: None },
         }
     }
@@ -182,6 +220,14 @@ impl Trace {
             Operation::Evict(key) => {
                 _ = region.on_key(key, at, |store, key| store.remove(key, Removal::Evicted));
             }
+            Operation::Flood(beside) => region.on_key(beside, at, |store, _| {
+                for index in 0..FLOOD_KEYS {
+                    let name = format!("{FLOOD_PREFIX}{{{beside}}}{number}:{index}");
+                    let key = store.key(Database(0), name.as_bytes());
+                    increment(store, &key, 1);
+                    store.remove(&key, Removal::Evicted);
+                }
+            }),
             Operation::Flush => self.flush(index),
             Operation::Forget(shard) => region.on_lane(region.owners[shard.index()], at, |lane| {
                 lane.store.forget_up_to(shard, &lane.store.seen(shard).clone());
@@ -240,7 +286,7 @@ impl Trace {
 
     fn flush(&mut self, region: usize) {
         let at = self.world.at;
-        for key in &*COPIES {
+        for key in COPIES.iter().chain(&*SESSIONS) {
             if let Some(value) = self.world.regions[region].on_key(key, at, read) {
                 self.knowledge(region).learn(
                     shard_of(key),
@@ -270,6 +316,8 @@ impl Trace {
 
     fn judge(&mut self) -> Result<LinkStatus, String> {
         self.judge_keys(&COPIES, Evidence::judge_copy)?;
+        self.judge_keys(&SESSIONS, Evidence::judge_kept)?;
+        self.judge_keys(&IDLE, Evidence::judge_idle)?;
         self.judge_keys(&FILLS, Evidence::judge_invalidate)?;
         self.judge_keys(&COUNTERS, Evidence::judge_sum)?;
         let mut status = LinkStatus::default();
@@ -277,7 +325,7 @@ impl Trace {
         if status.state != LinkState::Up || !status.is_synced() {
             return Err(format!("a link has not recovered: {status:?}"));
         }
-        if status.counts.resets > 0 && self.severity != Severity::Rough {
+        if status.counts.resets > 0 && self.severity < Severity::Crowded {
             return Err("a shard was reset although nothing was forgotten early".to_owned());
         }
         Ok(status)

@@ -360,10 +360,7 @@ fn a_command_that_is_refused_for_lack_of_memory_has_changed_nothing() {
 /// Merges what a store of another region lacks, as a link does.
 fn pull(receiver: &mut Store, sender: &mut Store) {
     for shard in sender.take_changed_shards().iter() {
-        if let Some(horizon) = sender.forgotten(shard).horizon(receiver.seen(shard)) {
-            receiver.begin_reset(shard, horizon, sender.forgotten(shard));
-            receiver.work_on_resets(usize::MAX);
-        }
+        ringlane_store::regions::compare(receiver, sender, shard);
         let (mut allowance, mut encoded) = (Allowance::UNLIMITED, Vec::new());
         let lacks = |dot| !receiver.seen(shard).covers(dot);
         assert_eq!(

@@ -5,7 +5,7 @@ use ringlane_base::wire::{Malformed, Reader, Wire, choices};
 use ringlane_base::{Database, Due, Shard, Slot};
 
 use super::counters::{Counter, changes_of};
-use super::vector::{Dot, Incarnation};
+use super::vector::{Dot, Incarnation, VersionVector};
 use crate::metadata::{CLASS_TAG_PREFIX, ENTRY_TAGS_MAX, Stamp, is_valid_tag};
 use crate::{KEY_BYTES_MAX, Name, TypeName};
 
@@ -64,6 +64,14 @@ impl<'a> State<'a> {
         match self.content {
             Content::Tombstone | Content::Value(_) => test(self.dot),
             Content::Counter(bytes) => changes_of(bytes).iter().all(test),
+        }
+    }
+
+    /// Covers all dots of a valid state.
+    pub(super) fn dots(&self) -> VersionVector {
+        match self.content {
+            Content::Tombstone | Content::Value(_) => VersionVector::from_iter([self.dot]),
+            Content::Counter(bytes) => changes_of(bytes),
         }
     }
 
@@ -168,8 +176,10 @@ pub enum Step {
         database: Option<Database>,
         stamp: Stamp,
     },
-    /// The shard has lost its vectors and records.
+    /// The shard has lost its vectors, records and summaries.
     Cleared,
+    /// The next primary must write with greater stamps, which are above those of all invalidations so far.
+    ClockFloor(Stamp),
 }
 
 choices! {
@@ -177,7 +187,7 @@ choices! {
     Change { 0 Created 1 Changed 2 Counted 3 Annotated 4 Deleted }
     Step {
         0 Seen(dot) 1 Forgotten(dot) 2 Incarnation(incarnation) 3 Reset { id, horizon } 4 ResetEnded { id }
-        5 Flushed { database, stamp } 6 Cleared
+        5 Flushed { database, stamp } 6 Cleared 7 ClockFloor(stamp)
     }
 }
 choices! { @implement [] Content<'a> { 0 Tombstone 1 Value(value) 2 Counter(bytes) } }

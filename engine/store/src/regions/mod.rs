@@ -8,6 +8,9 @@
 //! | `vector.rs` | incarnations, dots and version vectors |
 //! | `format.rs` | the state of a key as it travels, and the contents of the effects |
 //! | `records.rs` | a shard's table of tombstones and counters |
+//! | `rooms.rs` | the memory that tombstones may take |
+//! | `summaries/` | what remains of tombstones that had no room, and of flushes |
+//! | `listing.rs`, `comparison.rs` | how a shard that has missed tombstones finds its stale keys |
 //! | `counters/` | the cells of a counter, and how two copies of it are joined |
 //! | `recent.rs` | the list of recent writes |
 //! | `slices.rs` | cursors, and large collections that are encoded or built in slices |
@@ -20,19 +23,24 @@
 //! The reasons are in `docs/decisions/regions.md`.
 
 mod adapter;
+mod comparison;
 mod counters;
 pub(crate) mod format;
 mod invalidations;
+mod listing;
 mod recent;
 mod records;
+mod rooms;
 pub(crate) mod rule;
 pub(crate) mod slices;
 pub(crate) mod state;
+pub(crate) mod summaries;
 pub(crate) mod vector;
 pub(crate) mod withheld;
 
 pub use crate::caching::class::RegionMode;
 pub use adapter::merge::{CLOCK_AHEAD_MS_MAX, Merged, Refusal};
+pub use comparison::{Comparison, compare};
 pub use format::{
     COUNTER_BYTES_MAX, Change, Content, CopiedValue, Data, STATE_BYTES_MAX, State, Step, Subject,
     VALUE_BYTES_MAX,
@@ -41,11 +49,13 @@ pub use invalidations::{
     Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, Round, RoundId, RoundJob, RoundReply,
     Target,
 };
+pub use listing::Listing;
 pub use recent::RecentCursor;
 pub use rule::{Rule, holds};
 #[cfg(any(test, feature = "planted"))]
 pub use rule::{leave_out, left_out};
 pub use slices::{Allowance, Scan, Sent};
 pub use state::RegionStats;
+pub use summaries::Summaries;
 pub use vector::{Dot, INCARNATIONS_MAX, Incarnation, VersionVector};
 pub use withheld::Withheld;

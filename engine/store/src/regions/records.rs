@@ -2,13 +2,13 @@
 //! The table grows and shrinks one segment at a time.
 
 use std::hash::BuildHasher;
-use std::ops::{AddAssign, SubAssign};
 
 use foldhash::quality::FixedState;
 use ringlane_base::{Database, HashSeed};
 
 use super::counters::Status;
 use super::format::{Content, State, Subject};
+use super::rooms::{Room, Sizes};
 use super::vector::{Dot, Incarnation};
 use crate::Name;
 use crate::metadata::Stamp;
@@ -16,7 +16,7 @@ use crate::types::{Segmented, heap_bytes};
 
 /// What a tombstone counts for against the limit, besides its name: its place in a table that is half full. The real
 /// size of the table would not do, because it falls only after most tombstones have gone.
-const TOMBSTONE_BYTES: usize = 2 * size_of::<Record>();
+pub const TOMBSTONE_BYTES: usize = 2 * size_of::<Record>();
 /// Spreads the stored part of a hash over all the bits that the table uses.
 const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
 
@@ -29,13 +29,15 @@ struct Record {
     name_bytes: u32,
     subject: Subject,
     database: Database,
+    room: Room,
     /// The name, and then the content of a counter.
     bytes: Box<[u8]>,
 }
 
 impl Record {
-    fn new(state: &State<'_>, hash: u32) -> Self {
+    fn new(state: &State<'_>, hash: u32, room: Room) -> Self {
         Self {
+            room,
             stamp: state.dot.stamp,
             incarnation: state.dot.incarnation,
             hash,
@@ -82,43 +84,24 @@ impl Record {
         spread(self.hash)
     }
 
+    /// The room against whose limit it counts, if any.
+    fn room(&self) -> Option<Room> {
+        (self.status() == Status::Deleted).then_some(self.room)
+    }
+
     fn sizes(&self) -> Sizes {
         let (tombstones, bytes) =
             (usize::from(self.may_be_forgotten()), heap_bytes(self.bytes.len()));
-        let tombstone_bytes =
-            if self.status() == Status::Deleted { TOMBSTONE_BYTES + bytes } else { 0 };
-        Sizes { tombstones, tombstone_bytes, bytes }
+        let mut sizes = Sizes { tombstones, bytes, ..Sizes::default() };
+        if let Some(room) = self.room() {
+            sizes.tombstone_bytes[room] = TOMBSTONE_BYTES + bytes;
+        }
+        sizes
     }
 }
 
 fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(SPREAD)
-}
-
-/// The totals of some records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sizes {
-    pub tombstones: usize,
-    /// What they count for against their limit.
-    pub tombstone_bytes: usize,
-    /// The memory that all records take.
-    pub bytes: usize,
-}
-
-impl AddAssign for Sizes {
-    fn add_assign(&mut self, other: Self) {
-        self.tombstones += other.tombstones;
-        self.tombstone_bytes += other.tombstone_bytes;
-        self.bytes += other.bytes;
-    }
-}
-
-impl SubAssign for Sizes {
-    fn sub_assign(&mut self, other: Self) {
-        self.tombstones -= other.tombstones;
-        self.tombstone_bytes -= other.tombstone_bytes;
-        self.bytes -= other.bytes;
-    }
 }
 
 /// The flushes whose counters are still in the table. There is at most one for each database, and one for all.
@@ -172,9 +155,9 @@ impl Records {
     }
 
     /// Stores a counter, or a tombstone whose rival has no greater dot. Returns whether it did.
-    pub fn put(&mut self, state: &State<'_>) -> bool {
+    pub fn put(&mut self, state: &State<'_>, room: Room) -> bool {
         let (hash, content) = (self.hash(state.key), state.content.record_bytes());
-        let make = || Record::new(state, hash);
+        let make = || Record::new(state, hash, room);
         let (record, is_new) = self.table.find_or_insert(
             spread(hash),
             |it| it.competes_with(state),
@@ -239,14 +222,16 @@ impl Records {
         &mut self,
         cursor: u64,
         count: usize,
-        mut drops: impl FnMut(State<'_>) -> bool,
+        mut drops: impl FnMut(State<'_>, Option<Room>) -> bool,
     ) -> Option<u64> {
         let identity = |record: &Record| {
             (record.hash, record.subject, record.state().dot, record.bytes.as_ptr())
         };
         let mut dropped = Vec::new();
         let next = self.table.scan(cursor, count, Record::table_hash, |record| {
-            if self.flushes.hide(record) || (record.may_be_forgotten() && drops(record.state())) {
+            if self.flushes.hide(record)
+                || (record.may_be_forgotten() && drops(record.state(), record.room()))
+            {
                 dropped.push(identity(record));
             }
         });
@@ -272,9 +257,9 @@ impl Records {
         self.flushes = Flushes::default();
     }
 
-    /// The stamp of a random record, if that is a tombstone.
-    pub fn sample(&self, rng: &mut fastrand::Rng) -> Option<Stamp> {
-        self.table.random(rng).filter(|it| it.may_be_forgotten()).map(|it| it.stamp)
+    /// The stamp of a random record, if that is a tombstone in this room.
+    pub fn sample(&self, room: Room, rng: &mut fastrand::Rng) -> Option<Stamp> {
+        self.table.random(rng).filter(|it| it.room() == Some(room)).map(|it| it.stamp)
     }
 
     /// Frees a record for each unit, and returns whether none is left. The table cannot be used afterwards.

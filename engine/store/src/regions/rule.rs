@@ -1,4 +1,4 @@
-//! These rules make regions converge. The code calls `holds` where it follows one, and in a server the answer is always
+//! These rules make regions converge and keep their keys. The code calls `holds` where it follows one, and in a server the answer is always
 //! yes. The simulator, which is built with the feature `planted`, leaves out one at a time and must then find the fault.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +33,35 @@ pub enum Rule {
     RestartScan,
     /// A new invalidation removes its key, whatever the clocks say.
     InvalidateWithoutClocks,
+    /// A receiver that has not seen what a summary covers compares its keys before `seen` rises.
+    CompareBeforeSeen,
+    /// It keeps the summary, and passes it on.
+    KeepSummaries,
+    /// Older values that match a summary are taken only from a sender that has seen what it covers.
+    RefuseSummarizedValues,
+    /// A recent write whose tombstone has been folded is not skipped.
+    SendFoldedWrites,
+    /// Summaries go to replicas and to disk.
+    SummariesWithShard,
+    /// A receiver that cannot read summaries is told that their tombstones are forgotten.
+    SummariesCountAsForgotten,
+    /// A flush is sent ahead of the writes that cover its dot.
+    FlushBeforeWrites,
+    /// A summary concerns only the classes and databases of its tombstones.
+    SummaryHasScope,
+    /// A comparison or a reset keeps what the sender holds too.
+    KeepCommon,
+    /// The tombstones of keys that are never evicted have their own room.
+    ProtectedRoom,
+    /// The other tombstones get more room while a link is syncing. This has a scenario of its own.
+    RoomWhileSyncing,
     /// The version of an invalidated tag or pattern is above the clocks of all lanes of its region.
     CollectClocks,
     /// Every lane then raises its clock to that version.
     RaiseClocks,
-    /// It leaves copied values with greater versions alone.
+    /// A lane that becomes a primary later starts above that version too.
+    InheritClock,
+    /// An invalidation leaves copied values with greater versions alone.
     SpareNewerValues,
     /// A matching value with a lower version is dropped when it arrives.
     DropLateValues,
@@ -52,10 +76,11 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// The rules for tags and patterns, which need several lanes to show. `ALL` has the others.
-    pub const OF_TARGETS: [Self; 8] = [
+    /// The rules for tags and patterns, which need several lanes to show. `ALL` has those for keys.
+    pub const OF_TARGETS: [Self; 9] = [
         Self::CollectClocks,
         Self::RaiseClocks,
+        Self::InheritClock,
         Self::SpareNewerValues,
         Self::DropLateValues,
         Self::SeenAfterBroadcast,
@@ -64,7 +89,7 @@ impl Rule {
         Self::SenderHasInvalidated,
     ];
 
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 25] = [
         Self::DeleteLeavesTombstone,
         Self::AbsentDeleteLeavesTombstone,
         Self::EvictionLeavesTombstone,
@@ -80,6 +105,16 @@ impl Rule {
         Self::RefuseOldValues,
         Self::RestartScan,
         Self::InvalidateWithoutClocks,
+        Self::CompareBeforeSeen,
+        Self::KeepSummaries,
+        Self::RefuseSummarizedValues,
+        Self::SendFoldedWrites,
+        Self::SummariesWithShard,
+        Self::SummariesCountAsForgotten,
+        Self::FlushBeforeWrites,
+        Self::SummaryHasScope,
+        Self::KeepCommon,
+        Self::ProtectedRoom,
     ];
 }
 

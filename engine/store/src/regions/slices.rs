@@ -4,6 +4,7 @@
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, Now, Shard, Slot};
 
+use super::summaries::Place;
 use super::vector::Dot;
 use crate::TypeName;
 use crate::table::slot_table::Position;
@@ -49,7 +50,7 @@ impl Allowance {
     }
 }
 
-/// How a slice of sending has ended.
+/// How a slice of sending or comparing has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     All,
@@ -84,6 +85,18 @@ impl Scan {
             (Shard::of(slot) == self.shard).then(|| (slot, next.unwrap_or_default()))
         });
     }
+}
+
+/// A position among the records and summaries of a shard. Summaries come last, so that a tombstone which is folded
+/// meanwhile is not missed.
+#[derive(Clone, Copy, Debug)]
+pub enum RecordCursor {
+    Records(u64),
+    Summaries(Place),
+}
+
+impl RecordCursor {
+    pub const FIRST: Self = Self::Records(0);
 }
 
 /// Work that continues in a later slice, each with a fingerprint of its input and the time of its last slice.

@@ -4,12 +4,16 @@ use std::ops::Range;
 
 use ringlane_base::{HashSeed, Millis, SLOTS_PER_SHARD, Shard, ShardSet};
 
+use super::adapter::sweep::Sweep;
+use super::comparison::Comparison;
 use super::counters::Status;
 use super::format::{Change, State, Step, Subject};
 use super::invalidations::state::Invalidations;
 use super::recent::Recent;
-use super::records::{Records, Sizes};
-use super::slices::{Building, Encoding, Scan, Unfinished};
+use super::records::Records;
+use super::rooms::{ByRoom, Room, Sizes};
+use super::slices::{Building, Encoding, Unfinished};
+use super::summaries::Summaries;
 use super::vector::{Dot, Incarnation, VersionVector};
 use crate::caching::class::RegionMode;
 use crate::metadata::Stamp;
@@ -19,8 +23,16 @@ use crate::read_ahead::ReadAhead;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionStats {
     pub tombstones: usize,
+    /// The summaries of tombstones that had no room.
+    pub summaries: usize,
+    /// The bytes of tombstones and summaries in all rooms, and the size of one room.
     pub tombstone_bytes: usize,
     pub tombstone_bytes_max: usize,
+    /// The tombstones of evictable keys that an outage would have had to keep so far, and how many the summaries can hold.
+    pub evictable_tombstones: u64,
+    pub evictable_tombstones_max: u64,
+    /// The bytes of the other tombstones that it would have had to keep.
+    pub protected_bytes: u64,
     pub recent_bytes: usize,
     /// The received states that were applied.
     pub merged: u64,
@@ -28,12 +40,22 @@ pub struct RegionStats {
     pub conflicts: u64,
     /// The resets of shards that were begun.
     pub resets: u64,
-    /// The tombstones that were forgotten for lack of room.
-    pub forgotten_early: u64,
+    /// The tombstones that were folded or forgotten for lack of room.
+    pub displaced: u64,
     /// The values that were sent as tombstones because of their size.
     pub oversized: u64,
     /// The received values for which there was no memory.
     pub dropped: u64,
+}
+
+impl RegionStats {
+    /// Counts a tombstone of so many bytes.
+    pub(super) fn count_tombstone(&mut self, room: Room, bytes: usize) {
+        match room {
+            Room::Evictable => self.evictable_tombstones += u64::from(bytes > 0),
+            Room::Protected | Room::Targets => self.protected_bytes += bytes as u64,
+        }
+    }
 }
 
 /// A write that is published once its effects have been recorded.
@@ -49,7 +71,7 @@ pub(super) struct Reset {
     pub id: Stamp,
     /// Values up to this stamp are evicted.
     pub horizon: Stamp,
-    pub scan: Scan,
+    pub comparison: Comparison,
 }
 
 /// What every write needs is in the first cache line.
@@ -64,6 +86,10 @@ pub(super) struct ShardState {
     /// The incarnation of the primary, as replicas know it.
     pub announced: Option<Incarnation>,
     pub reset: Option<Box<Reset>>,
+    pub summaries: Summaries,
+    /// `Step::ClockFloor`, and whether this store has taken that step as the primary.
+    pub clock_floor: Stamp,
+    pub has_own_clock_floor: bool,
 }
 
 impl ShardState {
@@ -77,23 +103,10 @@ impl ShardState {
     }
 
     pub fn sizes(&self) -> Sizes {
-        self.records.as_ref().map(|it| it.sizes()).unwrap_or_default()
+        let mut sizes = self.summaries.sizes();
+        sizes += self.records.as_ref().map(|it| it.sizes()).unwrap_or_default();
+        sizes
     }
-}
-
-/// The progress of freeing tombstones.
-#[derive(Default)]
-pub(super) struct Sweep {
-    /// The shards that may have records to free.
-    pub due: ShardSet,
-    /// The shard that has been begun, or else the last one, and the cursor in it.
-    pub shard: Option<Shard>,
-    pub cursor: Option<u64>,
-    /// The shards that have yet to forget their tombstones up to `cutoff` for lack of room.
-    pub crowded: ShardSet,
-    pub cutoff: Stamp,
-    /// Nothing is forgotten early until the tombstones have more bytes than this, since the last attempt was in vain.
-    pub tolerated_bytes: usize,
 }
 
 /// The progress of the search for counters without entries.
@@ -126,6 +139,12 @@ pub struct Regions {
     pub(super) owned: ShardSet,
     /// `Store::set_region_memory`.
     pub(super) memory: Option<usize>,
+    /// `Store::set_summarizes`.
+    pub(super) summarizes: bool,
+    /// `Store::set_region_syncing`.
+    pub(super) is_syncing: bool,
+    /// The shards that have a vector, a record or a summary. They share the rooms.
+    pub(super) active: ShardSet,
     pub(super) changed: ShardSet,
     pub(super) resetting: ShardSet,
     pub(super) sweep: Sweep,
@@ -141,7 +160,7 @@ pub struct Regions {
     pub(super) stats: RegionStats,
 }
 
-static BLANK: std::sync::LazyLock<VersionVector> = std::sync::LazyLock::new(VersionVector::default);
+static BLANK: std::sync::LazyLock<ShardState> = std::sync::LazyLock::new(ShardState::default);
 
 impl Regions {
     pub fn new(slots: &Range<u16>, seed: HashSeed) -> Self {
@@ -157,6 +176,9 @@ impl Regions {
             recent: Recent::default(),
             owned: ShardSet::ALL,
             memory: None,
+            summarizes: true,
+            is_syncing: false,
+            active: ShardSet::default(),
             changed: ShardSet::default(),
             resetting: ShardSet::default(),
             sweep: Sweep::default(),
@@ -216,12 +238,12 @@ impl Regions {
 
     #[inline]
     pub(super) fn seen(&self, shard: Shard) -> &VersionVector {
-        self.shard(shard).map_or_else(|| &*BLANK, |it| &it.seen)
+        self.shard(shard).map_or_else(|| &BLANK.seen, |it| &it.seen)
     }
 
     #[inline]
     pub(super) fn forgotten(&self, shard: Shard) -> &VersionVector {
-        self.shard(shard).map_or_else(|| &*BLANK, |it| &it.forgotten)
+        self.shard(shard).map_or_else(|| &BLANK.forgotten, |it| &it.forgotten)
     }
 
     #[inline]
@@ -229,25 +251,30 @@ impl Regions {
         self.shard(shard)?.records.as_deref()
     }
 
-    /// Changes the records of a shard, and keeps their account. `change` also gets the rest of the shard's state.
-    pub(super) fn change_records<R>(
+    #[inline]
+    pub(super) fn summaries(&self, shard: Shard) -> &Summaries {
+        self.shard(shard).map_or_else(|| &BLANK.summaries, |it| &it.summaries)
+    }
+
+    /// Changes the records or the summaries of a shard, and keeps their account.
+    pub(super) fn change_shard<R>(
         &mut self,
         shard: Shard,
-        change: impl FnOnce(&mut Records, &ShardState) -> R,
+        change: impl FnOnce(&mut ShardState) -> R,
     ) -> R {
-        let (seed, state) = (self.seed, self.shard_mut(shard));
+        let state = self.shard_mut(shard);
         let before = state.sizes();
-        let mut records = state.records.take().unwrap_or_else(|| Box::new(Records::new(seed)));
-        let result = change(&mut records, state);
-        state.records = Some(records).filter(|it| !it.is_empty());
+        let result = change(state);
+        state.records.take_if(|it| it.is_empty());
         let after = state.sizes();
         self.sizes += after;
         self.sizes -= before;
+        self.active.extend((after.bytes > 0).then_some(shard));
         result
     }
 
     /// Stores a tombstone or a counter, on a primary or a replica. Returns false if that was needless.
-    pub(super) fn put_record(&mut self, shard: Shard, state: &State<'_>) -> bool {
+    pub(super) fn put_record(&mut self, shard: Shard, state: &State<'_>, room: Room) -> bool {
         if Status::of(state.content.record_bytes()) != Status::Live
             && state.subject != Subject::Marker
             && state.all_dots(|dot| self.forgotten(shard).covers(dot))
@@ -257,7 +284,16 @@ impl Regions {
             }
             self.sweep.due.insert(shard);
         }
-        self.change_records(shard, |records, _| records.put(state))
+        let (seed, records) = (self.seed, &mut self.shard_mut(shard).records);
+        let before = records.as_ref().map(|it| it.sizes()).unwrap_or_default();
+        let records = records.get_or_insert_with(|| Box::new(Records::new(seed)));
+        let (is_stored, after) = (records.put(state, room), records.sizes());
+        self.sizes += after;
+        self.sizes -= before;
+        self.active.insert(shard);
+        let growth = after.tombstone_bytes[room].saturating_sub(before.tombstone_bytes[room]);
+        self.stats.count_tombstone(room, growth);
+        is_stored
     }
 
     /// Takes a step on a primary or a replica, and returns whether it has changed anything.
@@ -269,12 +305,14 @@ impl Regions {
                 if !self.raise(shard, dot, |it| &mut it.forgotten) {
                     return false;
                 }
-                self.sweep.due.extend(self.records(shard).map(|_| shard));
+                if self.records(shard).is_some() || !self.summaries(shard).is_empty() {
+                    self.sweep.due.insert(shard);
+                }
             }
             Step::Incarnation(incarnation) => self.shard_mut(shard).announced = incarnation,
             Step::Reset { id, horizon } => {
-                self.shard_mut(shard).reset =
-                    Some(Box::new(Reset { id, horizon, scan: Scan::new(shard) }));
+                let comparison = Comparison::new(shard).into_reset(horizon);
+                self.shard_mut(shard).reset = Some(Box::new(Reset { id, horizon, comparison }));
                 self.resetting.insert(shard);
             }
             Step::ResetEnded { id } => {
@@ -287,10 +325,17 @@ impl Regions {
                 if !self.records(shard).is_some_and(Records::has_counters) {
                     return false;
                 }
-                self.change_records(shard, |records, _| records.flush(database, stamp));
+                self.change_shard(shard, |it| {
+                    it.records.as_mut().map(|it| it.flush(database, stamp))
+                });
                 self.sweep.due.insert(shard);
             }
             Step::Cleared => self.clear(shard),
+            Step::ClockFloor(stamp) => {
+                let state = self.shard_mut(shard);
+                (state.clock_floor, state.has_own_clock_floor) =
+                    (stamp.max(state.clock_floor), false);
+            }
         }
         true
     }
@@ -310,6 +355,7 @@ impl Regions {
         let growth = vector.heap_bytes() - before;
         self.sizes.bytes += growth;
         self.changed.insert(shard);
+        self.active.insert(shard);
         true
     }
 
@@ -320,11 +366,14 @@ impl Regions {
         }
         let state = std::mem::take(self.shard_mut(shard));
         self.sizes -= Sizes {
-            bytes: state.seen.heap_bytes() + state.forgotten.heap_bytes(),
+            bytes: state.seen.heap_bytes()
+                + state.forgotten.heap_bytes()
+                + state.summaries.sizes().bytes,
             ..state.sizes()
         };
         self.discarded.extend(state.records.map(|it| *it));
         self.resetting.remove(shard);
+        self.active.remove(shard);
     }
 
     /// Notes that the store's role for a shard, or for all, has changed.
@@ -334,11 +383,11 @@ impl Regions {
             return;
         }
         let Some(shard) = shard else { return self.all().for_each(|it| self.note_role(Some(it))) };
-        self.sweep.tolerated_bytes = 0;
+        self.sweep.tolerated_bytes = ByRoom::default();
         let state = self.shard_mut(shard);
         state.incarnation = None;
         if let Some(reset) = &mut state.reset {
-            reset.scan = Scan::new(shard);
+            reset.comparison = Comparison::new(shard).into_reset(reset.horizon);
         }
     }
 }

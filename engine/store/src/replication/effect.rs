@@ -6,12 +6,13 @@
 use std::collections::HashSet;
 use std::fmt;
 
-use ringlane_base::wire::{Malformed, Reader, Wire, choices};
+use ringlane_base::wire::{Malformed, Reader, Wire, choices, read_whole};
 use ringlane_base::{Database, Due, Millis, Shard};
 
 use crate::memory::ROOM_BYTES_MAX;
 use crate::metadata::{Attributes, Stamp};
 use crate::regions::format::{Change, Content, State, Step, Subject};
+use crate::regions::summaries::Page;
 use crate::regions::vector::Dot;
 use crate::table::entry::Entry;
 use crate::types::rebuild::{self, Progress};
@@ -82,6 +83,8 @@ choices! {
         25 Spill { key: Name<'a> }
         /// The copied values of this shard that have the tag and a lower version are invalid.
         31 Cutoff { shard: Shard, tag: &'a [u8], below: Stamp }
+        /// The shard has this encoded page of a summary for other regions.
+        32 Summary { shard: Shard, page: &'a [u8] }
     }
 }
 
@@ -162,14 +165,18 @@ impl<'a> Effect<'a> {
             | Self::Absent { .. }
             | Self::Queue { .. }
             | Self::Record { .. }
+            | Self::Summary { .. }
             | Self::Progress { .. }
             | Self::Published { .. }
             | Self::Usage { .. } => Changed::Nothing,
         }
     }
 
-    /// Checks that the changes of a collection, or a counter, can be decoded, which reading the effect does not do.
+    /// Checks that the changes of a collection, a counter or a summary can be decoded, which reading the effect does not do.
     pub fn check_changes(&self) -> Result<(), Malformed> {
+        if let Self::Summary { page, .. } = *self {
+            return read_whole::<Page>(page).map(drop);
+        }
         if let Self::Record { key, subject, dot, content } = *self {
             let state = State { subject, key, dot, content: Content::of_record(content) };
             return if state.is_valid() { Ok(()) } else { Err(Malformed::Meaningless) };

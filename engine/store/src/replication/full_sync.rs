@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use ringlane_base::{Database, Shard, Slot};
 
 use crate::read_ahead::ReadAhead;
+use crate::regions::slices::RecordCursor;
 use crate::replication::effect::PART_BYTES;
 use crate::table::slot_table::Position;
 use crate::types::rebuild::LiveCopy;
@@ -63,7 +64,7 @@ struct FullSync {
     /// The shard's version vectors have been sent.
     has_vectors: bool,
     /// The cursor in the shard's records for other regions, which follow its keys. It is None after the last.
-    records: Option<u64>,
+    records: Option<RecordCursor>,
 }
 
 struct Walk {
@@ -126,7 +127,7 @@ impl FullSync {
         let walk = |slot| Walk { slot, position: Position::default(), generation: 0 };
         self.walks = self.shard.slots().map(walk).collect();
         (self.keys, self.names_bytes, self.long) = Default::default();
-        (self.has_vectors, self.records) = (false, Some(0));
+        (self.has_vectors, self.records) = (false, Some(RecordCursor::FIRST));
     }
 
     /// Makes sure that the target of a rename or copy is sent, unless the replica has all of its source.

@@ -158,6 +158,7 @@ impl Store {
             Effect::Invalidate { .. }
             | Effect::Cutoff { .. }
             | Effect::Progress { .. }
+            | Effect::Summary { .. }
             | Effect::Record { .. } => self.replay_on_shard(effect, &slots)?,
             Effect::Spill { key } => self.replay_spill(&key_of(self, key)?),
             Effect::Clock { stamp, .. } => self.raise_clock(stamp),
@@ -198,6 +199,7 @@ impl Store {
             }
             Effect::Invalidate { shard, tag } => _ = self.invalidate_in(tag, checked(shard)?),
             Effect::Progress { shard, step } => self.replay_step(checked(shard)?, step),
+            Effect::Summary { shard, page } => self.replay_summary(checked(shard)?, page)?,
             Effect::Record { key, subject, dot, content } => {
                 let state = State { subject, key, dot, content: Content::of_record(content) };
                 self.replay_record(checked(state.shard())?, &state)?;

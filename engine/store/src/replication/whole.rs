@@ -62,6 +62,7 @@ pub fn visit_effects(
         } else if let Effect::Invalidate { shard, .. }
         | Effect::Cutoff { shard, .. }
         | Effect::Clock { shard, .. }
+        | Effect::Summary { shard, .. }
         | Effect::Progress { shard, .. } = effect
         {
             visit(Scope::Shard(shard), position);

@@ -83,6 +83,7 @@ fn apply(model: &mut Model, effect: &Effect<'_>) {
         | Effect::Queue { .. }
         | Effect::Record { .. }
         | Effect::Progress { .. }
+        | Effect::Summary { .. }
         | Effect::Published { .. }
         | Effect::Usage { .. } => {}
         Effect::Expire { key, expiry } => {

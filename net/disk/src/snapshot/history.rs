@@ -109,6 +109,7 @@ impl Run {
             | Effect::Spill { .. }
             | Effect::Clock { .. }
             | Effect::Record { .. }
+            | Effect::Summary { .. }
             | Effect::Progress { .. } => return Role::Other,
             // Ending a run is always correct, so a new kind of effect needs no arm.
             _ => {

@@ -150,7 +150,7 @@ pub const ALERTS: &[Alert] = &[
     row("region-resets", Growth("region_resets"), AtLeast(|it| it.region_resets as f64), 0,
         "Another region has reset shards here, which lost keys."),
     row("region-tombstones", Now("region_tombstone_fill"), AtLeast(|it| percent(it.region_tombstones_percent)), 0,
-        "Tombstones are filling their room; once it is full, regions that lag are reset."),
+        "Tombstones are filling their room; once it is full, they are folded into less exact summaries."),
     row("region-clock", Now("region_clock_offset_seconds"), AtLeast(|it| it.region_clock_ms as f64 / 1000.0), 15,
         "The clock of another region differs from this server's; the value is in seconds."),
 ];

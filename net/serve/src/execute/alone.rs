@@ -61,7 +61,12 @@ pub(super) fn run_alone(
 fn report_links(state: &mut LaneState, from: LaneId, request: &Request) {
     let (mut parcel, status) =
         (Box::<Parcel>::default(), state.shared.region_status.of_lane(state.lane));
-    region_reply::write_part(&status, &mut RespReply::new(&mut parcel.replies, request.version));
+    let speaks_4 = state.nodes.as_ref().is_none_or(|nodes| nodes.speaks(4));
+    region_reply::write_part(
+        &status,
+        speaks_4,
+        &mut RespReply::new(&mut parcel.replies, request.version),
+    );
     parcel.answers.push((request.return_to, parcel.replies.whole()));
     state.deliver(from, parcel);
 }

@@ -13,11 +13,13 @@ use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::message::region_status::{LaneStatus, SharedRegionStatus};
 
-const FORMAT_VERSION: u8 = 1;
-
-pub fn write_part(status: &LaneStatus, reply: &mut RespReply<'_>) {
-    let mut part = vec![FORMAT_VERSION];
+/// Format version 2 needs protocol 4, and has two more fields.
+pub fn write_part(status: &LaneStatus, speaks_4: bool, reply: &mut RespReply<'_>) {
+    let mut part = vec![if speaks_4 { 2 } else { 1 }];
     status.write(&mut part);
+    if speaks_4 {
+        (status.summaries, status.outage_ms_max).write(&mut part);
+    }
     reply.bulk(&part);
 }
 
@@ -39,6 +41,8 @@ pub fn write(
         ("tombstone_bytes", sum.tombstone_bytes),
         ("tombstone_bytes_max", sum.tombstone_bytes_max),
         ("tombstones_dropped", sum.tombstones_dropped),
+        ("summaries", sum.summaries),
+        ("outage_seconds_max", sum.outage_seconds_max()),
     ];
     begin_map(&[("region", regions.name())], &numbers, "links", reply);
     reply.map(sum.links.len());
@@ -50,9 +54,15 @@ pub fn write(
 
 fn read_part(part: &[u8]) -> Result<LaneStatus, CommandError> {
     match Value::parse(part) {
-        Ok(Some((Value::Bulk(bytes), _))) => {
-            bytes.strip_prefix(&[FORMAT_VERSION]).and_then(|it| read_whole(it).ok()).ok_or(MISFIT)
-        }
+        Ok(Some((Value::Bulk(bytes), _))) => match &bytes[..] {
+            [1, status @ ..] => read_whole(status).map_err(|_| MISFIT),
+            [2, fields @ ..] => {
+                let (status, (summaries, outage_ms_max)) =
+                    read_whole(fields).map_err(|_| MISFIT)?;
+                Ok(LaneStatus { summaries, outage_ms_max, ..status })
+            }
+            _ => Err(MISFIT),
+        },
         Ok(Some((Value::Error(text), _))) => {
             Err(CommandError::Text(String::from_utf8_lossy(&text).replace(['\r', '\n'], " ")))
         }
@@ -114,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn format_version_1_opens_and_nothing_else() {
+    fn format_version_1_opens_and_malformed_parts_do_not() {
         let mut sample =
             *b"$35\r\n\x01\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\r\n";
         assert_eq!(read_part(&sample).ok().map(|it| it.tombstone_bytes_max), Some(9));

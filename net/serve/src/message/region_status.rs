@@ -8,15 +8,22 @@ use ringlane_base::wire::{Malformed, Reader, Wire, write_list};
 use ringlane_cluster_regions::LinkStatus;
 use ringlane_settings::{REGIONS_MAX, Regions};
 
+/// An estimate of the longest outage ends at a week.
+const OUTAGE_SECONDS_MAX: u64 = 7 * 86_400;
+
 /// The numbers of one lane, or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaneStatus {
     pub tombstones: u64,
     pub tombstone_bytes: u64,
     pub tombstone_bytes_max: u64,
-    /// The tombstones that were dropped for lack of room, since the start.
+    /// The tombstones that were folded or forgotten for lack of room, since the start.
     pub tombstones_dropped: u64,
     pub links: Vec<LinkStatus>,
+    /// The summaries that some region has yet to confirm. This field and the next are not part of the `Wire` encoding.
+    pub summaries: u64,
+    /// How long an outage the rooms would last, if any key is being removed.
+    pub outage_ms_max: Option<u64>,
 }
 
 impl LaneStatus {
@@ -31,9 +38,11 @@ impl LaneStatus {
                 (&mut sum.tombstone_bytes, lane.tombstone_bytes),
                 (&mut sum.tombstone_bytes_max, lane.tombstone_bytes_max),
                 (&mut sum.tombstones_dropped, lane.tombstones_dropped),
+                (&mut sum.summaries, lane.summaries),
             ] {
                 *sum = sum.saturating_add(part);
             }
+            sum.outage_ms_max = sum.outage_ms_max.into_iter().chain(lane.outage_ms_max).min();
             for link in &mut sum.links {
                 if let Some(part) = lane.link(&link.region) {
                     link.merge(part);
@@ -41,6 +50,10 @@ impl LaneStatus {
             }
         }
         sum
+    }
+
+    pub fn outage_seconds_max(&self) -> u64 {
+        self.outage_ms_max.map_or(u64::MAX, |ms| ms / 1000).min(OUTAGE_SECONDS_MAX)
     }
 
     fn link(&self, region: &str) -> Option<&LinkStatus> {
@@ -64,6 +77,7 @@ impl Wire<'_> for LaneStatus {
             tombstone_bytes_max: Wire::read(from)?,
             tombstones_dropped: Wire::read(from)?,
             links: from.list(REGIONS_MAX)?,
+            ..Self::default()
         })
     }
 }

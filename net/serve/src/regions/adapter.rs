@@ -60,7 +60,9 @@ pub fn tick(state: &mut LaneState) {
         tombstones: counts.tombstones as u64,
         tombstone_bytes: counts.tombstone_bytes as u64,
         tombstone_bytes_max: counts.tombstone_bytes_max as u64,
-        tombstones_dropped: counts.forgotten_early,
+        tombstones_dropped: counts.displaced,
+        summaries: counts.summaries as u64,
+        outage_ms_max: state.regions.outage.update(&counts, now.steady),
         links: state.regions.protocol.status(now),
     };
     state.shared.region_status.report(state.lane, status);

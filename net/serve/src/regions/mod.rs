@@ -10,9 +10,11 @@
 //! | `state.rs` | holds the protocol, and passes it settings, requests and answers |
 //! | `sessions.rs` | the connections through which this lane receives |
 //! | `slice.rs` | keeps the steps within their time |
+//! | `outage.rs` | estimates how long an outage may last |
 //! | `adapter.rs` | decides when the lane may send and write, and replies to `REGION PULL` |
 
 pub mod adapter;
+mod outage;
 mod sessions;
 pub mod slice;
 pub mod state;

@@ -12,6 +12,7 @@ use ringlane_store::Store;
 use crate::message::parcel::ReturnTo;
 use crate::message::region_sessions::ANSWERS_MAX;
 use crate::message::shared::Shared;
+use crate::regions::outage::OutageEstimate;
 use crate::regions::sessions::Sessions;
 use crate::regions::slice::SliceSize;
 
@@ -36,6 +37,7 @@ pub struct LaneRegions {
     /// The limit that was last passed on.
     maxmemory: Option<u64>,
     slice_size: SliceSize,
+    pub(super) outage: OutageEstimate,
     settings: ringlane_settings::Regions,
     /// The region has a name, or a request has yet to be refused. Otherwise the lane skips this module.
     is_active: bool,
@@ -59,6 +61,7 @@ impl LaneRegions {
             sessions: Sessions::new(lane, shared),
             queued: shared.region_sessions.memory().charge(),
             maxmemory: None,
+            outage: OutageEstimate::default(),
             slice_size: SliceSize::default(),
             settings: ringlane_settings::Regions::default(),
             is_active: false,

@@ -41,7 +41,7 @@ pub mod aux {
     pub const CLOCK: &[u8] = b"ringlane-clock";
     /// The `MetadataFields` of the next key.
     pub const METADATA: &[u8] = b"rl-meta";
-    /// Effects that restore version vectors, tombstones and counters. Those of a shard precede its keys.
+    /// Effects that restore version vectors, tombstones, summaries and counters. Those of a shard precede its keys.
     pub const REGIONS: &[u8] = b"rl-regions";
 }
 
@@ -63,7 +63,10 @@ pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
     let mut from = Reader::new(encoded);
     while !from.is_empty() {
         let effect = Effect::read(&mut from)?;
-        if !matches!(effect, Effect::Record { .. } | Effect::Progress { .. }) {
+        if !matches!(
+            effect,
+            Effect::Record { .. } | Effect::Progress { .. } | Effect::Summary { .. }
+        ) {
             return Err(Malformed::Meaningless);
         }
         effect.check_changes()?;

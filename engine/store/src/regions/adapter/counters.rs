@@ -1,6 +1,8 @@
 //! This module keeps the record of a counter and the total in its entry in step. Commands change the entry, and the
 //! record follows. Merges and resets change the record, and the entry follows.
 
+use std::collections::BTreeSet;
+
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Clock, Due, Millis, Shard};
 
@@ -92,7 +94,7 @@ impl Store {
     }
 
     /// Joins a valid counter from another region, and returns whether that has changed anything. Cells up to `floor`
-    /// count as evicted.
+    /// count as evicted, unless this region has them too.
     pub(super) fn merge_counter(
         &mut self,
         key: &Key<'_>,
@@ -104,12 +106,15 @@ impl Store {
         if let Deadline::Span(ms) = &mut received.properties.deadline {
             *ms = ms.saturating_add(self.now.wall.0);
         }
-        let needs_request = floor.is_some_and(|floor| received.evict(floor));
         let is_accepted = self.settle_counter(key);
+        let needs_request = floor.is_some_and(|floor| {
+            let own = self.counter(key);
+            received.evict(floor, |id| own.has_live_cell(id))
+        });
         let is_dropped = received.total().is_some()
             && !(is_accepted && self.make_room_for_counter(key, content.len()));
         if is_dropped {
-            received.evict(Stamp(u64::MAX));
+            received.evict(Stamp(u64::MAX), |_| false);
             self.regions.stats.dropped += 1;
         }
         let before = self.counter(key);
@@ -140,16 +145,24 @@ impl Store {
         true
     }
 
-    /// Evicts the cells of a counter up to this stamp. Its slot must not be pinned.
-    pub(super) fn reset_counter(&mut self, key: &Key<'_>, horizon: Stamp) {
+    /// Evicts the cells of a counter up to this stamp, except the `common` ones, and returns whether its total has changed.
+    /// Its slot must not be pinned.
+    pub(crate) fn reset_counter(
+        &mut self,
+        key: &Key<'_>,
+        horizon: Stamp,
+        common: &BTreeSet<Dot>,
+    ) -> bool {
         if !self.settle_counter(key) {
-            return;
+            return false;
         }
         let mut counter = self.counter(key);
-        if counter.evict(horizon) {
+        let before = counter.total();
+        if counter.evict(horizon, |id| common.contains(&id)) {
             self.change_counter(key, &mut counter, Counter::request);
             self.write_total(key, &mut counter, false);
         }
+        counter.total() != before
     }
 
     /// The content with which a counter's record goes to another region.

@@ -8,15 +8,17 @@
 //! | `merge.rs` | the states that come from there |
 //! | `counters.rs`, `orphans.rs` | the totals of counters, and the counters whose entries are gone |
 //! | `reset.rs` | resets and flushes |
-//! | `upkeep.rs` | forgetting tombstones, and the limits of memory |
+//! | `upkeep.rs` | the limits of memory, and the work between commands |
+//! | `sweep.rs` | freeing and folding tombstones |
 //! | `replication.rs` | effects, their replay, and the full sync |
 
 mod counters;
 pub mod merge;
-mod orphans;
+pub mod orphans;
 mod replication;
 mod reset;
 mod send;
 mod shards;
+pub mod sweep;
 mod upkeep;
 mod writes;

@@ -1,14 +1,16 @@
 //! This module records the changes of vectors and records as effects, replays them, and writes them for a full sync or a
 //! snapshot.
 
-use ringlane_base::wire::Wire;
+use ringlane_base::wire::{Wire, bytes_of, read_whole};
 use ringlane_base::{Now, Shard};
 
 use crate::metadata::{Metadata, Stamp};
 use crate::regions::format::{Content, State, Step, Subject};
+use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
-use crate::regions::slices::Scan;
+use crate::regions::slices::{RecordCursor, Scan};
 use crate::regions::state::ShardState;
+use crate::regions::summaries::{Page, Place};
 use crate::regions::vector::Dot;
 use crate::store::Store;
 use crate::table::entry::Entry;
@@ -48,10 +50,28 @@ impl Store {
 
     /// Stores a tombstone or a counter and records it. This changes no key.
     pub(crate) fn keep_record(&mut self, shard: Shard, state: &State<'_>) {
-        if !self.forget_while_loading(shard, state) && self.regions.put_record(shard, state) {
+        if self.regions.put_record(shard, state, Room::of(state, self.classes())) {
             self.record(&state.effect());
-            self.help_forgetting();
+            self.help_sweeping();
         }
+    }
+
+    /// Stores a page of a summary and records it. This changes no key.
+    pub(crate) fn keep_summary(&mut self, shard: Shard, page: &Page) {
+        if !self.forgotten(shard).covers_all(page.dots()) {
+            self.regions.change_shard(shard, |it| it.summaries.join(page, &it.seen));
+            self.record(&Effect::Summary { shard, page: &bytes_of(page) });
+            self.help_sweeping();
+        }
+    }
+
+    pub(crate) fn replay_summary(&mut self, shard: Shard, page: &[u8]) -> Result<(), Misfit> {
+        let page: Page = read_whole(page).map_err(|_| Misfit::Malformed)?;
+        self.raise_clock(page.dots().newest());
+        if holds(Rule::SummariesWithShard) {
+            self.keep_summary(shard, &page);
+        }
+        Ok(())
     }
 
     pub(crate) fn replay_step(&mut self, shard: Shard, step: Step) {
@@ -64,6 +84,7 @@ impl Store {
             Step::Incarnation(_)
             | Step::ResetEnded { .. }
             | Step::Flushed { .. }
+            | Step::ClockFloor(_)
             | Step::Cleared => Stamp(0),
         });
         self.regions.take_step(shard, step);
@@ -94,20 +115,43 @@ impl Store {
     /// The effects that give a replica the vectors of a shard.
     pub(crate) fn progress_effects(&self, shard: Shard) -> impl Iterator<Item = Effect<'static>> {
         let steps = self.regions.shard(shard).into_iter().flat_map(ShardState::steps);
-        steps.map(move |step| Effect::Progress { shard, step })
+        let floor = self.regions.shard(shard).map(|it| it.clock_floor);
+        let floor = floor.filter(|it| it.0 > 0 && self.summarizes()).map(Step::ClockFloor);
+        steps.chain(floor).map(move |step| Effect::Progress { shard, step })
     }
 
-    /// Writes the effects for some records, of at most about `bytes`. The cursor is as for `Records::scan`.
+    /// Writes the effects for some records, of at most about `bytes`, or for one page of a summary. Returns the next
+    /// cursor, unless they were the last.
     pub(crate) fn write_records(
         &self,
         shard: Shard,
-        cursor: u64,
+        cursor: RecordCursor,
         bytes: usize,
         out: &mut Vec<u8>,
-    ) -> Option<u64> {
-        self.regions
-            .records(shard)?
-            .scan_within(cursor, RECORDS_STEP, bytes, |state| state.effect().write(out))
+    ) -> Option<RecordCursor> {
+        match cursor {
+            RecordCursor::Records(cursor) => {
+                let write = |state: State<'_>| state.effect().write(out);
+                let next = self
+                    .regions
+                    .records(shard)
+                    .and_then(|it| it.scan_within(cursor, RECORDS_STEP, bytes, write));
+                let summaries = (!self.summaries(shard).is_empty()).then(Place::default);
+                next.map(RecordCursor::Records).or(summaries.map(RecordCursor::Summaries))
+            }
+            RecordCursor::Summaries(mut place) if self.summarizes() => {
+                let page = self.summaries(shard).next_page(&mut place, self.forgotten(shard))?;
+                Effect::Summary { shard, page: &bytes_of(&page) }.write(out);
+                Some(RecordCursor::Summaries(place))
+            }
+            // A node folds tombstones while it loads its journal, before it knows the protocol of its cluster.
+            RecordCursor::Summaries(_) => {
+                for dot in self.forgotten_or_summarized(shard).iter() {
+                    Effect::Progress { shard, step: Step::Forgotten(dot) }.write(out);
+                }
+                None
+            }
+        }
     }
 
     /// The effect that stands for an entry which a full sync or a snapshot leaves out.
@@ -124,8 +168,8 @@ impl Store {
         self.regions.all().filter(|it| self.role(*it) == Role::Own)
     }
 
-    /// Visits the effects that restore the vectors and records of a shard, until `visit` fails. They include tombstones
-    /// for the keys that `visit_live` leaves out at `now`.
+    /// Visits the effects that restore the vectors, records and summaries of a shard, until `visit` fails. They include
+    /// tombstones for the keys that `visit_live` leaves out at `now`.
     pub fn visit_region_effects<E>(
         &self,
         shard: Shard,
@@ -150,6 +194,10 @@ impl Store {
             let mut effects = Vec::new();
             scan.records = records.scan(cursor, RECORDS_STEP, |state| effects.push(state.effect()));
             effects.iter().try_for_each(&mut visit)?;
+        }
+        let mut place = Place::default();
+        while let Some(page) = self.summaries(shard).next_page(&mut place, self.forgotten(shard)) {
+            visit(&Effect::Summary { shard, page: &bytes_of(&page) })?;
         }
         Ok(())
     }

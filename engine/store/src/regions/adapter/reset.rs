@@ -3,34 +3,41 @@
 
 use ringlane_base::{Database, Shard};
 
-use super::orphans::COUNTER_UNITS;
-use crate::Removal;
-use crate::caching::class::RegionMode;
+use crate::Key;
 use crate::metadata::Stamp;
-use crate::regions::format::Step;
+use crate::regions::comparison::Comparison;
+use crate::regions::format::{Step, Subject};
 use crate::regions::rule::{Rule, holds};
-use crate::regions::slices::Scan;
+use crate::regions::slices::{Allowance, Sent};
 use crate::regions::state::Reset;
+use crate::regions::summaries::Page;
 use crate::regions::vector::VersionVector;
 use crate::store::Store;
-use crate::table::found::Found;
-
-/// The units of evicting a key and leaving its tombstone.
-const EVICTION_UNITS: usize = 4;
 
 impl Store {
     /// Takes over another region's `forgotten`. Upkeep then evicts the shard's keys of `invalidate` classes, and the
-    /// other keys that travel up to the stamp `horizon`.
-    pub fn begin_reset(&mut self, shard: Shard, horizon: Stamp, forgotten: &VersionVector) {
+    /// other keys that travel up to the stamp `horizon`. It keeps those that the comparison has found in both regions.
+    pub fn begin_reset(
+        &mut self,
+        comparison: Comparison,
+        horizon: Stamp,
+        forgotten: &VersionVector,
+    ) {
+        let shard = comparison.shard();
         let Some(slot) = shard.slots().next().filter(|_| self.owns_region_state(shard)) else {
             return;
         };
+        let is_first = !self.is_resetting(shard);
         let horizon = self.reset_of(shard).map_or(horizon, |it| it.horizon.max(horizon));
         self.raise_clock(horizon.max(forgotten.newest()));
         // A fill that is under way may have missed an invalidation too.
         self.void_leases_and_copies(Some(shard));
         let id = self.next_stamp(slot);
         self.take_step(shard, Step::Reset { id, horizon });
+        // The listing says nothing about the tombstones that an earlier reset stands for.
+        if let Some(reset) = self.reset_mut(shard, id).filter(|_| is_first) {
+            reset.comparison = comparison.into_reset(horizon);
+        }
         for dot in forgotten.iter().filter(|_| holds(Rule::InheritForgotten)) {
             self.take_step(shard, Step::Forgotten(dot));
         }
@@ -46,77 +53,32 @@ impl Store {
         self.regions.shard(shard)?.reset.as_deref()
     }
 
+    fn reset_mut(&mut self, shard: Shard, id: Stamp) -> Option<&mut Reset> {
+        self.regions.shard_mut(shard).reset.as_deref_mut().filter(|it| it.id == id)
+    }
+
     /// A reset that can go on now.
     pub(super) fn next_reset(&self) -> Option<&Reset> {
         let shards = self.regions.resetting.iter().filter(|it| self.owns_region_state(*it));
-        shards
-            .filter_map(|it| self.reset_of(it))
-            .find(|it| !self.is_blocked(&it.scan) && !self.waits_for_counters(&it.scan))
+        shards.filter_map(|it| self.reset_of(it)).find(|it| !it.comparison.is_blocked(self))
     }
 
     /// Goes on with the resets, and returns the units used. `work` does this too.
     pub fn work_on_resets(&mut self, budget: usize) -> usize {
-        let mut used = 0;
-        while used < budget
-            && let Some(reset) = self.next_reset()
+        let mut allowance = Allowance { units: budget, ..Allowance::UNLIMITED };
+        while !allowance.is_spent()
+            && let Some((shard, id)) = self.next_reset().map(|it| (it.comparison.shard(), it.id))
+            && let Some(reset) = self.reset_mut(shard, id)
         {
-            let (id, horizon, mut scan) = (reset.id, reset.horizon, reset.scan.clone());
-            let shard = scan.shard;
-            if let Some(place) = self.scanned_slot(&scan) {
-                let (next, units) = self
-                    .visit_segment(place, |store, found| used += store.reset_entry(found, horizon));
-                scan.advance(next.filter(|it| it.0 == place.0).map(|it| it.1));
-                used += units;
-            } else if scan.keys.is_some() {
-                scan.advance(None);
-            } else if let Some(cursor) = scan.records {
-                scan.records = self.reset_records(shard, cursor, horizon, &mut used);
-            } else {
+            let mut comparison = std::mem::replace(&mut reset.comparison, Comparison::new(shard));
+            // An eviction may begin another reset.
+            if comparison.evict(self, &mut allowance) == Sent::All {
                 self.take_step(shard, Step::ResetEnded { id });
-            }
-            if let Some(reset) =
-                self.regions.shard_mut(shard).reset.as_mut().filter(|it| it.id == id)
-            {
-                reset.scan = scan;
+            } else if let Some(reset) = self.reset_mut(shard, id) {
+                reset.comparison = comparison;
             }
         }
-        used
-    }
-
-    fn reset_entry(&mut self, found: Found, horizon: Stamp) -> usize {
-        let entry = self.entry(found);
-        let may_be_stale = match self.region_mode_of(entry) {
-            RegionMode::Local | RegionMode::Sum => false,
-            RegionMode::Invalidate => true,
-            RegionMode::Copy => entry.dot().is_none_or(|dot| dot.stamp <= horizon),
-        };
-        if may_be_stale {
-            self.take_found(found, Removal::Evicted);
-        }
-        usize::from(may_be_stale) * EVICTION_UNITS
-    }
-
-    /// Evicts the old cells of some counters. The cursor is as for `Records::scan`.
-    fn reset_records(
-        &mut self,
-        shard: Shard,
-        cursor: u64,
-        horizon: Stamp,
-        used: &mut usize,
-    ) -> Option<u64> {
-        let (keys, next) = self.live_counters(shard, cursor);
-        *used += (1 + 2 * keys.len()) * COUNTER_UNITS;
-        for key in keys {
-            self.reset_counter(&key.as_key(), horizon);
-        }
-        next
-    }
-
-    /// Whether a reset has reached the counters of its shard, and the entry of one may be checked out.
-    fn waits_for_counters(&self, scan: &Scan) -> bool {
-        scan.keys.is_none()
-            && self.has_counters(scan.shard)
-            && scan.shard.slots().any(|slot| self.is_pinned(self.slot_index(slot)))
+        budget - allowance.units
     }
 
     /// Keeps a flush from deleting counters in other regions later. A server without a region that flushes everything
@@ -133,7 +95,7 @@ impl Store {
         }
     }
 
-    /// Publishes a flush as a write whose tombstones are forgotten at once, which resets every other region.
+    /// Publishes a flush as a write with a summary in each shard.
     pub(crate) fn publish_flush(&mut self, database: Option<Database>) {
         if self.is_replaying || self.is_excerpt() || self.loading.is_on() {
             return;
@@ -146,10 +108,16 @@ impl Store {
                 continue;
             };
             let dot = self.next_dot(slot);
-            self.regions.recent.restart(shard, dot.stamp);
             self.take_step(shard, Step::Flushed { database, stamp: dot.stamp });
-            self.take_step(shard, Step::Seen(dot));
-            self.forget_up_to(shard, &self.seen(shard).clone());
+            if self.summarizes() {
+                self.keep_summary(shard, &Page::of_flush(database, dot));
+                // A marker is never a recent write by itself, so this one only carries the dot.
+                self.announce(Subject::Marker, &Key { slot, ..self.key(Database(0), b"") }, dot);
+            } else {
+                self.regions.recent.restart(shard, dot.stamp);
+                self.take_step(shard, Step::Seen(dot));
+                self.forget_up_to(shard, &self.seen(shard).clone());
+            }
         }
     }
 }

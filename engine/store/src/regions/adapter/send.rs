@@ -11,8 +11,11 @@ use ringlane_base::wire::Wire;
 use crate::caching::class::RegionMode;
 use crate::metadata::Marks;
 use crate::read_ahead::READS_AHEAD_MAX;
+use crate::regions::counters::live_cells_of;
 use crate::regions::format::{Content, CopiedValue, Data, State, Subject, VALUE_BYTES_MAX};
+use crate::regions::listing::Listed;
 use crate::regions::recent::RecentCursor;
+use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{Allowance, Encoding, Scan, Sent, Unfinished};
 use crate::regions::vector::Dot;
 use crate::store::Store;
@@ -64,11 +67,35 @@ impl Store {
         allowance: &mut Allowance,
         out: &mut Vec<u8>,
     ) -> Sent {
-        if self.is_resetting(scan.shard) || !self.owns_region_state(scan.shard) {
+        if !self.prepare_scan(scan.shard) {
             return Sent::Waits;
         }
-        self.confirm_classes();
         self.send(allowance, out, |writer| writer.scan(scan, &wants))
+    }
+
+    /// Appends the next values and counters of a listing.
+    pub(crate) fn send_versions(
+        &mut self,
+        scan: &mut Scan,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+    ) -> Sent {
+        if !self.prepare_scan(scan.shard) {
+            return Sent::Waits;
+        }
+        self.send(allowance, out, |writer| {
+            writer.is_listing = true;
+            writer.scan(scan, &|_| true)
+        })
+    }
+
+    /// Returns false if the shard cannot be scanned now.
+    fn prepare_scan(&mut self, shard: Shard) -> bool {
+        let is_ready = !self.is_resetting(shard) && self.owns_region_state(shard);
+        if is_ready {
+            self.confirm_classes();
+        }
+        is_ready
     }
 
     #[inline]
@@ -80,8 +107,16 @@ impl Store {
     ) -> R {
         let encodings = std::mem::take(&mut self.regions.encodings);
         let (wanted, sent) = Default::default();
-        let mut writer =
-            Writer { store: self, allowance, out, encodings, oversized: 0, wanted, sent };
+        let mut writer = Writer {
+            store: self,
+            allowance,
+            out,
+            encodings,
+            is_listing: false,
+            oversized: 0,
+            wanted,
+            sent,
+        };
         let result = write(&mut writer);
         let Writer { encodings, oversized, wanted, sent, .. } = writer;
         if !wanted.is_empty() || !sent.is_empty() {
@@ -115,12 +150,12 @@ impl Store {
     }
 
     /// The index of the slot at which a scan stands, if the store has room for that slot.
-    pub(super) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
+    pub(crate) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
         let (slot, position) = scan.keys.filter(|it| self.slot_range().contains(&it.0.index()))?;
         Some((self.slot_index(slot), position))
     }
 
-    pub(super) fn is_blocked(&self, scan: &Scan) -> bool {
+    pub(crate) fn is_blocked(&self, scan: &Scan) -> bool {
         self.scanned_slot(scan).is_some_and(|(slot, _)| self.is_pinned(slot))
     }
 
@@ -154,6 +189,8 @@ struct Writer<'a> {
     allowance: &'a mut Allowance,
     out: &'a mut Vec<u8>,
     encodings: Unfinished<Encoding>,
+    /// It writes the elements of a listing instead of states.
+    is_listing: bool,
     oversized: u64,
     /// The cold key at which the slice has stopped, and those that follow it.
     wanted: Vec<OwnedKey>,
@@ -177,7 +214,12 @@ impl Writer<'_> {
                 store.fetch_rest(&mut Asked::default(), &places, |place| *place);
             }
             self.allowance.spend(1);
-            if subject.is_per_incarnation() {
+            if subject == Subject::Marker {
+                // This is a flush, which is sent as a listing.
+            } else if subject == Subject::Counter && self.may_be_folded(subject, &key, behind.dot())
+            {
+                return None;
+            } else if subject.is_per_incarnation() {
                 self.write(&State::tombstone(subject, key.into(), behind.dot()));
             } else if store.is_pinned(store.slot_index(key.slot)) {
                 return Some(Sent::Waits);
@@ -211,10 +253,20 @@ impl Writer<'_> {
         {
             return !is_due(dot) || self.entry((*key).into(), dot, entry);
         }
+        if self.may_be_folded(subject, key, listed) {
+            self.write(&State::tombstone(subject, (*key).into(), listed));
+        }
         if let Some(state) = store.record_of(subject, key).filter(|it| is_due(it.dot)) {
             self.write(&state);
         }
         true
+    }
+
+    /// Whether only a summary may be left of a listed write.
+    fn may_be_folded(&self, subject: Subject, key: &Key<'_>, listed: Dot) -> bool {
+        let summaries = self.store.summaries(Shard::of(key.slot));
+        summaries.horizon(subject, (*key).into(), |dot| dot < listed).is_some()
+            && holds(Rule::SendFoldedWrites)
     }
 
     fn scan(&mut self, scan: &mut Scan, wants: &impl Fn(Dot) -> bool) -> Sent {
@@ -313,6 +365,10 @@ impl Writer<'_> {
             self.write(&state);
             return true;
         }
+        if self.is_listing {
+            self.list(&Listed::Value { key, dot });
+            return true;
+        }
         if entry.stored().text_len() > Some(VALUE_BYTES_MAX) {
             self.oversized += 1;
             self.write(&state);
@@ -374,8 +430,21 @@ impl Writer<'_> {
         }
     }
 
+    fn list(&mut self, listed: &Listed<'_>) {
+        let before = self.out.len();
+        listed.write(self.out);
+        self.allowance.spend_bytes(self.out.len() - before);
+    }
+
     #[inline]
     fn write(&mut self, state: &State<'_>) {
+        if self.is_listing {
+            if let Content::Counter(content) = state.content {
+                self.allowance.spend(content.len() / ENCODING_BYTES_UNIT);
+                self.list(&Listed::Counter { key: state.key, cells: &live_cells_of(content) });
+            }
+            return;
+        }
         let before = self.out.len();
         if !self.store.regions.fetches.is_empty() {
             self.sent.extend(self.store.regions.fetches.position(state.key));

@@ -5,6 +5,7 @@ use ringlane_base::{HashSeed, KeyHash, Shard, ShardSet, Slot};
 use crate::regions::format::Step;
 use crate::regions::invalidations::target::first_shard;
 use crate::regions::rule::{Rule, holds};
+use crate::regions::summaries::Summaries;
 use crate::regions::vector::{Dot, Incarnation, VersionVector};
 use crate::store::Store;
 
@@ -32,6 +33,32 @@ impl Store {
     #[inline]
     pub fn forgotten(&self, shard: Shard) -> &VersionVector {
         self.regions.forgotten(shard)
+    }
+
+    #[inline]
+    pub fn summaries(&self, shard: Shard) -> &Summaries {
+        self.regions.summaries(shard)
+    }
+
+    /// What `forgotten` would be without summaries. This is for a replica or a region that cannot read them.
+    pub fn forgotten_or_summarized(&self, shard: Shard) -> VersionVector {
+        let (summaries, mut vector) = (self.summaries(shard), self.forgotten(shard).clone());
+        if !summaries.is_empty() && holds(Rule::SummariesCountAsForgotten) {
+            let (dots, flushed) = (summaries.dots(), summaries.flush_dots().newest());
+            for dot in self.seen(shard).iter() {
+                let stamp = dot.stamp.min(dots.get(dot.incarnation).max(flushed));
+                vector.raise(Dot { stamp, ..dot });
+            }
+        }
+        vector
+    }
+
+    /// Whether a shard of which this store is the primary may have keys.
+    pub fn may_have_keys(&self, shard: Shard) -> bool {
+        let slots = shard.slots().filter(|it| self.slot_range().contains(&it.index()));
+        slots
+            .map(|it| self.slot_index(it))
+            .any(|at| self.is_pinned(at) || self.occupied[at / 64] >> (at % 64) & 1 == 1)
     }
 
     /// Notes that all writes of an incarnation up to this dot have been merged. In the first shard, `seen` waits until
@@ -108,7 +135,11 @@ impl Store {
     }
 
     fn enter_incarnation(&mut self, shard: Shard, incarnation: Incarnation) {
-        self.regions.shard_mut(shard).incarnation = Some(incarnation);
+        let state = self.regions.shard_mut(shard);
+        state.incarnation = Some(incarnation);
+        let floor = Some(state.clock_floor)
+            .filter(|_| !state.has_own_clock_floor && holds(Rule::InheritClock));
+        self.raise_clock(floor.unwrap_or_default());
         self.regions.recent.restart(shard, self.seen(shard).get(incarnation));
     }
 

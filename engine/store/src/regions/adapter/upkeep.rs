@@ -1,28 +1,22 @@
-//! This module forgets tombstones, and keeps them and the list of recent writes within their limits. A tombstone is freed
-//! only once `forgotten` covers it. Replicas receive that vector and sweep by themselves.
+//! This module sets the limits of tombstones and of the list of recent writes, and divides the upkeep of `regions`.
 
-use ringlane_base::{Shard, ShardSet, Share};
+use ringlane_base::{Shard, Share};
 
-use crate::metadata::Stamp;
-use crate::regions::counters::changes_of;
-use crate::regions::format::{State, Step, Subject};
-use crate::regions::state::{RegionStats, ShardState};
+use super::sweep::SWEEP_STEP;
+use crate::Body;
+use crate::regions::format::Step;
+use crate::regions::rooms::Rooms;
+use crate::regions::state::RegionStats;
+use crate::regions::summaries::HASHES_PER_BLOCK;
 use crate::regions::vector::{Dot, VersionVector};
 use crate::store::Store;
-use crate::{Body, Role};
 
-/// Tombstones may take this fraction of the lane's memory, or these bytes if that has no limit.
-const TOMBSTONES_PART: usize = Share::Tombstones.part();
-const TOMBSTONE_BYTES_MAX: usize = 256 << 20;
+/// Each of two rooms for tombstones has this fraction of the lane's memory, or these bytes if that has no limit.
+const ROOM_PART: usize = 2 * Share::Tombstones.part();
+const ROOM_BYTES_MAX: usize = 256 << 20;
 /// The list of recent writes may take this fraction of the lane's memory, up to these bytes.
 const RECENT_PART: usize = Share::RecentWrites.part();
 const RECENT_BYTES_MAX: usize = 8 << 20;
-/// When tombstones lack room, about this fraction of it is freed. A sample says which are the oldest.
-const FORGOTTEN_PART: usize = 8;
-const SAMPLES: usize = 128;
-const SAMPLING_UNITS: usize = 4 * SAMPLES;
-/// The records that a sweep takes together.
-const SWEEP_STEP: usize = 128;
 
 impl Store {
     /// Sets this lane's part of `maxmemory`, which is steadier than the limit of the store.
@@ -35,8 +29,29 @@ impl Store {
         self.regions.memory.or(self.limits.bytes_max)
     }
 
-    fn tombstone_bytes_max(&self) -> usize {
-        self.region_memory().map_or(TOMBSTONE_BYTES_MAX, |bytes| bytes / TOMBSTONES_PART)
+    /// Sets whether the replicas can read summaries. Otherwise tombstones are forgotten early, and a flush causes resets.
+    pub fn set_summarizes(&mut self, summarizes: bool) {
+        self.regions.summarizes = summarizes;
+    }
+
+    pub fn summarizes(&self) -> bool {
+        self.regions.summarizes
+    }
+
+    /// Sets whether a link is catching up.
+    pub fn set_region_syncing(&mut self, is_syncing: bool) {
+        self.regions.is_syncing = is_syncing;
+    }
+
+    #[inline]
+    pub(super) fn rooms(&self) -> Rooms {
+        let bytes = self.region_memory().map_or(ROOM_BYTES_MAX, |bytes| bytes / ROOM_PART);
+        Rooms { bytes, is_syncing: self.regions.is_syncing }
+    }
+
+    /// The size of the filter of a new summary.
+    pub(crate) fn open_blocks(&self) -> usize {
+        self.rooms().open_blocks(self.regions.active.len())
     }
 
     #[inline]
@@ -46,21 +61,23 @@ impl Store {
     }
 
     pub fn region_stats(&self) -> RegionStats {
+        let blocks = self.open_blocks() * self.regions.active.len().max(1);
         RegionStats {
             tombstones: self.regions.sizes.tombstones,
-            tombstone_bytes: self.regions.sizes.tombstone_bytes,
-            tombstone_bytes_max: self.tombstone_bytes_max(),
+            summaries: self.regions.sizes.summaries,
+            tombstone_bytes: self.regions.sizes.used_in_all_rooms(),
+            tombstone_bytes_max: self.rooms().bytes,
+            evictable_tombstones_max: (blocks * HASHES_PER_BLOCK) as u64,
             recent_bytes: self.regions.recent.bytes(),
             ..self.regions.stats
         }
     }
 
+    /// Whether the shard has tombstones or summaries.
     pub fn has_tombstones(&self, shard: Shard) -> bool {
-        self.regions.shard(shard).is_some_and(|it| it.sizes().tombstones > 0)
-    }
-
-    fn tombstone_bytes_of(&self, shard: Shard) -> usize {
-        self.regions.shard(shard).map(ShardState::sizes).unwrap_or_default().tombstone_bytes
+        self.regions
+            .shard(shard)
+            .is_some_and(|it| !it.summaries.is_empty() || it.sizes().tombstones > 0)
     }
 
     /// Raises `forgotten` to what both this vector and `seen` cover. Upkeep then passes over all the shard's records.
@@ -123,144 +140,5 @@ impl Store {
             Body::Packed(_) => {}
             Body::Large(large) => self.upkeep.bury_large(large),
         }
-    }
-
-    /// Lets the writer of a record do some upkeep, if that has not kept the tombstones near their limit.
-    pub(super) fn help_forgetting(&mut self) {
-        let max = self.tombstone_bytes_max();
-        let mut used = 0;
-        while self.regions.sizes.tombstone_bytes > max + max / FORGOTTEN_PART
-            && used < SWEEP_STEP
-            && self.has_sweeping()
-        {
-            used += self.sweep_step();
-        }
-    }
-
-    /// Forgets the tombstone of a key at once if a file has brought far too many, as when most of its keys do not fit.
-    /// Returns whether it did.
-    pub(super) fn forget_while_loading(&mut self, shard: Shard, state: &State<'_>) -> bool {
-        self.loading.is_on()
-            && matches!(state.subject, Subject::Key | Subject::Invalidation)
-            && self.regions.sizes.tombstone_bytes / 2 > self.tombstone_bytes_max()
-            && self.seen(shard).covers(state.dot)
-            && self.regions.take_step(shard, Step::Forgotten(state.dot))
-    }
-
-    fn has_sweeping(&self) -> bool {
-        let sweep = &self.regions.sweep;
-        sweep.cursor.is_some() || !sweep.due.is_empty() || self.lacks_room()
-    }
-
-    /// Whether the oldest tombstones should be chosen to be forgotten.
-    fn lacks_room(&self) -> bool {
-        let sweep = &self.regions.sweep;
-        self.regions.sizes.tombstone_bytes > self.tombstone_bytes_max().max(sweep.tolerated_bytes)
-            && sweep.crowded.is_empty()
-            && self.may_forget()
-    }
-
-    fn may_forget(&self) -> bool {
-        !self.is_replaying && !self.loading.is_on()
-    }
-
-    fn sweep_step(&mut self) -> usize {
-        let sweep = &self.regions.sweep;
-        if let Some((shard, cursor)) = sweep.shard.zip(sweep.cursor) {
-            return self.sweep_records(shard, cursor);
-        }
-        let previous = sweep.shard;
-        let later = previous
-            .and_then(|it| Shard::new(it.number() + 1))
-            .and_then(|it| sweep.due.iter_from(it).find(|due| *due >= it));
-        // What is forgotten already is freed first, so room is checked only at the end of a round.
-        if later.is_none() && self.lacks_room() {
-            self.choose_oldest();
-            return SAMPLING_UNITS;
-        }
-        let sweep = &mut self.regions.sweep;
-        if let Some(shard) = later.or_else(|| sweep.due.iter().next()) {
-            sweep.due.remove(shard);
-            (sweep.shard, sweep.cursor) = (Some(shard), Some(0));
-        }
-        1
-    }
-
-    /// Has the sweep forget the oldest tombstones of the store's own shards, if those take more than their part.
-    fn choose_oldest(&mut self) {
-        let own: Vec<Shard> = self.regions.all().filter(|it| self.owns_region_state(*it)).collect();
-        let replicas = self.regions.all().filter(|it| self.role(*it) == Role::Replica).count();
-        let bytes: usize = own.iter().map(|it| self.tombstone_bytes_of(*it)).sum();
-        let (max, mut stamps, mut crowded) =
-            (self.tombstone_bytes_max(), Vec::new(), ShardSet::default());
-        let part = max / (own.len() + replicas).max(1) * own.len();
-        if bytes > part {
-            let (mut passed, mut drawn) = (0, 0);
-            for shard in own {
-                let Some(records) = self.regions.records(shard) else { continue };
-                passed += records.sizes().tombstone_bytes;
-                let share = std::mem::replace(&mut drawn, passed * SAMPLES / bytes)..drawn;
-                stamps.extend(share.filter_map(|_| records.sample(&mut self.rng)));
-                crowded.insert(shard);
-            }
-        }
-        stamps.sort_unstable();
-        let excess = bytes.saturating_sub(part - part / FORGOTTEN_PART);
-        let cutoff =
-            stamps.get(stamps.len() * excess / bytes.max(1)).copied().unwrap_or(self.clock());
-        let sweep = &mut self.regions.sweep;
-        (sweep.crowded, sweep.cutoff) = (crowded, cutoff);
-        sweep.tolerated_bytes = self.regions.sizes.tombstone_bytes + max / (2 * FORGOTTEN_PART);
-        sweep.due.append(&mut crowded);
-    }
-
-    /// Frees some tombstones of a shard, and returns the units used.
-    fn sweep_records(&mut self, shard: Shard, cursor: u64) -> usize {
-        let is_crowded = self.regions.sweep.crowded.has(shard)
-            && self.owns_region_state(shard)
-            && self.may_forget();
-        let cutoff = if is_crowded { self.regions.sweep.cutoff } else { Stamp(0) };
-        // Tombstones that `seen` does not cover come from unfinished scans. Forgetting them takes a reset.
-        let takes_unseen = self.regions.sizes.tombstone_bytes / 2 > self.tombstone_bytes_max();
-        let (is_due_again, before) =
-            (self.regions.sweep.due.has(shard), self.regions.sizes.tombstones);
-        let (mut early, mut count) = (VersionVector::default(), 0);
-        let next = self.regions.change_records(shard, |records, vectors| {
-            let next = records.sweep(cursor, SWEEP_STEP, |tombstone| {
-                let is_forgotten = tombstone.all_dots(|dot| vectors.forgotten.covers(dot));
-                let goes = tombstone.dot.stamp <= cutoff
-                    && (takes_unseen || tombstone.all_dots(|dot| vectors.seen.covers(dot)));
-                if goes {
-                    if !is_forgotten {
-                        early.raise(tombstone.dot);
-                        early.join(&changes_of(tombstone.content.record_bytes()));
-                    }
-                    count += 1;
-                }
-                goes || is_forgotten
-            });
-            if next.is_none() && !is_due_again {
-                records.end_flushes();
-            }
-            next
-        });
-        self.regions.stats.forgotten_early += count;
-        match early.horizon(self.seen(shard)) {
-            Some(horizon) => self.begin_reset(shard, horizon, &early),
-            None => self.forget_up_to(shard, &early),
-        }
-        let (sweep, freed) = (&mut self.regions.sweep, before - self.regions.sizes.tombstones);
-        sweep.cursor = next;
-        if !is_due_again {
-            // This pass frees all that it has forgotten itself.
-            sweep.due.remove(shard);
-        }
-        if next.is_none() {
-            sweep.crowded.remove(shard);
-        }
-        if freed > 0 {
-            sweep.tolerated_bytes = 0;
-        }
-        SWEEP_STEP / 4 + freed
     }
 }

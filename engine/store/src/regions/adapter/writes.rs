@@ -9,6 +9,8 @@ use crate::caching::class::{RegionMode, WriteMode};
 use crate::caching::classes::ClassIndex;
 use crate::metadata::Marks;
 use crate::regions::format::{Change, Content, State, Step, Subject};
+use crate::regions::records::TOMBSTONE_BYTES;
+use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::state::Planned;
 use crate::regions::vector::Dot;
@@ -273,6 +275,7 @@ impl Store {
     fn is_newest(&self, key: &Key<'_>, dot: Dot) -> bool {
         let shard = Shard::of(key.slot);
         dot.stamp > self.seen(shard).newest().max(self.forgotten(shard).newest())
+            && dot.stamp > self.summaries(shard).dots().newest()
             && self.record_of(Subject::Key, key).is_none_or(|it| it.dot < dot)
     }
 
@@ -317,11 +320,14 @@ impl Store {
         else {
             return;
         };
-        if self.is_excerpt()
-            || self.forgotten(shard).covers(dot)
-            || !holds(Rule::EvictionLeavesTombstone)
-        {
+        if self.is_excerpt() || !holds(Rule::EvictionLeavesTombstone) {
             return;
+        }
+        if self.forgotten(shard).covers(dot) {
+            // In a long outage, this removal would have needed a tombstone too.
+            let (room, bytes) =
+                (Room::of_key(entry.key(), self.classes()), TOMBSTONE_BYTES + entry.key().len());
+            return self.regions.stats.count_tombstone(room, bytes);
         }
         let key = OwnedKey::from(self.key(database, entry.key()));
         if holds(Rule::EvictionKeepsDot) || self.is_replaying {

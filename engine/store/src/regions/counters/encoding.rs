@@ -39,6 +39,21 @@ pub fn changes_of(content: &[u8]) -> VersionVector {
     <(Status, VersionVector)>::read(&mut Reader::new(content)).map(|it| it.1).unwrap_or_default()
 }
 
+/// The encoded ids of a valid counter's cells that are not deleted.
+pub fn live_cells_of(content: &[u8]) -> Vec<u8> {
+    let mut ids = Vec::new();
+    read_whole::<Counter>(content)
+        .unwrap_or_default()
+        .live_cells()
+        .for_each(|it| it.id.write(&mut ids));
+    ids
+}
+
+/// Decodes the result of `live_cells_of`.
+pub fn cell_ids(encoded: &[u8]) -> impl Iterator<Item = Dot> {
+    encoded.chunks(DOT_BYTES).take(CELLS_MAX).filter_map(|it| read_whole(it).ok())
+}
+
 impl Counter {
     /// Whether these bytes are a counter whose last change has this dot.
     pub fn is_valid(content: &[u8], dot: Dot) -> bool {

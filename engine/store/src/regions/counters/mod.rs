@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use super::rule::{Rule, holds};
 use super::vector::{Dot, INCARNATIONS_MAX, VersionVector};
 use crate::metadata::Stamp;
-pub(super) use encoding::{Status, changes_of};
+pub(super) use encoding::{Status, cell_ids, changes_of, live_cells_of};
 
 /// A counter with more cells loses its oldest.
 const CELLS_MAX: usize = INCARNATIONS_MAX;
@@ -147,12 +147,17 @@ impl Counter {
         self.requests.raise(dot);
     }
 
-    /// Drops the increments of the cells that have not changed after `horizon`, and keeps their deletions. Returns
-    /// whether other regions may know more of some cell, which calls for a request.
-    pub fn evict(&mut self, horizon: Stamp) -> bool {
-        let is_affected = self.live_cells().any(|it| it.id.stamp <= horizon);
+    pub fn has_live_cell(&self, id: Dot) -> bool {
+        self.position(id).is_ok_and(|at| self.cells[at].is_live())
+    }
+
+    /// Drops the increments of the cells that have not changed after `horizon`, and keeps their deletions. It spares a cell
+    /// if `is_held` says that the region whose tombstones are missing still has it. Returns whether other regions may know
+    /// more of some cell, which calls for a request.
+    pub fn evict(&mut self, horizon: Stamp, is_held: impl Fn(Dot) -> bool) -> bool {
+        let is_affected = self.live_cells().any(|it| it.id.stamp <= horizon && !is_held(it.id));
         self.cells.retain(|cell| {
-            if cell.latest.stamp > horizon {
+            if cell.latest.stamp > horizon || is_held(cell.id) {
                 return true;
             }
             let Some(deletion) = cell.deletion else { return false };

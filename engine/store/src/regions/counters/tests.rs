@@ -85,13 +85,20 @@ fn states(sender: &mut Store, known: &VersionVector) -> Vec<u8> {
 fn pull(receiver: &mut Store, sender: &mut Store) -> bool {
     let (seen, mut heeded) = (sender.seen(shard()).clone(), sender.forgotten(shard()).clone());
     let mut known = receiver.seen(shard()).clone();
+    let comparison = crate::regions::compare(receiver, sender, shard());
     if let Some(horizon) = heeded.horizon(&known) {
-        receiver.begin_reset(shard(), horizon, &heeded);
+        receiver.begin_reset(comparison, horizon, &heeded);
         wait(receiver, 0);
         known = VersionVector::default();
     }
     heeded.join(&seen);
     let (floor, bytes) = (receiver.forgotten(shard()).horizon(&heeded), states(sender, &known));
+    let summaries = receiver.summaries(shard());
+    let floor = floor.max(summaries.horizon(
+        crate::regions::Subject::Counter,
+        key(receiver).into(),
+        |dot| heeded.covers(dot),
+    ));
     let mut reader = Reader::new(&bytes);
     while !reader.is_empty() {
         let merged = receiver.merge_above(floor, &State::read(&mut reader).unwrap(), &seen, &mut {

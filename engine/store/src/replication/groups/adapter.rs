@@ -70,7 +70,9 @@ impl Store {
                 | Effect::Slide { key, .. }
                 | Effect::Spill { key }
                 | Effect::Record { key, .. } => add(&mut groups, key),
-                Effect::Clock { shard, .. } => groups.add(shard, written, now),
+                Effect::Clock { shard, .. } | Effect::Summary { shard, .. } => {
+                    groups.add(shard, written, now)
+                }
                 Effect::Progress { shard, step } => {
                     if !groups.withheld.hold(shard, step, groups.open.iter().map(|it| it.0)) {
                         groups.add(shard, written, now);

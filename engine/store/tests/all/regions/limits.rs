@@ -26,9 +26,10 @@ fn only_a_copied_key_takes_more_bytes() {
 }
 
 #[test]
-fn the_oldest_tombstones_are_forgotten_when_they_lack_room() {
+fn without_summaries_the_oldest_tombstones_are_forgotten_when_they_lack_room() {
     let (mut pair, mut dots) = (Pair::new("a"), Vec::new());
     let store = &mut pair.primary;
+    store.set_summarizes(false);
     assert_eq!(store.region_stats().tombstone_bytes_max, 256 << 20);
     store.set_region_memory(Some(16 * 100_000));
     for number in 0..5000 {
@@ -40,7 +41,7 @@ fn the_oldest_tombstones_are_forgotten_when_they_lack_room() {
     work(store);
     let (stats, mut kept) = (store.region_stats(), tombstones(store));
     assert!((70_000..=100_000).contains(&stats.tombstone_bytes), "{stats:?}");
-    assert_eq!(stats.tombstones + stats.forgotten_early as usize, dots.len());
+    assert_eq!(stats.tombstones + stats.displaced as usize, dots.len());
     kept.sort();
     dots.retain(|it| !store.forgotten(shard()).covers(*it));
     assert_eq!(kept, dots);
@@ -50,8 +51,37 @@ fn the_oldest_tombstones_are_forgotten_when_they_lack_room() {
 }
 
 #[test]
+fn summaries_stay_within_their_room_when_it_shrinks_and_lose_no_tombstone() {
+    let mut store = region("a");
+    store.set_region_memory(Some(16 * 100_000));
+    let names: Vec<_> = (0..5000).map(|it| format!("{COPIED}{it}")).collect();
+    for name in &names {
+        delete(&mut store, name);
+        // This holds even without upkeep. A new summary stands beside the tombstones that are being folded into it.
+        assert!(store.region_stats().tombstone_bytes < 200_000);
+    }
+    for bytes in [100_000, 10_000] {
+        store.set_region_memory(Some(16 * bytes));
+        work(&mut store);
+        let (stats, summaries) = (store.region_stats(), store.summaries(shard()));
+        assert!(
+            stats.tombstone_bytes <= bytes + bytes / 8 && store.forgotten(shard()).is_empty(),
+            "{stats:?}"
+        );
+        let mut folded = names[..names.len() - stats.tombstones].iter();
+        assert!(
+            folded.all(|it| summaries.horizon(Subject::Key, key(it).into(), |_| false).is_some())
+        );
+    }
+    store.forget_up_to(shard(), &store.seen(shard()).clone());
+    work(&mut store);
+    assert_eq!(store.region_stats().tombstone_bytes, 0);
+}
+
+#[test]
 fn tombstones_of_scans_that_never_end_are_bounded_by_a_reset() {
     let mut store = region("a");
+    store.set_summarizes(false);
     store.set_region_memory(Some(16 * 10_000));
     for number in 1..1000 {
         let (name, dot) = (

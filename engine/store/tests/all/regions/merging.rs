@@ -128,7 +128,9 @@ fn a_state_waits_or_is_refused_and_then_changes_nothing() {
     let rows: [Case; 4] = [
         (|store| store.pin(key(COPIED).slot), Ok(Merged::Waits)),
         (
-            |store| store.begin_reset(shard(), Stamp(1), &store.seen(shard()).clone()),
+            |store| {
+                store.begin_reset(Comparison::new(shard()), Stamp(1), &store.seen(shard()).clone())
+            },
             Ok(Merged::Waits),
         ),
         (|store| store.set_role(shard(), Role::Replica), Err(Refusal::NotPrimary)),

@@ -9,7 +9,9 @@ mod replicas;
 mod writes;
 
 use ringlane_base::{Database, Due, HashSeed, KeyHash, Millis, Now, Shard, Slot};
-use ringlane_store::regions::{Allowance, Content, Dot, Merged, RecentCursor, Scan, Sent, State};
+use ringlane_store::regions::{
+    Allowance, Comparison, Content, Dot, Merged, RecentCursor, Scan, Sent, State, compare,
+};
 use ringlane_store::types::Set;
 use ringlane_store::wire::{Reader, Wire};
 use ringlane_store::{
@@ -147,7 +149,12 @@ fn merge(receiver: &mut Store, sender: &Store, encoded: &[u8]) -> bool {
     }
     let mut reader = Reader::new(encoded);
     reader.set_clocks(sender.now().steady, receiver.now().steady);
-    for state in states(reader) {
+    for mut state in states(reader) {
+        let floor =
+            receiver.summaries(shard()).horizon(state.subject, state.key, |dot| known.covers(dot));
+        if floor >= Some(state.dot.stamp) {
+            state.content = Content::Tombstone;
+        }
         let mut merged = Merged::More;
         while merged == Merged::More {
             merged =
@@ -161,8 +168,9 @@ fn merge(receiver: &mut Store, sender: &Store, encoded: &[u8]) -> bool {
 /// Brings the receiver up to date by a scan, after a reset if it needs one.
 fn pull(receiver: &mut Store, sender: &mut Store) {
     let horizon = sender.forgotten(shard()).horizon(receiver.seen(shard()));
+    let comparison = compare(receiver, sender, shard());
     if let Some(horizon) = horizon {
-        receiver.begin_reset(shard(), horizon, sender.forgotten(shard()));
+        receiver.begin_reset(comparison, horizon, sender.forgotten(shard()));
         work(receiver);
     }
     let encoded = scan(sender, |dot| horizon.is_some() || !receiver.seen(shard()).covers(dot));
@@ -173,7 +181,7 @@ fn pull(receiver: &mut Store, sender: &mut Store) {
 
 /// Sends only the sender's recent writes, if its list reaches back far enough.
 fn pull_recent(receiver: &mut Store, sender: &mut Store) {
-    if receiver.seen(shard()).covers_all(sender.forgotten(shard()))
+    if receiver.seen(shard()).covers_all(&sender.forgotten_or_summarized(shard()))
         && let Some((encoded, dot)) = recent(sender, receiver)
         && merge(receiver, sender, &encoded)
     {

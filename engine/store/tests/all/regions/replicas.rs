@@ -45,7 +45,7 @@ fn a_reset_runs_in_slices_waits_for_pinned_slots_and_survives_failovers() {
     (0..2000).for_each(|it| set(&mut pair.primary, &format!("{COPIED}{it}"), "old"));
     let forgotten = pair.primary.seen(shard()).clone();
     set(&mut pair.primary, COPIED, "new");
-    pair.primary.begin_reset(shard(), forgotten.newest(), &forgotten);
+    pair.primary.begin_reset(Comparison::new(shard()), forgotten.newest(), &forgotten);
     pair.primary.pin(key(COPIED).slot);
     work(&mut pair.primary);
     pair.primary.unpin(key(COPIED).slot);
@@ -72,5 +72,25 @@ fn a_key_that_a_full_sync_or_a_snapshot_leaves_out_has_a_tombstone_there() {
     for store in [&mut pair.primary, &mut restored] {
         assert!(store.is_empty() && store.seen(shard()).covers(dot));
         assert_eq!(tombstones(store), [dot]);
+    }
+}
+
+#[test]
+fn summaries_go_into_snapshots_and_count_as_forgotten_for_older_replicas() {
+    for summarizes in [true, false] {
+        let (mut pair, mut restored) = (Pair::new("a"), region("a"));
+        delete(&mut pair.primary, COPIED);
+        pair.replicate();
+        pair.replica.set_region_memory(Some(0));
+        work(&mut pair.replica);
+        pair.replica.set_summarizes(summarizes);
+        pair.fail_over();
+        pair.primary
+            .visit_region_effects(shard(), Now::both(START), |it| restored.apply(it))
+            .unwrap();
+        let seen = pair.primary.seen(shard());
+        assert_eq!(restored.summaries(shard()).dots(), *seen);
+        assert_eq!(pair.replica.summaries(shard()).dots() == *seen, summarizes);
+        assert_eq!(pair.replica.forgotten(shard()) == seen, !summarizes);
     }
 }

@@ -260,9 +260,11 @@ fn a_write_travels_although_its_scratch_store_had_older_classes() {
 }
 
 #[test]
-fn a_flush_resets_other_regions_and_spares_their_local_keys() {
-    for database in [None, Some(Database(0))] {
+fn a_flush_spares_the_local_keys_and_other_databases_of_other_regions() {
+    let first = Some(Database(0));
+    for (database, summarizes) in [(None, true), (first, true), (None, false), (first, false)] {
         let [mut a, mut b] = ["a", "b"].map(region);
+        a.set_summarizes(summarizes);
         let second = Key { database: Database(1), ..key(COPIED) };
         a.set(&second, NewValue::Integer(1), Expiry::Never).unwrap();
         for name in [COPIED, CACHED, LOCAL] {
@@ -271,12 +273,12 @@ fn a_flush_resets_other_regions_and_spares_their_local_keys() {
         pull(&mut b, &mut a);
         wait(&mut a, 1);
         a.flush(database);
-        assert!(recent(&mut a, &b).is_none());
+        assert_eq!(recent(&mut a, &b).is_some(), summarizes);
         pull(&mut b, &mut a);
         let exists = [key(COPIED), key(CACHED), key(LOCAL), second].map(|it| b.exists(&it));
         assert_eq!(
             (exists, b.region_stats().resets),
-            ([false, false, true, database.is_some()], 1)
+            ([false, false, true, database.is_some()], u64::from(!summarizes))
         );
     }
 }

@@ -10,7 +10,7 @@ use ringlane_base::{LaneId, Now, Owners};
 use ringlane_disk::{Host, Stopped, Task};
 use ringlane_script::LaneScripts;
 use ringlane_settings::{Catalog, Settings, StartSettings};
-use ringlane_store::{Classes, Store, TaskStatus};
+use ringlane_store::{ClassUses, Classes, Store, TaskStatus};
 
 use super::start::journal_place::{JournalPlace, may_be_file};
 use super::start::old_snapshot::OldSnapshot;
@@ -130,7 +130,8 @@ impl Server {
         }
     }
 
-    /// The classes that a journal records. In a cluster they only tell a load what to compress, since the table comes later.
+    /// The classes that a journal records. In a cluster they only tell a load what to compress and how to fold
+    /// tombstones, since the table comes later.
     pub fn journal_classes(&self) -> Classes {
         let Some(cluster) = &self.shared.cluster_state else {
             return self.settings.live().classes.clone();
@@ -143,7 +144,9 @@ impl Server {
             || self.loaded_classes.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             |it| it.classes,
         );
-        if classes.all().iter().any(|it| it.is_compressed) { classes } else { Classes::default() }
+        let is_needed =
+            classes.uses(ClassUses::REGIONS) || classes.all().iter().any(|it| it.is_compressed);
+        if is_needed { classes } else { Classes::default() }
     }
 
     pub fn is_cluster(&self) -> bool {

@@ -24,10 +24,12 @@ pub const REGION: &[Metric] = metrics! {
         "The size of that traffic as it was sent, without RESP and TLS.";
     "region_tombstones" Gauge Count Process(|it| node(it).tombstones.into()), "Tombstones that are kept for other regions.";
     "region_tombstones_dropped" Counter Count Process(|it| node(it).tombstones_dropped.into()),
-        "Tombstones that were dropped for lack of room. A region that had not received them is reset.";
-    "region_tombstone_bytes" Gauge Bytes Process(|it| node(it).tombstone_bytes.into()), "Memory of those tombstones.";
+        "Tombstones that had no room. They are folded into summaries, except those of tags and patterns.";
+    "region_tombstone_bytes" Gauge Bytes Process(|it| node(it).tombstone_bytes.into()), "Memory of the tombstones and their summaries.";
     "region_tombstone_fill" Gauge Ratio Process(|it| Value::fraction(it.shared.region_status.tombstone_ratio())),
-        "The part of their room that tombstones fill on the fullest lane. At 1, regions that lag are reset.";
+        "That memory on the fullest lane, as a part of one room. Near 1, tombstones are folded into summaries.";
+    "region_outage_seconds_max" Gauge Seconds Process(|it| node(it).outage_seconds_max().into()),
+        "How long an outage the present rate of evictions and deletions allows, up to a week." => "ringlane_region_outage_max_seconds";
 };
 
 pub const LINKS: &[Metric] = metrics! {

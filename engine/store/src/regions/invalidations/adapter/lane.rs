@@ -6,7 +6,7 @@ use ringlane_base::{Shard, Slot};
 use crate::caching::class::RegionMode;
 use crate::caching::walk::Walk;
 use crate::metadata::{Stamp, split_tags};
-use crate::regions::format::{Content, State};
+use crate::regions::format::{Content, State, Step};
 use crate::regions::invalidations::round::{Item, JobProgress, Round, RoundReply};
 use crate::regions::invalidations::target::Target;
 use crate::regions::rule::{Rule, holds};
@@ -17,6 +17,8 @@ use crate::{Invalidated, Removal};
 
 /// The leases, or the units of keys, after which a step of a scan ends.
 const STEP_UNITS: usize = 128;
+/// A clock floor is this far ahead, so that frequent invalidations do not add an effect to every shard each time.
+const CLOCK_FLOOR_AHEAD_MS: u64 = 500;
 
 #[derive(Default)]
 enum Stage {
@@ -53,6 +55,9 @@ impl RoundJob {
                         .fold(header.forgotten.newest(), Stamp::max);
                     if holds(Rule::RaiseClocks) {
                         store.raise_clock(newest);
+                        if round.has_items() {
+                            store.raise_clock_floors(newest);
+                        }
                     }
                     self.has_gap = !store.regions.invalidations.filter.update(header, items);
                     self.stage = Stage::Tags;
@@ -134,6 +139,20 @@ fn cutoff(item: &Item) -> Stamp {
 }
 
 impl Store {
+    /// Rounds reach only primaries. This makes their successors write with greater stamps too, whatever their clocks say.
+    fn raise_clock_floors(&mut self, stamp: Stamp) {
+        let floor = Stamp::at(stamp.time().plus(CLOCK_FLOOR_AHEAD_MS));
+        for shard in self.regions.all() {
+            if self.summarizes()
+                && self.owns_region_state(shard)
+                && self.regions.shard_mut(shard).clock_floor < stamp
+            {
+                self.take_step(shard, Step::ClockFloor(floor));
+                self.regions.shard_mut(shard).has_own_clock_floor = true;
+            }
+        }
+    }
+
     fn apply_tag(&mut self, item: &Item, released: Option<Shard>) -> Invalidated {
         let Target::Tag(tag) = &item.target else { return Invalidated::default() };
         let mut met = self.invalidate_older(tag, cutoff(item), released);
