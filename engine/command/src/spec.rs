@@ -503,6 +503,15 @@ impl CommandSpec {
         self.access == Access::Write || self.key_flags.iter().any(|flags| !flags.starts_with("RO"))
     }
 
+    /// Whether a write may change the key that comes at `index` among its keys. Only a source is left alone. A write
+    /// whose keys are all flagged as read-only, as Redis flags those of XREADGROUP, changes them nevertheless.
+    pub fn writes_key(&self, index: usize) -> bool {
+        let is_read_only = |flags: &&str| flags.starts_with("RO");
+        self.access == Access::Write
+            && (self.key_flags.iter().all(is_read_only)
+                || !is_read_only(&self.key_flags[index.min(self.key_flags.len() - 1)]))
+    }
+
     /// The name without its container: `get` of `config|get`.
     pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, short)| short)

@@ -1,5 +1,6 @@
 //! Implements BITFIELD, which reads, sets and increments integers of 1 to 64 bits at any bit offset of a string.
 
+use ringlane_store::regions::RegionMode;
 use ringlane_store::{Key, NoticeClasses, Store, bytes_to_patch};
 
 use crate::bitmap::field_offset;
@@ -109,13 +110,16 @@ pub fn bitfield(context: &mut Context<'_>) -> Result<(), CommandError> {
     let value = context.store.get_to_change(&key);
     let length = length_of(value)?;
     context.limits.claim_kept(bytes_to_patch(value, last, 1))?;
+    // A new key is written in several steps, which together are one fill.
+    let is_fill = value.is_none() && context.store.sharing(key.bytes) == RegionMode::Invalidate;
     let mut changed = last >= length;
     if changed {
         context.store.set_range(&key, last, &[0])?;
     }
     let (mut answers, rules) = (Vec::with_capacity(fields.len()), context.rules());
     for field in &fields {
-        answers.push(run(context.store, &key, *field, rules, &mut changed)?);
+        let step = |store: &mut Store| run(store, &key, *field, rules, &mut changed);
+        answers.push(context.store.quietly_if(is_fill, step)?);
     }
     if changed {
         context.notify(NoticeClasses::STRING, "setbit", &key);

@@ -75,7 +75,7 @@ fn check_keys(
     }
     let full = ClassSet(store.write_policy().full_classes.0 | full_elsewhere.0);
     for (number, index) in spec.keys_of(args).enumerate() {
-        if !spec.key_flags[number.min(spec.key_flags.len() - 1)].starts_with("RO") {
+        if spec.writes_key(number) {
             check_key(
                 store,
                 full,

@@ -4,6 +4,7 @@ use ringlane_base::Due;
 use ringlane_store::{Expiry, Intent, Key, LEASE_MS_MAX, NewValue, NoticeClasses, Removal, Stamp};
 
 use super::arguments::{check_upgraded, durations, milliseconds, stamp, write_stamp};
+use super::regions::check_unclassed;
 use crate::strings::{length_of, with_bytes};
 use crate::{CommandError, Context, Wait, Waiting};
 
@@ -20,8 +21,9 @@ fn is_held_by(
     token: Stamp,
 ) -> Result<bool, CommandError> {
     let Some(value) = context.store.peek(key) else { return Ok(false) };
-    Ok(with_bytes(value, Stamp::parse)? == Some(token)
-        && context.store.stamp(key).flatten().is_some())
+    let has_token = with_bytes(value, Stamp::parse)? == Some(token);
+    check_unclassed(context.store, key)?;
+    Ok(has_token && context.store.stamp(key).flatten().is_some())
 }
 
 fn write_lock(

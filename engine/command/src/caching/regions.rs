@@ -26,9 +26,7 @@ pub fn check_regions(
     if spec.flags.contains(Flags::UNCLASSED) {
         return Ok(());
     }
-    if let Some(home) =
-        class.home.as_deref().filter(|home| store.region().is_some_and(|own| own != *home))
-    {
+    if let Some(home) = store.foreign_home(class) {
         return Err(wrong_region(store, class, home));
     }
     if class.regions != RegionMode::Sum || spec.flags.contains(Flags::KEEPS_INTEGERS) {
@@ -44,6 +42,17 @@ pub fn check_regions(
     let value =
         args.get(if spec.flags.contains(Flags::SETS_NEXT) { position + 1 } else { args.len() - 1 });
     if value.is_some_and(|it| parse_integer(it).is_none()) { Err(NOT_A_COUNTER) } else { Ok(()) }
+}
+
+/// Checks that a lock or a rate limit, which any region may write, does not replace a value whose home is elsewhere.
+pub fn check_unclassed(store: &Store, key: &Key<'_>) -> Result<(), CommandError> {
+    if let Some((_, class)) = store.classes().find(key.bytes)
+        && let Some(home) = store.foreign_home(class)
+        && store.holds_shared_value(key)
+    {
+        return Err(wrong_region(store, class, home));
+    }
+    Ok(())
 }
 
 /// Checks that the value of `from` may be renamed, moved or copied to `to`.

@@ -6,6 +6,7 @@
 use ringlane_base::{Due, number};
 use ringlane_store::{Expiry, Intent, NewValue, NoticeClasses, Value};
 
+use super::regions::check_unclassed;
 use crate::strings::with_bytes;
 use crate::{Args, CommandError, Context, parse};
 
@@ -65,6 +66,7 @@ pub fn throttle(context: &mut Context<'_>) -> Result<(), CommandError> {
         Some(Value::Integer(time)) => time,
         Some(value) => with_bytes(value, parse::integer)??,
     };
+    check_unclassed(context.store, &key)?;
     let mut debt_ns = (full_at_ns.max(0) as u64).saturating_sub(now_ns);
     let mut used = debt_ns.div_ceil(interval_ns);
     let is_limited = used + quantity > limit;

@@ -14,6 +14,7 @@ mod stream;
 mod write;
 
 use ringlane_base::{Due, Millis, Now};
+use ringlane_store::regions::RegionMode;
 use ringlane_store::types::{Hash, List, Set, SortedSet, Stream};
 use ringlane_store::{
     Annotations, CollectionType, CollectionView, EditError, Expiry, Key, NewValue, NoticeClasses,
@@ -214,7 +215,9 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         put(context.store, &key, &restored, room)?;
     }
     if expiry.is_some() {
-        context.store.set_expiry(&key, expiry);
+        // Shortening the expiry that the class has just given the value must not turn a fill into a change.
+        let is_quiet = context.store.sharing(key.bytes) == RegionMode::Invalidate;
+        context.store.quietly_if(is_quiet, |store| store.set_expiry(&key, expiry));
     }
     if let Some(annotations) = options.annotations {
         context.store.annotate(&key, annotations);
@@ -257,7 +260,9 @@ fn replace(
         store.make_room_to_replace(key, room)?;
     }
     let was_admitted = store.is_admitted();
-    if store.remove(key, Removal::Deleted) {
+    // Restoring an absent key is a fill, which deletes nothing in other regions.
+    let is_absent = store.peek_shape(key).is_none();
+    if store.quietly_if(is_absent, |store| store.remove(key, Removal::Deleted)) {
         store.set_admitted(true);
     }
     let result = put(store, key, restored, room);

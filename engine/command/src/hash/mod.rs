@@ -239,7 +239,10 @@ pub fn hincrby(context: &mut Context<'_>) -> Result<(), CommandError> {
             }
         };
         let after = before.checked_add(increment).ok_or(CommandError::Overflow)?;
-        hash.set_keeping_expiry(field, itoa::Buffer::new().format(after).as_bytes());
+        let is_same = increment == 0 && hash.view().contains(field);
+        hash.quietly_if(is_same, |hash| {
+            hash.set_keeping_expiry(field, itoa::Buffer::new().format(after).as_bytes())
+        });
         Ok::<i64, CommandError>(after)
     })??;
     context.notify(NoticeClasses::HASH, "hincrby", &key);
@@ -257,14 +260,16 @@ pub fn hincrbyfloat(context: &mut Context<'_>) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
     let field = &context.args[2];
     let after = context.store.edit::<Hash, _>(&key, growth(&[field, b"1.5"]), |hash| {
-        let before = match hash.view().get(field) {
+        let old = hash.view().get(field);
+        let before = match old {
             None => Extended::ZERO,
             Some(value) => {
                 Extended::parse(value.bytes(&mut itoa::Buffer::new())).ok_or(NO_FLOAT)?
             }
         };
         let after = before.plus(increment).ok_or(CommandError::NotFinite)?.to_text();
-        hash.set_keeping_expiry(field, after.as_bytes());
+        let is_same = old.is_some_and(|it| it.bytes(&mut itoa::Buffer::new()) == after.as_bytes());
+        hash.quietly_if(is_same, |hash| hash.set_keeping_expiry(field, after.as_bytes()));
         Ok::<_, CommandError>(after)
     })??;
     context.notify(NoticeClasses::HASH, "hincrbyfloat", &key);

@@ -3,10 +3,11 @@
 pub mod registers;
 pub mod rows;
 
-use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, Value};
+use ringlane_store::regions::RegionMode;
+use ringlane_store::{Expiry, Key, NewValue, NoticeClasses, OutOfMemory, Store, Value};
 
 use crate::hyperloglog::registers::{Corrupted, Registers, Sketch};
-use crate::strings::with_bytes;
+use crate::strings::{already_shares, with_bytes};
 use crate::{CommandError, Context};
 
 /// What merging a sketch takes: as long as answering so many elements of a collection.
@@ -39,10 +40,13 @@ fn read_sketch(value: Option<Value<'_>>) -> Result<Option<Sketch>, CommandError>
     with_bytes(value, |bytes| Sketch::of(bytes).map(Some).ok_or(NOT_A_SKETCH))?
 }
 
-fn put(context: &mut Context<'_>, key: &Key<'_>, sketch: &Sketch) -> Result<(), CommandError> {
-    context.store.set(key, NewValue::Text(sketch.bytes()), Expiry::Keep)?;
-    context.notify(NoticeClasses::STRING, "pfadd", key);
-    Ok(())
+fn put(store: &mut Store, key: &Key<'_>, sketch: &Sketch) -> Result<(), OutOfMemory> {
+    store.set(key, NewValue::Text(sketch.bytes()), Expiry::Keep)
+}
+
+/// Whether the cached estimate may change by itself. GET shows it, so it must stay equal in all regions that have a copy.
+fn has_own_estimate(store: &Store, key: &Key<'_>) -> bool {
+    store.sharing(key.bytes) != RegionMode::Copy
 }
 
 /// `PFADD key [element [element …]]`
@@ -68,7 +72,8 @@ pub fn pfadd(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     if changed {
         sketch.forget_estimate();
-        put(context, &key, &sketch)?;
+        put(context.store, &key, &sketch)?;
+        context.notify(NoticeClasses::STRING, "pfadd", &key);
     }
     context.reply.integer(i64::from(changed));
     Ok(())
@@ -104,9 +109,11 @@ fn count_one(context: &mut Context<'_>) -> Result<u64, CommandError> {
     let mut registers = Registers::default();
     sketch.merge_into(&mut registers)?;
     let estimate = registers.estimate();
-    sketch.remember_estimate(estimate);
-    // No longer than before; if there is no room all the same, it is computed again next time.
-    let _ = context.store.set(&key, NewValue::Text(sketch.bytes()), Expiry::Keep);
+    if has_own_estimate(context.store, &key) {
+        sketch.remember_estimate(estimate);
+        // No longer than before; if there is no room all the same, it is computed again next time.
+        let _ = context.store.quietly_if(true, |store| put(store, &key, &sketch));
+    }
     Ok(estimate)
 }
 
@@ -129,8 +136,12 @@ pub fn pfmerge(context: &mut Context<'_>) -> Result<(), CommandError> {
         merged.make_dense()?;
     }
     merged.raise(&union)?;
-    merged.forget_estimate();
-    put(context, &to, &merged)?;
+    let is_same = already_shares(context.store, &to, merged.bytes());
+    if !is_same || has_own_estimate(context.store, &to) {
+        merged.forget_estimate();
+    }
+    context.store.quietly_if(is_same, |store| put(store, &to, &merged))?;
+    context.notify(NoticeClasses::STRING, "pfadd", &to);
     context.reply.simple("OK");
     Ok(())
 }

@@ -105,8 +105,11 @@ fn rotate(
     ends: Ends,
 ) -> Result<(), CommandError> {
     context.store.edit::<List, _>(key, 0, |list| {
-        list.pop_with(ends.from, |_| ());
-        list.push(ends.to, element);
+        let is_same = ends.from == ends.to || list.view().len() == 1;
+        list.quietly_if(is_same, |list| {
+            list.pop_with(ends.from, |_| ());
+            list.push(ends.to, element);
+        });
     })?;
     context.notify(NoticeClasses::LIST, push_event(ends.to), key);
     list::notify_taken(context, key, ends.from);

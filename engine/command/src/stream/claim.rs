@@ -98,12 +98,7 @@ struct Claimant<'a> {
 impl Claimant<'_> {
     /// Notes that the consumer is here; whether it is new.
     fn enter(self, stream: &mut Edit<'_, Stream>) -> bool {
-        let group = stream.view().group(self.group).expect("it was found before");
-        let known = group.consumer(self.consumer);
-        let (new, active) = (known.is_none(), known.and_then(|known| known.active));
-        let now = stream.now.wall;
-        stream.set_consumer(self.group, self.consumer, now, active);
-        new
+        stream.see_consumer(self.group, self.consumer)
     }
 
     fn has_got(self, stream: &mut Edit<'_, Stream>) {

@@ -328,18 +328,13 @@ fn see_consumer(
     waits: bool,
 ) -> Result<(), CommandError> {
     let (group, consumer) = options.group.expect("it is not missing");
-    let now = context.store.now().wall;
     for &index in keys {
         let key = context.key(index);
         let new = is_new(context, &key, group, consumer)?;
         if waits && !new {
             continue;
         }
-        context.store.edit::<Stream, _>(&key, 0, |stream| {
-            let known = group_of(stream.view(), group).consumer(consumer);
-            let active = known.and_then(|known| known.active);
-            stream.set_consumer(group, consumer, now, active);
-        })?;
+        context.store.edit::<Stream, _>(&key, 0, |stream| stream.see_consumer(group, consumer))?;
         if new {
             context.notify(NoticeClasses::STREAM, "xgroup-createconsumer", &key);
         }
@@ -458,7 +453,6 @@ fn repeat(
     context.store.edit::<Stream, _>(key, 0, |stream| {
         let (view, now) = (stream.view(), stream.now.wall);
         let known = group_of(view, group);
-        let active = known.consumer(consumer).and_then(|consumer| consumer.active);
         let pending: Vec<_> = after.next().map_or(Vec::new(), |start| {
             let pending = known.pending_of_consumer(consumer, start, StreamId::MAX);
             pending.take(limit(options.count)).collect()
@@ -473,7 +467,7 @@ fn repeat(
                 write_gone(reply, id);
             }
         }
-        stream.set_consumer(group, consumer, now, active);
+        stream.see_consumer(group, consumer);
         for (id, count) in again {
             stream.deliver(group, id, Delivery { consumer, at: now, count });
         }

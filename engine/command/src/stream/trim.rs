@@ -195,7 +195,7 @@ pub(crate) fn run(stream: &mut Edit<'_, Stream>, trim: Trim, references: Referen
     let gone = gone.count() as u64;
     // What is trimmed does not count as deleted one by one.
     let (last, added) = (stream.view().last_id(), stream.view().entries_added());
-    stream.set_state(last, added, known);
+    stream.quietly_if(gone == 0, |stream| stream.set_state(last, added, known));
     gone
 }
 

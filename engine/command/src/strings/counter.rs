@@ -3,7 +3,7 @@
 use ringlane_base::number;
 use ringlane_store::{Expiry, NewValue, NoticeClasses, Value};
 
-use crate::strings::with_bytes;
+use crate::strings::{already_shares, with_bytes};
 use crate::{CommandError, Context, parse, strings::extended};
 
 /// `INCR key`
@@ -44,12 +44,14 @@ pub(crate) fn integer_of(value: Option<Value<'_>>) -> Result<i64, CommandError> 
 
 fn add(context: &mut Context<'_>, increment: i64) -> Result<(), CommandError> {
     let key = context.new_key(1)?;
-    let after = context.store.set_counted(&key, |value| {
+    let is_same = increment == 0 && context.store.peek_shape(&key).is_some();
+    let count = |value: Option<Value<'_>>| {
         let Some(sum) = integer_of(value)?.checked_add(increment) else {
             return Err(CommandError::Overflow);
         };
         Ok(sum)
-    })??;
+    };
+    let after = context.store.quietly_if(is_same, |store| store.set_counted(&key, count))??;
     context.notify(NoticeClasses::STRING, "incrby", &key);
     context.reply.integer(after);
     Ok(())
@@ -67,7 +69,9 @@ pub fn incrbyfloat(context: &mut Context<'_>) -> Result<(), CommandError> {
     let increment = extended::Extended::parse(&context.args[2]).ok_or(CommandError::NotAFloat)?;
     let sum = before.plus(increment).ok_or(CommandError::NotFinite)?;
     let text = sum.to_text();
-    context.store.set(&key, NewValue::Text(text.as_bytes()), Expiry::Keep)?;
+    let is_same = already_shares(context.store, &key, text.as_bytes());
+    let value = NewValue::Text(text.as_bytes());
+    context.store.quietly_if(is_same, |store| store.set(&key, value, Expiry::Keep))?;
     context.notify(NoticeClasses::STRING, "incrbyfloat", &key);
     context.reply.bulk(text.as_bytes());
     Ok(())

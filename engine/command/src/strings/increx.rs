@@ -10,7 +10,7 @@ use crate::options::{self, ExpiryOption, given_expiry};
 use crate::parse::{self, is};
 use crate::strings::counter::integer_of;
 use crate::strings::extended::Extended;
-use crate::strings::with_bytes;
+use crate::strings::{already_shares, with_bytes};
 use crate::{Args, CommandError, Context};
 
 /// What is counted in, by the increment: everything is of this kind.
@@ -268,7 +268,10 @@ fn put<N: Number>(
 ) -> Result<(), CommandError> {
     let text = number.text();
     let expiry_now = expiry.unwrap_or(Expiry::Keep);
-    context.store.set_incremented(key, NewValue::Text(text.as_bytes()), expiry_now)?;
+    let keeps_expiry = expiry_now == Expiry::Keep;
+    let is_same = keeps_expiry && already_shares(context.store, key, text.as_bytes());
+    let value = NewValue::Text(text.as_bytes());
+    context.store.quietly_if(is_same, |store| store.set_incremented(key, value, expiry_now))?;
     let event = match expiry {
         Some(Expiry::At(at)) if at.is_due(context.store.expiry_now()) => {
             if there {

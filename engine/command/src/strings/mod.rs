@@ -7,8 +7,10 @@ pub mod increx;
 pub mod lcs;
 pub mod rows;
 
+use ringlane_store::regions::RegionMode;
 use ringlane_store::{
-    Annotations, Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Value, bytes_to_patch,
+    Annotations, Expiry, Intent, Key, NewValue, NoticeClasses, OwnedValue, Store, Value,
+    bytes_to_patch,
 };
 
 use crate::caching::arguments::{check_annotations, write_stamp};
@@ -49,6 +51,12 @@ pub(crate) fn with_bytes<R>(
         Value::Blob(blob) => Ok(read(blob)),
         Value::Collection(_) => Err(CommandError::WrongType),
     }
+}
+
+/// Whether the key is shared with other regions and holds this text, so that a computed result is no news to them.
+pub(crate) fn already_shares(store: &mut Store, key: &Key<'_>, text: &[u8]) -> bool {
+    store.sharing(key.bytes) != RegionMode::Local
+        && store.peek(key).is_some_and(|it| with_bytes(it, |old| old == text).unwrap_or(false))
 }
 
 /// The length of a stored string, 0 for none.
@@ -414,7 +422,7 @@ pub fn append(context: &mut Context<'_>) -> Result<(), CommandError> {
     }
     let length = length + suffix.len();
     if context.store.get_to_change(&key).is_some() {
-        context.store.append(&key, suffix)?;
+        context.store.quietly_if(suffix.is_empty(), |store| store.append(&key, suffix))?;
     } else {
         // Also a number is kept as SET keeps it.
         context.store.set(&key, new_value(context.args, 2), Expiry::Never)?;

@@ -123,7 +123,7 @@ fn audit([full, checked]: &mut [Lane; 2], args: &[&[u8]]) {
 }
 
 /// Creates a key of the command's type. It has one element, so that no reply is random.
-fn create(lane: &mut Lane, spec: &CommandSpec, name: &[u8]) {
+pub fn create(lane: &mut Lane, spec: &CommandSpec, name: &[u8]) {
     let lines = match spec.group.name() {
         "list" | "generic" => "RPUSH $ 1",
         "set" => "SADD $ a",

@@ -14,7 +14,7 @@ use crate::support::{Lane, elements, words};
 
 /// What must be there first, commands parted by semicolons, and the command. Where it is there twice,
 /// the second is of a large collection or of another option.
-const LINES: &[(&str, &str)] = &[
+pub const LINES: &[(&str, &str)] = &[
     // Strings.
     ("", "APPEND s more"),
     ("SET s 12", "APPEND s more"),
@@ -170,7 +170,7 @@ const LINES: &[(&str, &str)] = &[
 ];
 
 /// A stream with a group, one of whose consumers has two of the entries pending.
-const GIVEN: &str = "XADD x 1-1 f a;XADD x 2-1 f b;XADD x 3-1 f c;XADD x 4-1 f d;\
+pub const GIVEN: &str = "XADD x 1-1 f a;XADD x 2-1 f b;XADD x 3-1 f c;XADD x 4-1 f d;\
                      XGROUP CREATE x g 0;XREADGROUP GROUP g alice COUNT 2 STREAMS x >";
 
 /// A lane, and a second one that follows it by its effects alone.

@@ -23,6 +23,7 @@ mod keys;
 mod lists;
 mod models;
 mod notices;
+mod regions;
 mod replicas;
 mod rows;
 mod sets;

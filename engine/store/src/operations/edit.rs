@@ -150,7 +150,8 @@ impl Store {
         let empty = value.is_empty();
         // An edit that has changed nothing does not travel to other regions.
         let was_quiet = self.regions.is_quiet;
-        self.regions.is_quiet |= changes.as_ref().is_some_and(Changes::is_empty);
+        let is_quiet = changes.as_ref().is_some_and(Changes::are_quiet);
+        self.regions.is_quiet |= is_quiet;
         // Where it is now, if that is known.
         let mut stands = Ok(before.found);
         let mut may_be_fielded = T::TYPE == TypeName::Hash;
@@ -185,7 +186,7 @@ impl Store {
         if empty {
             if let Some(found) = stands {
                 self.regions.planned = None;
-                self.delete_found(key, found, Removal::Deleted);
+                self.quietly_if(is_quiet, |store| store.delete_found(key, found, Removal::Deleted));
             }
         } else if may_be_fielded && let Some(found) = stands.or_else(|| self.find(key)) {
             self.schedule_fields(key, found, before.fields);

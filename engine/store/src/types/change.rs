@@ -46,11 +46,20 @@ choices! {
 choices! { End { 0 Front 1 Back } }
 
 /// Changes that an edit has made, behind each other.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Changes {
     bytes: Vec<u8>,
     some: bool,
+    /// Whether some of them concern other regions.
+    travels: bool,
     brief: bool,
+}
+
+/// Whether changes travel is not recorded, so it is not compared either.
+impl PartialEq for Changes {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.bytes, self.some, self.brief) == (&other.bytes, other.some, other.brief)
+    }
 }
 
 impl Changes {
@@ -61,7 +70,7 @@ impl Changes {
 
     #[inline]
     pub fn push<'a>(&mut self, change: &impl Wire<'a>) {
-        self.some = true;
+        (self.some, self.travels) = (true, true);
         if !self.brief {
             change.write(&mut self.bytes);
         }
@@ -69,6 +78,11 @@ impl Changes {
 
     pub fn is_empty(&self) -> bool {
         !self.some
+    }
+
+    /// Whether other regions need none of them.
+    pub(crate) fn are_quiet(&self) -> bool {
+        !self.travels
     }
 
     /// How many bytes they take.
@@ -85,7 +99,7 @@ impl Changes {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(ROOM_BYTES_MAX);
-        self.some = false;
+        (self.some, self.travels) = (false, false);
     }
 }
 
@@ -98,6 +112,17 @@ impl<T: CollectionType> Edit<'_, T> {
         if let Some(changes) = &mut self.changes {
             changes.push(&change());
         }
+    }
+
+    /// Does for a part of an edit what `Store::quietly_if` does. The edit still travels if it has other changes.
+    #[inline]
+    pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
+        let stays_quiet = is_quiet && self.changes.as_deref().is_some_and(Changes::are_quiet);
+        let result = change(self);
+        if stays_quiet && let Some(changes) = &mut self.changes {
+            changes.travels = false;
+        }
+        result
     }
 
     /// Replays as many of the recorded changes as apply, and returns whether all did.

@@ -296,8 +296,10 @@ impl Edit<'_, Hash> {
     /// Removes a field. False: there was none, or it was due (and is gone now).
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let Some(before) = self.take(field) else { return false };
-        self.record(|| HashChange::Remove { field });
-        is_live(before.expiry, self.now)
+        let was_live = is_live(before.expiry, self.now);
+        // Each region expires fields by itself.
+        self.quietly_if(!was_live, |hash| hash.record(|| HashChange::Remove { field }));
+        was_live
     }
 
     /// Sets when a field is due, or that it never is. False: there is no such field. It may be due

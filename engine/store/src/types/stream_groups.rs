@@ -325,6 +325,16 @@ impl Edit<'_, Stream> {
         self.record(|| StreamChange::Consumer { group, consumer, seen, active });
     }
 
+    /// Notes that a consumer of an existing group has asked for entries, and returns whether it is new. A known consumer's
+    /// time does not travel by itself, or every poll would replace the stream in other regions.
+    pub fn see_consumer(&mut self, group: &[u8], consumer: &[u8]) -> bool {
+        let known = self.view().group(group).and_then(|group| group.consumer(consumer));
+        let (is_new, active, now) =
+            (known.is_none(), known.and_then(|it| it.active), self.now.wall);
+        self.quietly_if(!is_new, |stream| stream.set_consumer(group, consumer, now, active));
+        is_new
+    }
+
     /// None: there is no such consumer; else how many entries it had pending, which are gone.
     pub fn remove_consumer(&mut self, group: &[u8], consumer: &[u8]) -> Option<u64> {
         let pending = self.with_group(group, |group| group.remove_consumer(consumer))??;

@@ -100,7 +100,9 @@ impl Store {
         } else {
             self.record(&effect);
         }
-        if self.is_counter(key.bytes) {
+        if self.is_counter(key.bytes)
+            && self.classes().find(key.bytes).is_some_and(|it| self.foreign_home(it.1).is_none())
+        {
             // Otherwise its expiry in another region would delete it here.
             self.publish_annotation(key);
         }

@@ -255,7 +255,7 @@ impl Store {
             |store: &mut Self| store.set_with(key, value, expiry, Intent::Annotated(annotations));
         // A fill changes nothing at the source, so the values of other regions stay valid.
         let is_quiet = self.region_mode(key.bytes) == RegionMode::Invalidate;
-        let stored = if is_quiet { self.quietly(set) } else { set(self) };
+        let stored = self.quietly_if(is_quiet, set);
         if !self.exists(key) {
             self.caching.events.push_back(Event::LeaseEnded((*key).into()));
         }

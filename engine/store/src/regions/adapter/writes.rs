@@ -5,7 +5,7 @@
 
 use ringlane_base::{Due, Shard};
 
-use crate::caching::class::{RegionMode, WriteMode};
+use crate::caching::class::{Class, RegionMode, WriteMode};
 use crate::caching::classes::ClassIndex;
 use crate::metadata::Marks;
 use crate::regions::format::{Change, Content, State, Step, Subject};
@@ -46,10 +46,37 @@ impl Store {
 
     /// Makes changes that have their usual effects, but do not travel. Keys keep their dots.
     pub(crate) fn quietly<R>(&mut self, change: impl FnOnce(&mut Self) -> R) -> R {
-        let was_quiet = std::mem::replace(&mut self.regions.is_quiet, true);
+        self.quietly_if(true, change)
+    }
+
+    /// Keeps the changes from other regions if `is_quiet` is true. They must then leave copied values and counters equal.
+    ///
+    /// This suits a write that derives the same value from the old one. An assignment must travel even if it changes
+    /// nothing here, because it has to replace the concurrent writes of other regions.
+    #[inline]
+    pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
+        let was_quiet = self.regions.is_quiet;
+        self.regions.is_quiet |= is_quiet;
         let result = change(self);
         self.regions.is_quiet = was_quiet;
         result
+    }
+
+    /// How writes of this name reach other regions. They stay local while the region has no name.
+    #[inline]
+    pub fn sharing(&self, key: &[u8]) -> RegionMode {
+        if self.caching.has_regions() { self.region_mode(key) } else { RegionMode::Local }
+    }
+
+    /// The home of a class, if that is another region.
+    #[inline]
+    pub fn foreign_home<'a>(&self, class: &'a Class) -> Option<&'a str> {
+        class.home.as_deref().filter(|home| self.region().is_some_and(|own| own != *home))
+    }
+
+    /// Whether the key holds a value of a shared class, and not a lock or a rate limit.
+    pub fn holds_shared_value(&self, key: &Key<'_>) -> bool {
+        self.find_entry(key).is_some_and(|(_, it)| self.region_mode_of(it) != RegionMode::Local)
     }
 
     /// What the class of this name says, whether the region has a name or not.
