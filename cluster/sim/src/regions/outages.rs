@@ -19,7 +19,7 @@ impl World {
     fn crowded(regions: usize) -> Self {
         let mut world = Self::linked(&vec![1; regions], 1);
         (0..regions).for_each(|it| {
-            world.on_stores(it, |store| store.set_region_memory(Some(16 * ROOM_BYTES)))
+            world.on_stores(it, |store| store.set_region_memory(Some(16 * ROOM_BYTES)));
         });
         world
     }
@@ -39,7 +39,9 @@ impl World {
 
     fn write_all(&mut self, region: usize, prefix: &str, count: usize) -> Vec<String> {
         let keys: Vec<_> = (0..count).map(|it| format!("{prefix}:{{06S}}:{it}")).collect();
-        keys.iter().for_each(|key| self.set(region, key, 1));
+        for key in &keys {
+            self.set(region, key, 1);
+        }
         self.run_for(1000);
         keys
     }
@@ -63,7 +65,9 @@ fn a_room_lasts_fifty_times_its_tombstones_and_then_loses_only_pages_gradually()
         world.partition();
         let pages = world.write_all(1, "copy:new", 1000);
         let protected = ["kept", "sum", "invalidate"].map(|it| world.write_all(1, it, 50)).concat();
-        deleted.iter().for_each(|key| world.delete(0, key));
+        for key in &deleted {
+            world.delete(0, key);
+        }
         for region in [0, 1] {
             world.churn(region, 0..rooms * ROOM_TOMBSTONES);
             assert!(
@@ -120,7 +124,9 @@ fn too_many_deletions_of_counters_cost_no_other_keys() {
     let deleted = world.write_all(0, "sum:deleted", 2 * ROOM_TOMBSTONES);
     world.partition();
     let others = ["kept", "sum", "copy"].map(|it| world.write_all(1, it, 50)).concat();
-    deleted.iter().for_each(|key| world.delete(0, key));
+    for key in &deleted {
+        world.delete(0, key);
+    }
     world.heal();
     assert!(world.summaries(0) > 0);
     for region in [0, 1] {
@@ -159,7 +165,7 @@ fn regions_that_reset_each_other_keep_what_both_hold() {
     for (region, key) in deleted.iter().enumerate() {
         world.delete(region, key);
         world.on_stores(region, |store| {
-            store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone())
+            store.forget_up_to(Shard::FIRST, &store.seen(Shard::FIRST).clone());
         });
     }
     world.heal();

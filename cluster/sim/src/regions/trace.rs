@@ -116,7 +116,7 @@ impl Trace {
         world.link_all();
         if severity.has_idle_keys() {
             IDLE.iter().for_each(|key| {
-                world.regions[0].on_key(key, 0, |store, key| increment(store, key, 1))
+                world.regions[0].on_key(key, 0, |store, key| increment(store, key, 1));
             });
             world.run_for(3 * TAIL_MS_MAX);
         }

@@ -8,7 +8,7 @@
 //! | `vector.rs` | incarnations, dots and version vectors |
 //! | `format.rs` | the state of a key as it travels, and the contents of the effects |
 //! | `records.rs` | a shard's table of tombstones and counters |
-//! | `rooms.rs` | the memory that tombstones may take |
+//! | `rooms.rs`, `sweep.rs` | the memory that tombstones may take, and the progress of freeing them |
 //! | `summaries/` | what remains of tombstones that had no room, and of flushes |
 //! | `listing.rs`, `comparison.rs` | how a shard that has missed tombstones finds its stale keys |
 //! | `counters/` | the cells of a counter, and how two copies of it are joined |
@@ -35,12 +35,14 @@ pub(crate) mod rule;
 pub(crate) mod slices;
 pub(crate) mod state;
 pub(crate) mod summaries;
+mod sweep;
 pub(crate) mod vector;
 pub(crate) mod withheld;
 
 pub use crate::caching::class::RegionMode;
+pub use adapter::comparison::compare;
 pub use adapter::merge::{CLOCK_AHEAD_MS_MAX, Merged, Refusal};
-pub use comparison::{Comparison, compare};
+pub use comparison::Comparison;
 pub use format::{
     COUNTER_BYTES_MAX, Change, Content, CopiedValue, Data, STATE_BYTES_MAX, State, Step, Subject,
     VALUE_BYTES_MAX,

@@ -123,13 +123,15 @@ pub struct Records {
     hasher: FixedState,
     /// The table itself is not included.
     sizes: Sizes,
+    /// The size of the table, which takes several cache misses to compute.
+    table_bytes: usize,
     flushes: Flushes,
 }
 
 impl Records {
     pub fn new(seed: HashSeed) -> Self {
         let (table, sizes, flushes) = Default::default();
-        Self { table, hasher: FixedState::with_seed(seed.0), sizes, flushes }
+        Self { table, hasher: FixedState::with_seed(seed.0), sizes, table_bytes: 0, flushes }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -141,7 +143,7 @@ impl Records {
     }
 
     pub fn sizes(&self) -> Sizes {
-        Sizes { bytes: self.sizes.bytes + self.table.bytes() + size_of::<Self>(), ..self.sizes }
+        Sizes { bytes: self.sizes.bytes + self.table_bytes + size_of::<Self>(), ..self.sizes }
     }
 
     fn hash(&self, key: Name<'_>) -> u32 {
@@ -166,6 +168,7 @@ impl Records {
         );
         if is_new {
             self.sizes += record.sizes();
+            self.table_bytes = self.table.bytes();
         } else if record.state().dot > state.dot && state.subject != Subject::Counter {
             return false;
         } else if record.bytes.len() == state.key.bytes.len() + content.len()
@@ -243,6 +246,7 @@ impl Records {
             );
             self.sizes -= record.expect("the scan has just found it").sizes();
         }
+        self.table_bytes = self.table.bytes();
         (next != 0).then_some(next)
     }
 
@@ -264,6 +268,8 @@ impl Records {
 
     /// Frees a record for each unit, and returns whether none is left. The table cannot be used afterwards.
     pub fn free_some(&mut self, units: &mut u32) -> bool {
-        self.table.free_some(units, |record| self.sizes -= record.sizes())
+        let is_empty = self.table.free_some(units, |record| self.sizes -= record.sizes());
+        self.table_bytes = self.table.bytes();
+        is_empty
     }
 }

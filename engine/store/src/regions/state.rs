@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use ringlane_base::{HashSeed, Millis, SLOTS_PER_SHARD, Shard, ShardSet};
 
-use super::adapter::sweep::Sweep;
 use super::comparison::Comparison;
 use super::counters::Status;
 use super::format::{Change, State, Step, Subject};
@@ -14,6 +13,7 @@ use super::records::Records;
 use super::rooms::{ByRoom, Room, Sizes};
 use super::slices::{Building, Encoding, Unfinished};
 use super::summaries::Summaries;
+use super::sweep::Sweep;
 use super::vector::{Dot, Incarnation, VersionVector};
 use crate::caching::class::RegionMode;
 use crate::metadata::Stamp;

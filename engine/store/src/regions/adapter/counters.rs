@@ -147,7 +147,7 @@ impl Store {
 
     /// Evicts the cells of a counter up to this stamp, except the `common` ones, and returns whether its total has changed.
     /// Its slot must not be pinned.
-    pub(crate) fn reset_counter(
+    pub(super) fn reset_counter(
         &mut self,
         key: &Key<'_>,
         horizon: Stamp,

@@ -7,18 +7,20 @@
 //! | `send.rs` | the states that go to another region |
 //! | `merge.rs` | the states that come from there |
 //! | `counters.rs`, `orphans.rs` | the totals of counters, and the counters whose entries are gone |
+//! | `comparison.rs` | evicting the keys that may be stale |
 //! | `reset.rs` | resets and flushes |
 //! | `upkeep.rs` | the limits of memory, and the work between commands |
 //! | `sweep.rs` | freeing and folding tombstones |
 //! | `replication.rs` | effects, their replay, and the full sync |
 
+pub mod comparison;
 mod counters;
 pub mod merge;
-pub mod orphans;
+mod orphans;
 mod replication;
 mod reset;
 mod send;
 mod shards;
-pub mod sweep;
+mod sweep;
 mod upkeep;
 mod writes;

@@ -12,7 +12,7 @@ use crate::store::Store;
 
 /// The records that are visited together, and the units of visiting one.
 const RECORDS_STEP: usize = 32;
-pub const COUNTER_UNITS: usize = 8;
+pub(super) const COUNTER_UNITS: usize = 8;
 /// A shard is searched again after this time if a key was locked or may still go unnoticed.
 const REPEAT_MS: u64 = 60_000;
 
@@ -28,12 +28,12 @@ impl Store {
         }
     }
 
-    pub(crate) fn has_counters(&self, shard: Shard) -> bool {
+    pub(super) fn has_counters(&self, shard: Shard) -> bool {
         self.regions.records(shard).is_some_and(Records::has_counters)
     }
 
     /// The keys of some counters that are not deleted, and the next cursor as for `Records::scan`.
-    pub(crate) fn live_counters(&self, shard: Shard, cursor: u64) -> (Vec<OwnedKey>, Option<u64>) {
+    pub(super) fn live_counters(&self, shard: Shard, cursor: u64) -> (Vec<OwnedKey>, Option<u64>) {
         let mut keys = Vec::new();
         let next = self.regions.records(shard).filter(|it| it.has_counters()).and_then(|records| {
             records.scan(cursor, RECORDS_STEP, |state| {

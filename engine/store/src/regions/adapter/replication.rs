@@ -57,7 +57,7 @@ impl Store {
     }
 
     /// Stores a page of a summary and records it. This changes no key.
-    pub(crate) fn keep_summary(&mut self, shard: Shard, page: &Page) {
+    pub(super) fn keep_summary(&mut self, shard: Shard, page: &Page) {
         if !self.forgotten(shard).covers_all(page.dots()) {
             self.regions.change_shard(shard, |it| it.summaries.join(page, &it.seen));
             self.record(&Effect::Summary { shard, page: &bytes_of(page) });

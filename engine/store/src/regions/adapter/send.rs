@@ -150,12 +150,12 @@ impl Store {
     }
 
     /// The index of the slot at which a scan stands, if the store has room for that slot.
-    pub(crate) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
+    pub(super) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
         let (slot, position) = scan.keys.filter(|it| self.slot_range().contains(&it.0.index()))?;
         Some((self.slot_index(slot), position))
     }
 
-    pub(crate) fn is_blocked(&self, scan: &Scan) -> bool {
+    pub(super) fn is_blocked(&self, scan: &Scan) -> bool {
         self.scanned_slot(scan).is_some_and(|(slot, _)| self.is_pinned(slot))
     }
 

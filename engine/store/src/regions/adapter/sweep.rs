@@ -7,10 +7,11 @@ use ringlane_base::{Shard, ShardSet};
 use crate::Role;
 use crate::metadata::Stamp;
 use crate::regions::comparison::Comparison;
-use crate::regions::rooms::{ByRoom, Room};
+use crate::regions::rooms::Room;
 use crate::regions::slices::RecordCursor;
 use crate::regions::state::ShardState;
 use crate::regions::summaries::{Folding, Place};
+use crate::regions::sweep::Relief;
 use crate::regions::vector::VersionVector;
 use crate::store::Store;
 
@@ -21,29 +22,6 @@ const SAMPLING_UNITS: usize = 4 * SAMPLES;
 pub(super) const SWEEP_STEP: usize = 128;
 /// The bytes of new pages that count as one unit of work.
 const ALLOCATION_BYTES_UNIT: usize = 256;
-
-/// The progress of freeing tombstones.
-#[derive(Default)]
-pub struct Sweep {
-    /// The shards that may have something to free.
-    pub due: ShardSet,
-    /// The shard that has been begun, or else the last one, and the cursor in it.
-    shard: Option<Shard>,
-    cursor: Option<RecordCursor>,
-    /// The shards that have yet to make room, and how they do it.
-    crowded: ShardSet,
-    relief: Relief,
-    /// A room is left alone until it has more bytes than this, since the last attempt was in vain.
-    pub tolerated_bytes: ByRoom,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Relief {
-    room: Room,
-    /// The tombstones of that room go up to this stamp.
-    cutoff: Stamp,
-    shrinks_summaries: bool,
-}
 
 impl Store {
     /// Lets the writer of a record or a summary do some upkeep, if that has not kept the rooms near their limits.

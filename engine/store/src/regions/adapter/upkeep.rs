@@ -50,7 +50,7 @@ impl Store {
     }
 
     /// The size of the filter of a new summary.
-    pub(crate) fn open_blocks(&self) -> usize {
+    pub(super) fn open_blocks(&self) -> usize {
         self.rooms().open_blocks(self.regions.active.len())
     }
 

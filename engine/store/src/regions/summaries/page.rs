@@ -1,4 +1,4 @@
-//! This module defines the unit in which a summary is replicated, saved and sent. `docs/cluster-formats.md` describes its
+//! This module defines the unit in which a summary is replicated, saved and sent. `docs/region-formats.md` describes its
 //! encoding.
 
 use ringlane_base::Database;

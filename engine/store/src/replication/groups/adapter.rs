@@ -71,7 +71,7 @@ impl Store {
                 | Effect::Spill { key }
                 | Effect::Record { key, .. } => add(&mut groups, key),
                 Effect::Clock { shard, .. } | Effect::Summary { shard, .. } => {
-                    groups.add(shard, written, now)
+                    groups.add(shard, written, now);
                 }
                 Effect::Progress { shard, step } => {
                     if !groups.withheld.hold(shard, step, groups.open.iter().map(|it| it.0)) {

@@ -129,7 +129,7 @@ fn a_state_waits_or_is_refused_and_then_changes_nothing() {
         (|store| store.pin(key(COPIED).slot), Ok(Merged::Waits)),
         (
             |store| {
-                store.begin_reset(Comparison::new(shard()), Stamp(1), &store.seen(shard()).clone())
+                store.begin_reset(Comparison::new(shard()), Stamp(1), &store.seen(shard()).clone());
             },
             Ok(Merged::Waits),
         ),
