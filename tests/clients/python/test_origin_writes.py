@@ -134,6 +134,60 @@ def test_a_good_write_is_delivered_when_refused_ones_have_replaced_it(origin, st
     assert (client.get("api:1"), refused_values(client)) == (b"good", {b"api:1": b"bad2"})
 
 
+def dropped(client):
+    return client.info("everything")["origin_dropped_writes"]
+
+
+def test_a_long_refused_write_outlasts_a_refused_write_through(start):
+    server, client = start("through")
+    client.config_set("outbox-max", 40_000 * len(server.lane_ports))
+    client.pipeline().set("api:1", "bad" * 5000).execute()
+    until(lambda: refused(client))
+    with fails("422"):
+        client.set("api:1", "bad too")
+    until(lambda: undelivered(client) == 0)
+    assert ([it["value_bytes"] for it in refused(client)], dropped(client)) == ([15_000], 0)
+
+
+def test_a_refused_write_is_kept_while_the_one_before_it_is_sent(origin, start):
+    _, client = start("through")
+
+    def answer(handler):
+        handler.answer(503 if origin.calls[-1].body == b"good" else 422)
+
+    origin.overrides["1"] = answer
+    client.pipeline().set("api:1", "good").set("api:1", "bad").execute()
+    until(lambda: refused(client))
+    with fails("422"):
+        client.set("api:1", "bad too")
+    origin.overrides = {}
+    until(lambda: undelivered(client) == 0)
+    assert (origin.values, refused_values(client)) == ({"1": b"good"}, {b"api:1": b"bad"})
+
+
+@pytest.mark.parametrize(
+    ("values", "delivered", "count"),
+    [
+        (["long" * 30_000, "bad"], None, 1),
+        (["older", "long" * 15_000, "bad" * 20_000], b"older", 1),
+        (["long" * 30_000, "newer", "bad"], b"newer", 0),
+        (["good", *["bad"] * 65], None, 1),
+    ],
+)
+def test_a_write_that_was_not_kept_counts_as_dropped_when_it_is_needed(
+    origin, start, values, delivered, count
+):
+    server, client = start("behind")
+    client.config_set("outbox-max", 400_000 * len(server.lane_ports))
+    # No write is sent in the middle of a transaction.
+    transaction = client.pipeline()
+    for value in values:
+        transaction.set("api:1", value)
+    transaction.execute()
+    until(lambda: refused(client) and undelivered(client) == 0)
+    assert (origin.values.get("1"), dropped(client)) == (delivered, count)
+
+
 def test_outboxes_are_hidden_and_stay_in_database_0(origin, start):
     _, client = start("behind")
     client.set("api:refused", "bad")

@@ -83,8 +83,14 @@ pub enum Event {
     LeaseEnded(OwnedKey),
     /// The key may have a write in its outbox.
     Queued(OwnedKey),
-    /// A write with this stamp has entered the key's outbox, and has replaced this encoded `Undelivered`.
-    Written { key: OwnedKey, stamp: Stamp, replaced: Option<Box<[u8]>> },
+    /// A write with this stamp has entered the key's outbox. It has `replaced` one encoded `Undelivered` there, and has
+    /// taken the `unlisted` one off the list of refused writes.
+    Written {
+        key: OwnedKey,
+        stamp: Stamp,
+        replaced: Option<Box<[u8]>>,
+        unlisted: Option<Box<[u8]>>,
+    },
     /// The key may have got or lost a refused write.
     Refused(OwnedKey),
     /// The store has ceased to be the primary of some shards.

@@ -23,6 +23,8 @@ pub struct History {
     /// Encoded `Undelivered`s, oldest first. The latest write is among them if a client waits for it.
     writes: VecDeque<(Stamp, Bytes)>,
     bytes: usize,
+    /// The newest acknowledged write for which there was no room.
+    left_out: Option<Stamp>,
     refused_since: Option<Millis>,
 }
 
@@ -44,19 +46,35 @@ impl History {
         (self.latest, self.refused_since) = (stamp, None);
     }
 
-    /// Keeps a write, unless it is kept already.
-    pub fn keep(&mut self, stamp: Stamp, write: Bytes) {
-        if self.writes.back().is_none_or(|(last, _)| *last < stamp) {
-            if self.writes.len() == WRITES_MAX {
-                let oldest = self.writes[0].0;
-                self.forget(|it| it == oldest);
-            }
-            self.bytes += write.len() + OVERHEAD_BYTES;
-            self.writes.push_back((stamp, write));
+    /// Keeps a write, unless it is kept already. Returns the one that has had to make room for it.
+    pub fn keep(&mut self, stamp: Stamp, write: Bytes) -> Option<Stamp> {
+        if self.writes.back().is_some_and(|(last, _)| *last >= stamp) {
+            return None;
+        }
+        let oldest = (self.writes.len() == WRITES_MAX).then(|| self.writes[0].0);
+        if let Some(oldest) = oldest {
+            self.forget(|it| it == oldest);
+        }
+        self.bytes += write.len() + OVERHEAD_BYTES;
+        self.writes.push_back((stamp, write));
+        oldest
+    }
+
+    /// Notes that there is no room for an acknowledged write, unless it is kept already.
+    pub fn note_left_out(&mut self, stamp: Stamp) {
+        if self.writes.iter().all(|(kept, _)| *kept != stamp) {
+            self.left_out = self.left_out.max(Some(stamp));
         }
     }
 
+    /// Returns true, once, if `fall_back` has had to pass a write that was left out.
+    pub fn take_loss(&mut self) -> bool {
+        let newest = self.writes.back().map(|(stamp, _)| *stamp);
+        self.left_out.take_if(|it| Some(*it) > newest).is_some()
+    }
+
     pub fn forget(&mut self, matches: impl Fn(Stamp) -> bool) {
+        self.left_out.take_if(|it| matches(*it));
         self.writes.retain(|(stamp, write)| {
             let is_forgotten = matches(*stamp);
             self.bytes -= usize::from(is_forgotten) * (write.len() + OVERHEAD_BYTES);

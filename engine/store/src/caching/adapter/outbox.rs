@@ -53,9 +53,8 @@ impl Store {
         let refused = self.refused(key).map(|it| it.write);
         let has_refused = refused.is_some();
         // If this write is refused too, the one that it takes off the list must not be lost.
-        let replaced = self.outbox_field(&name, key).map(Box::from).or_else(|| {
-            refused.filter(|it| it.stamp < stamp).map(|it| bytes_of(&it).into_boxed_slice())
-        });
+        let unlisted = refused.filter(|it| it.stamp < stamp).map(|it| bytes_of(&it).into());
+        let replaced = self.outbox_field(&name, key).map(Box::from);
         self.set_outbox_field(&name, key, write);
         if has_refused {
             self.discard_refused(key);
@@ -64,7 +63,12 @@ impl Store {
             // No entry carries the stamp of a deletion, and a later primary must not fall behind it.
             self.record(&Effect::Clock { shard: Shard::of(key.slot), stamp: self.clock() });
         }
-        self.caching.events.push_back(Event::Written { key: (*key).into(), stamp, replaced });
+        self.caching.events.push_back(Event::Written {
+            key: (*key).into(),
+            stamp,
+            replaced,
+            unlisted,
+        });
     }
 
     /// Puts an encoded `Undelivered` back into the outbox, because the write that replaced it has been refused.

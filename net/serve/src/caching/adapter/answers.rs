@@ -9,6 +9,7 @@ use ringlane_store::Stamp;
 use crate::caching::adapter::origins::due_time;
 use crate::caching::adapter::{refused, repeat, serves};
 use crate::caching::deliveries::Then;
+use crate::caching::history::History;
 use crate::lane::state::LaneState;
 use crate::message::origins::{OriginAnswer, OriginJob};
 use crate::message::parcel::Parcel;
@@ -78,6 +79,9 @@ fn withdraw(state: &mut LaneState, job: &OriginJob) -> Then {
     let key = job.key.as_key();
     state.store.invalidate_key(&key);
     let earlier = state.caching.deliveries.edit_history(key.bytes, |it| it.fall_back(job.stamp));
+    if state.caching.deliveries.edit_history(key.bytes, History::take_loss) == Some(true) {
+        state.caching.refused_writes.note_dropped(1);
+    }
     if let Some(write) = earlier.flatten() {
         state.store.restore_undelivered(&key, &write);
         Then::SendAt(state.store.now().steady)

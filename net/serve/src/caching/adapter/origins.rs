@@ -27,9 +27,9 @@ pub fn take_event(state: &mut LaneState) -> bool {
             state.hand_out_changes();
         }
         Event::Queued(key) => note_write(state, &key),
-        Event::Written { key, stamp, replaced } => {
+        Event::Written { key, stamp, replaced, unlisted } => {
             note_write(state, &key);
-            extend_history(state, &key, stamp, replaced.map(Bytes::from));
+            extend_history(state, &key, stamp, [replaced, unlisted]);
         }
         Event::Refused(key) => refused::look_up(state, &key.bytes),
         Event::Demoted => state.caching.refused_writes.begin_review(),
@@ -75,15 +75,7 @@ pub(super) fn due_time(state: &LaneState, key: &[u8]) -> Millis {
 
 fn note_write(state: &mut LaneState, key: &OwnedKey) {
     match state.store.undelivered(&key.as_key()) {
-        Some(found) => {
-            let write = Write {
-                origin: state.shared.origin_position(found.origin),
-                prefix_bytes: found.prefix_bytes.into(),
-                value_bytes: found.value.map_or(0, <[u8]>::len),
-            };
-            let due = due_time(state, &key.bytes);
-            state.caching.deliveries.add(&key.bytes, write, due, state.store.now().steady);
-        }
+        Some(found) => schedule(state, key, write_of(state, &found)),
         // The outbox may be checked out.
         None if state.locks.holds(key.slot) => {
             state.caching.tasks.push_back(Task::Queued(key.clone()));
@@ -92,27 +84,82 @@ fn note_write(state: &mut LaneState, key: &OwnedKey) {
     }
 }
 
-/// Keeps the write that a new one has replaced. It keeps the new one too if a client waits for it, because the outbox may
-/// pass to another primary first.
-fn extend_history(state: &mut LaneState, key: &OwnedKey, stamp: Stamp, replaced: Option<Bytes>) {
-    let stamp_of = |write: &Bytes| read_whole(write).ok().map(|it: Undelivered<'_>| it.stamp);
-    let replaced = replaced.and_then(|write| Some((stamp_of(&write)?, write)));
-    let is_awaited = state.caching.write_waits.has(&key.bytes, stamp);
-    let bytes_max = classes::outbox_bytes_max(state) / state.shared.origins.len().max(1);
-    let deliveries = &mut state.caching.deliveries;
-    deliveries
-        .edit_history(&key.bytes, |it| it.note_write(stamp, replaced.as_ref().map(|it| it.0)));
-    if replaced.is_none() && !is_awaited {
-        return;
+fn write_of(state: &LaneState, write: &Undelivered<'_>) -> Write {
+    Write {
+        origin: state.shared.origin_position(write.origin),
+        prefix_bytes: write.prefix_bytes.into(),
+        value_bytes: write.value.map_or(0, <[u8]>::len),
     }
-    let Some(latest) = state.store.undelivered(&key.as_key()) else { return };
-    let awaited = (is_awaited && latest.stamp == stamp).then(|| (stamp, bytes_of(&latest).into()));
-    let origin = state.shared.origin_position(latest.origin);
-    for (stamp, write) in replaced.into_iter().chain(awaited) {
-        if deliveries.bytes_for(origin) + write.len() <= bytes_max / HISTORY_PART {
-            deliveries.edit_history(&key.bytes, |it| it.keep(stamp, write));
+}
+
+fn schedule(state: &mut LaneState, key: &OwnedKey, write: Write) {
+    let due = due_time(state, &key.bytes);
+    state.caching.deliveries.add(&key.bytes, write, due, state.store.now().steady);
+}
+
+/// A write that a history may keep.
+struct Candidate {
+    stamp: Stamp,
+    write: Write,
+    encoded: Bytes,
+}
+
+impl Candidate {
+    fn read(state: &LaneState, encoded: Bytes) -> Option<Self> {
+        let found: Undelivered<'_> = read_whole(&encoded).ok()?;
+        Some(Self { stamp: found.stamp, write: write_of(state, &found), encoded })
+    }
+}
+
+/// Keeps the writes that a new one has taken out of the outbox and off the list of refused writes, in that order. It keeps
+/// the new one too if a client waits for it, because the outbox may pass to another primary first.
+fn extend_history(
+    state: &mut LaneState,
+    key: &OwnedKey,
+    stamp: Stamp,
+    earlier: [Option<Box<[u8]>>; 2],
+) {
+    let [replaced, unlisted] = earlier.map(|it| Candidate::read(state, it?.into()));
+    let first = replaced.as_ref().or(unlisted.as_ref());
+    if let Some(first) = first
+        && state.locks.holds(key.slot)
+        && state.caching.deliveries.history(&key.bytes).is_none()
+    {
+        // The outbox is checked out, so the new write has not been scheduled yet.
+        schedule(state, key, first.write);
+    }
+    state
+        .caching
+        .deliveries
+        .edit_history(&key.bytes, |it| it.note_write(stamp, first.map(|it| it.stamp)));
+    let bytes_max =
+        classes::outbox_bytes_max(state) / state.shared.origins.len().max(1) / HISTORY_PART;
+    if let Some(replaced) = replaced {
+        keep(state, key, replaced, bytes_max);
+    }
+    if let Some(unlisted) = unlisted {
+        // Its memory only moves from the list to the outbox, which refuses writes when it is full.
+        keep(state, key, unlisted, usize::MAX);
+    }
+    if state.caching.write_waits.has(&key.bytes, stamp)
+        && let Some(latest) = state.store.undelivered(&key.as_key()).filter(|it| it.stamp == stamp)
+        && let Some(awaited) = Candidate::read(state, bytes_of(&latest).into())
+    {
+        keep(state, key, awaited, bytes_max);
+    }
+}
+
+/// Keeps a write if those to its origin then take at most `bytes_max`, and notes an acknowledged one that is left out.
+fn keep(state: &mut LaneState, key: &OwnedKey, candidate: Candidate, bytes_max: usize) {
+    let Candidate { stamp, write, encoded } = candidate;
+    let (deliveries, waits) = (&mut state.caching.deliveries, &state.caching.write_waits);
+    let fits = deliveries.bytes_for(write.origin) + encoded.len() <= bytes_max;
+    deliveries.edit_history(&key.bytes, |history| {
+        let left_out = if fits { history.keep(stamp, encoded) } else { Some(stamp) };
+        if let Some(stamp) = left_out.filter(|it| !waits.has(&key.bytes, *it)) {
+            history.note_left_out(stamp);
         }
-    }
+    });
 }
 
 /// Runs the next task, or puts it back if its slot is locked.

@@ -14,7 +14,7 @@ pub const CACHING: &[Metric] = metrics! {
     "origin_refused_writes" Gauge Count Sum(|lane| lane.caching.refused_writes().count() as u64),
         "Writes in the list of those that origins have refused, which CLASS REFUSED shows.";
     "origin_dropped_writes" Counter Count Sum(|lane| lane.caching.refused_writes().dropped()),
-        "Acknowledged writes that will never reach their origins, because that list was full or a flush has removed them.";
+        "Acknowledged writes that will never reach their origins, because there was no room to keep them or a flush has removed them.";
     "origins_failing" Gauge Count Process(|it| (failing(&it.shared.origins).count() as u64).into()),
         "Origins that are not healthy, and whose last error is less than 90 seconds old.";
     "hot_copy_hits" Counter Count Sum(|lane| lane.stats.hot_copy_hits), "Reads that a copy of a hot key has answered.";
