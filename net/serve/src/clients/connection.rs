@@ -394,10 +394,18 @@ impl Connection {
     /// Whether requests wait since many replies are owed, or much output is pending.
     #[inline]
     pub fn is_owed_enough(&self) -> bool {
+        self.lacks_places() || self.waits_for_its_reader()
+    }
+
+    #[inline]
+    fn lacks_places(&self) -> bool {
         let places_max = if self.thrifty { PLACES_MAX_THRIFTY } else { PLACES_MAX.get() };
-        self.replies.places_waiting() >= places_max
-            || self.has_full_window()
-            || self.waits_for_its_reader()
+        self.replies.places_waiting() >= places_max || self.has_full_window()
+    }
+
+    /// Whether input waits for a place that only the end of a wait for a lease can free.
+    pub fn is_held_up_by_leases(&self) -> bool {
+        !self.input.is_empty() && self.replies.places_in_transit() == 0 && self.lacks_places()
     }
 
     /// Limits the replies that it waits for from the time when values may be cold or long and compressed.
@@ -410,12 +418,13 @@ impl Connection {
 
     #[inline]
     pub fn has_full_window(&self) -> bool {
-        let places = self.replies.places_waiting();
+        let places = self.replies.places_in_transit();
         // Another region bounds its own requests, and needs all of them to be open at once.
         let is_owed_much = || {
             places.saturating_mul(self.reply_bytes) >= OWED_BYTES_MAX && !self.session.has_pulled
         };
         self.window.is_filled_by(places)
+            || self.window.is_outgrown_by(self.replies.places_waiting())
             || (places >= PLACES_MIN && is_owed_much())
             || self.long_reads.last_place().is_some_and(|place| self.replies.is_owed(place))
     }

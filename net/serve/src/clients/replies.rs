@@ -1,7 +1,7 @@
 //! This module keeps the replies of one connection in request order. A reply is written straight to the output, or into
 //! a reserved place while an earlier reply from another lane is outstanding.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use crate::io::session::DataUse;
@@ -31,6 +31,10 @@ pub struct Replies {
     places: VecDeque<LateReply>,
     /// The sequence number of `places[0]`.
     first_place: u32,
+    /// The number of places whose replies have yet to come.
+    owed: u32,
+    /// Those among them whose reads wait for leases.
+    awaiting_leases: BTreeSet<u32>,
     /// Replies that are written, behind one that another lane owes.
     held: ReplyBuffer,
     /// The places behind a group of replies, while that group is written.
@@ -53,6 +57,8 @@ impl Default for Replies {
             output: ReplyBuffer::default(),
             places: VecDeque::new(),
             first_place: 0,
+            owed: 0,
+            awaiting_leases: BTreeSet::new(),
             held: ReplyBuffer::default(),
             behind_group: None,
             parting: None,
@@ -94,6 +100,23 @@ impl Replies {
     /// Replies that other lanes owe, and those that wait behind them.
     pub fn places_waiting(&self) -> usize {
         self.places.len()
+    }
+
+    /// The same, but while reads wait for leases, only the other replies that have yet to come. The value for such a read
+    /// may have to come from a later command of this connection.
+    #[inline]
+    pub fn places_in_transit(&self) -> usize {
+        match self.awaiting_leases.len() {
+            0 => self.places.len(),
+            awaiting => self.owed as usize - awaiting,
+        }
+    }
+
+    /// Notes that the read at this place waits for a lease, unless it has been answered.
+    pub fn note_awaiting_lease(&mut self, sequence: u32) {
+        if self.is_owed(sequence) {
+            self.awaiting_leases.insert(sequence);
+        }
     }
 
     /// Adds a message that the client did not ask for, behind the replies that it is still owed: it
@@ -152,7 +175,16 @@ impl Replies {
     fn add_place(&mut self, place: LateReply) -> u32 {
         let sequence = self.next_place();
         self.places.push_back(place);
+        self.owed += 1;
         sequence
+    }
+
+    #[inline]
+    fn note_filled(&mut self, sequence: u32) {
+        self.owed -= 1;
+        if !self.awaiting_leases.is_empty() {
+            self.awaiting_leases.remove(&sequence);
+        }
     }
 
     /// Puts a reply into its reserved place, and lets out what may now go.
@@ -165,6 +197,7 @@ impl Replies {
                 panic!("a reply came for a place that waits for none")
             }
         };
+        self.note_filled(sequence);
         if index > 0 {
             let from = self.held.mark();
             if wanted {
@@ -257,6 +290,7 @@ impl Replies {
             self.held.bytes.extend_from_slice(head);
         }
         let stretch = Stretch { from, to: self.held.mark() };
+        self.note_filled(sequence);
         self.places[index] = LateReply::GroupHead(stretch, following);
         self.places.extend(self.behind_group.take().into_iter().flatten());
         self.muted = false;

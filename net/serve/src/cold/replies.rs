@@ -64,6 +64,12 @@ impl Window {
         replies >= usize::from(self.0)
     }
 
+    /// Whether so many replies would fill the window at its largest.
+    #[inline]
+    pub fn is_outgrown_by(self, replies: usize) -> bool {
+        replies >= WINDOW_MAX && self != Self::UNLIMITED
+    }
+
     /// Shrinks the window for an import or a long write of this many bytes.
     pub fn note_import(&mut self, bytes: usize) {
         if *self != Self::UNLIMITED {

@@ -45,6 +45,8 @@ pub enum LeaseNews {
     Held { lease: LeaseId, left_ms: u64 },
     /// The GET waits for the lease, which may be that of its own connection.
     Awaited { lease: LeaseId, number: Number, is_own: bool },
+    /// The read waits for a lease, and it is a `LEASE.GET` or the lease has a token.
+    Queued,
 }
 
 /// What the lane of a connection asks of the lane of a lease. A client is named by its `client_tag`.

@@ -178,7 +178,7 @@ choices! {
     Ended { 0 Ran 1 Touched 2 Unknown }
     Unblock { 0 Timeout 1 Error 2 Gone }
     Kind { 0 Channel 1 Pattern 2 Shard }
-    LeaseNews { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } }
+    LeaseNews { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }
     LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
     PeerMessage {
         0 Late(id)

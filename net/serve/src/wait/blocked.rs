@@ -26,7 +26,7 @@ use crate::multi::locks::Locks;
 use crate::offload::offloads::Offload;
 use crate::wait::attempt::{Attempt, run_waiting};
 use crate::wait::key_watchers::Watcher;
-use crate::wait::lease_tasks::lease_news;
+use crate::wait::lease_tasks::{lease_news, queued_news};
 use crate::wait::queues::{Coordinated, Runner, Times, Waiter};
 
 /// Blocked commands that one slice ends because their time is over.
@@ -195,7 +195,11 @@ impl LaneState {
 
     fn enqueue(&mut self, number: Number, waiter: Waiter) {
         if let Runner::Here(from, parcel) = &waiter.runner
-            && let Some(note) = lease_news(&self.store, (*from, parcel), Some(number))
+            && let Some(note) =
+                lease_news(&self.store, (*from, parcel), Some(number)).or_else(|| {
+                    queued_news(&self.store, parcel)
+                        .filter(|_| self.nodes.as_ref().is_none_or(|it| it.speaks(4)))
+                })
         {
             self.blocked.lease_tasks.send((self.lane, *from), note, &mut self.outbox);
         }

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use ringlane_base::{ClientId, LaneId};
+use ringlane_command::Flags;
 use ringlane_store::{ClassUses, Stamp, Store};
 
-use crate::caching::policy::may_take_lease;
+use crate::caching::policy::{is_plain_read, may_take_lease};
 use crate::io::ring::ConnectionId;
 use crate::message::lane_message::LaneMessage;
 use crate::message::outbox::Outbox;
@@ -84,4 +85,16 @@ pub(super) fn lease_news(
         None => return None,
     };
     Some(LeaseNote::News(request.return_to, news))
+}
+
+/// The news for a waiting read that has no `lease_news`. A plain read that waits for an origin gets none, because its
+/// value comes whatever its connection does.
+pub(super) fn queued_news(store: &Store, parcel: &Parcel) -> Option<LeaseNote> {
+    let request = &parcel.requests[0];
+    let loads = || {
+        let class = store.classes().find(parcel.argument(request, 0));
+        is_plain_read(request.spec) && class.is_some_and(|(_, it)| it.origin.is_some())
+    };
+    (request.spec.flags.contains(Flags::AWAITS_FILL) && !loads())
+        .then_some(LeaseNote::News(request.return_to, LeaseNews::Queued))
 }

@@ -84,7 +84,7 @@ fn on_news(state: &mut LaneState, from: LaneId, (id, place): (ConnectionId, u32)
     let Some(connection) = state.connections.get(id).filter(|it| it.phase == Phase::Open) else {
         return match news {
             LeaseNews::Held { .. } => order(state, from, LeaseOrder::Release { client }),
-            LeaseNews::Awaited { .. } => {}
+            LeaseNews::Awaited { .. } | LeaseNews::Queued => {}
         };
     };
     let (is_proxy, bytes_in) =
@@ -100,12 +100,18 @@ fn on_news(state: &mut LaneState, from: LaneId, (id, place): (ConnectionId, u32)
             stop_waits(state, stopped);
         }
         LeaseNews::Awaited { lease, number, is_own } => {
+            connection.replies.note_awaiting_lease(place);
             let (get, other) = ((place, (from, number)), (!is_own).then_some(lease));
             if connection.replies.is_owed(place)
                 && !connection.leases.note_waiting(get, other, bytes_in)
             {
                 order(state, from, LeaseOrder::StopWaiting(number));
             }
+            state.mark_ready(id);
+        }
+        LeaseNews::Queued => {
+            connection.replies.note_awaiting_lease(place);
+            state.mark_ready(id);
         }
     }
 }

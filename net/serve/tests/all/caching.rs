@@ -39,11 +39,11 @@ fn an_invalidation_reaches_keys_that_a_script_has_checked_out() {
 
 #[test]
 fn reads_beyond_the_limit_of_waiters_are_answered_at_once() {
-    const EACH: usize = 512;
+    const EACH: usize = 2048;
     let server = Running::with(1, &[]);
     let mut client = server.client();
     assert!(client.say("LEASE.GET key 3600000").contains("miss"));
-    let mut waiters: Vec<_> = (0..128).map(|_| server.client()).collect();
+    let mut waiters: Vec<_> = (0..32).map(|_| server.client()).collect();
     for waiter in &mut waiters {
         waiter.send(&encode(&["LEASE.GET", "key", "3600000"]).repeat(EACH));
     }

@@ -6,8 +6,10 @@ import pytest
 import redis
 
 from cluster import until
-from deployment import HOUR
+from cold import COLD
+from deployment import HOUR, Caller
 from nodes import PASSWORD
+from server import Server
 from web import Web, bearer
 
 NUMBERS = itertools.count()
@@ -74,6 +76,29 @@ def test_another_command_ends_the_wait_for_the_own_lease(call, keys):
         call.send(line)
         assert [call.read() for _ in range(3)] == [None, None, reply]
         assert call.pipeline(f"GET {key}", "MULTI", f"SET {key} v", "EXEC") == [None, "OK", "QUEUED", ["OK"]]
+
+
+@pytest.mark.parametrize("read", ["GET @", f"LEASE.GET @ {HOUR}"])
+def test_a_long_reply_does_not_keep_the_holder_from_its_write(call, keys, read):
+    call("CLASS SET pages page: lease 1h")
+    for key in keys:
+        line, long = read.replace("@", key), f"long:{key}"
+        call("SET", long, "x" * (128 << 10))
+        call(line)
+        call("GET", long)
+        replies = call.pipeline(*[line] * 40, f"SET {key} v")
+        assert replies == [call(line)] * 40 + ["OK"]
+        call("DEL", long)
+
+
+@pytest.mark.parametrize("settings", [{}, COLD], ids=["plain", "cold"])
+def test_more_reads_than_a_connection_may_wait_for_do_not_stall_the_holder(settings):
+    with Server(requirepass=PASSWORD, **settings) as server, Caller(server.port) as call:
+        call("CLASS SET pages page: lease 1h")
+        for key, count, values in [("page:few", 40, {"v"}), ("page:many", 5000, {None, "v"})]:
+            assert call("GET", key) is None
+            *replies, last = call.pipeline(*[f"GET {key}"] * count, f"SET {key} v")
+            assert set(replies) <= values and last == "OK"
 
 
 def test_the_wait_for_another_connection_goes_on(deployment, call, keys):

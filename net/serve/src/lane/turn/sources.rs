@@ -13,6 +13,7 @@ use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 use crate::lane::state::LaneState;
 use crate::memory::intake::discard_long_commands;
 use crate::message::account::Standing;
+use crate::wait::lease_tasks::LeaseTask;
 
 /// Bytes that have arrived and wait for their batch.
 pub(super) struct Arrival {
@@ -231,6 +232,12 @@ impl Lane {
             connection.lists.remove(Lists::READY);
             self.state.client_memory.tell(connection);
             if connection.input.is_empty() || !connection.may_execute() {
+                // The holder's SET may be in the input, so that counts as another command.
+                if connection.is_held_up_by_leases()
+                    && connection.leases.note_command(None, connection.replies.next_place())
+                {
+                    self.state.blocked.lease_tasks().push(LeaseTask::Review(id));
+                }
                 if connection.upstream.is_some() {
                     self.relays.due.push(id);
                 }
