@@ -81,8 +81,7 @@ def test_a_read_waits_for_at_most_two_loads(origin, start):
         call("INVALIDATE KEYS api:1")
 
 
-def test_a_full_cache_returns_what_it_cannot_store(origin, start):
-    call = start({"maxmemory": "32mb", "maxmemory_policy": "noeviction"})()
+def fill_up(call):
     numbers = iter(range(10**6))
 
     def is_refused(size):
@@ -92,6 +91,24 @@ def test_a_full_cache_returns_what_it_cannot_store(origin, start):
     for size in (100_000, 3000):
         while not is_refused(size):
             pass
+
+
+def test_a_full_cache_returns_an_undelivered_write(origin, start):
+    settings = {"maxmemory": "32mb", "maxmemory_policy": "noeviction", "outbox_max": "32mb"}
+    call, value = start(settings, write="behind")(), "y" * 3_000_000
+    origin.status = 503
+    call("SET api:1", value)
+    call("INVALIDATE KEYS api:1")
+    fill_up(call)
+    call("CONFIG SET maxmemory 16mb")
+    assert call.pipeline("GET api:1", "MGET api:1") == [value, [value]]
+    assert call("LEASE.GET api:1 1000") == ["hit", value, None]
+    origin.status = None
+
+
+def test_a_full_cache_returns_what_it_cannot_store(origin, start):
+    call = start({"maxmemory": "32mb", "maxmemory_policy": "noeviction"})()
+    fill_up(call)
     origin.values = {str(number): b"y" * 100_000 for number in range(20)}
     keys = [f"api:{key}" for key in origin.values]
     assert {call("GET", key) for key in keys * 2} == {"y" * 100_000}

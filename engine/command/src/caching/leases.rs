@@ -166,7 +166,17 @@ pub fn get(context: &mut Context<'_>) -> Result<(), CommandError> {
         Lookup::Stale(token) => ("stale", token),
         Lookup::Miss(token) => ("miss", Some(token)),
         Lookup::Absent => ("absent", None),
-        Lookup::Failed(reason) => return Err(origin_error(&reason)),
+        Lookup::Failed(reason) => {
+            // An undelivered write needs no room to be returned.
+            context.store.count_miss(&key);
+            let value = context.store.undelivered(&key).and_then(|write| write.value);
+            let value = value.ok_or_else(|| origin_error(&reason))?;
+            context.reply.array(3);
+            context.reply.bulk(b"hit");
+            context.reply.bulk(value);
+            write_stamp(context.reply, None);
+            return Ok(());
+        }
         Lookup::Busy(end) | Lookup::Own(end) => {
             if wait_ms > 0 {
                 wait(context, &key, context.store.now().steady.plus(wait_ms), end)?;
