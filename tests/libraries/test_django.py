@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import types
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -87,3 +88,27 @@ def test_get_or_set_computes_while_the_cache_is_down():
     assert cache.get_or_set("key", lambda: 1) == 1
     with pytest.raises(ringlane.Unavailable):
         cache.invalidate(tags=["t"])
+
+
+def test_the_backends_of_later_requests_know_that_the_cache_is_down(monkeypatch, server, raw):
+    clock = types.SimpleNamespace(monotonic=lambda: 1.0)
+    monkeypatch.setattr("ringlane._leases.time", clock)
+    down, attempts = f"redis://{HOST}:{free_port()}", []
+
+    class Counting(redis.Connection):
+        def _connect(self):
+            attempts.append(1)
+            return super()._connect()
+
+    def tries_the_cache(location, **settings):
+        attempts.clear()
+        options = {"connection_class": Counting, "ringlane": {"timeout": "10ms"} | settings}
+        assert RinglaneCache(location, {"OPTIONS": options}).get_or_set("key", 1) == 1
+        return bool(attempts)
+
+    assert [tries_the_cache(down) for _ in range(3)] == [True, False, False]
+    assert tries_the_cache(f"redis://{HOST}:{server.port}") and raw.get(":1:key") == "1"
+    with pytest.raises(ringlane.Unavailable, match="did not confirm"):
+        tries_the_cache(down, fallback=False)
+    clock.monotonic = lambda: 2.0
+    assert [tries_the_cache(down) for _ in range(2)] == [True, False]

@@ -50,15 +50,22 @@ class Terms:
         return write_options(self._ttl_ms, self._tags(key) if callable(self._tags) else self._tags)
 
 
+class Health:
+    """What the callers of one cache know about whether it is down."""
+
+    def __init__(self) -> None:
+        self.answered_at = 0.0
+        # While the cache is down, the time before which no caller tries it.
+        self.probe_at: float | None = None
+
+
 class Leases:
     def __init__(self, sender: Sender, serializer: Serializer, prefix: str, fallback: bool) -> None:
         self._sender = sender
         self._serializer = serializer
         self._prefix = prefix
         self._fallback = fallback
-        self._answered_at = 0.0
-        # While the cache is down, the time before which no caller tries it.
-        self._probe_at: float | None = None
+        self.health = Health()
 
     async def fetch(self, keys: list[str], compute: Compute, terms: Terms) -> dict[str, Any]:
         """Never waits while it holds a lease, so callers with overlapping keys cannot deadlock."""
@@ -92,18 +99,18 @@ class Leases:
 
     async def _look_up(self, keys: list[str], terms: Terms) -> list[Any]:
         began, rest_seconds, is_down = time.monotonic(), self._sender.timeout_seconds, False
-        if self._probe_at is not None:
-            if began < self._probe_at:
+        if self.health.probe_at is not None:
+            if began < self.health.probe_at:
                 return [Unavailable("the cache is down")] * len(keys)
-            self._probe_at, is_down = began + rest_seconds, True
+            self.health.probe_at, is_down = began + rest_seconds, True
         commands = [("LEASE.GET", self._prefix + key, *terms.of_get()) for key in keys]
         replies = await self._sender.send_all(commands, min(PROBE_SECONDS, rest_seconds) if is_down else None)
         outages = [reply for reply in replies if isinstance(reply, Unavailable)]
         if len(outages) < len(replies):
-            self._answered_at, self._probe_at = time.monotonic(), None
+            self.health.answered_at, self.health.probe_at = time.monotonic(), None
         # If other keys were served meanwhile, only a part of the cache is down.
-        elif self._fallback and self._answered_at < began:
-            self._probe_at = time.monotonic() + rest_seconds
+        elif self._fallback and self.health.answered_at < began:
+            self.health.probe_at = time.monotonic() + rest_seconds
         if outages and self._fallback:
             log.warning("computing without the cache, because %s", outages[0])
         return replies

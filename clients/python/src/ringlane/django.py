@@ -1,7 +1,7 @@
 """Django's Redis backend, with tags and a `get_or_set` that computes once."""
 
-from collections.abc import Iterable
-from functools import cached_property
+from collections.abc import Hashable, Iterable
+from functools import cached_property, lru_cache
 from typing import Any
 
 import redis
@@ -12,9 +12,19 @@ from django.utils.module_loading import import_string
 
 from ._arguments import listed, write_options
 from ._caches import Cache
+from ._leases import Health
 from ._types import Duration
 
 __all__ = ["RinglaneCache"]
+
+# The number of different configurations whose health a process remembers.
+CONFIGURATIONS_MAX = 256
+
+
+@lru_cache(CONFIGURATIONS_MAX)
+def _health_of(*_configuration: Hashable) -> Health:
+    """Outlives the backends, because Django makes one for each thread, and under ASGI for each request."""
+    return Health()
 
 
 class _Client(stock.RedisCacheClient):
@@ -62,7 +72,11 @@ class RinglaneCache(stock.RedisCache):
     @cached_property
     def ringlane(self) -> Cache:
         """The `Cache` on this backend's client, for locks and rate limits. Its keys get no prefix."""
-        return Cache(self._cache.get_client(write=True), serializer=self._cache, **self._settings)
+        cache = Cache(self._cache.get_client(write=True), serializer=self._cache, **self._settings)
+        cache._core._leases.health = _health_of(
+            tuple(self._servers), self._options.get("client"), frozenset(self._settings.items())
+        )
+        return cache
 
     def get_or_set(
         self,
