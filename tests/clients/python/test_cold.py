@@ -245,3 +245,13 @@ def test_dump_and_copy_count_as_hits_on_disk():
         first, second = fill(client, 2)
         assert client.dump(first) and client.copy(second, "copy")
         assert (stats(client)["cold_hits"], stats(client)["memory_hits"]) == (2, 0)
+
+
+def test_cold_values_of_a_newly_protected_class_leave_the_disk_when_they_are_written():
+    with Server(environment=switch("cold"), **COLD) as server, connect(server) as client:
+        keys = fill(client, 12)
+        until(lambda: stats(client)["cold_keys"] == 12)
+        client.execute_command("CLASS SET kept key: evict no")
+        assert (stats(client)["cold_keys"], check(client, keys)) == (12, [])
+        fill(client, 12)
+        assert (stats(client)["cold_keys"], check(client, keys)) == (0, [])
