@@ -95,6 +95,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn lanes_divide_the_limit_of_a_command_only_with_a_cold_file() {
+        for (maxmemory_mb, has_cold_file, limit_mb) in
+            [(256, false, 64), (32, false, 16), (256, true, 8), (32, true, 4)]
+        {
+            assert_eq!(cold_bytes_max(Some(maxmemory_mb << 20), 8, has_cold_file), limit_mb << 20);
+        }
+    }
+
+    #[test]
     fn long_imports_shrink_a_window() {
         for (bytes, size) in [(0, 16), (16 << 10, 8), (1 << 20, 1)] {
             let mut window = Window::FIRST;
