@@ -24,6 +24,15 @@ use crate::message::slots::SlotSet;
 /// The keys or leases that one step compares with a pattern.
 const KEYS_A_STEP: usize = 128;
 
+/// How far the job of a pattern has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WalkStage {
+    New,
+    /// It waits for the slots that were locked when it began, and then walks the keys.
+    Begun,
+    Done,
+}
+
 pub struct Running {
     pub(super) from: LaneId,
     /// The request, alone in its parcel.
@@ -39,8 +48,8 @@ pub struct Running {
     user: Option<Arc<User>>,
     tags_done: usize,
     walk: PatternWalk,
-    is_walked: bool,
-    /// The slots that were locked when a tag was invalidated, and still are.
+    stage: WalkStage,
+    /// The slots that were locked when a tag was invalidated or the job of a pattern began, and still are.
     locked: Box<SlotSet>,
     /// The keys that matched the pattern while their slots were locked.
     deferred: BTreeMap<Slot, Vec<OwnedKey>>,
@@ -79,9 +88,14 @@ impl Running {
                 self.locked.add_all(locked);
                 self.tags_done += 1;
             }
-            Job::Pattern(pattern) if !self.is_walked => {
+            Job::Pattern(_) if self.stage == WalkStage::New => {
+                // A command over several lanes is answered before its release arrives, which may bring new keys.
+                self.locked.add_all(locked);
+                self.stage = WalkStage::Begun;
+            }
+            Job::Pattern(pattern) if self.stage == WalkStage::Begun && self.locked.is_empty() => {
                 let database = self.parcel.requests[0].database;
-                self.is_walked = store.invalidate_matching(
+                let is_walked = store.invalidate_matching(
                     database,
                     |key| {
                         glob::matches(pattern, key)
@@ -96,6 +110,9 @@ impl Running {
                         locked.contains(key.slot)
                     },
                 );
+                if is_walked {
+                    self.stage = WalkStage::Done;
+                }
             }
             Job::Round(round) if self.round.reply().is_none() => {
                 if round.has_tags() {
@@ -237,7 +254,7 @@ impl Jobs {
             user,
             tags_done: 0,
             walk: PatternWalk::default(),
-            is_walked: false,
+            stage: WalkStage::New,
             locked: Box::default(),
             deferred: BTreeMap::new(),
             met: Invalidated::default(),
@@ -254,7 +271,9 @@ impl Jobs {
     pub(super) fn holds_back(&self, job: &Running) -> bool {
         matches!(&job.job, Job::Round(round) if round.is_scan())
             && self.running.iter().any(|it| {
-                matches!(it.job, Job::Pattern(_)) && !it.is_walked && it.number < job.number
+                matches!(it.job, Job::Pattern(_))
+                    && it.stage != WalkStage::Done
+                    && it.number < job.number
             })
     }
 
@@ -300,7 +319,38 @@ impl Jobs {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_base::{HashSeed, SLOT_COUNT};
+    use ringlane_command::{Args, table};
+    use ringlane_store::{Expiry, NewValue, Options};
+
     use super::*;
+    use crate::message::exec_options::ExecOptions;
+    use crate::message::parcel::{Request, ReturnTo};
+
+    #[test]
+    fn a_pattern_reaches_a_key_that_an_outstanding_release_creates() {
+        let mut store = Store::new(Options {
+            hash_seed: HashSeed(7),
+            random_seed: 7,
+            databases: 3,
+            slots: 0..SLOT_COUNT as u16,
+        });
+        let words: [&[u8]; 3] = [b"INVALIDATE", b"MATCH", b"k*"];
+        let (to, spec) = (ReturnTo::Part { gather: 0, part: 0 }, table::resolve(&words).unwrap());
+        let request = Request::new(to, spec, None, ExecOptions::default());
+        let parcel = Parcel::of_one(request, Args::new(&words, &[]));
+        let (mut jobs, owners) = (Jobs::default(), Arc::new(Owners::in_runs(1)));
+        jobs.add(LaneId(0), parcel, (Job::Pattern(b"k*".to_vec()), None), None, owners);
+        let (mut job, list) = (jobs.take().unwrap(), RefusedWrites::default());
+
+        let (key, mut locked) = (store.key(Database(0), b"key"), SlotSet::default());
+        locked.add(key.slot);
+        while job.step(&mut store, &locked, &list) == JobProgress::More {}
+        store.set(&key, NewValue::Text(b"old"), Expiry::Keep).unwrap();
+        job.on_release(&[key.slot], &mut store);
+        while job.step(&mut store, &SlotSet::default(), &list) == JobProgress::More {}
+        assert_eq!((job.count(), store.exists(&key)), (Some(1), false));
+    }
 
     #[test]
     fn a_job_goes_on_while_another_waits_and_yields_in_the_next_round() {

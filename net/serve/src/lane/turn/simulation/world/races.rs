@@ -106,6 +106,8 @@ impl World {
         self.beside_waiting_transaction(|world| {
             world.send("INVALIDATE MATCH {b}s1")?;
             world.turn_all();
+            // The job waits for one release before it looks for keys, and for another before it removes this one.
+            world.pass_through_slot()?;
             world.pass_through_slot()
         })
     }
