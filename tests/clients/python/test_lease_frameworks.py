@@ -35,6 +35,7 @@ await cache.set("settings", "dark");
 const plain = new Set(await many("page:1", async () => "plain"));
 const once = computed;
 const nested = new Set(await many("page:2", () => cache.get("settings")));
+await cache.call(...process.argv.slice(2));
 console.log(...plain, once, ...nested, await cache.get("page:3"), await cache.get("page:3"));
 await cache.quit();
 """
@@ -46,13 +47,17 @@ def server():
         yield server
 
 
-def use_class(server, framework):
-    """Sets the framework's class, and returns a client."""
+def class_command(framework):
     page = (ROOT / "docs/caching.md").read_text()
     [line] = re.findall(rf"^\| {framework}[^|]*\| `(CLASS SET [^`]+)`", page, re.M)
+    return re.sub(r"lease \w+", "lease 1h", line)
+
+
+def use_class(server, framework):
+    """Sets the framework's class, and returns a client."""
     client = redis.Redis(port=server.port)
     client.execute_command("CLASS DEL pages")
-    client.execute_command(*re.sub(r"lease \w+", "lease 1h", line).split())
+    client.execute_command(*class_command(framework).split())
     return client
 
 
@@ -111,7 +116,9 @@ def test_a_shared_ioredis_connection(server):
     directory = ROOT / "tests/clients/node"
     if not (directory / "node_modules").exists():
         pytest.skip("the packages of node are not installed; scripts/test node installs them")
-    use_class(server, "ioredis")
-    command = ["node", "--input-type=module", "--eval", IOREDIS, str(server.port)]
+    # Concurrent callers may take any time. The program restores the manual's wait for the lone caller.
+    line = class_command("ioredis")
+    use_class(server, "ioredis").execute_command(re.sub(r"holder-wait [1-9]\w+", "holder-wait 1h", line))
+    command = ["node", "--input-type=module", "--eval", IOREDIS, str(server.port), *line.split()]
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.stdout == "plain 1 dark null null\n", done.stderr

@@ -21,6 +21,9 @@ from origins import (
 )
 from server import Server
 
+# The writes of a key get a call each for a quarter of the timeout, which cannot be set above 30 seconds.
+TURNS_SECONDS = 30 / 4
+
 
 class PickyOrigin(HttpOrigin):
     """Refuses the values that begin with `bad`, until `is_picky` is cleared."""
@@ -107,13 +110,24 @@ def test_a_full_list_drops_its_oldest_entries(start):
     assert client.execute_command("CLASS DISCARD ALL") == 6
 
 
-def test_each_pipelined_write_through_gets_its_own_answer(origin, start):
-    _, client = start("through")
-    for values in [["1", "bad"], ["bad", "2"], ["3", "bad", "4", "bad", "bad"]]:
-        pipeline = client.pipeline(transaction=False)
+def write_in_turns(client, values):
+    """Pipelines writes of one key. It repeats them if the machine has stalled for so long that they may share a call."""
+    for _ in range(5):
+        began, pipeline = time.monotonic(), client.pipeline(transaction=False)
         for value in values:
             pipeline.set("api:1", value)
         replies = pipeline.execute(raise_on_error=False)
+        if time.monotonic() - began < TURNS_SECONDS:
+            break
+        until(lambda: undelivered(client) == 0)
+        client.execute_command("CLASS DISCARD ALL")
+    return replies
+
+
+def test_each_pipelined_write_through_gets_its_own_answer(origin, start):
+    _, client = start("through")
+    for values in [["1", "bad"], ["bad", "2"], ["3", "bad", "4", "bad", "bad"]]:
+        replies = write_in_turns(client, values)
         assert [it is True or str(it)[:6] for it in replies] == [it != "bad" or "ORIGIN" for it in values]
         last = [it for it in values if it != "bad"][-1].encode()
         assert origin.values["1"] == client.get("api:1") == last

@@ -6,6 +6,7 @@ import itertools
 import re
 import subprocess
 import threading
+import time
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 
@@ -212,12 +213,21 @@ def sessions(database):
 
 
 def test_connections_open_only_when_calls_wait(database, tmp_path):
-    with cache(tmp_path, example(database, load="SELECT $1::text FROM pg_sleep(0.02)")) as (_, client):
-        for number in range(5):
-            client.get(f"db:alone{number}")
-        assert sessions(database) == 1
-        assert client.mget([f"db:{number}" for number in range(40)]) == [b"%d" % it for it in range(40)]
-        assert 1 < sessions(database) < 25
+    until(lambda: sessions(database) == 0)
+    # Each value names its session, which may have closed by the time that the sessions are counted.
+    load = "SELECT $1::text || ' ' || pg_backend_pid() FROM pg_sleep(0.02)"
+    with cache(tmp_path, example(database, load=load)) as (_, client):
+        began = time.monotonic()
+        pids = {client.get(f"db:alone{number}").split()[1] for number in range(5)}
+        # Only a stall of 10 seconds can close the connection.
+        assert sessions(database) == len(pids) == 1 or time.monotonic() - began >= 10
+        began = time.monotonic()
+        rows = [it.split() for it in client.mget([f"db:{number}" for number in range(40)])]
+        elapsed_ms = (time.monotonic() - began) * 1000
+        assert [key for key, _ in rows] == [b"%d" % it for it in range(40)]
+        opened = max(len({pid for _, pid in rows}), sessions(database))
+        # Each further connection takes a wait of 10 ms for each that is open, and of 100 ms at most.
+        assert opened > 1 and sum(min(10 * it, 100) for it in range(opened)) <= elapsed_ms
 
 
 @pytest.mark.long
