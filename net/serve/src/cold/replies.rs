@@ -64,6 +64,12 @@ impl Window {
         replies >= usize::from(self.0)
     }
 
+    /// Whether so many replies would fill the window at its largest.
+    #[inline]
+    pub fn is_outgrown_by(self, replies: usize) -> bool {
+        replies >= WINDOW_MAX && self != Self::UNLIMITED
+    }
+
     /// Shrinks the window for an import or a long write of this many bytes.
     pub fn note_import(&mut self, bytes: usize) {
         if *self != Self::UNLIMITED {
@@ -87,6 +93,15 @@ impl Window {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lanes_divide_the_limit_of_a_command_only_with_a_cold_file() {
+        for (maxmemory_mb, has_cold_file, limit_mb) in
+            [(256, false, 64), (32, false, 16), (256, true, 8), (32, true, 4)]
+        {
+            assert_eq!(cold_bytes_max(Some(maxmemory_mb << 20), 8, has_cold_file), limit_mb << 20);
+        }
+    }
 
     #[test]
     fn long_imports_shrink_a_window() {
