@@ -136,6 +136,10 @@ impl Bench {
             if seen.len() >= expected.len() {
                 break;
             }
+            // A throttle ends by the clock, and a fast machine would use up the turns before that.
+            if self.lane.state.pacer.must_wait() {
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
             self.turn();
         }
         assert_eq!(seen.escape_ascii().to_string(), expected.escape_ascii().to_string());
