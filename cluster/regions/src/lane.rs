@@ -199,6 +199,7 @@ impl<T> Regions<T> {
         let mut turn = Turn {
             is_crowded: self.queued_bytes() > QUEUED_BYTES_CROWDED.min(self.answer_bytes_max),
             credit_bytes_max: self.answer_bytes_max,
+            syncing: self.syncing(),
             store,
             codec: &mut self.codec,
             now: now.steady,
@@ -229,7 +230,7 @@ impl<T> Regions<T> {
         for link in &mut self.links {
             self.sender.announce_uncovered(&link.take_uncovered());
         }
-        if self.sender.is_syncing() || self.links.iter().any(Link::is_syncing) {
+        if self.sender.is_syncing() || !self.syncing().is_empty() {
             self.syncs_until = now.steady.plus(SYNC_PAUSE_MS_MAX);
         }
         store.set_region_syncing(now.steady < self.syncs_until && self.is_active(now));
@@ -259,6 +260,10 @@ impl<T> Regions<T> {
 
     pub fn status(&self, now: Now) -> Vec<LinkStatus> {
         self.links.iter().map(|link| link.status(&self.primaries, now.steady)).collect()
+    }
+
+    fn syncing(&self) -> ShardSet {
+        self.links.iter().fold(ShardSet::default(), |all, link| all | link.syncing())
     }
 
     fn is_active(&self, now: Now) -> bool {

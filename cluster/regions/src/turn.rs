@@ -23,6 +23,8 @@ pub struct Turn<'a> {
     pub is_crowded: bool,
     /// The lane has memory for this many bytes on their way in one session.
     pub credit_bytes_max: usize,
+    /// The shards in which some link is catching up.
+    pub syncing: ShardSet,
     /// The shards that a link has just reset.
     pub reset: ShardSet,
 }

@@ -128,16 +128,21 @@ impl Recorder {
         sorted.expect("the store has encoded them");
     }
 
-    /// The version vectors of a shard must not pass the changes that they cover.
+    /// The version vectors of a shard must not pass the changes that they cover, nor a summary its flush.
     fn sort_shard_effect(&mut self, effect: &[u8]) {
-        let Ok(Effect::Progress { shard, step }) = read_whole(effect) else {
-            return self.finished.push(effect);
-        };
-        let held = shard.slots().filter(|slot| self.by_slot.contains_key(&slot.index()));
-        if !self.of_all_slots.is_empty() {
-            self.of_all_slots.push(effect);
-        } else if !self.withheld.hold(shard, step, held) {
-            self.finished.push(effect);
+        match read_whole(effect) {
+            Ok(Effect::Progress { .. } | Effect::Summary { .. })
+                if !self.of_all_slots.is_empty() =>
+            {
+                self.of_all_slots.push(effect);
+            }
+            Ok(Effect::Progress { shard, step }) => {
+                let held = shard.slots().filter(|slot| self.by_slot.contains_key(&slot.index()));
+                if !self.withheld.hold(shard, step, held) {
+                    self.finished.push(effect);
+                }
+            }
+            Ok(_) | Err(_) => self.finished.push(effect),
         }
     }
 
@@ -163,16 +168,37 @@ mod tests {
 
     use super::*;
 
+    fn primary_and_replica() -> (Store, Store) {
+        let options =
+            Options { hash_seed: HashSeed(1), random_seed: 1, databases: 1, slots: 0..16384 };
+        let mut primary = Store::new(options.clone());
+        let class = Class::parse(&["all", "", "regions", "copy"]).unwrap();
+        primary.set_classes(&Classes::default().with(class).unwrap());
+        primary.set_region(Some("a"));
+        primary.set_summarizes(true);
+        primary.listen(Listener::Replicas, Detail::Changes);
+        (primary, Store::new(options))
+    }
+
+    #[test]
+    fn the_summary_of_a_flush_waits_with_the_flush() {
+        let ((mut primary, mut replica), mut recorder) =
+            (primary_and_replica(), Recorder::new(SLOT_COUNT));
+        let slots: Vec<_> = Shard::all().flat_map(Shard::slots).collect();
+        let mut follow = |changes: Changes| {
+            replica.replay_encoded(changes.effects(), 0).unwrap();
+            replica.has_tombstones(Shard::FIRST)
+        };
+        recorder.hold(&slots, false, &mut primary);
+        primary.flush(None);
+        assert!(!follow(recorder.take_finished(&mut primary)));
+        assert!(follow(recorder.release(&slots, &mut primary)));
+    }
+
     #[test]
     fn a_version_vector_follows_the_changes_to_a_held_slot() {
         for has_ticket in [false, true] {
-            let options =
-                Options { hash_seed: HashSeed(1), random_seed: 1, databases: 1, slots: 0..16384 };
-            let (mut primary, mut replica) = (Store::new(options.clone()), Store::new(options));
-            let class = Class::parse(&["all", "", "regions", "copy"]).unwrap();
-            primary.set_classes(&Classes::default().with(class).unwrap());
-            primary.set_region(Some("a"));
-            primary.listen(Listener::Replicas, Detail::Changes);
+            let (mut primary, mut replica) = primary_and_replica();
             let (mut recorder, key) = (Recorder::new(SLOT_COUNT), primary.key(Database(0), b"k"));
             let mut follow = |changes: Changes| {
                 replica.replay_encoded(changes.effects(), 0).unwrap();

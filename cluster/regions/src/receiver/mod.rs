@@ -90,10 +90,11 @@ impl Link {
         })
     }
 
-    /// Whether some shards have a session and have not caught up.
-    pub fn is_syncing(&self) -> bool {
-        self.behind_since.is_some()
-            && self.union(Subscriptions::confirmed) != self.union(Subscriptions::current)
+    /// The shards that have a session and have not caught up.
+    pub fn syncing(&self) -> ShardSet {
+        self.behind_since.map_or_else(ShardSet::default, |_| {
+            self.union(Subscriptions::confirmed) - self.union(Subscriptions::current)
+        })
     }
 
     pub fn take_uncovered(&mut self) -> ShardSet {

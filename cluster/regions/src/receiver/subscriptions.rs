@@ -339,7 +339,10 @@ impl Subscriptions {
     fn start_resets(&mut self, progress: &mut Progress, turn: &mut Turn<'_>, out: &mut Vec<u8>) {
         // A shard that must be reset once more keeps its place among the few.
         let busy = if self.may_compare { self.scanning } else { ShardSet::default() };
-        let waiting = ((self.needs_reset | self.needs_comparison) & turn.writable) - busy;
+        // A sender that only passes a summary on may have shrunk it. A link that is catching up can bring the original.
+        let deferred = (self.current & turn.syncing) - progress.refilling;
+        let compared = self.needs_comparison - deferred;
+        let waiting = ((self.needs_reset | compared) & turn.writable) - busy;
         let refilling = progress.refilling;
         // The shards take turns, because under a heavy load the first ones may soon be due again.
         let (others, last) = (waiting - refilling, self.last_compared);

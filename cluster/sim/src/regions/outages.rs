@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ringlane_base::{Database, Shard};
+use ringlane_cluster_regions::LinkState;
 use ringlane_store::regions::{Rule, leave_out};
 use ringlane_store::{Expiry, NewValue, Removal};
 
@@ -101,6 +102,27 @@ fn a_region_keeps_the_values_that_another_has_evicted_from_both() {
     world.churn(0, 0..2 * ROOM_TOMBSTONES);
     world.heal();
     assert_eq!(world.count(1, &pages), pages.len());
+}
+
+#[test]
+fn a_summary_that_a_small_region_has_shrunk_waits_for_the_original() {
+    let mut world = World::crowded(3);
+    world.on_stores(2, |store| store.set_region_memory(Some(ROOM_BYTES / 2)));
+    world.stalled.extend([(1, 0), (2, 0), (0, 1), (0, 2)]);
+    let pages = world.write_all(1, "copy:new", 1000);
+    for key in &pages {
+        world.regions[2].on_key(key, world.at, |store, key| store.remove(key, Removal::Evicted));
+    }
+    world.churn(0, 0..30 * ROOM_TOMBSTONES);
+    // Region 1 is still catching up when it asks region 2 for the writes of region 0.
+    world.stalled.remove(&(2, 0));
+    world.run_for(9500);
+    world.stalled.remove(&(1, 0));
+    world.run_until(5000, |it| it.status(1).state == LinkState::Syncing);
+    world.stalled.insert((1, 0));
+    world.run_for(4000);
+    world.heal();
+    assert!(world.count(1, &pages) >= 990, "{}", world.count(1, &pages));
 }
 
 #[test]

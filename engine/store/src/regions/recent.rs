@@ -129,7 +129,11 @@ impl Recent {
     fn add_chunk(&mut self, bytes_max: usize) {
         let mut chunk = Chunk::default();
         for dropped in 0.. {
-            let is_over = self.bytes > if dropped < 2 { bytes_max } else { 2 * bytes_max };
+            // The newest writes stay under any limit, or even a reader that keeps up would need a scan.
+            let is_last =
+                self.chunks.len() == 1 && self.chunks[0].names.len() <= 2 * CHUNK_NAME_BYTES;
+            let is_over =
+                !is_last && self.bytes > if dropped < 2 { bytes_max } else { 2 * bytes_max };
             let Some(oldest) = is_over.then(|| self.drop_chunk()).flatten() else { break };
             chunk = oldest;
         }

@@ -275,14 +275,25 @@ mod tests {
 
     #[test]
     fn a_stored_page_opens() {
-        let stored = b"SAMPLE";
+        let stored = b"\x08\xbf\xd1\xb6\xcd\xbd3\xa8\0\0\x01\0\x01\0\x01\0\x01\0\0\0\0\
+            \x01\0\t\0\0\0\0\0\0\0\x07\0\0\0\x01\0\
+            \0\0\0\x80\0\0\0 \0\x80\0\0\0\x01\0\0\0\0\x08\0\0\x10\0\0\x02\0\0\0\0\0\x01\0";
         let mut summaries = Summaries::default();
-        println!("{}", bytes_of(&page_with(b"key", &mut Rng::with_seed(1))).escape_ascii());
         let page = read_whole(stored).unwrap();
         summaries.join(&page, &VersionVector::default());
         let horizon = |key| summaries.horizon(Subject::Key, name(key), |_| false);
         assert_eq!((horizon(b"key"), horizon(b"other")), (Some(DOT.stamp), None));
         assert_eq!(bytes_of(&page), stored);
+    }
+
+    #[test]
+    fn a_filter_with_more_pages_than_a_region_has_blocks_is_dropped() {
+        let mut page = Page { pages: 4000, ..page_with(b"key", &mut Rng::with_seed(1)) };
+        page.adopt(10);
+        let mut summaries = Summaries::default();
+        summaries.join(&read_whole(&bytes_of(&page)).unwrap(), &VersionVector::default());
+        assert!(summaries.sizes().bytes <= SUMMARY_BYTES + 10 * BLOCK_BYTES);
+        assert_eq!(summaries.horizon(Subject::Key, name(b"key"), |_| false), Some(DOT.stamp));
     }
 
     #[test]

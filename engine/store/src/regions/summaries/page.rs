@@ -6,7 +6,7 @@ use ringlane_base::wire::{Malformed, Reader, Wire};
 
 use super::bloom::{Block, PAGE_BLOCKS_MAX, PAGES_MAX, halved, page_blocks};
 use super::scope::Scope;
-use super::{FLUSH_ALL_ID, Place};
+use super::{FLUSH_ALL_ID, OVERFLOW_ID, Place};
 use crate::regions::rooms::Room;
 use crate::regions::vector::{Dot, VersionVector};
 
@@ -39,6 +39,11 @@ impl Page {
     /// Prepares a page from another region for a filter of at most this many blocks, to which no tombstone is added here.
     pub fn adopt(&mut self, blocks: usize) {
         self.open_for = None;
+        // Each page would take a block, however small this region is.
+        if usize::from(self.pages) > blocks {
+            (self.place, self.pages) = (Place { id: OVERFLOW_ID, page: 0 }, 0);
+            self.blocks.clear();
+        }
         while self.blocks.len() > page_blocks(blocks, self.pages.into()) {
             self.blocks = halved(&self.blocks);
         }
