@@ -23,7 +23,7 @@ pub async fn watch(settings: Arc<Settings>, lanes: Lanes) {
             let log = logs.entry(name.clone()).or_default();
             if log.admits_resets(link.counts.resets, now) {
                 tracing::warn!(
-                    "The link to the region {name} is resetting shards, because this region has missed deletions, evictions or a flush there. Older shared keys that {name} does not have are removed. To restore a backup in all regions, use `ringlane import`."
+                    "The link to the region {name} is resetting shards, because this region has missed deletions, evictions or a flush there. Shared keys that may be stale are removed. To restore a backup in all regions, use `ringlane import`."
                 );
             }
             if let Some(error) = &link.error {

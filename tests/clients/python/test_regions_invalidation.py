@@ -201,11 +201,11 @@ def test_overlong_patterns_and_the_internal_command_are_refused(regions):
 
 
 @LONG
-def test_a_region_that_has_missed_forgotten_tags_is_emptied_and_filled_again(tmp_path):
+def test_a_region_that_has_missed_folded_tags_drops_tagged_keys_and_is_filled_again(tmp_path):
     with Regions(tmp_path, {"lanes": 2, "maxmemory": "128mb"}, us="standalone", eu="standalone") as regions:
         us, eu = regions
         regions.link()
-        valid, local = fill(us, "copy:valid"), fill(eu, "local:old", "old")
+        valid, local = fill(us, "copy:valid", "valid"), fill(eu, "local:old", "old")
         wait_for(eu, valid, len(valid))
         with regions.partition(us, eu):
             stale = fill(eu, "copy:old", "old") + fill(eu, "invalidate:old", "old")

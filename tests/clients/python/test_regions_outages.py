@@ -98,6 +98,25 @@ def test_flushdb_in_both_regions_spares_the_other_databases(tmp_path):
             assert [it["resets"] for it in region.status()["links"].values()] == [0]
 
 
+@pytest.mark.parametrize("kind", ["standalone", pytest.param("spread", marks=pytest.mark.long)])
+def test_more_tags_than_their_room_holds_cost_only_keys_with_tags(tmp_path, kind):
+    with Regions(tmp_path, SMALL, us=kind, eu="standalone") as regions:
+        us, eu = regions
+        link(regions)
+        with outage(regions, [(us, eu)]):
+            change(regions)
+            each(us, "SET @ 1 TAGS 1 old", "copy:old", "invalidate:old")
+            each(us, "SET @ 1", "copy:page", "invalidate:page")
+            eu("INVALIDATE TAGS old")
+            for batch in range(20):
+                eu("INVALIDATE TAGS", *(f"{batch}:{number:0240}" for number in range(1000)))
+            until(lambda: "for lack of room" in eu.command_line("status").stdout)
+        until(lambda: set(each(us, "GET @", "copy:old", "invalidate:old")) == {None})
+        assert_nothing_protected_is_lost(regions)
+        assert set(each(eu, "GET @", "copy:old")) == {None}
+        assert set(each(us, "GET @", "copy:page", "invalidate:page")) == {"1"}
+
+
 @pytest.mark.parametrize(
     ("kind", "persistence"),
     [

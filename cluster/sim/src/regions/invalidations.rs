@@ -1,5 +1,5 @@
 //! Tests the invalidation of tags, classes and patterns in three regions. Each round of a broadcast reaches the lanes one
-//! by one, while links stall, shards move, regions return to old disks and tombstones are forgotten early.
+//! by one, while links stall, shards move, regions return to old disks and tombstones are folded or forgotten early.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -17,6 +17,7 @@ use super::trace::keys;
 use super::world::World;
 
 const SHARDS: usize = 3;
+const CROWDED_ROOM_BYTES: usize = 16 << 10;
 const HOUR_MS: i64 = 3_600_000;
 const HEALING_MS: u64 = 65_000;
 /// A lane with a slow clock and no shard is promoted 12 s after its region has applied a pattern, and takes a write at once.
@@ -107,7 +108,7 @@ fn close_uninformed_lanes(region: &mut Region, at: u64) {
 struct Write {
     region: usize,
     key: &'static str,
-    tag: u8,
+    tag: Option<u8>,
     version: Option<Stamp>,
 }
 
@@ -127,12 +128,12 @@ impl Invalidation {
         match &self.target {
             Target::Tag(tag) => match tag.strip_prefix(b"class:") {
                 Some(class) => write.key.as_bytes().starts_with(class),
-                None => *tag == [write.tag],
+                None => tag == write.tag.as_slice(),
             },
             Target::Pattern(pattern) => {
                 ringlane_base::glob::matches(&pattern.glob, write.key.as_bytes())
             }
-            Target::Everything => true,
+            Target::Everything | Target::Tagged => unreachable!("no command names it"),
         }
     }
 
@@ -154,6 +155,8 @@ struct Trace {
     rounds: [Rounds; 3],
     /// Data may be lost.
     is_rough: bool,
+    /// Tags overflow their room, so values with tags may be lost. Some values then have none.
+    is_crowded: bool,
     writes: Vec<Write>,
     invalidations: Vec<Invalidation>,
 }
@@ -164,9 +167,12 @@ impl Trace {
         let mut world = World::new(seed, &[2, 3, 3], SHARDS);
         world.regions.iter_mut().for_each(|it| it.skew_ms = HOUR_MS * random.i64(-1..=1));
         world.link_all();
+        let (is_rough, is_crowded) = (seed % 2 == 1, seed % 3 == 1);
+        for region in (0..3).filter(|_| is_crowded) {
+            world.on_stores(region, |store| store.set_region_memory(Some(16 * CROWDED_ROOM_BYTES)));
+        }
         let (rounds, writes, invalidations) = Default::default();
-        let mut trace =
-            Self { world, random, rounds, is_rough: seed % 2 == 1, writes, invalidations };
+        let mut trace = Self { world, random, rounds, is_rough, is_crowded, writes, invalidations };
         for _ in 0..trace.random.usize(20..120) {
             let pause_ms = [1, 5, 50, 200, 1500][trace.random.usize(..5)];
             trace.run_for(pause_ms);
@@ -267,10 +273,12 @@ impl Trace {
     fn write(&mut self, region: usize) -> Result<(), String> {
         let (key, tag) =
             (KEYS[self.random.usize(..KEYS.len())].as_str(), self.random.u8(b'a'..=b'c'));
+        let tag = Some(tag).filter(|it| !self.is_crowded || *it != b'c');
+        let tags = tag.as_ref().map(std::slice::from_ref);
         let value = NewValue::Integer(self.writes.len() as i64);
         let here = &mut self.world.regions[region];
         let version = here.on_key(key, self.world.at, |store, key| {
-            let annotations = Annotations { tags: &[&[tag]], ..Annotations::default() };
+            let annotations = Annotations { tags: tags.as_slice(), ..Annotations::default() };
             store.set_with(key, value, Expiry::Never, Intent::Annotated(annotations)).unwrap();
             store.dot(key).map(|it| it.stamp)
         });
@@ -300,14 +308,7 @@ impl Trace {
         let (here, first_shard) = (&mut self.world.regions[region], Shard::new(0).unwrap());
         invalidate_locally(&target, here, self.world.at);
         let lane = here.owners[0];
-        let mut announcement = here.lanes[lane].store.announcement([target.clone()]).unwrap();
-        self.rounds[region].is_stalled = false;
-        while self.world.regions[region]
-            .on_lane(lane, self.world.at, |it| announcement.step(&mut it.store))
-            != JobProgress::Done
-        {
-            self.run_for(1);
-        }
+        self.announce(region, [target.clone()]);
         let store = &self.world.regions[region].lanes[lane].store;
         let incarnation = store.incarnation(first_shard).unwrap();
         let dot = Dot { stamp: store.seen(first_shard).get(incarnation), incarnation };
@@ -320,6 +321,22 @@ impl Trace {
             writes_before,
             present,
         });
+        if self.is_crowded && self.random.bool() {
+            self.announce(region, (0..200).map(|it| Target::Tag(format!("{it:0250}").into())));
+        }
+    }
+
+    fn announce(&mut self, region: usize, targets: impl IntoIterator<Item = Target>) {
+        let here = &self.world.regions[region];
+        let lane = here.owners[0];
+        let mut announcement = here.lanes[lane].store.announcement(targets).unwrap();
+        self.rounds[region].is_stalled = false;
+        while self.world.regions[region]
+            .on_lane(lane, self.world.at, |it| announcement.step(&mut it.store))
+            != JobProgress::Done
+        {
+            self.run_for(1);
+        }
     }
 
     fn judge(&mut self, key: &str, region: usize) -> Result<(), String> {
@@ -339,7 +356,8 @@ impl Trace {
         };
         let newest =
             self.writes.iter().enumerate().filter(|it| is_owed(it.1)).max_by_key(|it| it.1.version);
-        match newest.filter(|it| !self.is_rough && held.is_none() && cause(it.0).is_none()) {
+        let may_be_lost = |it: &Write| self.is_rough || (self.is_crowded && it.tag.is_some());
+        match newest.filter(|it| !may_be_lost(it.1) && held.is_none() && cause(it.0).is_none()) {
             Some(write) => Err(format!("missing: region {region} lacks {write:?}")),
             None => Ok(()),
         }
@@ -357,7 +375,7 @@ fn invalidate_locally(target: &Target, region: &mut Region, at: u64) {
                 {
                 }
             }
-            Target::Everything => unreachable!("no command names it"),
+            Target::Everything | Target::Tagged => unreachable!("no command names it"),
         });
     }
 }

@@ -6,6 +6,7 @@ use std::ops::{AddAssign, Index, IndexMut, SubAssign};
 use ringlane_base::wire::choices;
 
 use super::format::{State, Subject};
+use super::invalidations::Target;
 use super::rule::{Rule, holds};
 use super::summaries::{BLOCK_BYTES, SUMMARY_BYTES};
 use crate::Classes;
@@ -20,14 +21,16 @@ pub enum Room {
     Evictable,
     /// It is for the classes with `evict no` or `regions sum`.
     Protected,
-    /// It is for invalidated tags, classes and patterns, and takes its memory from `Protected`.
-    Targets,
+    /// It is for invalidated tags, and takes its memory from `Protected`.
+    Tags,
+    /// It is for invalidated classes and patterns, and takes its memory from `Tags`.
+    Patterns,
 }
 
-choices! { Room { 0 Evictable 1 Protected 2 Targets } }
+choices! { Room { 0 Evictable 1 Protected 2 Tags 3 Patterns } }
 
 impl Room {
-    pub const ALL: [Self; 3] = [Self::Targets, Self::Protected, Self::Evictable];
+    pub const ALL: [Self; 4] = [Self::Patterns, Self::Tags, Self::Protected, Self::Evictable];
 
     #[inline]
     pub fn of(state: &State<'_>, classes: &Classes) -> Self {
@@ -35,7 +38,12 @@ impl Room {
             _ if !holds(Rule::ProtectedRoom) => Self::Evictable,
             Subject::Key | Subject::Invalidation => Self::of_key(state.key.bytes, classes),
             Subject::Counter => Self::Protected,
-            Subject::Target | Subject::Marker => Self::Targets,
+            Subject::Target
+                if Target::from_name(state.key.bytes).is_some_and(|it| it.is_plain_tag()) =>
+            {
+                Self::Tags
+            }
+            Subject::Target | Subject::Marker => Self::Patterns,
         }
     }
 
@@ -136,12 +144,14 @@ pub struct Rooms {
 
 impl Rooms {
     pub fn limit(self, room: Room, sizes: &Sizes) -> usize {
-        let beside_targets = self.bytes.saturating_sub(sizes.used(Room::Targets));
+        let beside_patterns = self.bytes.saturating_sub(sizes.used(Room::Patterns));
+        let beside_targets = beside_patterns.saturating_sub(sizes.used(Room::Tags));
         match room {
             Room::Evictable if self.is_syncing && holds(Rule::RoomWhileSyncing) => {
                 self.bytes + beside_targets.saturating_sub(sizes.used(Room::Protected))
             }
-            Room::Evictable | Room::Targets => self.bytes,
+            Room::Evictable | Room::Patterns => self.bytes,
+            Room::Tags => beside_patterns.max(self.margin()),
             Room::Protected => beside_targets.max(self.margin()),
         }
     }

@@ -73,11 +73,17 @@ pub enum Rule {
     MissedInvalidatesAll,
     /// Older values are taken only from a sender that has applied the forgotten ones.
     SenderHasInvalidated,
+    /// Tags that have no room are folded instead of forgotten, so they cost no key without tags.
+    FoldTags,
+    /// A region that has missed a folded tag invalidates all keys that travel and have tags.
+    MissedInvalidatesTagged,
+    /// Older values with tags are taken only from a sender that has applied the folded tags.
+    SenderHasFoldedTags,
 }
 
 impl Rule {
     /// The rules for tags and patterns, which need several lanes to show. `ALL` has those for keys.
-    pub const OF_TARGETS: [Self; 9] = [
+    pub const OF_TARGETS: [Self; 12] = [
         Self::CollectClocks,
         Self::RaiseClocks,
         Self::InheritClock,
@@ -87,6 +93,9 @@ impl Rule {
         Self::BroadcastAgain,
         Self::MissedInvalidatesAll,
         Self::SenderHasInvalidated,
+        Self::FoldTags,
+        Self::MissedInvalidatesTagged,
+        Self::SenderHasFoldedTags,
     ];
 
     pub const ALL: [Self; 25] = [

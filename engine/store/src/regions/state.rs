@@ -53,7 +53,7 @@ impl RegionStats {
     pub(super) fn count_tombstone(&mut self, room: Room, bytes: usize) {
         match room {
             Room::Evictable => self.evictable_tombstones += u64::from(bytes > 0),
-            Room::Protected | Room::Targets => self.protected_bytes += bytes as u64,
+            Room::Protected | Room::Tags | Room::Patterns => self.protected_bytes += bytes as u64,
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::Role;
 use crate::metadata::Stamp;
 use crate::regions::comparison::Comparison;
 use crate::regions::rooms::Room;
+use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::RecordCursor;
 use crate::regions::state::ShardState;
 use crate::regions::summaries::{Folding, Place};
@@ -83,9 +84,13 @@ impl Store {
         Room::ALL.into_iter().filter(is_full).max_by_key(|it| self.excess_bytes(*it))
     }
 
-    /// A filter of keys cannot stand for a tag or a pattern.
+    /// No summary can stand for a pattern. That of tags changes the rounds, so all nodes must be known to read it.
     fn folds(&self, room: Room) -> bool {
-        (self.summarizes() || self.loading.is_on()) && room != Room::Targets
+        match room {
+            Room::Evictable | Room::Protected => self.summarizes() || self.loading.is_on(),
+            Room::Tags => self.summarizes() && holds(Rule::FoldTags),
+            Room::Patterns => false,
+        }
     }
 
     fn may_forget(&self) -> bool {
@@ -102,7 +107,9 @@ impl Store {
         let mut shards: ShardSet =
             self.regions.all().filter(|it| self.may_relieve(*it, room)).collect();
         // A pass visits all records, so it should free about an eighth of the room.
-        let kept_bytes = if self.folds(room) {
+        let kept_bytes = if self.folds(room) && room == Room::Tags {
+            limit - limit / 8
+        } else if self.folds(room) {
             let summary_bytes = sizes.summary_bytes[room].max(rooms.open_bytes());
             limit.saturating_sub(summary_bytes + 2 * rooms.margin()).max(rooms.margin() / 4)
         } else {

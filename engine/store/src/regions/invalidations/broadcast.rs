@@ -95,8 +95,9 @@ pub struct Broadcast {
     applied: VersionVector,
     /// A round has ended since the last call of `settle`.
     has_news: bool,
-    /// The forgotten invalidations for which `Target::Everything` has been queued.
+    /// The invalidations for which `Target::Everything` and `Target::Tagged` have been queued.
     replaced: VersionVector,
+    replaced_tags: VersionVector,
 }
 
 impl Broadcast {
@@ -119,6 +120,7 @@ impl Broadcast {
             applied,
             has_news: false,
             replaced: VersionVector::default(),
+            replaced_tags: VersionVector::default(),
         }
     }
 
@@ -143,12 +145,14 @@ impl Broadcast {
         self.numbered.has_passed(position)
     }
 
-    /// Queues the invalidation of all keys if some invalidations were forgotten before the region saw them.
-    pub fn replace_missed(&mut self, forgotten: &VersionVector, seen: &VersionVector) {
-        let missed = forgotten.iter().filter(|it| !seen.covers(*it) && !self.replaced.covers(*it));
-        if let Some(dot) = missed.max() {
-            self.replaced.join(forgotten);
-            self.push(Item { target: Target::Everything, dot, is_new: true });
+    /// Queues a substitute if some invalidations were forgotten or folded before the region saw them.
+    pub fn replace_missed(&mut self, target: Target, gone: &VersionVector, seen: &VersionVector) {
+        let replaced =
+            if target == Target::Tagged { &mut self.replaced_tags } else { &mut self.replaced };
+        if let Some(dot) = gone.iter().filter(|it| !seen.covers(*it) && !replaced.covers(*it)).max()
+        {
+            replaced.join(gone);
+            self.push(Item { target, dot, is_new: true });
         }
     }
 
@@ -219,11 +223,12 @@ impl Broadcast {
     pub fn next_round(
         &mut self,
         forgotten: VersionVector,
+        folded: VersionVector,
         now: Millis,
     ) -> Option<(RoundId, Round)> {
         let is_scan = self.is_scan_due(now);
         let round = if is_scan {
-            Round { header: None, items: self.scans.send(SCAN_ITEMS_MAX) }
+            Round { header: None, items: self.scans.send(SCAN_ITEMS_MAX), folded }
         } else if self.is_numbered_due(now) {
             let items = self.numbered.send(ROUND_ITEMS_MAX);
             let next = self.numbered.items.get(items.len()).map_or(self.end, |it| it.0);
@@ -236,7 +241,7 @@ impl Broadcast {
                 applied: self.applied.clone(),
                 forgotten,
             };
-            Round { header: Some(header), items }
+            Round { header: Some(header), items, folded }
         } else {
             return None;
         };

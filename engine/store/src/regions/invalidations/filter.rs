@@ -36,7 +36,7 @@ impl History {
         let hash = match target {
             Target::Tag(tag) => member_hash(tag),
             Target::Pattern(_) => !member_hash(&target.name()),
-            Target::Everything => return,
+            Target::Everything | Target::Tagged => return,
         };
         let old = self.versions.get(&hash).copied().unwrap_or_default();
         if old >= version || self.hashes.contains_key(&version) {
@@ -77,7 +77,9 @@ pub struct Filter {
     /// That of the latest round, unless the lane may have missed one.
     header: Option<Header>,
     applied: VersionVector,
-    histories: BTreeMap<Incarnation, History>,
+    folded: VersionVector,
+    /// Plain tags, for which the flag is set, have histories of their own, because they also go when they are folded.
+    histories: BTreeMap<(Incarnation, bool), History>,
     /// The histories of earlier series, which `prune` frees in slices.
     retired: Vec<History>,
     bytes: usize,
@@ -87,7 +89,7 @@ pub struct Filter {
 
 impl Filter {
     /// Takes a round. Returns false if an earlier one is missing.
-    pub fn update(&mut self, header: &Header, items: &[Item]) -> bool {
+    pub fn update(&mut self, header: &Header, items: &[Item], folded: &VersionVector) -> bool {
         match self.header.as_ref().filter(|it| it.series == header.series) {
             Some(last) if header.number < last.number => return true,
             Some(last) if header.number - last.number <= 1 => {}
@@ -100,8 +102,10 @@ impl Filter {
             }
         }
         for Item { target, dot, .. } in items {
-            self.histories.entry(dot.incarnation).or_default().insert(target, dot.stamp);
+            let history = self.histories.entry((dot.incarnation, target.is_plain_tag()));
+            history.or_default().insert(target, dot.stamp);
         }
+        self.folded.clone_from(folded);
         self.applied.clone_from(&header.applied);
         self.header = Some(header.clone());
         true
@@ -112,12 +116,15 @@ impl Filter {
         self.header = None;
     }
 
-    /// Frees a slice of the forgotten entries. Returns whether all are gone.
+    /// Frees a slice of the forgotten and folded entries. Returns whether all are gone.
     pub fn prune(&mut self) -> bool {
         let mut budget = ROUND_ITEMS_MAX;
         self.retired.retain_mut(|it| it.prune(Stamp(u64::MAX), &mut budget));
         if let Some(header) = &self.header {
-            self.histories.retain(|of, it| it.prune(header.forgotten.get(*of), &mut budget));
+            self.histories.retain(|&(of, has_plain_tags), it| {
+                let folded = if has_plain_tags { self.folded.get(of) } else { Stamp(0) };
+                it.prune(header.forgotten.get(of).max(folded), &mut budget)
+            });
         }
         self.bytes = self.histories.values().chain(&self.retired).map(|it| it.bytes).sum();
         budget > 0
@@ -138,6 +145,12 @@ impl Filter {
         horizon.is_some_and(|it| dot.stamp < it) && holds(Rule::SenderHasInvalidated)
     }
 
+    /// The same for a folded tag.
+    pub fn may_have_folded(&self, dot: Dot, sender: &VersionVector) -> bool {
+        self.folded.horizon(sender).is_some_and(|it| dot.stamp < it)
+            && holds(Rule::SenderHasFoldedTags)
+    }
+
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.histories.is_empty()
@@ -150,7 +163,7 @@ impl Filter {
 
     /// Whether a newer pattern may match the key. The patterns that the sender had applied need no comparison.
     pub fn has_newer_pattern(&mut self, key: Name<'_>, dot: Dot, sender: &VersionVector) -> bool {
-        let mut newer = self.histories.iter().flat_map(|(of, it)| {
+        let mut newer = self.histories.iter().flat_map(|((of, _), it)| {
             it.patterns.range(Stamp(dot.stamp.max(sender.get(*of)).0.saturating_add(1))..)
         });
         if newer.by_ref().take(COMPARISONS_MAX).any(|it| it.1.matches(key.database, key.bytes)) {

@@ -10,7 +10,8 @@
 //! | `copy` | the matching values with lower versions, including those that arrive later |
 //! | `sum` | nothing, because the region of the command deletes its counters, and those deletions travel |
 //!
-//! A region that has missed a forgotten invalidation cannot know what it matched, so it treats all keys as matching.
+//! A region that has missed a forgotten invalidation cannot know what it matched, so it treats all keys as matching. Tags
+//! that have no room are folded into a summary instead, which matches only the keys that have tags.
 //!
 //! | file | responsibility |
 //! |---|---|

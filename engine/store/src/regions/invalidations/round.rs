@@ -6,7 +6,9 @@ use super::target::Target;
 use crate::metadata::Stamp;
 use crate::regions::vector::{Dot, VersionVector};
 
-const FORMAT_VERSION: u8 = 1;
+/// The second version adds `folded`, and is written only if that is not empty.
+const FIRST_VERSION: u8 = 1;
+const FOLDED_VERSION: u8 = 2;
 pub const ROUND_ITEMS_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +44,8 @@ fields! {
 pub struct Round {
     pub(super) header: Option<Header>,
     pub(super) items: Vec<Item>,
+    /// This covers the tags whose tombstones may have been folded.
+    pub(super) folded: VersionVector,
 }
 
 impl Round {
@@ -61,18 +65,23 @@ impl Round {
 
 impl Wire<'_> for Round {
     fn write(&self, out: &mut Vec<u8>) {
-        out.push(FORMAT_VERSION);
+        out.push(if self.folded.is_empty() { FIRST_VERSION } else { FOLDED_VERSION });
         self.header.write(out);
         write_list(&self.items, out);
+        if !self.folded.is_empty() {
+            self.folded.write(out);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        match u8::read(from)? {
-            FORMAT_VERSION => {
-                Ok(Self { header: Wire::read(from)?, items: from.list(ROUND_ITEMS_MAX)? })
-            }
-            other => Err(Malformed::OtherFormatVersion(other)),
+        let version = u8::read(from)?;
+        if !matches!(version, FIRST_VERSION | FOLDED_VERSION) {
+            return Err(Malformed::OtherFormatVersion(version));
         }
+        let (header, items) = (Wire::read(from)?, from.list(ROUND_ITEMS_MAX)?);
+        let folded =
+            if version == FOLDED_VERSION { Wire::read(from)? } else { VersionVector::default() };
+        Ok(Self { header, items, folded })
     }
 }
 

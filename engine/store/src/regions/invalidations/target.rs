@@ -25,6 +25,8 @@ pub enum Target {
     Pattern(Pattern),
     /// All keys. This stands in for forgotten invalidations, and has no tombstone.
     Everything,
+    /// All keys that have a plain tag. This stands in for folded tags, and has no tombstone either.
+    Tagged,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,24 +56,34 @@ fn may_match_prefix(glob: &[u8], prefix: &str) -> bool {
 }
 
 impl Target {
+    /// Whether it is a tag other than that of a class.
+    pub(crate) fn is_plain_tag(&self) -> bool {
+        matches!(self, Self::Tag(tag) if !tag.starts_with(CLASS_TAG_PREFIX.as_bytes()))
+    }
+
+    /// Whether it stands in for invalidations that were missed.
+    pub(super) fn is_substitute(&self) -> bool {
+        matches!(self, Self::Everything | Self::Tagged)
+    }
+
     /// Whether it may apply to a key of this class.
     pub(super) fn may_concern(&self, class: &Class) -> bool {
         match self {
-            Self::Tag(tag) => !tag.starts_with(CLASS_TAG_PREFIX.as_bytes()) || tag == class.tag(),
+            Self::Tag(tag) => self.is_plain_tag() || tag == class.tag(),
             Self::Pattern(Pattern { glob, allowed, .. }) => {
                 may_match_prefix(glob, class.prefix())
                     && allowed.iter().any(|it| may_match_prefix(it, class.prefix()))
             }
-            Self::Everything => true,
+            Self::Everything | Self::Tagged => true,
         }
     }
 
-    /// Whether it applies to a key because of its name.
+    /// Whether a scan for it concerns a key with this name.
     pub(super) fn matches_name(&self, database: Database, key: &[u8]) -> bool {
         match self {
             Self::Tag(_) => false,
             Self::Pattern(pattern) => pattern.matches(database, key),
-            Self::Everything => true,
+            Self::Everything | Self::Tagged => true,
         }
     }
 
@@ -83,7 +95,7 @@ impl Target {
         match self {
             Self::Tag(tag) => tag.len(),
             Self::Pattern(pattern) => pattern.bytes() + size_of_val(&pattern.allowed[..]),
-            Self::Everything => 0,
+            Self::Everything | Self::Tagged => 0,
         }
     }
 
@@ -93,8 +105,8 @@ impl Target {
         name
     }
 
-    pub(super) fn from_name(name: &[u8]) -> Option<Self> {
-        read_whole(name.strip_prefix(MARKER)?).ok().filter(|it| *it != Self::Everything)
+    pub(crate) fn from_name(name: &[u8]) -> Option<Self> {
+        read_whole(name.strip_prefix(MARKER)?).ok().filter(|it: &Self| !it.is_substitute())
     }
 }
 
@@ -115,6 +127,7 @@ impl Wire<'_> for Target {
                 }
             }
             Self::Everything => out.push(2),
+            Self::Tagged => out.push(3),
         }
     }
 
@@ -132,6 +145,7 @@ impl Wire<'_> for Target {
                 Ok(Self::Pattern(Pattern { database, glob, allowed }))
             }
             2 => Ok(Self::Everything),
+            3 => Ok(Self::Tagged),
             _ => Err(Malformed::Meaningless),
         }
     }

@@ -176,6 +176,32 @@ fn tags_wait_for_a_full_queue_and_take_no_memory_once_forgotten() {
 }
 
 #[test]
+fn folded_tags_take_no_memory_and_keep_out_only_older_values_with_tags() {
+    let mut store = store();
+    store.set_summarizes(true);
+    store.set_region_memory(Some(1 << 20));
+    receive(&mut store, &pattern("a1"), remote(1)).unwrap();
+    for number in 2..3000 {
+        receive(&mut store, &Target::Tag(format!("{number:0200}").into()), remote(number)).unwrap();
+        broadcast(&mut store);
+    }
+    assert!(store.regions.invalidations.bytes() < 32 << 10);
+    let rows =
+        [("a1", "", 0, true), ("a2", "", 0, false), ("a2", "t", 0, true), ("a2", "t", 3000, false)];
+    for (name, tags, number, is_outdated) in rows {
+        let (key, tags) = (Name { database: Database(0), bytes: name.as_bytes() }, tags.as_bytes());
+        let content = Content::Value(CopiedValue {
+            data: Data::Integer(1),
+            expiry: None,
+            sliding_ms: None,
+            tags,
+        });
+        let state = State { subject: Subject::Key, key, dot: remote(number), content };
+        assert_eq!(store.is_outdated(&state, &VersionVector::default()), is_outdated);
+    }
+}
+
+#[test]
 fn a_value_behind_too_many_patterns_is_dropped_and_asked_for_again() {
     let mut store = store();
     for number in 1..=COMPARISONS_MAX + 1 {
@@ -197,9 +223,12 @@ fn a_value_behind_too_many_patterns_is_dropped_and_asked_for_again() {
 
 #[test]
 fn malformed_targets_are_refused() {
-    for target in
-        [Target::Everything, Target::Tag(vec![b't'; 257]), pattern(&"a".repeat(PATTERN_BYTES_MAX))]
-    {
+    for target in [
+        Target::Everything,
+        Target::Tagged,
+        Target::Tag(vec![b't'; 257]),
+        pattern(&"a".repeat(PATTERN_BYTES_MAX)),
+    ] {
         assert_eq!(receive(&mut store(), &target, remote(0)), Err(Refusal::Malformed));
     }
 }
@@ -212,4 +241,13 @@ fn format_version_1_opens() {
     assert_eq!((&round.items[0].target, round.items[0].dot.stamp), (&pattern("a*"), Stamp(9)));
     assert_eq!(bytes_of(&round), sample);
     assert!((0..sample.len()).all(|end| read_whole::<Round>(&sample[..end]).is_err()));
+}
+
+#[test]
+fn format_version_2_opens() {
+    let dot = b"\x09\0\0\0\0\0\0\0\x07\0\0\0";
+    let sample = [&b"\x02\0\x01\0\x03"[..], dot, b"\x01\x01\0", dot].concat();
+    let round: Round = read_whole(&sample).unwrap();
+    assert_eq!((&round.items[0].target, round.folded.newest()), (&Target::Tagged, Stamp(9)));
+    assert_eq!(bytes_of(&round), sample);
 }

@@ -27,6 +27,8 @@ use scope::Scope;
 
 /// The flush of one database has that database's number as its id.
 const FLUSH_ALL_ID: u64 = 256;
+/// The summary of invalidated tags has an empty scope. `invalidations` applies it to all keys that have tags.
+const TAGS_ID: u64 = 257;
 /// The most summaries of a shard that have a filter. Further ones are joined into one without a filter. That one is the
 /// last, so that no reader misses what is added to it.
 const FILTERS_MAX: usize = 32;
@@ -43,7 +45,7 @@ pub struct Place {
 
 impl Place {
     fn has_filter(self) -> bool {
-        (FLUSH_ALL_ID + 1..OVERFLOW_ID).contains(&self.id)
+        (TAGS_ID + 1..OVERFLOW_ID).contains(&self.id)
     }
 }
 
@@ -134,6 +136,11 @@ impl Summaries {
         self.flushes().flat_map(|it| it.dots.iter()).collect()
     }
 
+    /// Covers the dots of the invalidated tags that were folded.
+    pub(super) fn tag_dots(&self) -> VersionVector {
+        self.all.iter().find(|it| it.id == TAGS_ID).map(|it| it.dots.clone()).unwrap_or_default()
+    }
+
     /// The flushes of an incarnation that are later than this dot.
     pub(super) fn flushes_after(&self, dot: Dot) -> impl Iterator<Item = Page> {
         self.flushes()
@@ -161,8 +168,14 @@ impl Summaries {
     /// Adds a tombstone or a deleted counter.
     pub(super) fn fold(&mut self, tombstone: &State<'_>, folding: &mut Folding<'_>) {
         let open_for = Some(Room::of(tombstone, folding.classes));
+        self.revision += 1;
+        if open_for == Some(Room::Tags) {
+            let at = self.find_or_add(TAGS_ID, 0, None, folding.seen);
+            self.all[at].dots.raise(tombstone.dot);
+            return;
+        }
         let at = self.all.iter().position(|it| it.open_for == open_for).unwrap_or_else(|| {
-            let id = folding.rng.u64(FLUSH_ALL_ID + 1..OVERFLOW_ID);
+            let id = folding.rng.u64(TAGS_ID + 1..OVERFLOW_ID);
             let pages = Bloom::pages_for(folding.blocks);
             self.find_or_add(id, pages, open_for, folding.seen)
         });
@@ -173,7 +186,6 @@ impl Summaries {
             let hash = hash_of(tombstone.subject, tombstone.key, dot.incarnation);
             summary.filter.insert(hash, folding.blocks);
         }
-        self.revision += 1;
     }
 
     pub(super) fn join(&mut self, page: &Page, seen: &VersionVector) {

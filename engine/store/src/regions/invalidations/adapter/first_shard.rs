@@ -66,7 +66,8 @@ impl Store {
     pub fn next_round(&mut self) -> Option<(RoundId, Round)> {
         self.advance_broadcast();
         let (forgotten, now) = (self.forgotten_invalidations(), self.now.steady);
-        self.broadcast()?.next_round(forgotten, now)
+        let folded = self.summaries(first_shard()).tag_dots();
+        self.broadcast()?.next_round(forgotten, folded, now)
     }
 
     /// Takes the greatest of the lanes' replies, or None if the round has failed. This records no effect.
@@ -147,7 +148,14 @@ impl Store {
             broadcast.advance_reload(next);
         }
         if holds(Rule::MissedInvalidatesAll) {
-            broadcast.replace_missed(&self.forgotten_invalidations(), seen);
+            broadcast.replace_missed(Target::Everything, &self.forgotten_invalidations(), seen);
+        }
+        if holds(Rule::MissedInvalidatesTagged) {
+            broadcast.replace_missed(
+                Target::Tagged,
+                &self.summaries(first_shard()).tag_dots(),
+                seen,
+            );
         }
         for dot in broadcast.settle(seen).iter() {
             self.take_step(first_shard(), Step::Seen(dot));

@@ -44,7 +44,7 @@ impl RoundJob {
     /// Does a bounded step. If the round has tags, the caller must call `repeat_in` for each slot that is locked now, when it
     /// is released.
     pub fn step(&mut self, round: &Round, store: &mut Store, met: &mut Invalidated) -> JobProgress {
-        let Round { header, items } = round;
+        let Round { header, items, folded } = round;
         match &mut self.stage {
             Stage::Start if round.has_items() && store.is_marking() => return JobProgress::Waits,
             Stage::Start => {
@@ -52,14 +52,15 @@ impl RoundJob {
                     let newest = items
                         .iter()
                         .map(|it| it.dot.stamp)
-                        .fold(header.forgotten.newest(), Stamp::max);
+                        .fold(header.forgotten.newest().max(folded.newest()), Stamp::max);
                     if holds(Rule::RaiseClocks) {
                         store.raise_clock(newest);
                         if round.has_items() {
                             store.raise_clock_floors(newest);
                         }
                     }
-                    self.has_gap = !store.regions.invalidations.filter.update(header, items);
+                    self.has_gap =
+                        !store.regions.invalidations.filter.update(header, items, folded);
                     self.stage = Stage::Tags;
                 } else {
                     self.stage = Stage::Leases((Stamp(0), store.clock()));
@@ -92,7 +93,7 @@ impl RoundJob {
             }
             Stage::Keys(walk) if walk.is_finished() => {
                 store.regions.invalidations.wants_refill |=
-                    items.iter().any(|it| it.target == Target::Everything);
+                    items.iter().any(|it| it.target.is_substitute());
                 return self.finish(store);
             }
             Stage::Keys(walk) => return store.scan_for(items, walk, &store.pinned.clone()),
@@ -185,7 +186,10 @@ impl Store {
         let Some(database) = self.databases.logical(entry.header().physical()) else {
             return false;
         };
-        let mut matching = items.iter().filter(|it| it.target.matches_name(database, entry.key()));
+        let mut matching = items.iter().filter(|it| {
+            it.target.matches_name(database, entry.key())
+                && (it.target != Target::Tagged || !self.tags_beside_class(entry).is_empty())
+        });
         match self.region_mode_of(entry) {
             RegionMode::Local | RegionMode::Sum => false,
             RegionMode::Invalidate => matching.any(|it| it.is_new),
@@ -210,7 +214,9 @@ impl Store {
     pub fn is_outdated(&mut self, state: &State<'_>, sender: &VersionVector) -> bool {
         let State { key, dot, content: Content::Value(value), .. } = *state else { return false };
         let filter = &self.regions.invalidations.filter;
-        if filter.may_have_forgotten(dot, sender) {
+        if filter.may_have_forgotten(dot, sender)
+            || (!value.tags.is_empty() && filter.may_have_folded(dot, sender))
+        {
             return true;
         }
         if filter.is_empty() || !holds(Rule::DropLateValues) {
