@@ -24,7 +24,7 @@ pub const REGION: &[Metric] = metrics! {
         "The size of that traffic as it was sent, without RESP and TLS.";
     "region_tombstones" Gauge Count Process(|it| node(it).tombstones.into()), "Tombstones that are kept for other regions.";
     "region_tombstones_dropped" Counter Count Process(|it| node(it).tombstones_dropped.into()),
-        "Tombstones that had no room. They are folded into summaries, except those of tags and patterns.";
+        "Tombstones that had no room. They are folded into summaries, except those of patterns and classes.";
     "region_tombstone_bytes" Gauge Bytes Process(|it| node(it).tombstone_bytes.into()), "Memory of the tombstones and their summaries.";
     "region_tombstone_fill" Gauge Ratio Process(|it| Value::fraction(it.shared.region_status.tombstone_ratio())),
         "That memory on the fullest lane, as a part of one room. Near 1, tombstones are folded into summaries.";
