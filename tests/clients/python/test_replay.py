@@ -89,6 +89,8 @@ class Move:
 
     def run(self, rounds):
         print(f"RINGLANE_SEED={self.seed} replays this test")
+        # This mark may be a part of the snapshot, and so arrive before other keys.
+        self.pass_mark()
         self.compare_followers()
         for has_preamble in ("yes", "no"):
             begin_log(self.primary, has_preamble)
@@ -100,8 +102,7 @@ class Move:
         assert self.primary.call("SAVE") == b"OK"
         self.compare_loads(self.directory / "primary/dump.rdb")
 
-    def compare_followers(self):
-        self.rounds += 1
+    def pass_mark(self):
         mark = b"%d" % self.rounds
         self.primary.run([["SELECT", 0], ["SET", "mark", mark]])
 
@@ -110,6 +111,10 @@ class Move:
             return link.run([["SELECT", 0], ["GET", "mark"]])[1] == mark
 
         until(lambda: all(map(has_mark, [self.replica, *self.followers.values()])))
+
+    def compare_followers(self):
+        self.rounds += 1
+        self.pass_mark()
         expected = contents(self.replica)
         for name, link in self.followers.items():
             self.compare(name, link, expected)

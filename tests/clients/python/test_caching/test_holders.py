@@ -28,15 +28,19 @@ def make_stale(call, keys):
 
 def test_a_lease_ends_when_its_holder_disconnects(deployment, call, keys):
     call("CLASS SET pages page: lease 1h")
-    holder, waiter, last = (deployment.connect(node) for node in (2, 1, 0))
+    holder, last = deployment.connect(2), deployment.connect(0)
+    # A pipeline that has taken one lease need not wait for the others, so each key has its own waiter.
+    waiters = {key: deployment.connect(1) for key in keys}
     assert set(holder.each("GET @", keys)) == {None}
-    waiter.send(*(f"GET {key}" for key in keys))
+    for key, waiter in waiters.items():
+        waiter.send(f"GET {key}")
     # The holder leaves while a GET of its own is waiting.
     holder.send(f"GET {keys[0]}")
     holder.connection.disconnect()
-    assert {waiter.read() for _ in keys} == {None}
+    assert {waiter.read() for waiter in waiters.values()} == {None}
     last.send(*(f"GET {key}" for key in keys))
-    waiter.each("SET @ new", keys)
+    for key, waiter in waiters.items():
+        waiter("SET", key, "new")
     assert {last.read() for _ in keys} == {"new"}
     assert set(call.each("PTTL @", keys)) == {-1}
 
