@@ -1,5 +1,6 @@
 """What a lane costs: beside the keys when it is idle, and in keys when the node is full."""
 
+import re
 import statistics
 import time
 
@@ -45,6 +46,19 @@ def test_idle_lanes_of_a_cluster_give_their_memory_back(layout, tmp_path):
             write(clients, log_uniform(16 << 10), 60 * MB)
         for server in cluster.servers.values():
             wait_for_overhead(server, 16, PASSWORD)
+
+
+@pytest.mark.parametrize("extra", [MB // 8, 2 * MB, 5 * MB])
+def test_a_limit_just_above_the_small_ones_refuses_no_write(extra):
+    with Server(lanes=2, maxmemory="1mb") as server, connect(server.port, None) as client:
+        empty = int(re.search(r"empty process already uses (\d+)", server.logged())[1])
+        client.config_set("maxmemory", 3 * empty + extra)
+        for batch in range(150):
+            pipeline = client.pipeline(transaction=False)
+            for number in range(50):
+                pipeline.set(f"{batch}:{number}", "x" * 16_000)
+            pipeline.execute()
+        assert client.info("stats")["evicted_keys"] > 0
 
 
 def data_when_full(lanes, size_of, value_bytes):

@@ -113,8 +113,8 @@ fn keep(shared: &Shared, settings: &Settings) {
         let limit = setting.map_or(usize::MAX, |limit| whole(shared, bytes(limit)));
         // Without our allocator, the server is a part of another program.
         let grant = setting.filter(|_| allocator().is_some()).map_or(Grant::UNLIMITED, |setting| {
-            let (lanes, is_full, is_small) =
-                (shared.lanes(), shared.is_full(), limit > bytes(setting));
+            let (lanes, is_full) = (shared.lanes(), shared.is_full());
+            let is_small = limit > bytes(setting) || is_held_by_promise(shared, limit, resident);
             let measured = Measured { limit, resident, lanes, is_full, is_small };
             overdraft.grant(measured, clock::since_boot())
         });
@@ -258,7 +258,7 @@ pub fn claim(shared: &Shared, lane: LaneId, from: LaneId, bytes: usize) {
 /// Computes every lane's budget under a limit. `resident`: bytes that cannot be given back.
 fn share_rest(shared: &Shared, limit: usize, resident: usize, is_disk_busy: bool) {
     let used: Vec<usize> = shared.lines.iter().map(LaneLine::used).collect();
-    let beside = resident.saturating_sub(shared.lines.iter().map(LaneLine::resident).sum());
+    let beside = beside_lanes(shared, resident);
     let pool = pool(shared, limit, beside, is_disk_busy);
     for (pool, factor) in shared.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
@@ -269,11 +269,26 @@ fn share_rest(shared: &Shared, limit: usize, resident: usize, is_disk_busy: bool
     }
 }
 
-/// The bytes for all lanes together under a limit, when `beside` bytes are resident outside them.
-fn pool(shared: &Shared, limit: usize, beside: usize, is_disk_busy: bool) -> usize {
+fn beside_lanes(shared: &Shared, resident: usize) -> usize {
+    resident.saturating_sub(shared.lines.iter().map(LaneLine::resident).sum())
+}
+
+/// Whether the rule for small limits keeps the lanes from evicting, which also happens just above those limits. Clients
+/// would then wait in vain.
+fn is_held_by_promise(shared: &Shared, limit: usize, resident: usize) -> bool {
+    let beside = beside_lanes(shared, resident);
+    pool(shared, limit, beside, false) > left_for_lanes(limit, beside, false)
+}
+
+fn left_for_lanes(limit: usize, beside: usize, is_disk_busy: bool) -> usize {
     // A save or a load may use half of the margin, so that a full cache does not evict keys for it.
     let margin = limit / MARGIN_PART / if is_disk_busy { 2 } else { 1 };
-    let rest = limit.saturating_sub(beside + margin).max(limit / LANES_PART_MIN);
+    limit.saturating_sub(beside + margin).max(limit / LANES_PART_MIN)
+}
+
+/// The bytes for all lanes together under a limit, when `beside` bytes are resident outside them.
+fn pool(shared: &Shared, limit: usize, beside: usize, is_disk_busy: bool) -> usize {
+    let rest = left_for_lanes(limit, beside, is_disk_busy);
     let Some(empty) = shared.empty.get() else { return rest };
     // What the stores have given back since the start is no room for keys.
     let returned = empty.fixed.saturating_sub(fixed_bytes(shared));
