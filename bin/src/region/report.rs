@@ -40,12 +40,13 @@ pub fn page(status: &Json) -> String {
     );
     if let Some(seconds) = status["outage_seconds_max"].as_u64() {
         summary += "The present rate of evictions and deletions allows an outage of ";
-        summary += &match seconds {
+        let duration = match seconds {
             0..120 => format!("{seconds} s.\n"),
             120..7200 => format!("{} minutes.\n", seconds / 60),
             7200..604_800 => format!("{} hours.\n", seconds / 3600),
             604_800.. => "a week or more.\n".to_owned(),
         };
+        summary += &duration;
     }
     let row =
         |first: &str, rest: [String; COLUMNS.len()]| [&[first.to_owned()], &rest[..]].concat();
