@@ -253,9 +253,9 @@ fn a_node_with_a_copied_directory_exits_and_does_no_harm() {
         let file = file.expect("it is read");
         fs::copy(file.path(), to.join(file.file_name())).expect("there is room");
     }
-    let mut copy = net.start(4, &["--join", &net.join(3)]);
-    assert_eq!(copy.child.wait().expect("it ends").code(), Some(1));
-    let log = fs::read_to_string(net.directory(4).join("log")).expect("it has one");
+    let copy = net.command(4, &["--join", &net.join(3)]).output().expect("it ends");
+    let log = String::from_utf8_lossy(&copy.stderr);
+    assert_eq!(copy.status.code(), Some(1), "{log}");
     assert!(log.contains("is a copy of the directory of the running node at"), "{log}");
     let status = nodes[0].wait_until_whole();
     assert_eq!(status.matches("  up ").count(), 3, "{status}");
