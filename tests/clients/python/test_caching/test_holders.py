@@ -45,6 +45,16 @@ def test_a_lease_ends_when_its_holder_disconnects(deployment, call, keys):
     assert set(call.each("PTTL @", keys)) == {-1}
 
 
+def test_a_waiting_pipeline_is_answered_when_the_holder_disconnects(deployment, call, keys):
+    call("CLASS SET pages page: lease 1h")
+    holder, waiter = deployment.connect(2), deployment.connect(1)
+    assert set(holder.each("GET @", keys)) == {None}
+    waiter.send(*(f"GET {key}" for key in keys))
+    holder.send(f"GET {keys[0]}")
+    holder.connection.disconnect()
+    assert {waiter.read() for _ in keys} == {None}
+
+
 def test_a_lease_with_a_token_outlives_its_connection(deployment, call, keys):
     call("CLASS SET pages page: lease 1h")
     holder = deployment.connect(1)
