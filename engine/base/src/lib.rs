@@ -7,6 +7,7 @@ pub mod hash;
 pub mod ids;
 pub mod number;
 pub mod owners;
+mod rules;
 pub mod shard;
 pub mod shard_set;
 pub mod share;
