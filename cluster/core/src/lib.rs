@@ -65,7 +65,6 @@ pub mod ring;
 pub mod row;
 pub mod rules;
 pub mod settings;
-mod shard_map;
 mod throttle;
 pub mod topology;
 pub mod upgrade;

@@ -6,12 +6,11 @@
 
 use std::collections::VecDeque;
 
-use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_base::{Millis, Shard, ShardMap, ShardSet};
 use ringlane_store::Store;
 use ringlane_store::regions::{Allowance, VersionVector};
 
 use crate::format::{REPORT_INTERVAL_MS, charge};
-use crate::shard_map::ShardMap;
 
 /// A report counts once its region has upheld it for so long that a failover there will not take it back.
 const REPORT_AGE_MS: u64 = 10_000;

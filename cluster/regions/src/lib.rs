@@ -15,7 +15,6 @@
 //! | `receiver` | links, their sessions, and what is done with answers |
 //! | `forgetting` | dropping the tombstones that all regions have |
 //! | `output`, `status` | what a lane is to do, and what it reports |
-//! | `shard_map` | a map from shards to their state |
 
 mod compression;
 mod description;
@@ -26,7 +25,6 @@ mod lane;
 mod output;
 mod receiver;
 mod sender;
-mod shard_map;
 mod status;
 #[cfg(test)]
 mod tests;

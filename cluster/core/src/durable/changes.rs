@@ -1,12 +1,11 @@
 //! Remembers which state of each replica a lane has given to the journal, so that only differences are recorded and a
 //! completed sync is credited to the right data.
 
-use ringlane_base::ShardSet;
+use ringlane_base::{ShardMap, ShardSet};
 
 use super::ReplicaState;
 use crate::ids::{Member, Shard};
 use crate::replication::GroupId;
-use crate::shard_map::ShardMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateChange {
@@ -45,7 +44,7 @@ pub(crate) struct Changes {
 impl Changes {
     pub fn new() -> Self {
         let (last_serial, changed, replaced, since_checkpoint) = Default::default();
-        Self { records: ShardMap::new(), last_serial, changed, replaced, since_checkpoint }
+        Self { records: ShardMap::default(), last_serial, changed, replaced, since_checkpoint }
     }
 
     /// An instance without records, for which the checkpoints of this one are void.

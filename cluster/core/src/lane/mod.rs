@@ -7,7 +7,7 @@ mod probes;
 
 use std::collections::BTreeMap;
 
-use ringlane_base::{Millis, SHARD_COUNT, ShardSet};
+use ringlane_base::{Millis, SHARD_COUNT, ShardMap, ShardSet};
 
 use crate::durable::Checkpoint;
 use crate::ids::{Member, NodeId, Shard, Start, Version};
@@ -17,7 +17,6 @@ use crate::replication::{
 };
 use crate::row::Row;
 use crate::settings::Copies;
-use crate::shard_map::ShardMap;
 use crate::topology::{Standing, Topology};
 use crate::zones::Zone;
 use journal::Journaling;
@@ -217,7 +216,7 @@ impl<P: Payload> Lane<P> {
     pub fn new(me: Member, limits: LaneLimits) -> Self {
         Self {
             me,
-            replicas: ShardMap::new(),
+            replicas: ShardMap::default(),
             backlog: Backlog::default(),
             may_append: false,
             appended: ShardSet::default(),

@@ -4,7 +4,7 @@
 use std::mem;
 
 use ringlane_base::wire::{Malformed, Wire};
-use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_base::{Millis, Shard, ShardMap, ShardSet};
 use ringlane_store::Stamp;
 use ringlane_store::regions::{Comparison, Dot, Rule, VersionVector, holds};
 
@@ -15,7 +15,6 @@ use crate::failure::Failure;
 use crate::format::{
     Instruction, REPORT_INTERVAL_MS, REQUEST_BYTES_MAX, RETRY_MS, SCANS_MAX, ScanKind, take_changes,
 };
-use crate::shard_map::ShardMap;
 use crate::turn::Turn;
 
 /// Each shard is scanned at least this often, for states that no vector shows.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use ringlane_base::wire::{Reader, Wire};
-use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_base::{Millis, Shard, ShardMap, ShardSet};
 use ringlane_codec::BlockWriter;
 use ringlane_store::check_name;
 use ringlane_store::regions::{Sent, VersionVector};
@@ -17,7 +17,6 @@ use crate::format::{
     REPORT_INTERVAL_MS, RETRY_MS, SCANS_MAX, ScanKind, encode,
 };
 use crate::output::{Output, Outputs, SessionId};
-use crate::shard_map::ShardMap;
 use crate::turn::Turn;
 
 /// A session ends when no request has followed its last answer for this long.
