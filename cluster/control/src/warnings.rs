@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use ringlane_base::Millis;
+use ringlane_base::{LogLimit, Millis};
 
 use crate::clock;
 
@@ -26,9 +26,7 @@ pub struct Warnings(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     lines: VecDeque<Line>,
-    /// When the current counting period began, and how many lines were logged in it.
-    counted_from: Millis,
-    logged: usize,
+    limit: LogLimit<Millis, LOGGED_MAX, AGAIN_MS>,
 }
 
 #[derive(Debug)]
@@ -61,9 +59,6 @@ impl Warnings {
 impl State {
     /// Remembers a line. Returns whether it is to be logged.
     fn take(&mut self, text: &str, now: Millis) -> bool {
-        if now.since(self.counted_from) >= AGAIN_MS {
-            (self.counted_from, self.logged) = (now, 0);
-        }
         let known = self.lines.iter().position(|line| line.text == text);
         let mut line = known.and_then(|at| self.lines.remove(at)).unwrap_or_else(|| Line {
             text: text.to_owned(),
@@ -72,9 +67,9 @@ impl State {
         });
         line.raised_at = now;
         let is_due = line.logged_at.is_none_or(|at| now.since(at) >= AGAIN_MS);
-        let logs = is_due && self.logged < LOGGED_MAX;
+        let logs = is_due && self.limit.admits(now);
         if logs {
-            (line.logged_at, self.logged) = (Some(now), self.logged + 1);
+            line.logged_at = Some(now);
         }
         // Evict the warning that was raised least recently.
         if self.lines.len() >= LINES_MAX {

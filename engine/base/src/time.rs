@@ -26,6 +26,14 @@ impl Millis {
     }
 }
 
+impl std::ops::Add<std::time::Duration> for Millis {
+    type Output = Self;
+
+    fn add(self, duration: std::time::Duration) -> Self {
+        self.plus(duration.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+}
+
 /// The clocks that something can be due by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Clock {

@@ -1,12 +1,14 @@
 //! This module describes failures for clients, and logs when they begin and end.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use ringlane_base::LogLimit;
+
 const REASON_CHARS_MAX: usize = 200;
 /// An origin that fails for only some keys must not flood the log.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Makes text from an origin fit for an error reply or the log.
 pub fn one_line(text: &str) -> String {
@@ -33,19 +35,7 @@ pub fn timed_out(timeout: Duration) -> String {
     format!("no complete answer within the timeout of {} ms", timeout.as_millis())
 }
 
-/// Allows one warning in each `WARNING_INTERVAL`.
-#[derive(Default)]
-pub struct WarningLimit(Cell<Option<Instant>>);
-
-impl WarningLimit {
-    pub fn allows(&self, now: Instant) -> bool {
-        let is_due = self.0.get().is_none_or(|last| now >= last + WARNING_INTERVAL);
-        if is_due {
-            self.0.set(Some(now));
-        }
-        is_due
-    }
-}
+pub type WarningLimit = RefCell<LogLimit<Instant, 1, WARNING_INTERVAL_MS>>;
 
 pub struct FailureLog {
     subject: String,
@@ -59,7 +49,7 @@ impl FailureLog {
     }
 
     pub fn failed(&self, reason: &str) {
-        if !self.has_warned.get() && self.limit.allows(Instant::now()) {
+        if !self.has_warned.get() && self.limit.borrow_mut().admits(Instant::now()) {
             self.has_warned.set(true);
             tracing::warn!("{} is failing: {reason}", self.subject);
         }
@@ -80,13 +70,5 @@ mod tests {
     fn a_reason_is_one_short_line() {
         assert_eq!(one_line("bad\r\n+OK"), "bad  +OK");
         assert_eq!(one_line(&"é".repeat(1000)), "é".repeat(REASON_CHARS_MAX));
-    }
-
-    #[test]
-    fn warnings_are_spaced_out() {
-        let (limit, now) = (WarningLimit::default(), Instant::now());
-        assert!(limit.allows(now));
-        assert!(!limit.allows(now + WARNING_INTERVAL / 2));
-        assert!(limit.allows(now + WARNING_INTERVAL));
     }
 }

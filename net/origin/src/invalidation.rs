@@ -81,7 +81,7 @@ impl Invalidator {
     pub fn notify(&self, payload: &str) {
         if self.backlog.borrow_mut().push(payload) {
             self.has_work.notify_one();
-        } else if self.invalid_payloads.allows(Instant::now()) {
+        } else if self.invalid_payloads.borrow_mut().admits(Instant::now()) {
             tracing::warn!(
                 "ignored the notification '{}' from origin {}: expected 'key KEY' or 'tag TAG'",
                 one_line(payload),

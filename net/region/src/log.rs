@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlane_base::LogLimit;
 use ringlane_cluster_regions::LinkState;
 use ringlane_serve::Lanes;
 use ringlane_settings::Settings;
@@ -11,7 +12,7 @@ use ringlane_settings::Settings;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A link that keeps changing gets at most this many lines in each period.
 const LINES_MAX: usize = 10;
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD_MS: u64 = 60_000;
 
 pub async fn watch(settings: Arc<Settings>, lanes: Lanes) {
     let mut logs = BTreeMap::<String, LinkLog>::new();
@@ -46,29 +47,22 @@ pub async fn watch(settings: Arc<Settings>, lanes: Lanes) {
 #[derive(Default)]
 struct LinkLog {
     last: String,
-    logged_at: Vec<Instant>,
+    state_lines: LogLimit<Instant, LINES_MAX, PERIOD_MS>,
     resets: u64,
-    resets_logged_at: Option<Instant>,
+    reset_lines: LogLimit<Instant, 1, PERIOD_MS>,
 }
 
 impl LinkLog {
     /// Whether there are new resets, and none has been logged in this period.
     fn admits_resets(&mut self, resets: u64, now: Instant) -> bool {
-        let is_due = std::mem::replace(&mut self.resets, resets) < resets
-            && self.resets_logged_at.is_none_or(|at| now - at >= PERIOD);
-        if is_due {
-            self.resets_logged_at = Some(now);
-        }
-        is_due
+        std::mem::replace(&mut self.resets, resets) < resets && self.reset_lines.admits(now)
     }
 
     /// Whether this state is to be logged now.
     fn admits(&mut self, state: &str, now: Instant) -> bool {
-        self.logged_at.retain(|at| now - *at < PERIOD);
-        let is_due = self.last != state && self.logged_at.len() < LINES_MAX;
+        let is_due = self.last != state && self.state_lines.admits(now);
         if is_due {
             state.clone_into(&mut self.last);
-            self.logged_at.push(now);
         }
         is_due
     }
@@ -77,6 +71,8 @@ impl LinkLog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const PERIOD: Duration = Duration::from_millis(PERIOD_MS);
 
     #[test]
     fn a_flapping_link_gets_few_lines_and_its_last_state_follows_later() {

@@ -2,13 +2,14 @@
 
 use std::fmt::{Arguments, Display};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use ringlane_base::LogLimit;
 use tracing::warn;
 
 /// How many lines of one kind are logged in a period.
-const LINES_MAX: u32 = 10;
-const PERIOD: Duration = Duration::from_secs(60);
+const LINES_MAX: usize = 10;
+const PERIOD_MS: u64 = 60_000;
 
 /// Logs that a client spoke TLS to a plain port.
 pub fn log_tls_at_plain_port(client: &dyn Display) {
@@ -19,17 +20,16 @@ pub fn log_tls_at_plain_port(client: &dyn Display) {
 }
 
 /// One kind of line. Each kind has its own limit, so that a flood of one does not hide the others.
-pub struct LimitedLog(Mutex<Period>);
+pub struct LimitedLog(Mutex<State>);
 
-struct Period {
-    began_at: Option<Instant>,
-    logged: u32,
+struct State {
+    limit: LogLimit<Instant, LINES_MAX, PERIOD_MS>,
     omitted: u64,
 }
 
 impl LimitedLog {
     pub const fn new() -> Self {
-        Self(Mutex::new(Period { began_at: None, logged: 0, omitted: 0 }))
+        Self(Mutex::new(State { limit: LogLimit::new(), omitted: 0 }))
     }
 
     pub fn warn(&self, line: Arguments<'_>) {
@@ -42,16 +42,12 @@ impl LimitedLog {
 
     /// If a line may be logged, returns how many were omitted before it.
     fn admit(&self, now: Instant) -> Option<u64> {
-        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if period.began_at.is_none_or(|began_at| now >= began_at + PERIOD) {
-            (period.began_at, period.logged) = (Some(now), 0);
-        }
-        if period.logged == LINES_MAX {
-            period.omitted += 1;
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !state.limit.admits(now) {
+            state.omitted += 1;
             return None;
         }
-        period.logged += 1;
-        Some(std::mem::take(&mut period.omitted))
+        Some(std::mem::take(&mut state.omitted))
     }
 }
 
@@ -62,7 +58,8 @@ mod tests {
     #[test]
     fn lines_above_the_limit_are_counted_in_the_next_one() {
         let (log, now) = (LimitedLog::new(), Instant::now());
-        assert_eq!((0..LINES_MAX + 3).filter_map(|_| log.admit(now)).count(), LINES_MAX as usize);
-        assert_eq!([log.admit(now + PERIOD), log.admit(now + PERIOD)], [Some(3), Some(0)]);
+        assert_eq!((0..LINES_MAX + 3).filter_map(|_| log.admit(now)).count(), LINES_MAX);
+        let later = now + std::time::Duration::from_millis(PERIOD_MS);
+        assert_eq!([log.admit(later), log.admit(later)], [Some(3), Some(0)]);
     }
 }

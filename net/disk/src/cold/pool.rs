@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use ringlane_base::LaneId;
+use ringlane_base::{LaneId, LogLimit};
 use ringlane_command::Durations;
 use ringlane_store::{COLD_JOBS_MAX, ColdIo, ColdJob};
 use tracing::warn;
@@ -18,7 +18,7 @@ use super::queues::{Kind, Queues, THREADS};
 
 const STACK_BYTES: usize = 256 << 10;
 /// The shortest time between two log lines about failed reads and writes.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Starts the threads, and returns the file of each lane. A thread calls `wake` when a lane has new completions.
 ///
@@ -34,7 +34,7 @@ pub fn start(
         completions: (0..lanes).map(|_| Vec::with_capacity(COLD_JOBS_MAX)).collect(),
         fetch_times: FetchTimes::default(),
         last_error: None,
-        logged_at: None,
+        log_limit: LogLimit::new(),
         is_closed: false,
     };
     let owner = Arc::new(Owner(Arc::new(Pool {
@@ -194,7 +194,7 @@ struct State {
     completions: Vec<Vec<ColdJob>>,
     fetch_times: FetchTimes,
     last_error: Option<String>,
-    logged_at: Option<Instant>,
+    log_limit: LogLimit<Instant, 1, LOG_INTERVAL_MS>,
     is_closed: bool,
 }
 
@@ -257,8 +257,7 @@ impl Pool {
         let (text, now) = (format!("A {operation} failed: {error}"), Instant::now());
         let mut state = self.lock();
         state.last_error = Some(text);
-        if state.logged_at.is_none_or(|at| now.duration_since(at) >= LOG_INTERVAL) {
-            state.logged_at = Some(now);
+        if state.log_limit.admits(now) {
             drop(state);
             warn!(
                 "Could not {operation} cold values in {}: {error}. Keys are evicted while this lasts. \
