@@ -10,12 +10,11 @@ from server import Server
 CHANGES = ["CLASS SET pages page: lease 1h holder-wait 0", "ACL SETUSER app on nopass %T~app:* +@all"]
 
 
-def test_new_options_and_rules_wait_for_the_last_node(released, tmp_path):
+def test_new_options_and_rules_wait_for_the_last_node(compatible, tmp_path):
     file = tmp_path / "ringlane.conf"
     file.write_text("class early early: lease 1s holder-wait 0\n")
     with Cluster(tmp_path) as cluster:
-        if cluster.start_all(released).get("protocol", 2) != 3:
-            pytest.skip("only a release with protocol 3 has classes and users")
+        cluster.start_all(compatible)
         first, *others = cluster.ports
         cluster.stop(first)
         cluster.servers[first] = Server(file, port=first, **cluster.settings).__enter__()

@@ -7,12 +7,10 @@ import shutil
 import subprocess
 import threading
 import time
-from urllib.request import Request, urlopen
 
 import pytest
 import redis
 
-from certificates import Authority
 from cluster import until
 from nodes import PASSWORD, Cluster, cluster_command, connect
 from persistence import rewrite
@@ -23,34 +21,6 @@ from server import BINARY, Server
 PROTOCOL = 4
 # Each client has this many writes acknowledged by every mix of old and new nodes.
 WRITES_PER_STEP = 200
-# The commands and options that need protocol 3, in an order in which they succeed.
-NEW_COMMANDS = [
-    "CL.THROTTLE KEY 1 1 1",
-    "SET KEY v VERSIONED",
-    "SET KEY v IFVERSION 0",
-    "SET KEY v EX 1000 SLIDING",
-    "SET KEY v TAGS 1 t",
-    "RESTORE KEY 0 DUMP REPLACE VERSIONED",
-    "RESTORE KEY 1000 DUMP REPLACE SLIDING 1000",
-    "RESTORE KEY 0 DUMP REPLACE TAGS 1 t",
-    "DELEX KEY IFVERSION 1",
-    "META KEY",
-    "TAG.ADD KEY u",
-    "CLASS SET c c:",
-    "INVALIDATE CLASS c",
-    "CLASS DEL c",
-    "INVALIDATE TAGS t",
-    "INVALIDATE KEYS KEY",
-    "INVALIDATE MATCH KEY",
-    "LEASE.GET KEY 1000",
-    "LEASE.SET KEY 1 v",
-    "LEASE.END KEY 1",
-    "LOCK KEY 1000",
-    "LOCK.RENEW KEY 1 1000",
-    "UNLOCK KEY 1",
-    "REGION STATUS",
-    "REGION REMOVE eu",
-]
 
 
 @pytest.fixture
@@ -92,8 +62,11 @@ def wait_for_more_writes(acknowledged):
     until(lambda: all(len(keys) >= count for keys, count in wanted))
 
 
-def new_commands(key, dump):
-    return [[{"KEY": key, "DUMP": dump}.get(word, word) for word in line.split()] for line in NEW_COMMANDS]
+def restart_each(cluster, binary):
+    for port in cluster.ports:
+        cluster.stop(port)
+        cluster.start(port, binary)
+        cluster.wait_until_replicated(port, binary)
 
 
 def node_ids(status):
@@ -109,8 +82,8 @@ def key_paths(value, path=()):
     return {path}
 
 
-def test_a_rolling_upgrade_under_load_loses_no_key(released, cluster):
-    before = cluster.start_all(released)
+def test_a_rolling_upgrade_under_load_loses_no_key(compatible, cluster):
+    before = cluster.start_all(compatible)
     with connect(cluster.ports[0]) as client:
         fill(client)
         client.expire("text", 5000)
@@ -134,76 +107,6 @@ def test_a_rolling_upgrade_under_load_loses_no_key(released, cluster):
             assert 0 < client.ttl("text") <= 5000
 
 
-def test_tls_and_users_reach_the_cluster_with_the_last_upgraded_node(released, cluster, tmp_path):
-    if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release already speaks protocol 3")
-    identity, aclfile = Authority(tmp_path).issue(), tmp_path / "users.acl"
-    aclfile.write_text(f"user default on >{PASSWORD} ~* &* +@all\nuser app on >word ~* +@all\n")
-    first, *_, last = cluster.ports
-    for port in cluster.ports:
-        cluster.stop(port)
-        users = {"aclfile": aclfile} if port == first else {}
-        cluster.start(port, tls=identity, cluster_password=PASSWORD, **users)
-        status = cluster.wait_until_replicated(port)
-        old = {f"127.0.0.1:{it}" for it in cluster.ports[cluster.ports.index(port) + 1 :]}
-        assert (status["requires-tls"], set(status["plain-nodes"])) == (not old, old)
-        if old:
-            with connect(port) as client, pytest.raises(redis.ResponseError, match=f"older version.*:{last}"):
-                client.execute_command("ACL", "SETUSER", "early")
-    with connect(
-        cluster.servers[last].tls_port, "word", username="app", **identity.redis_options()
-    ) as client:
-        named = {primary[1] for _, _, primary, *_ in client.execute_command("CLUSTER", "SLOTS")}
-    assert named == {port for server in cluster.servers.values() for port in server.tls_lane_ports}
-    assert cluster_command(first, "status", binary=released).returncode != 0
-    with connect(first) as client:
-        client.config_set("node-tls", "no")
-    until(lambda: cluster_command(first, "status", binary=released).returncode == 0)
-
-
-def test_zones_and_copies_wait_for_the_last_upgraded_node(released, cluster):
-    if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release already speaks protocol 3")
-    first, *_, last = cluster.ports
-    with connect(first) as client:
-        fill(client)
-        stored = content(client)
-    for port, zone in zip(cluster.ports, "abc", strict=True):
-        cluster.stop(port)
-        cluster.start(port, availability_zone="early", copies=2)
-        with connect(port) as client:
-            client.config_set("availability-zone", zone)
-            assert client.info("server")["availability_zone"] == zone
-            status = cluster.wait_until_replicated(port)
-            if port != last:
-                assert [(node["zone"], node["copies"]) for node in status["nodes"]] == [(None, 1024)] * 3
-                with pytest.raises(redis.ResponseError, match=f":{last}"):
-                    client.config_set("copies", 5)
-    until(lambda: sum(node["copies"] for node in cluster.status()["nodes"]) == 2 * 1024)
-    assert cluster.wait_until_replicated(first)["survives-zone-loss"]
-    with connect(first) as client:
-        assert content(client) == stored
-
-
-def test_link_compression_waits_for_the_last_upgraded_node(released, cluster):
-    if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release already speaks protocol 3")
-    first, *_, last = cluster.ports
-
-    def compresses():
-        with connect(first) as client:
-            client.mset(dict.fromkeys(range(100), "v" * 1000))
-            assert client.wait(2, 0) == 2
-            return any(lane["compression_input_bytes"] for lane in client.info("nodes").values())
-
-    for port in cluster.ports:
-        cluster.stop(port)
-        cluster.start(port, link_compression="yes")
-        cluster.wait_until_replicated(port)
-        assert port == last or not compresses()
-    until(compresses)
-
-
 def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):
     before = cluster.start_all(released)
     cluster.kill_all()
@@ -214,17 +117,13 @@ def test_the_directories_of_a_stopped_cluster_are_opened(released, cluster):
             assert client.incr("restarts") == cluster.ports.index(port) + 1
 
 
-def test_a_cluster_with_appendonly_keeps_its_data_on_disk_after_an_upgrade(released, cluster):
+def test_a_cluster_with_appendonly_keeps_its_data_on_disk_after_an_upgrade(compatible, cluster):
     cluster.settings["appendonly"] = "yes"
-    cluster.start_all(released)
+    cluster.start_all(compatible)
     with connect(cluster.ports[0]) as client:
         fill(client)
         stored = content(client)
-    for port in cluster.ports:
-        cluster.stop(port)
-        cluster.start(port)
-        cluster.wait_until_replicated(port)
-    until(lambda: cluster.status()["protocol"] >= 3)
+    restart_each(cluster, BINARY)
     for port in cluster.ports:
         with connect(port) as client:
             rewrite(client)
@@ -234,63 +133,53 @@ def test_a_cluster_with_appendonly_keeps_its_data_on_disk_after_an_upgrade(relea
         assert content(client) == stored
 
 
-def test_the_protocol_is_raised_after_the_last_node_and_old_nodes_are_refused_then(released, cluster):
-    if cluster.start_all(released).get("protocol", 2) > 2:
-        pytest.skip("this release already speaks protocol 3")
-    *early, last = cluster.ports
-    for port in early:
-        cluster.stop(port)
-        cluster.start(port)
-        cluster.wait_until_replicated(port)
-    with connect(early[0]) as client:
-        with pytest.raises(redis.ResponseError, match=f"127.0.0.1:{last}"):
-            client.config_set("failure-timeout", 5000)
-        assert f"127.0.0.1:{last}" in cluster_command(early[0], "layout", "single").stderr
-        client.set("old", "v")
-        dump = client.dump("old")
-        for key in range(20):
-            for words in new_commands(key, dump):
-                if words[0] == "DELEX":
-                    words[1] = "old"
-                # An old primary refuses the options that it does not know.
-                with pytest.raises(redis.ResponseError, match=r"nodes all run this|syntax|Invalid condition"):
-                    client.execute_command(*words)
-        assert client.keys() == [b"old"]
-        for key in range(20):
-            http = cluster.servers[early[0]].url
-            headers = {"Authorization": f"Bearer {PASSWORD}"}
-            urlopen(Request(f"{http}/cache/{key}", b"v", headers, method="PUT")).close()
-            with urlopen(Request(f"{http}/api/v1/cache/{key}", headers=headers)) as response:
-                assert b'"value":"v"' in response.read()
-        cluster.stop(last)
-        cluster.start(last)
-        until(lambda: cluster.status()["protocol"] == PROTOCOL)
-        until(lambda: f"the cluster now uses protocol {PROTOCOL}" in cluster.servers[early[0]].logged())
-        assert client.config_set("failure-timeout", 5000)
-        assert client.execute_command("CL.THROTTLE", "k", 1, 1, 1)[0] == 0
-        for port in cluster.ports:
+def test_nodes_of_protocol_2_are_refused_and_pass_through_a_later_release(released, intermediate, cluster):
+    cluster.start_all(released)
+    first, second, _ = cluster.ports
+    with connect(first) as client:
+        fill(client)
+        stored = content(client)
+    assert "189f4fad" in cluster_command(first, "status").stderr
+    cluster.stop(first)
+    cluster.start(first)
+    until(lambda: "upgrade all nodes to the release 189f4fad first" in cluster.servers[first].logged())
+    until(lambda: "update the older one" in cluster.logs())
+    for binary in intermediate, BINARY:
+        restart_each(cluster, binary)
+    until(lambda: cluster.status()["protocol"] == PROTOCOL)
+    with connect(second) as client:
+        assert content(client) == stored
+
+
+def test_a_cluster_that_a_dead_node_keeps_at_protocol_2_is_upgraded(released, intermediate, tmp_path):
+    with Cluster(tmp_path, count=4, lanes=2) as cluster:
+        cluster.start_all(released)
+        cluster.stop(cluster.ports.pop())
+        cluster.wait_until_replicated(cluster.ports[0], released)
+        restart_each(cluster, intermediate)
+        status = cluster.status()
+        assert status["protocol"] == 2
+        with connect(cluster.ports[0]) as client:
+            fill(client)
+            stored = content(client)
+        # The Raft leader comes last, because one of this build raises the protocol at once.
+        for port in sorted(
+            cluster.ports, key=lambda it: node_ids(status)[f"127.0.0.1:{it}"] == status["leader"]
+        ):
+            cluster.stop(port)
+            cluster.start(port)
             cluster.wait_until_replicated(port)
-        for words in new_commands("new", dump):
-            client.execute_command(*words)
-        assert client.execute_command("TAG.ADD", "old", "t") == 1
-        client.execute_command("INVALIDATE", "TAGS", "t")
-        assert client.get("old") is None
-
-    cluster.stop(last)
-    shutil.rmtree(cluster.settings["dir"] / f"cluster-{last}")
-    cluster.start(last, released)
-    until(lambda: "runs an older version of Ringlane" in cluster.logs())
-    until(lambda: "update the older one" in cluster.servers[last].logged())
-    assert cluster.status()["protocol"] == PROTOCOL
+            for other in cluster.ports * 2:
+                with connect(other) as client:
+                    assert content(client) == stored
+        until(lambda: cluster.status()["protocol"] == 3)
 
 
-def test_the_role_ports_are_named_once_the_last_node_is_upgraded(released, cluster):
-    if "--layout" not in subprocess.run([released, "--help"], capture_output=True, text=True).stdout:
-        pytest.skip("this release lacks the layout single")
+def test_the_role_ports_are_named_once_the_last_node_is_upgraded(compatible, cluster):
     cluster.settings["layout"] = "single"
     for port in cluster.ports:
-        cluster.start(port, released, sentinel_port=port + 9)
-    before = cluster.wait_until_replicated(cluster.ports[0], released)
+        cluster.start(port, compatible, sentinel_port=port + 9)
+    before = cluster.wait_until_replicated(cluster.ports[0], compatible)
     sentinel = redis.Sentinel([("127.0.0.1", port + 9) for port in cluster.ports])
     *early, last = cluster.ports
 
@@ -322,13 +211,13 @@ def test_the_role_ports_are_named_once_the_last_node_is_upgraded(released, clust
     # The released version neither opens the upgraded directory nor joins without it.
     cluster.stop(last)
     directory = cluster.settings["dir"] / f"cluster-{last}"
-    command = Server(binary=released, port=last, **cluster.settings).command
+    command = Server(binary=compatible, port=last, **cluster.settings).command
     refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert refused.returncode != 0 and "version" in refused.stderr, refused.stderr
     cluster.start(last)
     cluster.wait_until_replicated(last)
     cluster.stop(last)
     shutil.rmtree(directory)
-    cluster.start(last, released)
+    cluster.start(last, compatible)
     until(lambda: "runs an older version of Ringlane" in cluster.logs())
     until(lambda: "upgrade the older one" in cluster.servers[last].logged())

@@ -10,10 +10,9 @@ from nodes import Cluster, connect
 LANES = 5
 
 
-def test_links_become_shared_under_load_without_an_error(released, tmp_path):
+def test_links_become_shared_under_load_without_an_error(compatible, tmp_path):
     with Cluster(tmp_path, lanes=LANES) as cluster:
-        if cluster.start_all(released).get("protocol", 2) != 3:
-            pytest.skip("only a release with protocol 3 opens its request links on demand")
+        cluster.start_all(compatible)
         first, second, last = cluster.ports
         for port in first, second:
             cluster.stop(port)

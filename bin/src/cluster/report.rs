@@ -90,9 +90,9 @@ fn notes(status: &Status) -> Vec<String> {
         .collect()
 }
 
-/// Returns the name of the layout, once the cluster has one. Nodes of protocol 2 have only `spread` and do not name it.
+/// Returns the name of the layout, once the cluster has one.
 pub fn layout(status: &Status) -> Option<&str> {
-    status.layout.as_deref().or((status.shards.led > 0).then_some(Layout::Spread.name()))
+    status.layout.as_deref()
 }
 
 fn is_single(status: &Status) -> bool {

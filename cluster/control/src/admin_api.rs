@@ -94,7 +94,7 @@ pub struct Status {
     /// What is wrong, a sentence each.
     #[serde(rename = "troubles")]
     pub warnings: Vec<String>,
-    /// The result of `judge`. A node of protocol 2 sends neither this field nor the following ones.
+    /// The result of `judge`.
     pub health: Option<Health>,
     /// None if no node has a limit, or the Raft leader did not answer.
     pub capacity: Option<CapacityStatus>,

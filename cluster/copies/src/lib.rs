@@ -197,10 +197,8 @@ impl Replicas {
         self.lane.step(LaneInput::Table(table), now, &mut self.out);
         self.act(store, now, outputs);
         self.listen(store);
-        if table.speaks(3) {
-            self.memory.read_rows(&self.lane);
-            self.find_primaries();
-        }
+        self.memory.read_rows(&self.lane);
+        self.find_primaries();
     }
 
     /// Drops the replicas of the previous layout, if the table has another. The store keeps the data that they hand on.
@@ -375,7 +373,7 @@ impl Replicas {
     }
 
     /// Gives the pacer the demands of replicas, and sends this node's demand and this lane's supplies where they are
-    /// due. Only under protocol 3.
+    /// due.
     pub fn exchange_demands(
         &mut self,
         pacer: &mut Pacer,

@@ -435,7 +435,7 @@ impl Placing<'_> {
     fn keep_wanted(&self, grants: &Grants) -> Option<Step> {
         let mut wanted = self.wanted.iter().filter_map(|(node, _)| self.assignment_of(*node));
         let leaving = wanted.find(|it| it.leaves && grants.has_lease(it.member.node))?;
-        self.table.speaks(3).then_some(Step::Stay(leaving.member))
+        Some(Step::Stay(leaving.member))
     }
 
     fn member(&self, (node, lane): Place) -> Option<Member> {

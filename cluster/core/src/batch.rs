@@ -39,9 +39,8 @@ pub enum ReplicationMessage<P> {
         shard: Shard,
         message: Message<P>,
     },
-    /// Only under protocol 3.
     Memory(MemoryNote),
-    /// A replica asks for the primary's last groups. The answer repeats the number. Only under protocol 3.
+    /// A replica asks for the primary's last groups. The answer repeats the number.
     AskLast(u64),
     Last {
         moment: u64,
@@ -86,7 +85,7 @@ choices! {
 }
 
 choices! {
-    /// The messages of the steady state, only under protocol 3. They share their tags with `ReplicationMessage`.
+    /// The messages of the steady state. They share their tags with `ReplicationMessage`.
     SteadyMessage<'a> {
         6 Append { append: Append<'a> }
         7 Ack { ack: Ack }

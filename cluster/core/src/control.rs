@@ -37,6 +37,7 @@ const CHANGE_AGAIN_MS: u64 = 200;
 #[derive(Clone, Debug)]
 pub enum ControlMessage {
     Question(Question),
+    /// A lease of the default length. Only the release 189f4fad sends it, while its table has no settings.
     Answer(Answer),
     /// Announces a node and its facts.
     Here(NodeFacts),
@@ -49,7 +50,7 @@ pub enum ControlMessage {
         epoch: Epoch,
         last: GroupId,
     },
-    /// An answer that names the length of the lease. It and the following ones are of protocol 3.
+    /// An answer that names the length of the lease.
     Lease(Answer, FailureTimeout),
     /// An operator wants this for the whole cluster.
     Set(Setting),
@@ -552,7 +553,7 @@ impl Control {
         ports: Option<FailoverPorts>,
     ) -> Option<Entry> {
         let known = self.table.node(node);
-        // A restarted node speaks protocol 2 until it has replayed the log, and keeps the rest of its address meanwhile.
+        // A restarted node has no settings until it has replayed the log, and keeps the rest of its address meanwhile.
         let rest = rest.or(known.map(|it| (it.address.tls_part(), it.address.zone.clone())));
         let (tls, zone) = rest.filter(|_| self.table.speaks(3)).unwrap_or_default();
         facts.address.set_tls_part(tls);
@@ -612,13 +613,11 @@ impl Control {
         for (to, answer) in answers {
             if to == self.me {
                 self.lease_holder.granted(answer, length, now);
-            } else if self.table.speaks(3) {
+            } else {
                 out.push(ControlOutput::Send {
                     to,
                     message: ControlMessage::Lease(answer, length),
                 });
-            } else {
-                out.push(ControlOutput::Send { to, message: ControlMessage::Answer(answer) });
             }
         }
         if let Some(round) = next {

@@ -27,8 +27,6 @@ pub struct Published {
     /// This node's identity. If its start number changes, the lanes discard all keys.
     pub me: Identity,
     pub table: Topology,
-    /// The addresses of the nodes that keep the cluster at protocol 2.
-    pub old_nodes: Vec<String>,
     /// Names the cluster and the generation in which this node's data originates. A journal with another id must be
     /// discarded. It is empty until the node has joined a cluster, and does not change when this node takes over.
     pub cluster_id: Vec<u8>,
@@ -90,7 +88,7 @@ pub enum Report {
     Ask(RowChange),
     /// The shard has no primary, and this is the last group of a member's replica.
     Told { shard: Shard, member: Member, epoch: Epoch, last: GroupId },
-    /// What a lane can contribute to the recovery of shards. Only under protocol 3.
+    /// What a lane can contribute to the recovery of shards.
     Inventory { member: Member, inventory: Box<Inventory> },
     /// A lane needs a connection to a remote one. Only the smaller member of the two connects, so the greater one sends
     /// it an invitation.

@@ -4,8 +4,11 @@
 use crate::row::Refusal;
 use crate::wire::{Malformed, Reader, Wire, choices};
 
-/// The protocol of the first release. Every version speaks it.
-pub const PROTOCOL_OLDEST: u16 = 2;
+/// The protocol that a table has before its first `Upgrade` entry. Every Raft log begins with such entries, and those of the
+/// first release have no others, but nodes that speak only this protocol are refused.
+pub const PROTOCOL_WITHOUT_SETTINGS: u16 = 2;
+/// The oldest protocol that a peer may have as its newest.
+pub const PROTOCOL_OLDEST: u16 = 3;
 pub const PROTOCOL_NEWEST: u16 = 4;
 
 /// The default of `forget-after`.
@@ -17,7 +20,6 @@ pub struct FailureTimeout(u32);
 
 impl FailureTimeout {
     pub const MIN: Self = Self(1000);
-    /// Also the only value of protocol 2.
     pub const DEFAULT: Self = Self(2500);
     pub const MAX: Self = Self(60_000);
 
@@ -69,7 +71,6 @@ pub struct Copies(u8);
 
 impl Copies {
     pub const ONE: Self = Self(1);
-    /// Also the only value of protocol 2.
     pub const DEFAULT: Self = Self(3);
     pub const ALL: [Self; 4] = [Self::ONE, Self(2), Self::DEFAULT, Self(5)];
 
@@ -157,7 +158,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Applies an entry to the settings of a cluster, which has none under protocol 2.
+    /// Applies an entry to the settings of a cluster, which has none before its first `Upgrade`.
     pub fn apply(settings: &mut Option<Self>, change: SettingsChange) -> Result<(), Refusal> {
         let Some(settings) = settings else {
             let SettingsChange::Upgrade { protocol, hash_seed } = change else {

@@ -14,7 +14,9 @@ use crate::layout::{self, Layout, LayoutChange, LayoutState, LayoutStep, STREAM_
 use crate::losses::{Loss, Losses};
 use crate::row::{Refusal, Row, RowContext, Step};
 use crate::rules::{Rule, holds};
-use crate::settings::{Copies, FailureTimeout, PROTOCOL_OLDEST, Setting, Settings, SettingsChange};
+use crate::settings::{
+    Copies, FailureTimeout, PROTOCOL_WITHOUT_SETTINGS, Setting, Settings, SettingsChange,
+};
 use crate::users::{ClusterUsers, UsersChange};
 use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list, write_short_length};
 use crate::zones;
@@ -22,8 +24,7 @@ use crate::zones;
 /// The maximum number of nodes, including removed ones that a row still names.
 pub const NODES_MAX: usize = 1000;
 
-/// The format version that entries and tables begin with. Those with settings have the second one, which nodes of
-/// protocol 2 cannot read.
+/// The format version that entries and tables begin with. Those with settings have the second one.
 pub const FORMAT_VERSION: u8 = 1;
 const FORMAT_VERSION_WITH_SETTINGS: u8 = 2;
 /// The format version of entries about the layout, and of tables to which one has been applied.
@@ -90,7 +91,7 @@ pub enum Entry {
 pub struct Topology {
     nodes: BTreeMap<NodeId, NodeFacts>,
     rows: Vec<Row>,
-    /// None while the cluster speaks protocol 2.
+    /// None until the first `Upgrade` entry.
     settings: Option<Settings>,
     layout: LayoutState,
     /// The last change of the classes that was applied.
@@ -160,7 +161,7 @@ impl Topology {
         layout::have_same_nodes(&self.rows, &|member| lanes_of(&self.nodes, member))
     }
 
-    /// None while the cluster speaks protocol 2.
+    /// None until the first `Upgrade` entry.
     pub fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref()
     }
@@ -168,7 +169,7 @@ impl Topology {
     /// The newest protocol that every node understands. Nodes send and store only what it has.
     #[inline]
     pub fn protocol(&self) -> u16 {
-        self.settings().map_or(PROTOCOL_OLDEST, |settings| settings.protocol)
+        self.settings().map_or(PROTOCOL_WITHOUT_SETTINGS, |settings| settings.protocol)
     }
 
     /// Whether the cluster has reached this protocol.

@@ -299,9 +299,9 @@ impl Node {
     /// The end of the lane's turn.
     fn turn(&mut self, now: Millis, outputs: &mut Vec<NodeOutput>) {
         let mut memory = self.memory.take();
-        self.with_replicas(now, outputs, |replicas, table, store, outputs| {
+        self.with_replicas(now, outputs, |replicas, _, store, outputs| {
             loop {
-                match memory.as_mut().filter(|_| table.speaks(3)) {
+                match &mut memory {
                     Some(memory) => memory.turn(replicas, store, now, outputs),
                     None => replicas.turn(store, now, outputs),
                 }

@@ -185,7 +185,7 @@ bitflags! {
         const SELECTS_PROTOCOL = 1 << 25;
         /// Runs on the store for one key, and does not wait, as most commands. Follows from the rest of the row.
         const PLAIN = 1 << 26;
-        /// Nodes of protocol 2 do not know it, so a cluster refuses it until all nodes are upgraded.
+        /// A cluster node refuses it until its table has the protocol that the command needs.
         const NEEDS_UPGRADE = 1 << 27;
         /// A read that no replica answers, because it concerns how the key is used, which only the primary knows.
         const PRIMARY_ONLY = 1 << 30;

@@ -53,7 +53,6 @@ export function sentence ({ cluster, leader, nodes, shards, troubles, health, al
   // Only the Raft leader knows which nodes run, so without one the counts would be guesses.
   const parts = leader ? counts : ['this node reaches no Raft leader']
   const there = nodes.filter(node => state(node) !== 'removed')
-  // A Raft leader of protocol 2 reports no health.
   const verdict = health ? `${health}: ` : ''
   const firing = alerts.filter(({ degrades }) => degrades).map(({ name }) => ` The alert ${name} is firing.`)
   return `${verdict}${there.length} nodes, ${count(total)} shards: ${parts.join(', ') || 'all are fully replicated'}.${firing.join('')}`

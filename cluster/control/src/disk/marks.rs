@@ -1,5 +1,4 @@
-//! Keeps the facts that a node needs before it reads its Raft log. Each is an empty file in its directory, which nodes of
-//! protocol 2 ignore.
+//! Keeps the facts that a node needs before it reads its Raft log. Each is an empty file in its directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -44,13 +44,12 @@ impl Node {
     /// The addresses of the nodes that do not offer TLS, so that all their links are plain.
     pub fn plain_nodes(&self) -> Vec<String> {
         let (table, plain) = (self.control.table(), self.links.plain());
-        let old = self.old_nodes(3);
         let is_plain = |(node, facts): &(NodeId, &NodeFacts)| match facts.address.node_tls {
             _ if table.requires_tls() || facts.standing == Standing::Removed => false,
             Some(offers) => !offers,
-            // Under protocol 2, the table does not record the offers.
+            // The node has not announced its offer yet.
             None if *node == self.me() => !self.options.live.tls().offers(),
-            None => plain.contains(node) || old.contains(&main_port(facts)),
+            None => plain.contains(node),
         };
         table.nodes().filter(is_plain).map(|(_, facts)| main_port(facts)).collect()
     }

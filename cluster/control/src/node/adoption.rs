@@ -17,9 +17,6 @@ use super::Node;
 use crate::clock;
 use crate::disk::{DiskError, Mark, Marks};
 
-const AWAITS_UPGRADE: &str =
-    "the cluster cannot adopt keys while --join names nodes of an older version: upgrade them";
-
 pub struct Adoption {
     keys: Arc<dyn StandaloneKeys>,
     stage: Stage,
@@ -180,9 +177,6 @@ impl Node {
 
     /// Lets clients and other nodes in, once a restart would no longer need the standalone server's files.
     fn open_cluster(&mut self) -> Result<(), String> {
-        if !self.old_nodes(3).is_empty() {
-            return Err(AWAITS_UPGRADE.to_owned());
-        }
         let are_primaries =
             self.control.table().has_begun() && self.lanes.adopted() >= Some(self.version);
         let Some(adoption) = self.adoption.as_mut().filter(|_| are_primaries) else {

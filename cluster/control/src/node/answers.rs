@@ -98,11 +98,6 @@ impl Node {
                 }
                 return Ok(());
             }
-            // A Raft leader of protocol 2 would not understand the request, so this node refuses it.
-            Question::Layout { layout } if !self.old_nodes(3).is_empty() => {
-                self.change_layout(&layout, answer);
-                return Ok(());
-            }
             question if !is_leader && !passed_on => {
                 self.pass_on(question, answer);
                 return Ok(());
@@ -199,19 +194,14 @@ impl Node {
         };
         let Some(leader) = leader else { return send_reply(answer, &mine) };
         let (links, asked) = (self.links.clone(), Asked { question, passed_on: true });
-        let (me, layout) = (self.record.identity, self.layout_name());
-        let plain_nodes = self.plain_nodes();
+        let me = self.record.identity;
         tokio::spawn(async move {
             let request = Request::Admin(write(&asked));
             let reply = timeout(longest, links.ask(leader.node, &request)).await;
             if let Ok(Some(Answer::Admin(reply))) = reply {
                 let known = |status: Status| {
                     let is_settled = status.is_settled && counts_with(me, &status.nodes);
-                    // A Raft leader of protocol 2 names neither a layout nor plain links.
-                    let layout = status.layout.or(layout);
-                    let plain_nodes =
-                        if status.health.is_some() { status.plain_nodes } else { plain_nodes };
-                    Status { is_settled, layout, plain_nodes, ..status }
+                    Status { is_settled, ..status }
                 };
                 send_reply(answer, &read_reply(&reply).map(known));
             } else {

@@ -29,9 +29,9 @@ pub struct Compared {
 
 impl Node {
     /// Offers the configured classes and users to a cluster that has never had any, and announces TLS and the zone.
-    /// A cluster with an older node cannot record any of this, and must not wait for it.
+    /// The cluster must not wait for what an older node could not read.
     pub fn offer_configuration(&mut self) {
-        let (live, is_wanted) = (&self.options.live, self.old_nodes(3).is_empty());
+        let live = &self.options.live;
         let classes = self.adopted_classes().or_else(|| live.configured_classes());
         let [offers_classes, offers_users] =
             live.configured_protocols().map(|protocol| self.old_nodes(protocol).is_empty());
@@ -39,7 +39,7 @@ impl Node {
         self.control.offer_users(live.configured_users().filter(|_| offers_users));
         self.control.offer_tls(live.tls().offers());
         self.control.set_zone(live.zone());
-        self.control.await_tls_ports(is_wanted && self.options.address.tls_port != 0);
+        self.control.await_tls_ports(self.options.address.tls_port != 0);
     }
 
     /// Forwards a lane's change to the Raft leader.

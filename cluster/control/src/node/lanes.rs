@@ -8,7 +8,7 @@ use ringlane_cluster_core::control::{ControlInput, ControlMessage};
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 use ringlane_cluster_core::lease::LogIndex;
-use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, SettingsChange};
+use ringlane_cluster_core::settings::{PROTOCOL_NEWEST, PROTOCOL_OLDEST, SettingsChange};
 use ringlane_cluster_core::wire::bytes_of;
 use ringlane_cluster_core::{Entry, Member};
 
@@ -29,9 +29,8 @@ impl Node {
             self.version = version;
             self.learn_access();
             let (me, table) = (self.record.identity, self.control.table().clone());
-            let old_nodes = self.old_nodes(3);
             let cluster_id = self.data_generation.as_ref().map(bytes_of).unwrap_or_default();
-            self.lanes.publish(Arc::new(Published { version, me, table, old_nodes, cluster_id }));
+            self.lanes.publish(Arc::new(Published { version, me, table, cluster_id }));
         }
     }
 
@@ -119,7 +118,8 @@ impl Node {
     /// The nodes that keep the cluster below this protocol, by their addresses where those are known.
     pub fn old_nodes(&self, protocol: u16) -> Vec<String> {
         let table = self.control.table();
-        if table.speaks(protocol) {
+        // A node without the oldest protocol is refused, so nothing waits for its offer.
+        if protocol <= PROTOCOL_OLDEST || table.speaks(protocol) {
             return Vec::new();
         }
         let old = self.shared.caller.offers().old_nodes(protocol, table, self.me(), clock::now());

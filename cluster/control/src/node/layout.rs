@@ -53,11 +53,7 @@ impl Node {
 
     fn obstacle_to(&self, layout: Layout) -> Option<String> {
         let status = self.status();
-        let old_nodes = self.old_nodes(3);
-        if !old_nodes.is_empty() {
-            let nodes = old_nodes.join(", ");
-            Some(format!("these nodes must first be upgraded or removed: {nodes}"))
-        } else if self.control.changes_layout() || self.layout_request.is_some() {
+        if self.control.changes_layout() || self.layout_request.is_some() {
             Some("another change of the layout is in progress".to_owned())
         } else if status.judge() != Health::Ok || !status.is_whole() {
             Some(NOT_SETTLED.to_owned())

@@ -30,7 +30,7 @@ impl Node {
         let now = clock::now();
         // This is called in steps, and a step that is slightly early must not put the report off until the next.
         let waited_ms = now.since(self.scaling.reported_at) + super::lanes::REPORT_MS / 2;
-        if waited_ms < REPORT_MS || !self.control.table().speaks(3) {
+        if waited_ms < REPORT_MS {
             return;
         }
         self.scaling.reported_at = now;

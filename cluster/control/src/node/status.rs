@@ -30,9 +30,6 @@ const NOT_CAUGHT_UP: &str = "this node has no keys and has not caught up with a 
                              list of nodes may be empty or outdated: start the other voters. If they are lost, run \
                              `ringlane cluster takeover` at one node, preferably one that has not restarted";
 
-const AWAITS_UPGRADE: &str = "the cluster cannot begin with the layout single while it has nodes of an older version: \
-                              upgrade them";
-
 const IS_FULL: &str = "has no memory for more replicas and can evict nothing: raise maxmemory, delete keys, or add a node";
 
 const REFUSES_WRITES: &str = "is nearly full and can evict nothing, so writes to its shards fail with OOM, or soon will: raise \
@@ -84,7 +81,7 @@ impl Node {
         let refusing = usages.filter(|_| served == total).into_iter().flat_map(Usages::running_out);
         warnings.extend(refusing.map(|node| format!("{} {REFUSES_WRITES}", address(node))));
         let old_nodes = self.old_nodes(PROTOCOL_NEWEST);
-        warnings.extend(self.startup_warning(&self.old_nodes(3)).map(str::to_owned));
+        warnings.extend(self.startup_warning().map(str::to_owned));
         let mut status = Status {
             answered_by: name(self.me()),
             cluster: self.record.cluster.map(|cluster| format!("{:016x}", cluster.cluster)),
@@ -131,16 +128,14 @@ impl Node {
         self.control.is_settled() && is_current && (is_up_to_date || !old_nodes.is_empty())
     }
 
-    /// Why this node or its new cluster has not begun to serve.
-    fn startup_warning(&self, old_nodes: &[String]) -> Option<&'static str> {
-        if self.generation.is_some() && self.raft_leader().is_none() && !self.has_caught_up() {
-            return Some(NOT_CAUGHT_UP);
-        }
-        (self.control.changes_layout() && !old_nodes.is_empty()).then_some(AWAITS_UPGRADE)
+    /// Why this node has not begun to serve.
+    fn startup_warning(&self) -> Option<&'static str> {
+        (self.generation.is_some() && self.raft_leader().is_none() && !self.has_caught_up())
+            .then_some(NOT_CAUGHT_UP)
     }
 
     /// The name of the cluster's layout, once that is decided.
-    pub fn layout_name(&self) -> Option<String> {
+    fn layout_name(&self) -> Option<String> {
         let table = self.control.table();
         table.has_begun().then(|| table.layout().current().name().to_owned())
     }
@@ -191,13 +186,10 @@ impl Node {
         let mut answers = JoinSet::new();
         for node in others {
             let links = self.links.clone();
-            // A node of protocol 2 can only be asked whether it runs.
-            let request = if table.speaks(3) { Request::Stays } else { Request::HearsLeader };
             let start = table.node(node).map(|facts| facts.start);
             answers.spawn(async move {
-                let answer = timeout(ANSWER_MAX, links.ask(node, &request)).await;
-                let stays =
-                    matches!(answer, Ok(Some(Answer::Stays(true) | Answer::HearsLeader(_))));
+                let answer = timeout(ANSWER_MAX, links.ask(node, &Request::Stays)).await;
+                let stays = matches!(answer, Ok(Some(Answer::Stays(true))));
                 (stays && links.start_of(node) == start).then_some(node)
             });
         }

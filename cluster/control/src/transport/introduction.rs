@@ -26,7 +26,7 @@ pub enum Purpose {
     Speak { to: NodeId },
     /// To connect a lane of the calling node to a lane of the called one.
     Lane { from: LaneId, to: Member, carries: Carries },
-    /// To relay a client to the primary of the layout `single`. It exists from protocol 3 on.
+    /// To relay a client to the primary of the layout `single`.
     Relay { to: Member },
 }
 

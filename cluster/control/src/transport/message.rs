@@ -76,8 +76,11 @@ impl Request {
             | Self::HearsLeader
             | Self::FindLeader
             | Self::Known { .. }
-            | Self::Admin(_) => PROTOCOL_OLDEST,
-            Self::StartFacts | Self::Stays | Self::Invite { .. } | Self::Load { .. } => 3,
+            | Self::Admin(_)
+            | Self::StartFacts
+            | Self::Stays
+            | Self::Invite { .. }
+            | Self::Load { .. } => PROTOCOL_OLDEST,
             Self::Common { .. } => 4,
         }
     }

@@ -81,6 +81,11 @@ impl fmt::Display for TransportError {
             Self::NoNode => {
                 f.write_str("the peer is not a Ringlane node: check its address and port")
             }
+            Self::OtherVersion(_, newest) if *newest < PROTOCOL_OLDEST => write!(
+                f,
+                "the peer runs an older version of Ringlane, whose protocol {newest} this version no longer supports: \
+                 upgrade all nodes to the release 189f4fad first, or stop them all and start them with this version"
+            ),
             Self::OtherVersion(oldest, newest) => write!(
                 f,
                 "the peer supports protocols {oldest} to {newest}, and this node supports \

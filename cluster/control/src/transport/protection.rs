@@ -1,5 +1,5 @@
 //! Decides from the two hellos how a connection is protected. The proofs cover both hellos, so nobody in between can
-//! change the outcome. Nodes of protocol 2 set no bit and ignore all of them.
+//! change the outcome.
 
 use ringlane_cluster_core::wire::fields;
 

@@ -142,7 +142,7 @@ impl Replicas {
         take(&mut self.rounds.has_published)
     }
 
-    /// Notes which primaries this lane's replicas have. Only under protocol 3.
+    /// Notes which primaries this lane's replicas have.
     pub(crate) fn find_primaries(&mut self) {
         let before = take(&mut self.rounds.asked);
         let primaries = self.lane.replicas().filter_map(|(_, replica)| replica.row().primary);

@@ -35,13 +35,6 @@ fn shards() -> impl Iterator<Item = Shard> {
 impl Cluster {
     /// Each node has a file of the given size and a copy of every shard. The first two are the primaries.
     fn new(files: [Option<usize>; 3], policy: Policy) -> Self {
-        let mut cluster = Self::at_protocol_2(files, policy);
-        cluster.world.upgrade();
-        cluster.replicate();
-        cluster
-    }
-
-    fn at_protocol_2(files: [Option<usize>; 3], policy: Policy) -> Self {
         let mut world = World::new(3);
         for (node, file) in world.nodes.iter_mut().zip(files) {
             let cold =
@@ -51,7 +44,10 @@ impl Cluster {
         for (at, shard) in shards().enumerate() {
             world.change(shard, Step::Begin(world.member(at % 2)));
         }
-        Self { world, written: 0, refused: 0 }
+        world.upgrade();
+        let mut cluster = Self { world, written: 0, refused: 0 };
+        cluster.replicate();
+        cluster
     }
 
     /// Waits until every node has every shard.
@@ -263,15 +259,6 @@ fn a_replica_that_loses_values_takes_new_copies_and_then_stops_using_its_disk() 
     let before = cluster.world.nodes[2].lane.store.cold_usage().keys;
     (0..700).for_each(|_| cluster.world.turns(100));
     assert!(cluster.world.nodes[2].lane.store.cold_usage().keys > before);
-}
-
-#[test]
-fn nothing_is_spilled_before_the_upgrade() {
-    let mut cluster = Cluster::at_protocol_2([AMPLE; 3], Policy::Adaptive);
-    cluster.world.nodes.iter_mut().for_each(|node| node.lane.store.set_legacy(true));
-    cluster.replicate();
-    cluster.write(KEYS);
-    assert!(cluster.world.nodes.iter().all(|node| !node.lane.store.has_cold_values()));
 }
 
 #[test]

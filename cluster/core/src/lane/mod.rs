@@ -121,7 +121,7 @@ pub struct Lane<P> {
     me: Member,
     replicas: ShardMap<Replica<P>>,
     backlog: Backlog,
-    /// The cluster uses protocol 3, which has appends.
+    /// The table has settings. Before that no journal counts, and lanes of the release 189f4fad take no appends.
     may_append: bool,
     /// The primaries that have sent appends or taken acknowledgements. They get a turn every `TURN_MS_MAX`.
     appended: ShardSet,
@@ -367,7 +367,7 @@ impl<P: Payload> Lane<P> {
         true
     }
 
-    /// See `Replica::take_append`. A lane that has not read the upgrade yet must answer in protocol 2, and so takes none.
+    /// See `Replica::take_append`. A lane takes none before its table has settings.
     #[inline]
     pub fn take_append(&mut self, append: &Append<'_>) -> bool {
         self.has_news = true;

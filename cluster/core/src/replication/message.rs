@@ -38,7 +38,7 @@ pub enum Body<P> {
     Slice(Box<Slice<P>>),
     /// From a replica: its progress.
     Have(Have),
-    /// From a replica with a journal, instead of `Have`. Only under protocol 3.
+    /// From a replica with a journal, instead of `Have`.
     HaveOnDisk(Have, Disk),
 }
 

@@ -24,11 +24,6 @@ pub fn no_such_class(name: &[u8]) -> CommandError {
     CommandError::Text(format!("ERR no such class '{}'", printable(name, SHOWN_BYTES_MAX)))
 }
 
-/// Refuses metadata that some replicas could not store.
-pub fn check_upgraded(store: &Store) -> Result<(), CommandError> {
-    if store.is_legacy() { Err(NOT_UPGRADED) } else { Ok(()) }
-}
-
 /// Reads a version or a token. `kind` says which.
 pub fn stamp(kind: &str, text: &[u8]) -> Result<Stamp, CommandError> {
     Stamp::parse(text).ok_or_else(|| {
@@ -117,7 +112,6 @@ pub fn check_annotations(
     new: Annotations<'_>,
     keeps_tags: bool,
 ) -> Result<(), CommandError> {
-    check_upgraded(store)?;
     if keeps_tags && !new.tags.is_empty() {
         let metadata = store.metadata(key);
         let all = || metadata.iter().flat_map(Metadata::tags).chain(new.tags.iter().copied());

@@ -4,7 +4,7 @@ use ringlane_base::wire::read_whole;
 use ringlane_store::Classes;
 use ringlane_store::regions::Round;
 
-use super::arguments::{check_tags, check_upgraded, no_such_class};
+use super::arguments::{check_tags, no_such_class};
 use super::refused::RefusedJob;
 use crate::parse::{self, is};
 use crate::{Args, CommandError, Context};
@@ -77,7 +77,6 @@ pub fn check_key_count(args: Args<'_>) -> Result<(), CommandError> {
 /// `INVALIDATE KEYS key [key ...]`
 pub fn keys(context: &mut Context<'_>) -> Result<(), CommandError> {
     check_key_count(context.args)?;
-    check_upgraded(context.store)?;
     let mut removed = 0;
     for index in 2..context.args.len() {
         let key = context.key(index);

@@ -6,9 +6,7 @@ use ringlane_store::{
     NoticeClasses,
 };
 
-use super::arguments::{
-    check_annotations, check_upgraded, durations, milliseconds, stamp, write_stamp,
-};
+use super::arguments::{check_annotations, durations, milliseconds, stamp, write_stamp};
 use crate::options::{self, Condition, SetOptions};
 use crate::strings::conditional::allows;
 use crate::strings::{length_of, new_value, write_value};
@@ -219,7 +217,6 @@ pub fn set(context: &mut Context<'_>) -> Result<(), CommandError> {
 pub fn end(context: &mut Context<'_>) -> Result<(), CommandError> {
     let (key, token) = (context.key(1), stamp("token", &context.args[2])?);
     let [absent_ms] = durations(context.args.from(3), [("ABSENT", LEASE_MS_MAX)])?;
-    check_upgraded(context.store)?;
     let has_ended =
         context.store.end_lease(&key, token, absent_ms.map_or(LeaseEnd::GivenUp, LeaseEnd::Absent));
     context.reply.integer(has_ended.into());

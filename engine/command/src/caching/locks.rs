@@ -3,7 +3,7 @@
 use ringlane_base::Due;
 use ringlane_store::{Expiry, Intent, Key, LEASE_MS_MAX, NewValue, NoticeClasses, Removal, Stamp};
 
-use super::arguments::{check_upgraded, durations, milliseconds, stamp, write_stamp};
+use super::arguments::{durations, milliseconds, stamp, write_stamp};
 use super::regions::check_unclassed;
 use crate::strings::{length_of, with_bytes};
 use crate::{CommandError, Context, Wait, Waiting};
@@ -32,7 +32,6 @@ fn write_lock(
     token: Stamp,
     ms: u64,
 ) -> Result<(), CommandError> {
-    check_upgraded(context.store)?;
     let expiry = Expiry::At(Due::after(ms, context.store.now()));
     context.store.set_with(key, NewValue::Integer(token.0 as i64), expiry, Intent::Lock(token))?;
     context.notify(NoticeClasses::STRING, "set", key);

@@ -23,7 +23,7 @@ use ringlane_store::{
 
 use self::checksum::CRC;
 use self::read::Restored;
-use crate::caching::arguments::{check_upgraded, milliseconds, take_tags};
+use crate::caching::arguments::{milliseconds, take_tags};
 use crate::caching::regions::NOT_A_COUNTER;
 use crate::hash::growth;
 use crate::parse::{self, is};
@@ -179,7 +179,6 @@ pub fn restore(context: &mut Context<'_>) -> Result<(), CommandError> {
         ttl => Some(Due::after(ttl, now)),
     };
     if let Some(annotations) = options.annotations {
-        check_upgraded(context.store)?;
         if annotations.sliding_ms.is_some() && expiry.is_none() {
             return Err(CommandError::Fixed("ERR syntax error: SLIDING needs a TTL"));
         }

@@ -4,7 +4,7 @@
 use ringlane_store::Key;
 use twox_hash::XxHash3_64;
 
-use crate::caching::arguments::{check_upgraded, stamp};
+use crate::caching::arguments::stamp;
 use crate::keys::delete;
 use crate::options::{self, Condition, SetOptions};
 use crate::parse;
@@ -31,7 +31,6 @@ pub(crate) fn allows(
         Condition::Always => return Ok(true),
         Condition::Version(text) => {
             let expected = stamp("version", text)?;
-            check_upgraded(store)?;
             return Ok(store
                 .stamp(key)
                 .filter(|_| !is_hidden)

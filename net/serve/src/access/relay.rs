@@ -1,5 +1,4 @@
-//! This module tells the primary who a relayed client is, so that the primary can check its commands. A primary of
-//! protocol 2 checks nothing, so only an unrestricted `default` is relayed until the cluster is upgraded.
+//! This module tells the primary who a relayed client is, so that the primary can check its commands.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -15,9 +14,6 @@ use crate::io::session::{RelayingReplica, Session};
 use crate::lane::state::LaneState;
 use crate::message::cluster_state::SharedClusterState;
 
-const NOT_UPGRADED: CommandError = CommandError::Fixed(
-    "NOPERM Until all nodes are upgraded, a replica relays only an unrestricted default user to the primary",
-);
 const NO_READ_ONLY_RELAY: CommandError = CommandError::Fixed(
     "ERR Until all nodes are upgraded, the role port of a replica cannot relay commands to the primary",
 );
@@ -40,14 +36,6 @@ pub fn begin(state: &mut LaneState, id: ConnectionId) -> Option<Vec<u8>> {
         };
         let (node, run_id) = (directory.published.me.node, state.shared.run_id.clone());
         session.relaying_replica = Some(Box::new(RelayingReplica { node, run_id }));
-    }
-    if !state.nodes.as_ref().is_some_and(|nodes| nodes.speaks(3)) {
-        if needs_no_check(&user) {
-            return Some(frame_of(session, None));
-        }
-        state.refuse(id, &NOT_UPGRADED);
-        state.drain(id);
-        return None;
     }
     let version = state.live.users.version().max(user.created_version());
     let sender = session.speaks_for.as_ref().and_then(SpeaksFor::sender);

@@ -14,7 +14,6 @@ use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::Question;
-use crate::message::cluster_state::SharedClusterState;
 use crate::message::gather::{Gather, Kind};
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::message::returns::Finished;
@@ -176,7 +175,7 @@ pub fn on_keyspace_events(state: &mut LaneState, from: LaneId, value: &[u8]) {
     state.refresh_settings();
 }
 
-/// Settings of the whole cluster need protocol 3, and `balance-load` needs protocol 4.
+/// `balance-load` needs protocol 4.
 fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<(), CommandError> {
     let is_balance_load =
         |name: &str| row_named(name).is_some_and(|row| row.position == Id::BalanceLoad as usize);
@@ -188,20 +187,7 @@ fn refuse_before_upgrade(state: &LaneState, pairs: &[(&str, &str)]) -> Result<()
         let error = SetError::Refused { name: (*name).to_owned(), reason: reason.to_owned() };
         return Err(one_line(&error.to_string()));
     }
-    let is_shared = |name: &&str| {
-        let shared = [
-            Id::FailureTimeout as usize,
-            Id::ForgetAfter as usize,
-            Id::Region as usize,
-            Id::Copies as usize,
-            Id::BalanceLoad as usize,
-        ];
-        row_named(name).is_some_and(|row| shared.contains(&row.position))
-    };
-    let name = pairs.iter().map(|(name, _)| *name).find(is_shared);
-    let reason = state.shared.cluster_state.as_ref().and_then(SharedClusterState::why_not_upgraded);
-    let (Some(name), Some(reason)) = (name, reason) else { return Ok(()) };
-    Err(one_line(&SetError::Refused { name: name.to_owned(), reason }.to_string()))
+    Ok(())
 }
 
 /// `CONFIG REWRITE`: answered once the file is safely on disk.

@@ -1,6 +1,5 @@
 //! This module implements the commands for moving in from a running Redis. The program runs the import as a client.
 
-use ringlane_command::caching::NOT_UPGRADED;
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
 
 use crate::disk::waits::{Awaited, WaitingCommand};
@@ -103,9 +102,6 @@ pub fn import_source(state: &mut LaneState, id: ConnectionId, args: Args<'_>) ->
     }
     if is_on && !state.live.import_mode {
         return Err(CommandError::Fixed("ERR Server is not in import mode"));
-    }
-    if is_on && state.nodes.as_ref().is_some_and(|nodes| !nodes.speaks(3)) {
-        return Err(NOT_UPGRADED);
     }
     session(state, id).traces.imports = is_on;
     ok(state, id)

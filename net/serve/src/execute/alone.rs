@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringlane_base::LaneId;
-use ringlane_command::caching::{Job, NOT_UPGRADED};
+use ringlane_command::caching::Job;
 use ringlane_command::{Args, CommandError, Flags, Merge};
 use ringlane_store::ClassUses;
 
@@ -74,9 +74,6 @@ fn report_links(state: &mut LaneState, from: LaneId, request: &Request) {
 fn begin_job(state: &mut LaneState, from: LaneId, request: &Request, args: Args<'_>) {
     let mut parcel = Parcel::of_one(*request, args);
     let checked = user_of_job(state, from, request).and_then(|user| {
-        if state.store.is_legacy() {
-            return Err(NOT_UPGRADED);
-        }
         let classes = state.store.classes();
         if let Some(user) = &user {
             // The client's lane may have known a class of this name with another prefix.

@@ -13,9 +13,9 @@ use crate::io::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
 const FORMAT_VERSION: u8 = 1;
 /// Stands in the place of the format version if the relay is a trunk. Only under protocol 4.
 const TRUNK: u8 = 2;
-/// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`. Only under protocol 3.
+/// Marks a client that has sent `CLIENT IMPORT-SOURCE ON`.
 const IMPORTS: u8 = 1;
-/// Precedes the client's user. Only under protocol 3.
+/// Precedes the client's user.
 const LOGIN: u8 = 2;
 /// Precedes the node at whose role port the client has connected. Only under protocol 4.
 const REPLICA: u8 = 3;
@@ -25,7 +25,7 @@ const SENDER: &[u8] = b"relay sender";
 const REPLY_MODES: [ReplyMode; 3] = [ReplyMode::On, ReplyMode::Off, ReplyMode::Skip];
 
 /// Returns the frame with everything that the client has declared about itself. `login` is its user and the version
-/// of the users, or None under protocol 2.
+/// of the users.
 pub fn frame_of(session: &Session, login: Option<(UserId, u64)>) -> Vec<u8> {
     let out = &mut vec![FORMAT_VERSION];
     for address in [session.peer, session.local] {

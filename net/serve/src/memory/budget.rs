@@ -1,6 +1,6 @@
 //! This module keeps a lane within its part of `maxmemory`. The lanes of a node, and the nodes of a cluster, share
-//! their memory and evict at a common pace (`ringlane_store::Pacer`). The exceptions are a server with one lane and a
-//! cluster that still uses protocol 2, where each store keeps to its own budget.
+//! their memory and evict at a common pace (`ringlane_store::Pacer`). The exception is a server with one lane, whose
+//! store keeps to its own budget.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -160,7 +160,7 @@ impl LaneState {
     fn shares_memory(&self) -> bool {
         match &self.nodes {
             // A lane that is loading has a table, but takes no part in eviction yet.
-            Some(nodes) => nodes.speaks(3) && nodes.replicas().is_some(),
+            Some(nodes) => nodes.replicas().is_some(),
             None => self.shared.lanes() > 1 && self.live.maxmemory.is_some(),
         }
     }

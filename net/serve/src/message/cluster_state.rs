@@ -211,15 +211,6 @@ impl SharedClusterState {
         &self.users
     }
 
-    /// Names the nodes that keep the cluster at protocol 2, if there are any.
-    pub fn why_not_upgraded(&self) -> Option<String> {
-        let directory = self.directory().filter(|it| !it.published.old_nodes.is_empty())?;
-        Some(format!(
-            "these nodes run an older version or are unreachable: {}. Upgrade or remove them first",
-            directory.published.old_nodes.join(", ")
-        ))
-    }
-
     pub fn freshness(&self) -> &Arc<Board> {
         &self.freshness
     }
@@ -321,7 +312,6 @@ mod tests {
             me,
             table: Topology::default(),
             cluster_id: Vec::new(),
-            old_nodes: Vec::new(),
         }));
         let now = Millis(10_000);
         cluster_state.note_turn(LaneId(0), now);

@@ -134,7 +134,7 @@ impl Primaries {
             primaries.without_slots = without_slots(table, &found, unit, is_tls);
         }
         primaries.all = found.into_values().collect();
-        if unit == Unit::Lane && naming == Naming::Primaries && table.speaks(3) {
+        if unit == Unit::Lane && naming == Naming::Primaries {
             primaries.replicas = replicas_by_node(table, is_tls);
         }
         primaries

@@ -36,10 +36,10 @@ pub struct LinkCompression {
     totals: Totals,
 }
 
-/// Whether the nodes can read compressed batches, and are not known to share a zone.
+/// Whether the nodes are not known to share a zone.
 pub fn is_compressed_between(topology: &Topology, nodes: [NodeId; 2]) -> bool {
     let [first, second] = nodes.map(|node| topology.zone_of(node));
-    topology.speaks(3) && (first.is_none() || first != second)
+    first.is_none() || first != second
 }
 
 impl LinkCompression {

@@ -1,6 +1,6 @@
-//! This file decides when the links to one peer open and close. Under protocol 3 the request link opens when a message
+//! This file decides when the links to one peer open and close. The request link opens when a message
 //! needs it, and closes by agreement after an idle minute. While it opens, messages wait and the peer counts as
-//! reachable. The replication link is open while the two lanes share a shard. Under protocol 2 all links stay open. The
+//! reachable. The replication link is open while the two lanes share a shard. The
 //! request link may be a channel, and `carrier.rs` decides about the shared links that channels need.
 //!
 //! ```text
@@ -56,8 +56,8 @@ pub struct Pair {
     pub me: Member,
     pub peer: Member,
     pub shares_shard: bool,
-    /// The cluster uses protocol 3.
-    pub speaks_3: bool,
+    /// The table has no settings yet. A peer of the release 189f4fad then opens no link on demand.
+    pub keeps_links_open: bool,
     /// Their request link is direct, and the table says that it should be a channel.
     pub is_outdated: bool,
     pub failure_timeout: FailureTimeout,
@@ -77,20 +77,20 @@ pub enum Need {
 impl Demand {
     /// Finds the links that are missing, overdue or idle.
     pub fn tick(&mut self, pair: Pair, now: Millis, mut need: impl FnMut(Need)) {
-        let Pair { me, peer, shares_shard, speaks_3, is_outdated, failure_timeout } = pair;
+        let Pair { me, peer, shares_shard, keeps_links_open, is_outdated, failure_timeout } = pair;
         // The first lanes of two nodes carry their scripts, and find out whether the nodes can reach each other.
-        let is_permanent = !speaks_3 || (me.lane, peer.lane) == (LaneId(0), LaneId(0));
+        let is_permanent = keeps_links_open || (me.lane, peer.lane) == (LaneId(0), LaneId(0));
         if is_permanent {
             self.want(now);
         }
-        if shares_shard || !speaks_3 {
+        if shares_shard || keeps_links_open {
             self.shared_at = now;
             if me < peer && self.ask(Carries::Shards, now) {
                 need(Need::Connect(Carries::Shards));
             }
         }
         if let Some(since) = self.wanted_since {
-            if (speaks_3 || me < peer) && self.ask(Carries::Requests, now) {
+            if (!keeps_links_open || me < peer) && self.ask(Carries::Requests, now) {
                 need(Need::Connect(Carries::Requests));
             }
             if !self.is_broken && now.since(since) >= failure_timeout.stretch(OPENING_MS_MAX) {
@@ -161,7 +161,7 @@ impl Demand {
         std::mem::take(&mut self.is_closing)
     }
 
-    /// Whether messages have to wait under protocol 3, because the request link is dormant, opening or closing.
+    /// Whether messages have to wait, because the request link is dormant, opening or closing.
     pub fn must_wait(&self) -> bool {
         !self.is_broken && !self.is_open()
     }
@@ -187,9 +187,9 @@ impl Demand {
         self.links[carries as usize]
     }
 
-    /// Whether messages can be sent to the peer. Under protocol 3 a link opens when it is needed.
-    pub fn is_reachable(&self, speaks_3: bool) -> bool {
-        self.link(Carries::Requests).is_some() || (speaks_3 && !self.is_broken)
+    /// Whether messages can be sent to the peer. A link opens when it is needed.
+    pub fn is_reachable(&self) -> bool {
+        self.link(Carries::Requests).is_some() || !self.is_broken
     }
 
     pub fn is_closing(&self) -> bool {
@@ -252,11 +252,18 @@ mod tests {
     use super::*;
     use crate::nodes::fixtures::member;
 
-    /// Returns two lanes under protocol 3 that have no permanent link.
+    /// Returns two lanes that have no permanent link.
     fn pair() -> Pair {
         let (me, peer) = (member(0), Member { lane: LaneId(1), ..member(1) });
         let failure_timeout = FailureTimeout::DEFAULT;
-        Pair { me, peer, shares_shard: false, speaks_3: true, is_outdated: false, failure_timeout }
+        Pair {
+            me,
+            peer,
+            shares_shard: false,
+            keeps_links_open: false,
+            is_outdated: false,
+            failure_timeout,
+        }
     }
 
     fn tick(demand: &mut Demand, pair: Pair, now_ms: u64) -> Vec<Need> {
@@ -269,12 +276,12 @@ mod tests {
     fn a_needed_link_is_asked_for_again_and_given_up_once() {
         let (mut demand, connect) = (Demand::default(), Need::Connect(Carries::Requests));
         assert_eq!(tick(&mut demand, pair(), 0), []);
-        assert!(demand.open(Millis(0)) && demand.must_wait() && demand.is_reachable(true));
+        assert!(demand.open(Millis(0)) && demand.must_wait() && demand.is_reachable());
         assert_eq!(tick(&mut demand, pair(), RETRY_MS - 1), []);
         assert_eq!(tick(&mut demand, pair(), RETRY_MS), [connect]);
         assert_eq!(tick(&mut demand, pair(), OPENING_MS_MAX), [connect, Need::GiveUp]);
         demand.on_broken(Millis(OPENING_MS_MAX));
-        assert!(!demand.must_wait() && !demand.is_reachable(true));
+        assert!(!demand.must_wait() && !demand.is_reachable());
         assert_eq!(tick(&mut demand, pair(), 2 * OPENING_MS_MAX), [connect]);
     }
 
@@ -290,8 +297,8 @@ mod tests {
     }
 
     #[test]
-    fn both_links_are_opened_unasked_under_protocol_2() {
-        let needs = tick(&mut Demand::default(), Pair { speaks_3: false, ..pair() }, 0);
+    fn both_links_are_opened_unasked_before_the_table_has_settings() {
+        let needs = tick(&mut Demand::default(), Pair { keeps_links_open: true, ..pair() }, 0);
         assert_eq!(needs, [Need::Connect(Carries::Shards), Need::Connect(Carries::Requests)]);
     }
 }

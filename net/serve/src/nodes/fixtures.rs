@@ -134,7 +134,6 @@ impl Cluster {
             me: Identity { node: member(0).node, start: member(0).start },
             table: self.topology.clone(),
             cluster_id: Vec::new(),
-            old_nodes: Vec::new(),
         };
         self.table.adopt(Arc::new(published), &mut self.peers, &mut self.outbox, Millis(0));
     }

@@ -1,4 +1,4 @@
-//! This file encodes the notes that pass between lanes of different nodes under protocol 3: those of client-side caching,
+//! This file encodes the notes that pass between lanes of different nodes: those of client-side caching,
 //! and the keys that were read at replicas.
 
 use bytes::Bytes;

@@ -224,9 +224,8 @@ impl Peers {
     }
 
     /// Returns the first reachable lane of each other node.
-    pub fn one_lane_each(&self, speaks_3: bool) -> Vec<LaneId> {
-        let is_reachable =
-            |number| self.get(number).is_some_and(|it| it.demand.is_reachable(speaks_3));
+    pub fn one_lane_each(&self) -> Vec<LaneId> {
+        let is_reachable = |number| self.get(number).is_some_and(|it| it.demand.is_reachable());
         let (mut lanes, mut rest) = (Vec::new(), self.by_member.range::<Member, _>(..));
         while let Some((member, number)) = rest.find(|(_, number)| is_reachable(**number)) {
             lanes.push(*number);
@@ -259,7 +258,7 @@ mod tests {
             peers.add(Member { lane: LaneId(lane), ..member(node) }, Millis(0));
         }
         let firsts: Vec<LaneId> = (1..21).map(|node| LaneId(32 * node)).collect();
-        assert_eq!(peers.one_lane_each(true), firsts);
+        assert_eq!(peers.one_lane_each(), firsts);
         let (owing, mut seen) = (LaneId(100), std::collections::BTreeSet::new());
         peers.tick(|number, _| number == owing);
         for _ in 0..640 / SWEPT_A_TICK {

@@ -103,9 +103,7 @@ impl ReplicaReads {
         self.is_single = table.is_single();
         let is_here = |member: &Member| (member.node, member.start) == (me.node, me.start);
         let holder = |shard| {
-            let row = table
-                .row_of(shard)
-                .filter(|row| table.speaks(3) && !row.primary.iter().any(is_here))?;
+            let row = table.row_of(shard).filter(|row| !row.primary.iter().any(is_here))?;
             let member = row.in_sync().find(is_here)?;
             // In `single`, a read that is under way when its replica is removed cannot go to the primary instead.
             let leaves = row.assignment(member).is_some_and(|it| it.leaves)

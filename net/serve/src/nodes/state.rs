@@ -93,7 +93,7 @@ impl Nodes {
         self.table.topology()
     }
 
-    /// Whether the cluster uses protocol 3.
+    /// Whether the cluster has reached this protocol.
     #[inline]
     pub fn speaks(&self, protocol: u16) -> bool {
         self.table.speaks(protocol)
@@ -156,7 +156,7 @@ impl Nodes {
 
     /// Returns the first reachable lane of each other node.
     pub fn one_lane_each(&self) -> Vec<LaneId> {
-        self.transport.peers().one_lane_each(self.speaks(3))
+        self.transport.peers().one_lane_each()
     }
 
     /// Returns what the primaries of this lane's replicas can evict.

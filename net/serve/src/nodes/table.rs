@@ -201,9 +201,8 @@ impl Table {
         if is_here {
             return member.lane;
         }
-        let is_reachable = |number: &LaneId| {
-            peers.get(*number).is_none_or(|peer| peer.demand.is_reachable(self.speaks(3)))
-        };
+        let is_reachable =
+            |number: &LaneId| peers.get(*number).is_none_or(|peer| peer.demand.is_reachable());
         peers.number(member).filter(is_reachable).unwrap_or(LaneId::NOBODY)
     }
 
@@ -226,7 +225,7 @@ impl Table {
         self.published.as_ref().map(|published| &published.table)
     }
 
-    /// Whether the cluster uses protocol 3.
+    /// Whether the cluster has reached this protocol.
     #[inline]
     pub fn speaks(&self, protocol: u16) -> bool {
         self.topology().is_some_and(|it| it.speaks(protocol))

@@ -85,23 +85,14 @@ impl Transport {
 
     /// Takes a peer's messages from the outbox. They are written to its link, wait for the link to open, or come back
     /// as outputs if the peer is unreachable.
-    pub fn flush(
-        &mut self,
-        to: LaneId,
-        speaks_3: bool,
-        outbox: &mut Outbox,
-        now: Millis,
-    ) -> Vec<Output> {
+    pub fn flush(&mut self, to: LaneId, outbox: &mut Outbox, now: Millis) -> Vec<Output> {
         match self.peers.attend(to).map(|peer| &mut peer.demand) {
-            Some(demand) if speaks_3 && demand.must_wait() => {
+            Some(demand) if demand.must_wait() => {
                 demand.defer(outbox.take_messages(to), now);
                 self.open_link(to, outbox, now).into_iter().collect()
             }
             Some(demand) if demand.link(Carries::Requests).is_some() => {
-                let mut messages = outbox.take_messages(to);
-                if !speaks_3 {
-                    messages.iter_mut().for_each(drop_marks);
-                }
+                let messages = outbox.take_messages(to);
                 self.write(to, messages, outbox, now)
             }
             // Work for a peer can finish after the peer has gone.
@@ -379,12 +370,13 @@ impl Transport {
         now: Millis,
     ) -> Option<Tick> {
         let (me, topology) = (table.me()?, table.topology()?);
-        let (speaks_3, failure_timeout) = (table.speaks(3), table.failure_timeout());
+        let (keeps_links_open, failure_timeout) = (!table.speaks(3), table.failure_timeout());
         let (mut tick, mut unlinked) = (Tick::default(), Vec::new());
         self.peers.tick(|number, peer| {
             let to = peer.member;
             let (shares_shard, is_outdated) = (shares_shard(to), peer.has_outdated_link());
-            let pair = Pair { me, peer: to, shares_shard, speaks_3, is_outdated, failure_timeout };
+            let pair =
+                Pair { me, peer: to, shares_shard, keeps_links_open, is_outdated, failure_timeout };
             peer.demand.tick(pair, now, |need| match need {
                 Need::Connect(Carries::Requests) | Need::TakeOver => unlinked.push(number),
                 Need::Connect(carries) => {
@@ -393,7 +385,7 @@ impl Transport {
                 Need::GiveUp => tick.unreachable.push(number),
                 Need::OfferToClose => tick.idle.push(number),
             });
-            let has_duties = shares_shard || !speaks_3 || is_outdated;
+            let has_duties = shares_shard || keeps_links_open || is_outdated;
             has_duties || !peer.demand.is_settled() || is_owed(number, peer, table)
         });
         for number in unlinked {
@@ -562,18 +554,6 @@ fn forwarded(message: &LaneMessage) -> u64 {
     u64::from(matches!(message, LaneMessage::RemoteTransaction(_)))
 }
 
-/// Protocol 2 cannot say that a request's client uses client-side caching.
-fn drop_marks(message: &mut LaneMessage) {
-    let parcel = if let LaneMessage::Requests(parcel) = message {
-        parcel
-    } else if let LaneMessage::RemoteTransaction(transaction) = message {
-        &mut transaction.commands
-    } else {
-        return;
-    };
-    parcel.requests.iter_mut().for_each(|request| request.mark = None);
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::net::UnixStream;
@@ -583,7 +563,7 @@ mod tests {
 
     const NOW: Millis = Millis(0);
 
-    /// Returns a transport under protocol 3 whose one peer has no link yet.
+    /// Returns a transport whose one peer has no link yet.
     fn dormant() -> (Transport, Outbox) {
         let mut transport = Transport::new(HERE, 1);
         assert_eq!(transport.peers.add(member(1), NOW), Some(PEER));
@@ -606,7 +586,7 @@ mod tests {
 
     fn send(transport: &mut Transport, outbox: &mut Outbox, line: &str) -> Vec<String> {
         outbox.post(PEER, LaneMessage::Requests(parcel(&[(1, line)])));
-        describe(transport.flush(PEER, true, outbox, NOW))
+        describe(transport.flush(PEER, outbox, NOW))
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub fn carries_user(commands: &Parcel) -> bool {
 }
 
 /// Takes the work that carries a user out of the messages for a peer, and fails it. The peer would run it with rules
-/// of its own or, under protocol 2, with none.
+/// of its own.
 pub fn withhold(peer: LaneId, outbox: &mut Outbox) -> Vec<Output> {
     let mut withheld = Vec::new();
     for mut message in outbox.take_messages(peer) {

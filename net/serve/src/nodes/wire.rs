@@ -36,9 +36,8 @@ const WATCHED_KEYS_MAX: usize = crate::io::session::WATCHED_KEYS_MAX;
 /// encoded directly from their parcels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// Only under protocol 3.
     Note(PeerNote),
-    /// The requests that follow were checked against this version of the users. Only under protocol 3.
+    /// The requests that follow were checked against this version of the users.
     UsersVersion(u64),
     /// The reply to this request will be delayed.
     Late(RequestId),
@@ -95,14 +94,14 @@ pub enum PeerMessage {
     },
     /// A change to scripts or functions, encoded by `ringlane_script`.
     News(Word),
-    /// The value of `notify-keyspace-events`. It exists from protocol 3 on.
+    /// The value of `notify-keyspace-events`.
     KeyspaceEvents(Word),
-    /// It is answered with `Awaited`. Only protocol 3 has it.
+    /// It is answered with `Awaited`.
     AwaitUsers {
         gather: u32,
         version: u64,
     },
-    /// The client of this request has left. This and the following messages require protocol 3.
+    /// The client of this request has left.
     Abandoned(RequestId),
     RemoteTransactionAbandoned {
         number: u32,
@@ -232,7 +231,6 @@ impl Wire<'_> for Await {
         write_list(&self.shards, out);
         self.replicas.write(out);
         self.timeout_ms.write(out);
-        // Protocol 2 ends here.
         if let Some(epochs) = self.epochs {
             WITH_EPOCHS.write(out);
             (self.journals, epochs).write(out);
@@ -289,11 +287,11 @@ fn count(from: &mut Reader<'_>, max: usize) -> Result<usize, Malformed> {
     if count > max { Err(Malformed::TooLong) } else { Ok(count) }
 }
 
-/// Set in the word count of a request whose client imports, because `RequestFlags` is full. Only under protocol 3.
+/// Set in the word count of a request whose client imports, because `RequestFlags` is full.
 const IMPORTS: u32 = 1 << 31;
-/// Set there if the ID of the request's user follows. Only under protocol 3.
+/// Set there if the ID of the request's user follows.
 const HAS_USER: u32 = 1 << 30;
-/// Set there if the request is a read at a replica, and the age of its floor follows. Only under protocol 3.
+/// Set there if the request is a read at a replica, and the age of its floor follows.
 const AT_REPLICA: u32 = 1 << 29;
 
 /// The options that travel with a request.
@@ -312,7 +310,7 @@ impl RequestFlags {
     const LEVEL: u32 = 4;
     /// The keys that it writes record the time of the write.
     const UPDATED: u8 = 64;
-    /// Its client uses client-side caching, and its `Mark` follows. Only under protocol 3.
+    /// Its client uses client-side caching, and its `Mark` follows.
     const TRACKED: u8 = 128;
 
     fn of(request: &Request, left_ms: Option<u64>) -> Self {

@@ -17,7 +17,7 @@ use crate::tracking::options::Options;
 const NO_SUCH_CLIENT: CommandError =
     CommandError::Fixed("ERR The client ID you want redirect to does not exist");
 
-/// The main port also serves the keys of other nodes, and protocol 2 cannot tell them which clients have read what.
+/// The main port also serves the keys of other nodes, which a node does not know before it has joined.
 const LANE_PORTS_ONLY: CommandError = CommandError::Fixed(
     "ERR CLIENT TRACKING is not available on the main port until this node has joined its cluster and all nodes \
      have been upgraded. Until then, use a cluster client, which connects to \

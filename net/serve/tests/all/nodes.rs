@@ -87,7 +87,6 @@ impl Cluster {
             me,
             table,
             cluster_id: Vec::new(),
-            old_nodes: Vec::new(),
         }));
     }
 

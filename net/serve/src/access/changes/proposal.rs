@@ -58,9 +58,6 @@ fn propose(
     let receipt = fastrand::u64(..).to_le_bytes();
     let (mut based_on, mut count) = (None, None);
     while clock::since_boot() < deadline {
-        if let Some(reason) = cluster_state.why_not_upgraded() {
-            return Err(format!("ERR Users cannot be changed, because {reason}"));
-        }
         let Some((logged, live)) = cluster_state.users().wait(based_on, REPEAT) else { continue };
         let version = logged.version();
         if receipts(&logged).contains(&receipt) {

@@ -189,7 +189,6 @@ impl Nodes {
             me: identity(node),
             table,
             cluster_id: Vec::new(),
-            old_nodes: Vec::new(),
         }));
     }
 

@@ -31,7 +31,6 @@ impl LaneState {
         let waiting: SmallVec<[LaneId; 16]> = SmallVec::from_slice(self.outbox.remote_recipients());
         for peer in waiting {
             let Some(nodes) = &mut self.nodes else { return };
-            let speaks_3 = nodes.speaks(3);
             let version = self.live.users.version();
             let names_clients = self.store.classes().uses(ClassUses::LEASES) && nodes.speaks(4);
             if let Some(peer) = nodes.transport.peers_mut().get_mut(peer) {
@@ -39,11 +38,11 @@ impl LaneState {
                 peer.in_flight.set_names_clients(names_clients);
             }
             // The users have no version until the Raft log holds them.
-            let has_own_users = !speaks_3
-                || (version == 0 && self.live.users.iter().any(|user| !user.is_unrestricted()));
+            let has_own_users =
+                version == 0 && self.live.users.iter().any(|user| !user.is_unrestricted());
             let withheld =
                 if has_own_users { users::withhold(peer, &mut self.outbox) } else { Vec::new() };
-            let outputs = nodes.transport.flush(peer, speaks_3, &mut self.outbox, nodes.now);
+            let outputs = nodes.transport.flush(peer, &mut self.outbox, nodes.now);
             self.apply_outputs(withheld.into_iter().chain(outputs));
         }
     }
@@ -55,8 +54,8 @@ impl LaneState {
         }
         let changes = self.scripts.take_news();
         let Some(nodes) = &mut self.nodes else { return Vec::new() };
-        let (speaks_3, peers) = (nodes.table.speaks(3), nodes.transport.peers_mut());
-        nodes.script_sync.broadcast(&changes, speaks_3, peers, &mut self.outbox)
+        let peers = nodes.transport.peers_mut();
+        nodes.script_sync.broadcast(&changes, peers, &mut self.outbox)
     }
 
     /// Takes a frame from a peer's request link. The caller handles a returned message as if a lane of this node had
@@ -134,8 +133,8 @@ impl LaneState {
     pub fn begin_link(&mut self, id: ConnectionId) {
         let Some(nodes) = &mut self.nodes else { return };
         let Some(link) = nodes.transport.links_mut().get(id) else { return };
-        let (peer, carries, speaks_3) = (link.peer(), link.carries(), nodes.table.speaks(3));
-        if nodes.transport.peers().get(peer).is_some_and(|it| !it.demand.is_reachable(speaks_3)) {
+        let (peer, carries) = (link.peer(), link.carries());
+        if nodes.transport.peers().get(peer).is_some_and(|it| !it.demand.is_reachable()) {
             nodes.table.on_peer_reached();
         }
         nodes.transport.begin_link(id, clock::since_boot());

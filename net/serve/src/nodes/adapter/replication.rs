@@ -55,7 +55,7 @@ impl LaneState {
     /// Tells primaries what this node wants evicted, and replicas what this lane has evicted for them.
     #[inline]
     pub fn exchange_demands(&mut self) {
-        if let Some(nodes) = self.nodes.as_mut().filter(|nodes| nodes.speaks(3)) {
+        if let Some(nodes) = &mut self.nodes {
             let parts =
                 Parts { stream: &mut self.stream, store: &mut self.store, pacer: &mut self.pacer };
             nodes.replication.exchange_demands(parts, nodes.now);

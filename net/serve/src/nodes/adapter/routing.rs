@@ -1,13 +1,13 @@
 //! This file connects `Table`, `Router` and `HeldWork` to the lane.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use ringlane_base::{LaneId, Shard, ShardSet, Slot};
 use ringlane_cluster_core::Topology;
 use ringlane_cluster_core::interface::Published;
 use ringlane_command::{Args, CommandError, Flags};
 use ringlane_settings::Catalog;
-use ringlane_store::{Classes, Store};
+use ringlane_store::Store;
 
 use crate::access::check;
 use crate::clients::connection::Phase;
@@ -95,7 +95,6 @@ impl LaneState {
         // The users of a table reach the settings before it is published.
         self.refresh_settings();
         let Some(nodes) = &mut self.nodes else { return };
-        warn_of_inactive_classes(&new, &self.live.classes);
         let at_risk = nodes.table.writes_at_risk(&new);
         if !at_risk.is_empty() {
             for connection in self.connections.iter_mut() {
@@ -381,11 +380,7 @@ impl LaneState {
             gathers: self.gathers.numbers_of(|it| work::client_of(it.to) == Some(id)).collect(),
             remote_transaction: self.coordinators.number_of_client(id),
         };
-        let peers = self
-            .nodes
-            .iter()
-            .filter(|it| it.speaks(3))
-            .flat_map(|it| it.transport.peers().attended());
+        let peers = self.nodes.iter().flat_map(|it| it.transport.peers().attended());
         let owing = peers.filter(|(_, peer)| peer.is_owed());
         let here = self.shared.lanes_except(self.lane);
         for lane in here.chain(owing.map(|(number, _)| number)) {
@@ -490,7 +485,6 @@ fn check_again(state: &mut LaneState, held: &mut held::Held) -> Result<(), Comma
 
 /// Tells the store what it needs of a table for the metadata of keys.
 fn adopt_write_policy(table: &Table, store: &mut Store) {
-    store.set_legacy(!table.speaks(3));
     store.set_summarizes(table.speaks(4));
     store.set_epochs(|shard| table.shard_epoch(shard).0);
     if let Some(node) = table.me().and_then(|me| table.topology()?.node(me.node)) {
@@ -506,20 +500,6 @@ fn share_catalog(state: &LaneState) {
         let catalog = newest.and_then(|it| Catalog::decode(it.table.classes().1).ok());
         Ok(catalog.unwrap_or_else(|| current.clone()))
     });
-}
-
-fn warn_of_inactive_classes(published: &Published, configured: &Classes) {
-    static WARNED: Once = Once::new();
-    if published.table.has_begun()
-        && !published.old_nodes.is_empty()
-        && !configured.all().is_empty()
-    {
-        WARNED.call_once(|| {
-            tracing::warn!(
-                "Until all nodes are upgraded, classes do not apply and no write reaches an origin."
-            );
-        });
-    }
 }
 
 /// Closes the connections whose state does not fit a new layout.

@@ -23,7 +23,7 @@ use crate::nodes::work::Work;
 /// Begins a turn, after the lane has looked at its lease.
 pub fn follow_lease(state: &mut LaneState) {
     let (Some(nodes), reads) = (&mut state.nodes, &mut state.replica_reads) else { return };
-    let is_allowed = state.live.allows_reads_when_down && nodes.speaks(3);
+    let is_allowed = state.live.allows_reads_when_down && nodes.table.topology().is_some();
     let (has_lease, before) = (nodes.table.has_lease(), reads.outage.stage());
     let conditions = Conditions { has_lease, is_allowed, wait_ms: nodes.wait_ms_max() };
     reads.outage.follow(conditions, reads.board.losses(), nodes.now);

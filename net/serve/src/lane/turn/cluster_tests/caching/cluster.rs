@@ -89,8 +89,7 @@ impl Cluster {
         let version = self.nodes.version;
         if std::mem::replace(&mut self.shown[node], version) != version {
             let (me, table) = (identity(node), self.nodes.table.clone());
-            let published =
-                Published { version, me, table, old_nodes: Vec::new(), cluster_id: Vec::new() };
+            let published = Published { version, me, table, cluster_id: Vec::new() };
             self.nodes.nodes[node].cluster_state().publish(Arc::new(published));
         }
     }
