@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 
 use ringlane_store::Policy;
 
-use crate::definitions;
 use crate::file::{Entry, NOT_UTF8, Part, decoded};
 use crate::kind::{Kind, Value};
-use crate::regions;
+use crate::section;
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError, apply};
 use crate::table::{Id, Machine, ROWS, Row, When, all_rows, row_named};
 use crate::units::format_bytes;
-use crate::users::{lines::USER, rewrite::WantedUsers};
 
 /// The one word that is no setting.
 pub const INCLUDE: &str = "include";
@@ -78,10 +76,10 @@ impl Reader {
             if let Some(reason) = kind.and_then(|kind| miscounted(kind, words)) {
                 return Err(malformed(format!("{name} {reason}")));
             }
-            let text = if let Some(kind @ (Kind::Renames | Kind::User)) = kind {
+            let text = if let Some(kind @ Kind::Renames) = kind {
                 kind.join(words)
-            } else if definitions::is_keyword(&name.to_lowercase()) {
-                definitions::line_of(words)
+            } else if let Some(section) = section::named(name) {
+                section.read_line(words)
             } else {
                 together(words)
             };
@@ -270,8 +268,9 @@ pub(crate) fn rewritten(
     while written.last().is_some_and(Vec::is_empty) {
         written.pop();
     }
-    let users = WantedUsers::of(values);
-    written.retain(|line| part != Part::All || !users.outdates_line(line));
+    for section in part.sections().filter(|it| it.is_setting()) {
+        section.update_lines(&mut written, values);
+    }
     // The first setting in a file brings the defaults of Redis with it, which must then be overridden.
     let is_empty = entries(path, text)?.is_empty();
     let is_presumed = |row: &Row| is_empty && presumed(path).iter().any(|it| it.name == row.name);
@@ -295,16 +294,13 @@ pub(crate) fn rewritten(
         });
         written.splice(first..=first, said(&name, row, values.of_row(row)));
     }
-    let mut defined = regions::rewrite::conf(path, &mut written, &values.definitions.regions)?;
-    if part == Part::All {
-        defined.extend(definitions::conf::rewrite(
-            path,
-            &mut written,
-            &values.definitions.classes,
-        )?);
-        for words in users.missing(&entries(path, &written.join(end))?)? {
-            defined.push(format!("{USER} {}", definitions::line_of(&words)).into_bytes());
+    let mut defined = Vec::new();
+    for section in part.sections() {
+        if !section.is_setting() {
+            section.update_lines(&mut written, values);
         }
+        let missing = section.missing_lines(&entries(path, &written.join(end))?, values)?;
+        defined.extend(missing.iter().map(|words| section::line(section.keyword(), words)));
     }
     // These settings have no line, or a later `include` overrides their line.
     let mut missing = changed(path, &written.join(end), values, machine)?;

@@ -9,10 +9,11 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use crate::regions::definition::REGIONS;
+use crate::section::{SECTIONS, Section};
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
 use crate::table::{Id, Machine, Row, When};
-use crate::users::rewrite::WantedUsers;
 use crate::{conf, toml};
 
 /// One setting, class or origin of a file.
@@ -75,6 +76,10 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    pub(crate) fn sections(self) -> impl Iterator<Item = &'static dyn Section> {
+        SECTIONS.into_iter().filter(move |it| self == Self::All || it.keyword() == REGIONS)
+    }
+
     pub(crate) fn has(self, row: &Row) -> bool {
         row.when != When::Load && (self == Self::All || row.is(Id::Region))
     }
@@ -88,10 +93,7 @@ pub(crate) fn rewrite(
     machine: &Machine,
 ) -> Result<(), RewriteError> {
     let failed = |error: &dyn fmt::Display| RewriteError::Failed(error.to_string());
-    if part == Part::All {
-        values.definitions.check().map_err(RewriteError::Failed)?;
-        WantedUsers::of(values).check().map_err(RewriteError::Failed)?;
-    }
+    part.sections().try_for_each(|it| it.check(values)).map_err(RewriteError::Failed)?;
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),

@@ -22,6 +22,7 @@ mod persistence;
 mod reference;
 mod regions;
 mod renames;
+mod section;
 mod settings;
 mod sources;
 mod table;

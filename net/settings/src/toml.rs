@@ -3,15 +3,13 @@
 
 use toml_edit::{Document, DocumentMut, Item};
 
-use crate::definitions;
 use crate::file::{Entry, Part, RewriteError};
 use crate::kind::{Kind, Value};
-use crate::regions;
+use crate::section;
 use crate::settings::Values;
 use crate::sources::{Origin, SourceError};
 use crate::table::{Machine, all_rows, names_of, row_named};
 use crate::units::format_bytes;
-use crate::users::{self, lines::USER, rewrite::WantedUsers};
 
 /// The file's keys in its order.
 pub(crate) fn entries(path: &str, text: &str) -> Result<Vec<Entry>, SourceError> {
@@ -25,12 +23,10 @@ pub(crate) fn entries(path: &str, text: &str) -> Result<Vec<Entry>, SourceError>
     let place = |offset| Origin::File { path: path.to_owned(), line: line_of(offset) };
     let mut entries = Vec::new();
     for (name, item) in table {
-        if definitions::is_keyword(name) {
-            entries.extend(definitions::toml::entries(table, name, place)?);
-            continue;
-        }
-        if name.eq_ignore_ascii_case(USER) {
-            entries.extend(users::toml::entries(item, place)?);
+        if let Some(section) =
+            section::named(name).filter(|it| it.is_setting() || it.keyword() == name)
+        {
+            entries.extend(section.read_toml(table, name, &place)?);
             continue;
         }
         let span = table.key(name).and_then(toml_edit::Key::span).or_else(|| item.span());
@@ -91,13 +87,8 @@ pub(crate) fn rewritten(
             document.insert(row.name, Item::Value(toml_of(now)));
         }
     }
-    regions::rewrite::toml(&mut document, &values.definitions.regions)
-        .map_err(RewriteError::Failed)?;
-    if part == Part::All {
-        definitions::toml::rewrite(&mut document, &values.definitions.classes)
-            .map_err(RewriteError::Failed)?;
-        users::toml::rewrite(&mut document, &WantedUsers::of(values))
-            .map_err(|error| RewriteError::Failed(error.to_string()))?;
+    for section in part.sections() {
+        section.rewrite_toml(&mut document, values).map_err(RewriteError::Failed)?;
     }
     Ok(document.to_string())
 }

@@ -1,18 +1,20 @@
 //! Reads the classes, origins and regions that the configuration defines. They have no row in the table of settings.
 //! Both file formats reduce a definition to the words of its line in Redis's format, which are interpreted here.
 
-pub(crate) mod conf;
+pub(crate) mod classes;
 #[cfg(test)]
 mod tests;
 pub(crate) mod toml;
 
 use ringlane_store::{Class, Classes, WriteMode, check_name};
+use toml_edit::Table;
 
 use crate::conf::{quote, words};
 use crate::file::Entry;
-use crate::origin::{ORIGINS_MAX, OriginKind, OriginSettings};
+use crate::origin::{self, HEADER, ORIGINS_MAX, OriginKind, OriginSettings};
 use crate::regions::Regions;
 use crate::regions::definition::{REGIONS, RegionDefinition};
+use crate::section::{Place, Section};
 use crate::sources::{Origin, SourceError};
 use crate::table::{Id, row_named};
 
@@ -55,12 +57,6 @@ impl Definitions {
         Ok(all)
     }
 
-    /// Checks that a server would start with these definitions. Classes that were set at run time may have come from
-    /// a node with other origins.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        self.classes.all().iter().try_for_each(|class| self.check_origin_of(class))
-    }
-
     fn check_origin_of(&self, class: &Class) -> Result<(), String> {
         let Some(name) = class.origin.as_deref() else { return Ok(()) };
         let fault = match self.origins.iter().find(|it| it.name == name).map(|it| &it.kind) {
@@ -74,14 +70,28 @@ impl Definitions {
     }
 }
 
-/// Whether this word begins a definition.
-pub(crate) fn is_keyword(word: &str) -> bool {
-    [CLASS, ORIGIN, REGIONS].contains(&word)
+pub(crate) struct OriginSection;
+
+impl Section for OriginSection {
+    fn keyword(&self) -> &'static str {
+        ORIGIN
+    }
+
+    fn read_toml(
+        &self,
+        root: &Table,
+        key: &str,
+        place: Place<'_>,
+    ) -> Result<Vec<Entry>, SourceError> {
+        let options = origin::OPTIONS.map(|it| if it == HEADER { toml::HEADERS } else { it });
+        toml::entries(root, key, &options, place)
+    }
 }
 
 /// Only files can contain definitions.
 pub(crate) fn is_definition(entry: &Entry) -> bool {
-    is_keyword(&entry.name) && matches!(entry.origin, Origin::File { .. })
+    [CLASS, ORIGIN, REGIONS].contains(&entry.name.as_str())
+        && matches!(entry.origin, Origin::File { .. })
 }
 
 /// Joins words into a single line that `words` reads back. A client can put any character in the prefix of a class.

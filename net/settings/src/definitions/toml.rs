@@ -1,22 +1,22 @@
-//! Reads the `[class.NAME]`, `[origin.NAME]` and `[regions.NAME]` tables of a TOML file, and rewrites those of the classes.
+//! Reads and edits the `[class.NAME]`, `[origin.NAME]` and `[regions.NAME]` tables of a TOML file.
 
-use ringlane_store::{CLASS_OPTIONS, Class, Classes};
 use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 
-use super::{CLASS, line_of, parse_class};
+use super::{CLASS, line_of};
 use crate::file::Entry;
-use crate::origin::{self, BAD_HEADER_NAME, HEADER, is_header_name};
-use crate::regions::definition::{self, REGIONS};
-use crate::sources::{Origin, SourceError};
+use crate::origin::{BAD_HEADER_NAME, HEADER, is_header_name};
+use crate::regions::definition::REGIONS;
+use crate::section::Place;
+use crate::sources::SourceError;
 use crate::table::row_named;
 use crate::toml::replace;
 
-const PREFIX: &str = "prefix";
-const TAGS: &str = "tags";
-const HEADERS: &str = "headers";
+pub(super) const PREFIX: &str = "prefix";
+pub(super) const TAGS: &str = "tags";
+pub(super) const HEADERS: &str = "headers";
 
 /// A mistake, and the offset of its key in the file.
-struct Fault {
+pub(super) struct Fault {
     offset: usize,
     reason: String,
 }
@@ -31,46 +31,42 @@ fn offset_of(table: &dyn TableLike, key: &str) -> usize {
     table.key(key).and_then(toml_edit::Key::span).map_or(0, |span| span.start)
 }
 
-/// Returns an entry for each table below `keyword`. `place` converts an offset in the file.
+/// Returns an entry for each table below `keyword`.
 pub(crate) fn entries(
     root: &Table,
     keyword: &str,
-    place: impl Fn(usize) -> Origin,
+    options: &[&str],
+    place: Place<'_>,
 ) -> Result<Vec<Entry>, SourceError> {
     let refused =
         |Fault { offset, reason }| SourceError::Definition { origin: place(offset), reason };
     let tables = root.get(keyword).and_then(Item::as_table_like);
     let tables = tables.ok_or_else(|| refused(Fault::at(root, keyword, needs_table(keyword))))?;
     let entries = tables.iter().map(|(name, _)| {
-        let text = line_of(&words_of(keyword, tables, name).map_err(refused)?);
+        let text = line_of(&words_of(keyword, options, tables, name).map_err(refused)?);
         Ok(Entry { name: keyword.to_owned(), text, origin: place(offset_of(tables, name)) })
     });
     entries.collect()
 }
 
-pub(crate) fn needs_table(keyword: &str) -> String {
+fn needs_table(keyword: &str) -> String {
     let kind = if keyword == REGIONS { "region" } else { keyword };
     format!("each {kind} needs a table of its own: [{keyword}.NAME]")
 }
 
-fn options_of(keyword: &str) -> Vec<&'static str> {
-    if keyword == CLASS {
-        std::iter::once(PREFIX).chain(CLASS_OPTIONS).collect()
-    } else if keyword == REGIONS {
-        definition::OPTIONS.into()
-    } else {
-        origin::OPTIONS.map(|option| if option == HEADER { HEADERS } else { option }).into()
-    }
-}
-
 /// Converts the table `name` to the words that follow the keyword in Redis's format.
-fn words_of(keyword: &str, tables: &dyn TableLike, name: &str) -> Result<Vec<String>, Fault> {
+pub(super) fn words_of(
+    keyword: &str,
+    options: &[&str],
+    tables: &dyn TableLike,
+    name: &str,
+) -> Result<Vec<String>, Fault> {
     let table = tables.get(name).and_then(Item::as_table_like);
     let table = table.ok_or_else(|| Fault::at(tables, name, needs_table(keyword)))?;
     let subject = format!("{keyword} {}", name.escape_debug());
     let mut words = vec![name.to_owned()];
     for (option, item) in table.iter() {
-        check_option(keyword, option)
+        check_option(options, option)
             .and_then(|()| add_option(&mut words, option, item))
             .map_err(|reason| Fault::at(table, option, format!("{subject}: {reason}")))?;
     }
@@ -80,8 +76,7 @@ fn words_of(keyword: &str, tables: &dyn TableLike, name: &str) -> Result<Vec<Str
     Ok(words)
 }
 
-fn check_option(keyword: &str, option: &str) -> Result<(), String> {
-    let options = options_of(keyword);
+fn check_option(options: &[&str], option: &str) -> Result<(), String> {
     if options.contains(&option) {
         Ok(())
     } else if row_named(option).is_some() {
@@ -133,65 +128,44 @@ fn text_of(item: &Item) -> Option<String> {
     text.map(str::to_owned).or_else(|| item.as_integer().map(|number| number.to_string()))
 }
 
-/// Makes the document define exactly these classes. Options that have not changed keep their spelling.
-pub(crate) fn rewrite(document: &mut DocumentMut, classes: &Classes) -> Result<(), String> {
+/// Lets `edit` change the tables below `keyword`, and removes those whose names it returns.
+pub(crate) fn edit_tables(
+    document: &mut DocumentMut,
+    keyword: &str,
+    edit: impl FnOnce(&mut dyn TableLike) -> Result<Vec<String>, String>,
+) -> Result<(), String> {
     let mut implicit = Table::new();
     implicit.set_implicit(true);
-    let tables = document.entry(CLASS).or_insert(Item::Table(implicit));
-    let tables = tables.as_table_like_mut().ok_or_else(|| needs_table(CLASS))?;
-    let names: Vec<String> = tables.iter().map(|(name, _)| name.to_owned()).collect();
+    let tables = document.entry(keyword).or_insert(Item::Table(implicit));
+    let tables = tables.as_table_like_mut().ok_or_else(|| needs_table(keyword))?;
+    // The comments above a table may be about anything, so they move to the end of the file.
     let mut comments = String::new();
-    for name in names.iter().filter(|name| classes.named(name.as_bytes()).is_none()) {
-        remove_table(tables, name, &mut comments);
-    }
-    for class in classes.all() {
-        let name = class.name();
-        let before = words_of(CLASS, tables, name).ok().and_then(|words| parse_class(&words).ok());
-        if !tables.contains_key(name) {
-            tables.insert(name, toml_edit::table());
-        }
-        let table = tables.get_mut(name).and_then(Item::as_table_like_mut);
-        update(table.ok_or_else(|| needs_table(CLASS))?, before.as_ref(), class);
+    for name in edit(tables)? {
+        let removed = tables.remove(&name);
+        let above = removed.as_ref().and_then(|it| it.as_table()?.decor().prefix()?.as_str());
+        comments.extend(above.filter(|text| text.contains('#')));
     }
     comments.extend(document.trailing().as_str());
     document.set_trailing(comments);
     Ok(())
 }
 
-/// The comments above a table may be about anything, so they are collected for the end of the file.
-pub(crate) fn remove_table(tables: &mut dyn TableLike, name: &str, comments: &mut String) {
-    let removed = tables.remove(name);
-    let above = removed.as_ref().and_then(|it| it.as_table()?.decor().prefix()?.as_str());
-    comments.extend(above.filter(|text| text.contains('#')));
-}
-
-/// Changes a table so that it defines `class`. `before` is the class that it defines now, if it is valid.
-fn update(table: &mut dyn TableLike, before: Option<&Class>, class: &Class) {
-    for option in options_of(CLASS) {
-        let text = option_of(class, option);
-        if before.is_some_and(|before| option_of(before, option) == text) {
-            continue;
-        }
-        match (text.map(|text| value_of(option, &text)), table.get_mut(option)) {
-            (Some(value), Some(item)) => replace(item, value),
-            (Some(value), None) => drop(table.insert(option, Item::Value(value))),
-            (None, _) => drop(table.remove(option)),
-        }
+/// Returns the table of this name, which is added if it is missing.
+pub(crate) fn table_named<'a>(
+    keyword: &str,
+    tables: &'a mut dyn TableLike,
+    name: &str,
+) -> Result<&'a mut dyn TableLike, String> {
+    if !tables.contains_key(name) {
+        tables.insert(name, toml_edit::table());
     }
+    tables.get_mut(name).and_then(Item::as_table_like_mut).ok_or_else(|| needs_table(keyword))
 }
 
-/// Returns the value of an option, unless it is the default.
-fn option_of(class: &Class, option: &str) -> Option<String> {
-    if option == PREFIX {
-        return Some(class.prefix().to_owned());
-    }
-    class.options().into_iter().find_map(|(name, text)| (name == option).then_some(text))
-}
-
-fn value_of(option: &str, text: &str) -> Value {
-    match option {
-        TAGS => text.split(',').collect(),
-        "sliding" | "versions" | "evict" => (text == "yes").into(),
-        _ => text.into(),
+pub(crate) fn set_option(table: &mut dyn TableLike, option: &str, value: Option<Value>) {
+    match (value, table.get_mut(option)) {
+        (Some(value), Some(item)) => replace(item, value),
+        (Some(value), None) => drop(table.insert(option, Item::Value(value))),
+        (None, _) => drop(table.remove(option)),
     }
 }

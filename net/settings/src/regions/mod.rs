@@ -2,7 +2,7 @@
 
 mod address;
 pub(crate) mod definition;
-pub(crate) mod rewrite;
+pub(crate) mod section;
 
 use std::sync::Arc;
 

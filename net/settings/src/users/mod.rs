@@ -4,11 +4,11 @@
 
 mod acl_file;
 pub(crate) mod lines;
-pub(crate) mod rewrite;
+pub(crate) mod section;
 mod shorthand;
 #[cfg(test)]
 mod tests;
-pub(crate) mod toml;
+mod toml;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

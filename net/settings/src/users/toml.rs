@@ -4,14 +4,14 @@
 use toml_edit::{DocumentMut, Item, Table};
 
 use super::lines::{USER, text_of};
-use super::rewrite::WantedUsers;
+use super::section::WantedUsers;
 use super::shorthand;
 use crate::file::Entry;
 use crate::sources::{Origin, SourceError};
 use crate::toml::words_of;
 
 /// The entries for the value of `user`. `place` finds the line of an offset.
-pub(crate) fn entries(
+pub(super) fn entries(
     item: &Item,
     place: impl Fn(usize) -> Origin,
 ) -> Result<Vec<Entry>, SourceError> {
@@ -44,7 +44,7 @@ fn named_text(name: &str, rules: &Item) -> Option<String> {
 }
 
 /// Updates the users. If they have changed, they take the form of a table.
-pub(crate) fn rewrite(
+pub(super) fn rewrite(
     document: &mut DocumentMut,
     wanted: &WantedUsers<'_>,
 ) -> Result<(), SourceError> {

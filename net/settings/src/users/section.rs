@@ -1,25 +1,89 @@
-//! Brings the `user` lines of a configuration file up to date. A line that still describes its user is kept as it is.
+//! Reads and rewrites the users of a settings file. A line that still describes its user is kept as it is.
 
 use std::collections::BTreeMap;
 
 use ringlane_access::{Declarations, User, UserId, Users};
+use toml_edit::{DocumentMut, Table};
 
 use super::lines::{self, USER};
-use super::{pubsub_default, shorthand};
-use crate::conf::{words, words_of_line};
+use super::{pubsub_default, shorthand, toml};
+use crate::conf::words;
 use crate::file::Entry;
+use crate::section::{LineChange, Place, Section, edit_lines};
 use crate::settings::Values;
 use crate::sources::SourceError;
 use crate::table::Id;
 
+pub(crate) struct UserSection;
+
+impl Section for UserSection {
+    fn keyword(&self) -> &'static str {
+        USER
+    }
+
+    fn read_toml(
+        &self,
+        root: &Table,
+        key: &str,
+        place: Place<'_>,
+    ) -> Result<Vec<Entry>, SourceError> {
+        toml::entries(&root[key], place)
+    }
+
+    fn is_setting(&self) -> bool {
+        true
+    }
+
+    fn read_line(&self, words: &[String]) -> String {
+        lines::text_of(words)
+    }
+
+    fn check(&self, values: &Values) -> Result<(), String> {
+        match WantedUsers::of(values)
+            .by_name
+            .values()
+            .find(|user| str::from_utf8(&user.line()).is_err())
+        {
+            Some(user) => Err(format!(
+                "the user {} has a name or a pattern that is not UTF-8; keep the users in an aclfile",
+                user.name().escape_ascii()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn rewrite_toml(&self, document: &mut DocumentMut, values: &Values) -> Result<(), String> {
+        toml::rewrite(document, &WantedUsers::of(values)).map_err(|error| error.to_string())
+    }
+
+    fn update_lines(&self, lines: &mut Vec<Vec<u8>>, values: &Values) {
+        let wanted = WantedUsers::of(values);
+        edit_lines(lines, USER, |words| {
+            if wanted.outdates(&lines::text_of(words)) {
+                LineChange::Remove
+            } else {
+                LineChange::Keep
+            }
+        });
+    }
+
+    fn missing_lines(
+        &self,
+        entries: &[Entry],
+        values: &Values,
+    ) -> Result<Vec<Vec<String>>, SourceError> {
+        WantedUsers::of(values).missing(entries)
+    }
+}
+
 /// The users that the file must define.
-pub(crate) struct WantedUsers<'a> {
+pub(super) struct WantedUsers<'a> {
     values: &'a Values,
     by_name: BTreeMap<&'a [u8], &'a User>,
 }
 
 impl<'a> WantedUsers<'a> {
-    pub(crate) fn of(values: &'a Values) -> Self {
+    pub(super) fn of(values: &'a Values) -> Self {
         let implied = Users::default().with_requirepass(values.text(Id::Requirepass).as_bytes());
         let needs_line = |user: &&User| {
             values.text(Id::Aclfile).is_empty()
@@ -29,25 +93,7 @@ impl<'a> WantedUsers<'a> {
         Self { values, by_name: users.map(|user| (user.name(), user)).collect() }
     }
 
-    /// Checks that a configuration file can express these users.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        match self.by_name.values().find(|user| str::from_utf8(&user.line()).is_err()) {
-            Some(user) => Err(format!(
-                "the user {} has a name or a pattern that is not UTF-8; keep the users in an aclfile",
-                user.name().escape_ascii()
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Whether a line in Redis's format is a `user` line that must be removed.
-    pub(crate) fn outdates_line(&self, line: &[u8]) -> bool {
-        words_of_line(line).unwrap_or_default().split_first().is_some_and(|(keyword, rest)| {
-            keyword.eq_ignore_ascii_case(USER) && self.outdates(&lines::text_of(rest))
-        })
-    }
-
-    pub(crate) fn outdates(&self, text: &str) -> bool {
+    pub(super) fn outdates(&self, text: &str) -> bool {
         let words = words(text.as_bytes()).unwrap_or_default();
         let wanted = words.first().and_then(|name| self.by_name.get(name.as_bytes()));
         if let Some(password) = shorthand::parse(&words) {
@@ -68,7 +114,7 @@ impl<'a> WantedUsers<'a> {
     }
 
     /// The words of the lines that must follow these entries. Any outdated entry is taken to be in an included file.
-    pub(crate) fn missing(&self, entries: &[Entry]) -> Result<Vec<Vec<String>>, SourceError> {
+    pub(super) fn missing(&self, entries: &[Entry]) -> Result<Vec<Vec<String>>, SourceError> {
         let mut missing = self.by_name.clone();
         for (name, (words, entry)) in lines::latest(entries) {
             if !self.outdates(&entry.text) {
