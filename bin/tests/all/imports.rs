@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -15,10 +15,11 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("net/tls", &["base"]),
     ("engine/codec", &["base"]),
     ("engine/journal", &["base", "codec"]),
-    ("net/disk", &["base", "store", "command", "journal"]),
+    ("net/files", &[]),
+    ("net/disk", &["base", "files", "store", "command", "journal"]),
     ("net/resp", &[]),
     ("net/client", &["resp", "tls"]),
-    ("net/settings", &["base", "store", "access", "tls"]),
+    ("net/settings", &["base", "files", "store", "access", "tls"]),
     (
         "net/serve",
         &[
@@ -44,7 +45,7 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("net/region", &["base", "cluster-regions", "resp", "serve", "settings", "tls"]),
     ("cluster/regions", &["base", "codec", "store"]),
     ("cluster/copies", &["base", "store", "journal", "cluster-core"]),
-    ("cluster/control", &["base", "cluster-core", "tls"]),
+    ("cluster/control", &["base", "files", "cluster-core", "tls"]),
     ("cluster/sim", &["base", "store", "cluster-core", "cluster-copies", "cluster-regions"]),
     (
         "bin",

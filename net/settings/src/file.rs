@@ -9,6 +9,8 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use ringlane_files::Temporary;
+
 use crate::regions::definition::REGIONS;
 use crate::section::{SECTIONS, Section};
 use crate::settings::Values;
@@ -192,27 +194,23 @@ pub(crate) fn write_in_place(path: &Path, text: &[u8]) -> std::io::Result<()> {
     let permissions =
         old.as_ref().map_or(Permissions::from_mode(PRIVATE_MODE), Metadata::permissions);
     // The text may hold passwords, so the file is private from its creation.
-    let mut file =
+    let file =
         File::options().write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(&beside)?;
     if let Some(old) = old {
         // The mode was meant for these. Only root may give a file away, and others only to a group of their own.
         let _ = fchown(&file, Some(old.uid()), Some(old.gid()))
             .or_else(|_| fchown(&file, None, Some(old.gid())));
     }
-    let written = file
-        .set_permissions(permissions)
-        .and_then(|()| file.write_all(text))
-        .and_then(|()| file.sync_all());
-    let moved = written.and_then(|()| std::fs::rename(&beside, &target));
-    if moved.is_err() {
-        // Best effort: the error that matters is the one above.
-        let _ = std::fs::remove_file(&beside);
-    } else if let Some(directory) = target.parent() {
+    Temporary { file: &file, path: beside.as_ref() }.replace(&target, |mut file| {
+        file.set_permissions(permissions)?;
+        file.write_all(text)
+    })?;
+    if let Some(directory) = target.parent() {
         // The file is in place, even if the file system cannot sync a directory.
         let _ =
             File::open(Path::new(".").join(directory)).and_then(|directory| directory.sync_all());
     }
-    moved
+    Ok(())
 }
 
 #[cfg(test)]

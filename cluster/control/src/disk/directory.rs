@@ -10,6 +10,7 @@ use ringlane_cluster_core::bootstrap::ClusterId;
 use ringlane_cluster_core::identity::Identity;
 use ringlane_cluster_core::topology::Address;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, bytes_of, read_whole};
+use ringlane_files::Temporary;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -199,10 +200,9 @@ impl Directory {
         let unfinished = self.file(&format!("{name}{UNFINISHED}"));
         let mut options =
             File::options().create(true).truncate(true).read(true).write(true).to_owned();
-        let mut file = options.mode(FILE_MODE).open(&unfinished)?;
-        file.write_all(&content)?;
-        file.sync_all()?;
-        fs::rename(&unfinished, self.file(name))?;
+        let file = options.mode(FILE_MODE).open(&unfinished)?;
+        Temporary { file: &file, path: &unfinished }
+            .replace(&self.file(name), |mut file| file.write_all(&content))?;
         sync_directory(&self.path)?;
         Ok(file)
     }

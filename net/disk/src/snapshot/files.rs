@@ -6,6 +6,8 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use ringlane_files::{ReplaceError, Temporary};
+
 /// A temporary file is named by this prefix and 16 hexadecimal digits. Its writer holds a lock on it.
 const TEMPORARY_PREFIX: &str = "temp-ringlane-";
 /// The kernel follows as many symbolic links.
@@ -30,13 +32,12 @@ pub fn replace_file<T>(path: &Path, write: impl FnOnce(&File) -> io::Result<T>) 
         // This restores what the umask took away. Some file systems have no permissions.
         let _ = file.set_permissions(old.permissions());
     }
-    let written = write(&file).and_then(|result| {
-        file.sync_all().map_err(failed("sync", &temporary))?;
-        fs::rename(&temporary, path).map_err(failed("replace", path))?;
-        Ok(result)
-    });
-    // If the removal fails too, the next save makes up for it.
-    let result = written.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    let replaced = Temporary { file: &file, path: &temporary }.replace(path, write);
+    let result = replaced.map_err(|error| match error {
+        ReplaceError::Write(error) => error,
+        ReplaceError::Sync(error) => failed("sync", &temporary)(error),
+        ReplaceError::Rename(error) => failed("replace", path)(error),
+    })?;
     match directory.sync_all() {
         // EINVAL means that the file system cannot sync directories.
         Err(error) if error.raw_os_error() != Some(libc::EINVAL) => {
