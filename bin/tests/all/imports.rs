@@ -62,11 +62,10 @@ const ALLOWED: [(&str, &[&str]); 28] = [
             "command",
             "disk",
             "cluster-control",
-            "access",
             "tls",
         ],
     ),
-    ("benches", &["base", "store", "command", "resp"]),
+    ("benches", &["base", "store", "resp"]),
     ("perf", &["base", "store", "resp", "client", "tls", "cluster-sim"]),
     ("perf/lanes", &["base", "store", "serve", "settings", "perf"]),
     (

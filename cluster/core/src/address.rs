@@ -62,12 +62,7 @@ impl Address {
         self.ports_for(is_tls).0
     }
 
-    /// A lane's port for a plain client, or the main port if there are no lane ports.
-    pub fn port_of(&self, lane: LaneId) -> u16 {
-        self.lane_port_for(lane, false)
-    }
-
-    /// The same for a plain or a TLS client.
+    /// A lane's port for a plain or a TLS client, or the main port if there are no lane ports.
     pub fn lane_port_for(&self, lane: LaneId, is_tls: bool) -> u16 {
         match self.ports_for(is_tls) {
             (main, 0) => main,

@@ -293,12 +293,7 @@ impl Topology {
         Some(primary)
     }
 
-    /// The host and lane port of a slot's primary, for a plain client.
-    pub fn lane_address_of(&self, slot: Slot) -> Option<(&str, u16)> {
-        self.lane_address_for(slot, false)
-    }
-
-    /// The same for a plain or a TLS client.
+    /// The host and lane port of a slot's primary, for a plain or a TLS client.
     pub fn lane_address_for(&self, slot: Slot, is_tls: bool) -> Option<(&str, u16)> {
         let primary = self.primary(Shard::of(slot))?;
         let address = &self.node(primary.node)?.address;

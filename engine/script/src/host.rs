@@ -436,12 +436,6 @@ impl LaneScripts {
         self.paused.take()
     }
 
-    /// Whether there is one to take.
-    #[inline]
-    pub fn has_paused(&self) -> bool {
-        self.paused.is_some()
-    }
-
     /// Whether so many scripts are paused that further ones may soon be refused.
     pub fn is_crowded(&self) -> bool {
         self.paused_count >= paused_max() / 2

@@ -15,13 +15,6 @@ pub struct Login {
     pub password: Vec<u8>,
 }
 
-impl Login {
-    /// Logs in as the default user.
-    pub fn with_password(password: &[u8]) -> Self {
-        Self { user: None, password: password.to_vec() }
-    }
-}
-
 impl fmt::Debug for Login {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.user.as_deref().map(String::from_utf8_lossy);
