@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -23,22 +23,24 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     (
         "net/serve",
         &[
+            "access",
+            "tls",
             "base",
+            "codec",
+            "cluster-copies",
+            "cluster-regions",
+            "cluster-core",
             "store",
             "command",
             "script",
-            "resp",
-            "settings",
-            "codec",
             "journal",
             "disk",
-            "cluster-core",
-            "cluster-copies",
-            "cluster-regions",
-            "access",
-            "tls",
+            "hooks",
+            "resp",
+            "settings",
         ],
     ),
+    ("net/hooks", &[]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

@@ -22,7 +22,6 @@
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
 //! | `lanes.rs` | the interface to the lanes for other threads of the process |
-//! | `threshold.rs`, `rule.rs` | the constants that the lane simulator varies, and the rules that it leaves out |
 //! | `server.rs`, `ports.rs` | startup and shutdown, and opening the ports |
 
 mod access;
@@ -45,9 +44,7 @@ mod offload;
 mod ports;
 mod pubsub;
 mod regions;
-mod rule;
 mod server;
-mod threshold;
 mod tracking;
 mod wait;
 
@@ -80,3 +77,10 @@ pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limi
 pub use server::{
     LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_unloaded, start_with_hash_seed,
 };
+
+// These aliases keep the former paths of modules that are now in other crates.
+#[allow(unused_imports)] // Alias.
+use ringlane_hooks::rule;
+
+#[allow(unused_imports)] // Alias.
+use ringlane_hooks::threshold;

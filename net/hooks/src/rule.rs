@@ -1,6 +1,6 @@
 //! These rules keep a client's commands whole and in order, and make invalidations, locks and writes to origins survive a
 //! failover. The code calls `holds` where it follows a rule, and in a server the answer is always yes. The simulations in
-//! `lane/turn` leave out one rule at a time and must then find the fault.
+//! `net/serve` leave out one rule at a time and must then find the fault.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
@@ -62,7 +62,7 @@ pub enum Rule {
     /// A full sync or a save copies a slot when its last claim has ended.
     CopyAtLastRelease,
     /// A lane numbers its changes before a grant leaves. The order of a turn's activities ensures this.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     NumberBeforeGrant,
     /// All releases of a command carry one number, which is drawn while it holds all its locks.
     OneTicket,
@@ -73,20 +73,20 @@ pub enum Rule {
     /// No expired key is removed for another client while its slot is held.
     ExpiryWaitsForRelease,
     /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     OriginComparesVersions,
 }
 
-#[cfg(not(test))]
+#[cfg(not(feature = "testing"))]
 #[inline(always)]
 pub const fn holds(_: Rule) -> bool {
     true
 }
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub use planted::{holds, leave_out};
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 mod planted {
     use std::cell::Cell;
 
