@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 29] = [
+const ALLOWED: [(&str, &[&str]); 30] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -36,11 +36,13 @@ const ALLOWED: [(&str, &[&str]); 29] = [
             "journal",
             "disk",
             "hooks",
+            "io",
             "resp",
             "settings",
         ],
     ),
     ("net/hooks", &[]),
+    ("net/io", &["base", "cluster-core", "hooks", "tls"]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

@@ -38,6 +38,9 @@ use crate::offload::disk_jobs::DiskThread;
 use crate::offload::helpers::OffloadHelpers;
 use crate::ports::Ports;
 
+// The alarm of a ring is what sends delayed replication messages.
+const _: () = assert!(ringlane_io::ring::ALARM_MS == ringlane_cluster_copies::DELAY_MS);
+
 /// Time for draining, after which the lanes stop regardless.
 const DRAIN_MAX: Duration = Duration::from_millis(800);
 
@@ -492,8 +495,13 @@ fn start_cold_threads(files: cold::Files, shared: &Arc<Shared>) -> io::Result<()
 
 fn open_unix_socket(start: &StartSettings) -> Result<Option<Listener>, StartError> {
     let open = |socket: &UnixSocket| {
-        Listener::open_unix(socket, start.tcp_backlog)
-            .map_err(|source| StartError::Socket { path: socket.path.clone(), source })
+        Listener::open_unix(
+            &socket.path,
+            socket.group.as_deref(),
+            socket.permissions,
+            start.tcp_backlog,
+        )
+        .map_err(|source| StartError::Socket { path: socket.path.clone(), source })
     };
     start.unix_socket.as_ref().map(open).transpose()
 }
@@ -514,7 +522,7 @@ fn start_threads(
     };
     let by_uring = || {
         // Before any executor: glommio panics where io_uring is forbidden.
-        io_uring::IoUring::new(2).map_err(StartError::Ring)?;
+        ringlane_io::ring::probe_uring().map_err(StartError::Ring)?;
         start_by(Way::Uring(ring_depth(start.lanes).within(maxmemory, start.lanes)))
     };
     match start.io {

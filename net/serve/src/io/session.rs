@@ -9,6 +9,7 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::{FloorAge, Reader};
 use ringlane_cluster_core::NodeId;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
+pub use ringlane_io::listeners::PortKind;
 use ringlane_resp::Version;
 use ringlane_settings::Advertise;
 use ringlane_store::Traces;
@@ -16,15 +17,6 @@ use ringlane_store::Traces;
 use crate::io::address::{Address, SpeaksFor};
 use crate::io::blocked_command::BlockedCommand;
 use crate::io::written::Written;
-
-/// The kind of port that a connection came through, which decides how it is served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PortKind {
-    /// The main port accepts any key, and forwards commands on keys that this lane does not own.
-    Main,
-    /// A lane port accepts this lane's slots and answers MOVED for others.
-    Lane,
-}
 
 /// What the client of a role port takes its node for. `clients/role_port.rs` keeps it current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

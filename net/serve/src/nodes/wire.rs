@@ -166,7 +166,6 @@ pub enum Frame {
 
 fields! {
     RequestId { parcel, position }
-    ConnectionId { index, generation }
     WatchId { client, round }
     LeaseId { token, slot }
     Mark { connection, remember, noloop }

@@ -16,7 +16,7 @@ use std::task::{Poll, Waker};
 
 use ringlane_base::LaneId;
 
-use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
+use crate::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 
 /// The longest request, and the most bytes of replies that wait in memory. A lane takes input that does not fill a
 /// receive buffer even while it has no memory credit.
@@ -104,7 +104,7 @@ impl Shortcut {
     }
 
     /// The lane that serves the connection, if one has been chosen.
-    pub(crate) fn lane(&self) -> Option<LaneId> {
+    pub fn lane(&self) -> Option<LaneId> {
         lock(&self.0).lane
     }
 
@@ -115,7 +115,7 @@ impl Shortcut {
 
     /// Offers the connection's next output, which is None if it must go through the socket. Returns whether it was
     /// taken. The lane must then wake the couriers in `to_wake` before it sleeps.
-    pub(crate) fn reply(
+    pub fn reply(
         &self,
         (lane, connection): (LaneId, ConnectionId),
         output: Option<&[u8]>,
@@ -213,7 +213,7 @@ struct Queues {
 
 impl Courier {
     /// Never ends. As a task, it runs after the tasks that were ready before it, and so finds all their requests.
-    pub(crate) async fn run(&self, post: impl Fn(LaneId, Vec<Request>)) {
+    pub async fn run(&self, post: impl Fn(LaneId, Vec<Request>)) {
         let (mut requests, mut answered) = (Vec::new(), Vec::new());
         poll_fn(|context| {
             let mut queues = lock(&self.0);
@@ -234,7 +234,7 @@ impl Courier {
     }
 
     /// From another thread, this costs a system call.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         let task = lock(&self.0).task.take();
         if let Some(task) = task {
             task.wake();

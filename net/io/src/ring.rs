@@ -30,7 +30,7 @@ use uring::Uring;
 pub const TICK_MS: u64 = 50;
 
 /// The alarm that wakes a lane for its delayed replication messages.
-const ALARM_MS: u64 = ringlane_cluster_copies::DELAY_MS;
+pub const ALARM_MS: u64 = 1;
 
 /// The I/O backend of a lane.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +48,11 @@ impl Way {
             Self::Epoll => "epoll",
         }
     }
+}
+
+/// Checks that the system lets this process use `io_uring`.
+pub fn probe_uring() -> io::Result<()> {
+    io_uring::IoUring::new(2).map(drop)
 }
 
 /// The handle by which other lanes wake a sleeping lane.

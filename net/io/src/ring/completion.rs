@@ -1,5 +1,7 @@
 //! This file defines what the ring reports, and the ids by which it names the sockets of a lane.
 
+use ringlane_base::wire::fields;
+
 /// The request that a completion belongs to. Packed into the 64 bits of user data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token {
@@ -27,6 +29,10 @@ pub struct ConnectionId {
     pub index: u32,
     /// Counts the occupants of the place (24 bits), so that a late completion matches no connection.
     pub generation: u32,
+}
+
+fields! {
+    ConnectionId { index, generation }
 }
 
 /// Places from here on are of links to other nodes: no client has one so high. Both rows have no gaps.

@@ -9,7 +9,7 @@ use ringlane_base::LaneId;
 
 use super::buffers::{Brings, Buffers, RECEIVE_BUFFER_BYTES};
 use super::{ALARM_MS, Completion, ConnectionId, TICK_MS, Token, Waker};
-use crate::io::clock;
+use crate::clock;
 
 /// The clients of a lane in memory, and the other lanes. Connections are numbered from 0.
 pub trait Outside {

@@ -7,8 +7,8 @@ use std::os::fd::{AsRawFd, RawFd};
 use ringlane_base::wire::Malformed;
 
 use super::frame::Frame;
-use crate::io::ring::completion::{Completion, ConnectionId};
-use crate::io::socket::Socket;
+use crate::ring::completion::{Completion, ConnectionId};
+use crate::socket::Socket;
 
 /// While this much output waits behind the send in progress, no channel is opened and none adds data.
 pub const OUTPUT_PAUSE_BYTES: usize = 512 << 10;

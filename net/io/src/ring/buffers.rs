@@ -4,12 +4,12 @@
 use std::io;
 use std::ops::Range;
 
-use crate::threshold::Threshold;
+use ringlane_hooks::threshold::Threshold;
 
 /// How many receive buffers a lane has.
 pub const RECEIVE_BUFFERS: u16 = 256;
 /// How many of them are used. With few, receives end for lack of a buffer.
-const BUFFERS_USED: Threshold = Threshold::new(RECEIVE_BUFFERS as usize, 4);
+const BUFFERS_USED: Threshold = Threshold::new(RECEIVE_BUFFERS as usize, 4).with_salt(32);
 /// Receive buffers of their own for connections that send long values. They are few, so that other
 /// clients never wait for a buffer, and for no more work than these few hold.
 pub const LONG_RECEIVE_BUFFERS: u16 = 32;

@@ -2,7 +2,7 @@
 //! clock are read once per turn; the steady clock shows what the wall clock would show if it had never been set. Only
 //! this module decides what counts as a step of the wall clock (`docs/decisions/expiry-clocks.md`).
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub mod simulated;
 
 use std::sync::OnceLock;
@@ -16,7 +16,7 @@ use tracing::warn;
 /// Ticks of a counter that runs evenly: the time-stamp counter where there is one.
 #[inline]
 pub fn ticks() -> u64 {
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     if let Some(ticks) = simulated::ticks() {
         return ticks;
     }
@@ -35,7 +35,7 @@ pub fn ticks() -> u64 {
 /// Ticks a microsecond, measured once against the monotonic clock.
 pub fn ticks_per_us() -> u64 {
     static RATE: OnceLock<u64> = OnceLock::new();
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     if simulated::now().is_some() {
         return simulated::TICKS_PER_US;
     }
@@ -173,20 +173,20 @@ fn ahead_at_start() -> i64 {
 /// The time since boot, including suspension. Leases use this clock.
 #[inline]
 pub fn since_boot() -> Millis {
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     return simulated::now()
         .map_or_else(|| Millis(boot_us() / 1000 + PASSED_MS.get()), |now| now.steady);
-    #[cfg(not(test))]
+    #[cfg(not(feature = "testing"))]
     Millis(boot_us() / 1000)
 }
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 thread_local! {
     static PASSED_MS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 /// As if so much time had passed, for the lanes of this thread.
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub fn pass(time: Duration) {
     PASSED_MS.set(PASSED_MS.get() + time.as_millis() as u64);
 }
@@ -194,7 +194,7 @@ pub fn pass(time: Duration) {
 /// Now, by both clocks. Two lanes that ask at the same time are told the same.
 #[inline]
 pub fn now() -> Now {
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     if let Some(now) = simulated::now() {
         return now;
     }
@@ -241,7 +241,7 @@ pub fn boot_us() -> u64 {
 
 /// CPU time that this thread has used, in nanoseconds.
 pub fn thread_cpu_ns() -> u64 {
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     if let Some(ticks) = simulated::ticks() {
         return ticks * 1000 / simulated::TICKS_PER_US;
     }

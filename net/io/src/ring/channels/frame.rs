@@ -4,7 +4,7 @@
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
 
-use crate::io::ring::buffers::RECEIVE_BUFFER_BYTES;
+use crate::ring::buffers::RECEIVE_BUFFER_BYTES;
 
 /// The longest session of a relayed client, as on a socket of its own.
 pub const SESSION_BYTES_MAX: usize = 1 << 20;

@@ -8,14 +8,21 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringlane_settings::UnixSocket;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 
-use crate::io::address::Address;
-use crate::io::session::PortKind;
+use crate::address::Address;
 
 /// How long a start waits for a port that is in use.
 const IN_USE_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(500);
+
+/// The kind of port that a connection came through, which decides how it is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortKind {
+    /// The main port accepts any key, and forwards commands on keys that this lane does not own.
+    Main,
+    /// A lane port accepts this lane's slots and answers MOVED for others.
+    Lane,
+}
 
 /// A listening socket. All lanes share those of the main port.
 #[derive(Clone)]
@@ -78,8 +85,12 @@ impl Listener {
     ///
     /// # Errors
     /// The system's answer, or that the path holds something else than a socket, which stays.
-    pub fn open_unix(place: &UnixSocket, backlog: u32) -> io::Result<Self> {
-        let path = &place.path;
+    pub fn open_unix(
+        path: &Path,
+        group: Option<&str>,
+        permissions: Option<u32>,
+        backlog: u32,
+    ) -> io::Result<Self> {
         match std::fs::symlink_metadata(path) {
             Ok(found) if found.file_type().is_socket() => std::fs::remove_file(path)?,
             Ok(_) => return Err(io::Error::other("the path exists and is not a socket")),
@@ -90,10 +101,10 @@ impl Listener {
         socket.bind(&SockAddr::unix(path)?)?;
         let file = SocketFile::at(path)?;
         // Before the first client can connect.
-        if let Some(group) = &place.group {
+        if let Some(group) = group {
             chown(path, None, Some(group_number(group)?))?;
         }
-        if let Some(permissions) = place.permissions {
+        if let Some(permissions) = permissions {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(permissions))?;
         }
         socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;

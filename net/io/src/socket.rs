@@ -13,7 +13,7 @@ use ringlane_cluster_core::interface;
 use ringlane_tls::Peer;
 use socket2::SockRef;
 
-use crate::io::listeners;
+use crate::listeners;
 
 /// Dropping it closes the socket, after sending `close_notify` to a TLS client.
 pub struct Socket {

@@ -18,18 +18,17 @@ mod trunk;
 use std::collections::HashMap;
 use std::os::fd::{AsRawFd, RawFd};
 
+use crate::address::Address;
+use crate::listeners;
+use crate::ring::buffers::{LONG_RECEIVE_BUFFERS, RECEIVE_BUFFERS};
+use crate::ring::completion::{Completion, ConnectionId, Token};
+use crate::socket::Socket;
 use frame::{DATA_BYTES_MAX, Frame, SESSION_BYTES_MAX};
 use ringlane_base::Millis;
 use ringlane_base::wire::Malformed;
 use slab::Slab;
 pub use trunk::Order;
 use trunk::Trunk;
-
-use crate::io::address::Address;
-use crate::io::listeners;
-use crate::io::ring::buffers::{LONG_RECEIVE_BUFFERS, RECEIVE_BUFFERS};
-use crate::io::ring::completion::{Completion, ConnectionId, Token};
-use crate::io::socket::Socket;
 
 /// The number of the first buffer of channels. They have as many as sockets have.
 pub const FIRST_BUFFER: u16 = RECEIVE_BUFFERS + LONG_RECEIVE_BUFFERS;
