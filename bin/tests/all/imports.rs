@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 30] = [
+const ALLOWED: [(&str, &[&str]); 31] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -37,12 +37,29 @@ const ALLOWED: [(&str, &[&str]); 30] = [
             "disk",
             "hooks",
             "io",
+            "session",
             "resp",
             "settings",
         ],
     ),
     ("net/hooks", &[]),
     ("net/io", &["base", "cluster-core", "hooks", "tls"]),
+    (
+        "net/session",
+        &[
+            "access",
+            "base",
+            "cluster-copies",
+            "cluster-core",
+            "command",
+            "hooks",
+            "io",
+            "resp",
+            "script",
+            "settings",
+            "store",
+        ],
+    ),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

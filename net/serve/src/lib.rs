@@ -3,7 +3,6 @@
 //!
 //! | Module | Owns |
 //! |---|---|
-//! | `io/` | bytes and sockets, without knowledge of commands |
 //! | `clients/` | the connections of a lane |
 //! | `message/` | the messages between lanes, and their shared state |
 //! | `execute/` | one command from bytes to reply |
@@ -52,10 +51,6 @@ pub use access::credentials::{Credentials, LoginError};
 pub use admin::renames::rename_commands;
 pub use adoption::Adoption;
 pub use execute::scope::Scope;
-pub use io::address::SpeaksFor;
-pub use io::listeners::listen;
-pub use io::reply::limit_replies;
-pub use io::shortcut::{Courier, Found, Shortcut};
 pub use lane::turn::in_memory;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
@@ -72,8 +67,12 @@ pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
+pub use ringlane_io::listeners::listen;
+pub use ringlane_io::shortcut::{Courier, Found, Shortcut};
 pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;
 pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limit_paused_scripts};
+pub use ringlane_session::proxy::SpeaksFor;
+pub use ringlane_session::reply::limit_replies;
 pub use server::{
     LOCKED_BYTES_PER_LANE, Server, StartError, Stopper, start, start_unloaded, start_with_hash_seed,
 };

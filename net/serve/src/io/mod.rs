@@ -1,13 +1,6 @@
 //! This module handles bytes and sockets: the lane's ring, its listeners, sessions, reply buffers and clocks. It knows
 //! nothing about commands.
 
-pub mod blocked_command;
-pub mod proxy;
-pub mod relayed_session;
-pub mod reply;
-pub mod session;
-pub mod written;
-
 // These aliases keep the former paths of modules that are now in other crates.
 #[allow(unused_imports)] // Alias.
 pub mod address {
@@ -32,3 +25,23 @@ pub use ringlane_io::shortcut;
 
 #[allow(unused_imports)] // Alias.
 pub use ringlane_io::socket;
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::blocked_command;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::proxy;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::relayed_session;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::reply;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::written;
+
+#[allow(unused_imports)] // Alias.
+pub mod session {
+    pub use ringlane_io::listeners::PortKind;
+    pub use ringlane_session::*;
+}

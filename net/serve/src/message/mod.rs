@@ -8,7 +8,6 @@ pub mod ask;
 pub mod backlog;
 pub mod block;
 pub mod carried;
-pub mod client_filter;
 pub mod cluster_state;
 pub mod cluster_users;
 pub mod denials;
@@ -41,3 +40,7 @@ pub mod starting;
 pub mod stream_queues;
 pub mod under_way;
 pub mod waits;
+
+// These aliases keep the former paths of modules that are now in other crates.
+#[allow(unused_imports)] // Alias.
+pub use ringlane_session::client_filter;

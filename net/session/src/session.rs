@@ -9,16 +9,17 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::{FloorAge, Reader};
 use ringlane_cluster_core::NodeId;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Run, ServeCommand};
-pub use ringlane_io::listeners::PortKind;
+use ringlane_io::address::Address;
+use ringlane_io::listeners::PortKind;
 use ringlane_resp::Version;
 use ringlane_settings::Advertise;
 use ringlane_store::Traces;
 
-use crate::io::address::{Address, SpeaksFor};
-use crate::io::blocked_command::BlockedCommand;
-use crate::io::written::Written;
+use crate::blocked_command::BlockedCommand;
+use crate::proxy::SpeaksFor;
+use crate::written::Written;
 
-/// What the client of a role port takes its node for. `clients/role_port.rs` keeps it current.
+/// What the client of a role port takes its node for. The lane keeps it current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PortRole {
     /// The node has known no primary since the client connected.

@@ -4,13 +4,12 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use ringlane_command::{CommandError, Reply, parse};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_resp::{Version, Writer};
 
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::threshold::Threshold;
-
 /// Values of this size and more are shared with the socket, smaller ones copied.
-const SHARED_BYTES_MIN: Threshold = Threshold::new(16 << 10, 40);
+const SHARED_BYTES_MIN: Threshold = Threshold::new(16 << 10, 40).with_salt(25);
 
 /// No buffer is cut off below this size.
 const CUT_BYTES_MIN: usize = 1 << 20;

@@ -5,10 +5,11 @@ use ringlane_access::UserId;
 use ringlane_base::LaneId;
 use ringlane_base::wire::{Malformed, Reader, Wire, bytes_of, read_whole, write_bytes, write_text};
 use ringlane_cluster_copies::Level;
+use ringlane_io::address::Address;
 use ringlane_resp::{Version, write_command};
 
-use crate::io::address::{Address, Sender, SpeaksFor};
-use crate::io::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
+use crate::proxy::{Sender, SpeaksFor};
+use crate::session::{Claim, PortRole, RelayingReplica, ReplyMode, Session};
 
 const FORMAT_VERSION: u8 = 1;
 /// Stands in the place of the format version if the relay is a trunk. Only under protocol 4.
@@ -165,11 +166,16 @@ fn one_of<T: Copy>(all: &[T], from: &mut Reader<'_>) -> Result<T, Malformed> {
 }
 
 /// Decodes a session, and checks that it can be relayed again unchanged.
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, fuzzing, feature = "testing"))]
 pub fn check_round_trip(bytes: &[u8]) {
     let again = |bytes: &[u8]| {
-        let mut session =
-            Session::new(1, super::session::PortKind::Main, Address::LOCAL, Address::LOCAL, 0);
+        let mut session = Session::new(
+            1,
+            ringlane_io::listeners::PortKind::Main,
+            Address::LOCAL,
+            Address::LOCAL,
+            0,
+        );
         restore(bytes, &mut session).map(|()| {
             let Some(&Claim::User { id, version }) = session.claim.as_deref() else {
                 panic!("it names no user")
@@ -184,8 +190,9 @@ pub fn check_round_trip(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_io::listeners::PortKind;
+
     use super::*;
-    use crate::io::session::PortKind;
 
     #[test]
     fn a_session_survives_a_round_trip_and_a_truncated_one_is_refused() {

@@ -4,10 +4,10 @@
 use ringlane_access::Users;
 use ringlane_base::{Millis, number};
 use ringlane_command::{Args, CommandError, parse};
+use ringlane_io::address::Address;
 
-use crate::io::address::Address;
-use crate::io::reply::quoted;
-use crate::io::session::Session;
+use crate::reply::quoted;
+use crate::session::Session;
 
 /// Every letter that Valkey accepts for `flags`, including those that no connection has here.
 const FLAG_LETTERS: &[u8] = b"AbBcdeEiIMNOPrRStTuUx";
@@ -322,9 +322,9 @@ fn positive(text: &[u8], small: &'static str, none: &'static str) -> Result<u64,
 #[cfg(test)]
 mod tests {
     use ringlane_base::Database;
+    use ringlane_io::listeners::PortKind;
 
     use super::*;
-    use crate::io::session::PortKind;
 
     fn a_session(id: u64, peer: &str, connected_ms: u64) -> Session {
         let local = "127.0.0.1:6379".parse().expect("an address");

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlane_access::UserId;
-
-use crate::io::shortcut::Shortcut;
+use ringlane_io::shortcut::Shortcut;
 
 /// The sender of a request that comes through a proxy connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
