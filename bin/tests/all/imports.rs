@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 31] = [
+const ALLOWED: [(&str, &[&str]); 32] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -38,6 +38,7 @@ const ALLOWED: [(&str, &[&str]); 31] = [
             "hooks",
             "io",
             "session",
+            "metrics",
             "resp",
             "settings",
         ],
@@ -60,6 +61,7 @@ const ALLOWED: [(&str, &[&str]); 31] = [
             "store",
         ],
     ),
+    ("net/metrics", &["base", "cluster-core", "command", "io", "store"]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

@@ -36,8 +36,8 @@ use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Question};
 use crate::message::notes::Kind;
+use crate::metrics::collect;
 use crate::metrics::collect::reset;
-use crate::metrics::report;
 use crate::pubsub::commands as pubsub;
 
 impl LaneState {
@@ -124,7 +124,7 @@ impl LaneState {
     pub fn answer_question(&mut self, question: &Question) -> Answer {
         match question {
             Question::Report { histograms } => {
-                Answer::Report(Box::new(report::LaneReport::of(self, *histograms)))
+                Answer::Report(Box::new(collect::report(self, *histograms)))
             }
             Question::ResetStats => {
                 self.disk.note_reset(self.stats.write_calls());

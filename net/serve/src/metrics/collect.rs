@@ -18,34 +18,32 @@ use crate::nodes::role::title::primary_silent_ms;
 /// up a lane with tens of thousands of connections.
 const CONNECTIONS_LOOKED_AT: usize = 1024;
 
-impl LaneReport {
-    /// The report of this lane's numbers. With `histograms`, the latencies of commands come along.
-    pub(crate) fn of(state: &LaneState, histograms: bool) -> Self {
-        let counted = &state.stats;
-        // Errors that scripts have caught, and no client was told of.
-        let mut error_codes = counted.error_codes.clone();
-        error_codes.merge(&state.scripts.errors);
-        let breakdown = breakdown_of(state);
-        Self {
-            lane: state.lane.0,
-            values: table::values_of(state),
-            commands: command_counts(state).collect(),
-            latencies: if histograms { latencies(state) } else { Vec::new() },
-            databases: databases_of(state),
-            memory: state.store.memory(),
-            cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
-            breakdown,
-            has_scratch_store: state.coordinators.has_scratch_store(),
-            refused_writes: state.store.stats().refused,
-            longest_turn_us: counted.longest_turn_us,
-            longest_turn_wall_us: counted.longest_turn_wall_us,
-            error_codes,
-            events: counted.events.clone(),
-            changes: changes(state),
-            classes: classes(state),
-            activities: counted.activities.clone(),
-            last_slow: counted.slowlog.last(),
-        }
+/// The report of this lane's numbers. With `histograms`, the latencies of commands come along.
+pub fn report(state: &LaneState, histograms: bool) -> LaneReport {
+    let counted = &state.stats;
+    // Errors that scripts have caught, and no client was told of.
+    let mut error_codes = counted.error_codes.clone();
+    error_codes.merge(&state.scripts.errors);
+    let breakdown = breakdown_of(state);
+    LaneReport {
+        lane: state.lane.0,
+        values: table::values_of(state),
+        commands: command_counts(state).collect(),
+        latencies: if histograms { latencies(state) } else { Vec::new() },
+        databases: databases_of(state),
+        memory: state.store.memory(),
+        cold_health: state.store.has_cold_file().then(|| state.store.cold_health()),
+        breakdown,
+        has_scratch_store: state.coordinators.has_scratch_store(),
+        refused_writes: state.store.stats().refused,
+        longest_turn_us: counted.longest_turn_us,
+        longest_turn_wall_us: counted.longest_turn_wall_us,
+        error_codes,
+        events: counted.events.clone(),
+        changes: changes(state),
+        classes: classes(state),
+        activities: counted.activities.clone(),
+        last_slow: counted.slowlog.last(),
     }
 }
 

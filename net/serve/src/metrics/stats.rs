@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use ringlane_command::{Access, CommandSpec, CommandStats, ErrorCodes, table};
-
-use crate::metrics::latency_events::{Event, LatencyEvents};
-use crate::metrics::rates::Rates;
-use crate::metrics::slot_costs::SlotSampler;
-use crate::metrics::slowlog::SlowLog;
+use ringlane_metrics::latency_events::{Event, LatencyEvents};
+use ringlane_metrics::rates::Rates;
+pub use ringlane_metrics::report::Activity;
+use ringlane_metrics::report::SliceCounts;
+use ringlane_metrics::slot_costs::SlotSampler;
+use ringlane_metrics::slowlog::SlowLog;
 
 /// Microseconds of CPU time that no turn should pass. Turns that do are counted.
 pub const TURN_US_MAX: u64 = 500;
@@ -120,25 +121,6 @@ pub struct Counters {
     pub page_requests_dropped: u64,
     /// Lines of MONITOR lost because their listeners' lanes had fallen behind.
     pub monitor_lines_dropped: u64,
-}
-
-/// An activity that a lane does in slices.
-#[derive(Clone, Copy, Debug)]
-pub struct Activity {
-    pub name: &'static str,
-    /// The bound of one slice, and its unit.
-    pub most: u64,
-    pub unit: &'static str,
-}
-
-/// The slices of one activity.
-#[derive(Clone, Copy, Debug)]
-pub struct SliceCounts {
-    pub activity: Activity,
-    pub slices: u64,
-    /// Microseconds that all slices have taken, and those of the longest, by the wall clock.
-    pub us: u64,
-    pub longest_us: u64,
 }
 
 /// All numbers of one lane but those of its store. The fields of `Counters` can be used directly.
@@ -273,13 +255,6 @@ impl LaneStats {
 impl Default for LaneStats {
     fn default() -> Self {
         Self::new()
-    }
-}
-
-impl SliceCounts {
-    /// The counts of an activity that has had no slice yet.
-    pub fn new(activity: Activity) -> Self {
-        Self { activity, slices: 0, us: 0, longest_us: 0 }
     }
 }
 

@@ -10,9 +10,13 @@ use std::fmt;
 use ringlane_base::Now;
 use ringlane_cluster_regions::LinkStatus;
 use ringlane_command::{CommandCounts, ErrorCodes};
+use ringlane_io::clock;
+use ringlane_metrics::latency_events::{Event, LatencyEvents, Series};
+use ringlane_metrics::names::command_name;
+use ringlane_metrics::report::{self, Changes, DatabaseCounts, LaneReport, Latencies, SliceCounts};
+use ringlane_metrics::value::Value;
 use ringlane_settings::{LiveSettings, Settings};
 
-use crate::io::clock;
 use crate::lane::state::LaneState;
 use crate::memory::figures::Figures;
 use crate::message::alerts::AlertState;
@@ -20,12 +24,7 @@ use crate::message::directory::{Counts, ReplicaNode};
 use crate::message::disk::ImportStatus;
 use crate::message::origins::OriginQueue;
 use crate::message::shared::Shared;
-use crate::metrics::latency_events::{Event, LatencyEvents, Series};
-use crate::metrics::names::command_name;
-use crate::metrics::report::{self, Changes, DatabaseCounts, LaneReport, Latencies};
 use crate::metrics::rows::SECTIONS;
-use crate::metrics::stats::SliceCounts;
-use crate::metrics::value::Value;
 
 /// How a metric changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

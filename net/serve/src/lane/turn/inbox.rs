@@ -20,7 +20,7 @@ use crate::io::socket::Socket;
 use crate::io::{clock, listeners};
 use crate::lane::state::LaneState;
 use crate::message::inbox::{Call, Message};
-use crate::metrics::report::LaneReport;
+use crate::metrics::collect;
 
 /// Messages that are taken before the lane does other things. Each request in a message counts as one more.
 pub(super) const MESSAGES_A_SLICE: usize = 64;
@@ -63,7 +63,7 @@ impl Lane {
                 Message::Linked(link) => self.linked(link),
                 Message::Report(asked) => {
                     // The requester may have gone.
-                    let _ = asked.answer.try_send(LaneReport::of(&self.state, asked.histograms));
+                    let _ = asked.answer.try_send(collect::report(&self.state, asked.histograms));
                 }
                 Message::Run(call) => self.state.begin_call(*call),
                 Message::Serve(socket, speaks_for) => self.serve_socket(socket, |session| {

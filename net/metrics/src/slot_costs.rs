@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ringlane_base::{SLOT_COUNT, Shard, Slot};
 use ringlane_cluster_core::hot_shards::Cost;
 use ringlane_command::{CommandSpec, Flags, Run};
-
-use crate::io::clock;
+use ringlane_io::clock;
 
 /// The sampling begins anew after this time.
 const PERIOD_MS: u64 = 1000;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ringlane_base::{Now, SLOT_COUNT, Slot};
 
-use crate::metrics::process::CpuTime;
+use crate::process::CpuTime;
 
 /// Keys that a lane counts for each that is wanted; more for less error.
 const KEYS_PER_WANTED: usize = 20;

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringlane_command::slow::SlowCommand;
-
-use crate::io::address::Address;
-use crate::io::clock;
+use ringlane_io::address::Address;
+use ringlane_io::clock;
 
 /// Ids ascend over all lanes, since readers fetch entries newer than the last id they saw. Touched
 /// only for a command that was slow already.

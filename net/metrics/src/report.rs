@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::NodeId;
 use ringlane_command::{CommandCounts, ErrorCodes};
+use ringlane_io::clock;
+use ringlane_io::listeners::PortKind;
 use ringlane_store::{ColdHealth, Memory};
 
-use crate::io::clock;
-use crate::io::session::PortKind;
-use crate::metrics::consumers::Breakdown;
-use crate::metrics::latency_events::LatencyEvents;
-use crate::metrics::names::command_name;
-use crate::metrics::stats::SliceCounts;
-use crate::metrics::value::Value;
+use crate::consumers::Breakdown;
+use crate::latency_events::LatencyEvents;
+use crate::names::command_name;
+use crate::value::Value;
 
 /// One database of one lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,6 +102,32 @@ impl Changes {
     /// The offset of a replica node whose primary has this one.
     pub fn behind(&self, offset: u64, node: NodeId) -> u64 {
         offset.saturating_sub(self.lacking.get(&node).copied().unwrap_or(0))
+    }
+}
+
+/// An activity that a lane does in slices.
+#[derive(Clone, Copy, Debug)]
+pub struct Activity {
+    pub name: &'static str,
+    /// The bound of one slice, and its unit.
+    pub most: u64,
+    pub unit: &'static str,
+}
+
+/// The slices of one activity.
+#[derive(Clone, Copy, Debug)]
+pub struct SliceCounts {
+    pub activity: Activity,
+    pub slices: u64,
+    /// Microseconds that all slices have taken, and those of the longest, by the wall clock.
+    pub us: u64,
+    pub longest_us: u64,
+}
+
+impl SliceCounts {
+    /// The counts of an activity that has had no slice yet.
+    pub fn new(activity: Activity) -> Self {
+        Self { activity, slices: 0, us: 0, longest_us: 0 }
     }
 }
 
