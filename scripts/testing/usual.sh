@@ -59,7 +59,7 @@ stage_fmt() {
     cargo fmt --version >/dev/null 2>&1 || { skip "rustfmt is not installed" && return; }
     cargo fmt --all -- --check || return 1
     local directory
-    for directory in fuzz net/serve/loom tests/clients/rust; do
+    for directory in fuzz net/message/loom tests/clients/rust; do
         cargo fmt --manifest-path $directory/Cargo.toml -- --check || return 1
     done
 }
@@ -188,14 +188,14 @@ stage_clippy() {
     cargo clippy --locked --workspace --all-targets --profile "$profile" -- -D warnings
 }
 
-loom_sources=(net/serve/loom/{Cargo.toml,Cargo.lock,src} net/serve/src/message/{mailbox,relays}.rs)
+loom_sources=(net/message/loom/{Cargo.toml,Cargo.lock,src} net/message/src/{mailbox,relays}.rs)
 
 stage_loom() { if_changed loom loom_tests "${loom_sources[@]}"; }
 
 # The mailbox between lanes, in every interleaving that loom can make of it.
 loom_tests() {
     RUSTFLAGS="--cfg loom" CARGO_TARGET_DIR=$target/loom \
-        cargo test --locked --release --manifest-path net/serve/loom/Cargo.toml
+        cargo test --locked --release --manifest-path net/message/loom/Cargo.toml
 }
 
 stage_asan() {
@@ -214,7 +214,7 @@ sanitizer_tests() {
     "${cargo_test[@]}" --profile "$profile" -p ringlane-store -p ringlane-resp --lib &&
         # These run the interpreter over a store, including Lua errors that jump over our frames.
         "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
-        "${cargo_test[@]}" --manifest-path net/serve/loom/Cargo.toml
+        "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
 }
 
 # Their unit tests under valgrind, which is slower, so the property tests try fewer cases.

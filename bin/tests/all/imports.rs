@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 32] = [
+const ALLOWED: [(&str, &[&str]); 33] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -39,6 +39,7 @@ const ALLOWED: [(&str, &[&str]); 32] = [
             "io",
             "session",
             "metrics",
+            "message",
             "resp",
             "settings",
         ],
@@ -62,6 +63,23 @@ const ALLOWED: [(&str, &[&str]); 32] = [
         ],
     ),
     ("net/metrics", &["base", "cluster-core", "command", "io", "store"]),
+    (
+        "net/message",
+        &[
+            "access",
+            "base",
+            "cluster-copies",
+            "cluster-core",
+            "command",
+            "hooks",
+            "io",
+            "metrics",
+            "resp",
+            "script",
+            "session",
+            "store",
+        ],
+    ),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

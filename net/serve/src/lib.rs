@@ -4,7 +4,7 @@
 //! | Module | Owns |
 //! |---|---|
 //! | `clients/` | the connections of a lane |
-//! | `message/` | the messages between lanes, and their shared state |
+//! | `message/` | the state that lanes share with each other and with other threads |
 //! | `execute/` | one command from bytes to reply |
 //! | `multi/` | commands over several slots or lanes: MULTI, MSET, scripts over keys of several lanes |
 //! | `offload/` | work that must not hold a lane: heavy commands, long scripts, disk jobs |

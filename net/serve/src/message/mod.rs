@@ -1,46 +1,85 @@
-//! This module holds the communication between lanes: bounded mailboxes (`mailbox`), the blocks in them
-//! (`block`) with their messages (`lane_message`, `parcel`, `notes`), and replies that are merged from several lanes (`gather`, `merge`). It also
-//! holds the small amount of state that all lanes share (`shared`).
+//! This module holds the small amount of state that the lanes share with each other and with other threads. `Shared` has
+//! all of it. The messages between lanes are in `net/message`.
 
 pub mod account;
 pub mod alerts;
-pub mod ask;
-pub mod backlog;
-pub mod block;
-pub mod carried;
 pub mod cluster_state;
 pub mod cluster_users;
 pub mod denials;
 pub mod directory;
 pub mod disk;
-pub mod exec_options;
-pub mod gather;
 pub mod http_numbers;
 pub mod inbox;
-pub mod lane_message;
-pub mod mailbox;
-pub mod merge;
-pub mod notes;
 pub mod origins;
-pub mod outbox;
-pub mod parcel;
 pub mod permit;
-pub mod pool;
 pub mod redirect;
 pub mod refused_reply;
 pub mod region_reply;
 pub mod region_sessions;
 pub mod region_status;
-pub mod relays;
-pub mod returns;
-pub mod scan;
 pub mod shared;
-pub mod slots;
 pub mod starting;
 pub mod stream_queues;
-pub mod under_way;
-pub mod waits;
 
 // These aliases keep the former paths of modules that are now in other crates.
 #[allow(unused_imports)] // Alias.
+pub use ringlane_message::ask;
+#[allow(unused_imports)] // Alias.
 pub use ringlane_session::client_filter;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::backlog;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::block;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::carried;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::exec_options;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::gather;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::lane_message;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::mailbox;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::merge;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::notes;
+
+#[allow(unused_imports)] // Alias.
+pub mod outbox {
+    pub use ringlane_message::mailer::Mailer as Outbox;
+    pub use ringlane_message::mailer::*;
+}
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::parcel;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::pool;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::relays;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::returns;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::scan;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::slots;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::under_way;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::waits;

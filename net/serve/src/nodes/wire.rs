@@ -3,12 +3,10 @@
 //! malformed frame is refused as a whole, and has no effect.
 
 use ringlane_access::UserId;
-use ringlane_base::{ClientId, HashSeed, KeyHash, SHARD_COUNT, Slot};
+use ringlane_base::{ClientId, HashSeed, KeyHash, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
-use ringlane_cluster_core::wire::{
-    Malformed, Reader, Wire, choices, fields, write_bytes, write_list,
-};
+use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, fields, write_bytes};
 use ringlane_command::{CommandError, CommandSpec, Keys, RoutedKey, Run, renames, table};
 use ringlane_resp::Version;
 use ringlane_store::Traces;
@@ -21,7 +19,7 @@ use crate::message::lane_message::{Await, RemoteTransaction, Returned, Settle};
 use crate::message::notes::Kind;
 use crate::message::outbox::PARCEL_REQUESTS_MAX;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
-use crate::message::waits::{LeaseId, LeaseNews, LeaseOrder, Unblock, WatchId};
+use crate::message::waits::{LeaseNews, LeaseOrder, Unblock, WatchId};
 use crate::metrics::names::{self, SentName};
 use crate::nodes::notes::PeerNote;
 use crate::nodes::sent::RequestId;
@@ -166,18 +164,10 @@ pub enum Frame {
 
 fields! {
     RequestId { parcel, position }
-    WatchId { client, round }
-    LeaseId { token, slot }
-    Mark { connection, remember, noloop }
-    Returned { version, is_late }
 }
 
 choices! {
     Ended { 0 Ran 1 Touched 2 Unknown }
-    Unblock { 0 Timeout 1 Error 2 Gone }
-    Kind { 0 Channel 1 Pattern 2 Shard }
-    LeaseNews { 0 Held { lease, left_ms } 1 Awaited { lease, number, is_own } 2 Queued }
-    LeaseOrder { 0 StopWaiting(number) 1 Release { client } 2 Disown { client, token } }
     PeerMessage {
         0 Late(id)
         1 NotHome { id, returned, left_ms }
@@ -218,51 +208,6 @@ impl Wire<'_> for Word {
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         from.bytes(WORD_BYTES_MAX).map(|bytes| Self(bytes.to_vec()))
-    }
-}
-
-/// Stands in the place of the optional last byte of an `Await` that has epochs.
-const WITH_EPOCHS: u8 = 2;
-
-impl Wire<'_> for Await {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.gather.write(out);
-        write_list(&self.shards, out);
-        self.replicas.write(out);
-        self.timeout_ms.write(out);
-        if let Some(epochs) = self.epochs {
-            WITH_EPOCHS.write(out);
-            (self.journals, epochs).write(out);
-        } else if let Some(needs_local) = self.journals {
-            needs_local.write(out);
-        }
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let mut wanted = Self {
-            gather: Wire::read(from)?,
-            shards: from.list(SHARD_COUNT)?,
-            replicas: Wire::read(from)?,
-            timeout_ms: Wire::read(from)?,
-            ..Self::default()
-        };
-        if from.passes(WITH_EPOCHS) {
-            (wanted.journals, wanted.epochs) = (Wire::read(from)?, Some(Wire::read(from)?));
-        } else if !from.is_empty() {
-            wanted.journals = Some(Wire::read(from)?);
-        }
-        Ok(wanted)
-    }
-}
-
-impl Wire<'_> for Settle {
-    fn write(&self, out: &mut Vec<u8>) {
-        self.version.write(out);
-        write_list(&self.shards, out);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok(Self { version: Wire::read(from)?, shards: from.list(SHARD_COUNT)? })
     }
 }
 

@@ -34,7 +34,6 @@ mod adapter;
 pub mod commands;
 mod confirmations;
 pub mod deliver;
-pub mod flow;
 pub mod monitor;
 mod notices;
 mod placement;
@@ -44,3 +43,7 @@ mod subscribers;
 pub mod subscriptions;
 #[cfg(test)]
 pub mod testing;
+
+// These aliases keep the former paths of modules that are now in other crates.
+#[allow(unused_imports)] // Alias.
+pub use ringlane_message::flow;

@@ -8,45 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use ringlane_base::{LaneId, glob};
+use ringlane_message::lane_counts::LaneCounts;
 use ringlane_script::Listeners;
 use smallvec::SmallVec;
 
 use crate::message::notes::{Change, Kind};
-
-/// The number of subscribers on each lane. Lanes without any are left out.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LaneCounts(SmallVec<[(LaneId, u32); 2]>);
-
-impl LaneCounts {
-    pub fn change(&mut self, lane: LaneId, is_added: bool) {
-        let at = self.0.iter().position(|(other, _)| *other == lane);
-        match (at, is_added) {
-            (Some(at), true) => self.0[at].1 += 1,
-            (None, true) => self.0.push((lane, 1)),
-            (Some(at), false) => {
-                self.0[at].1 -= 1;
-                if self.0[at].1 == 0 {
-                    self.0.swap_remove(at);
-                }
-            }
-            (None, false) => unreachable!("a subscriber that was never added is removed"),
-        }
-    }
-
-    /// Whether no lane has a subscriber.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the lanes that have a subscriber.
-    pub fn lanes(&self) -> impl Iterator<Item = LaneId> {
-        self.0.iter().map(|(lane, _)| *lane)
-    }
-
-    fn count(&self) -> u32 {
-        self.0.iter().map(|(_, count)| count).sum()
-    }
-}
 
 /// The subscribers of one name.
 #[derive(Debug, Default)]
@@ -69,10 +35,10 @@ pub struct Route {
 
 impl Route {
     fn add(&mut self, counts: &LaneCounts) {
-        for (lane, count) in &counts.0 {
-            self.receivers += count;
-            if !self.lanes.contains(lane) {
-                self.lanes.push(*lane);
+        self.receivers += counts.count();
+        for lane in counts.lanes() {
+            if !self.lanes.contains(&lane) {
+                self.lanes.push(lane);
             }
         }
     }
@@ -141,7 +107,7 @@ impl Registry {
             Entry { literal, home, ..Entry::default() }
         });
         entry.counts.change(from, change.comes);
-        if entry.counts.0.is_empty() {
+        if entry.counts.is_empty() {
             names.swap_remove(&change.name);
             self.foreign -= usize::from(counts_as_foreign);
         }

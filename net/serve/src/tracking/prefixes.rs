@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use indexmap::IndexMap;
 use ringlane_base::LaneId;
-
-use crate::pubsub::registry::LaneCounts;
+use ringlane_message::lane_counts::LaneCounts;
 
 /// For each tracked prefix, the number of clients on each lane.
 #[derive(Default)]
@@ -42,8 +41,9 @@ impl Prefixes {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::bytes;
+
     use super::*;
-    use crate::pubsub::testing::bytes;
 
     #[test]
     fn a_lane_matches_until_its_last_client_stops() {

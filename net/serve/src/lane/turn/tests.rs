@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ringlane_base::{HashSeed, LaneId, Now};
 use ringlane_command::{Args, CommandError};
+use ringlane_message::testing::{block_of, messages_of};
 use ringlane_settings::{Machine, Settings, Sources};
 
 use super::*;
@@ -18,7 +19,6 @@ use crate::lane::clients::STALL_MS_MAX;
 use crate::lanes::{Lanes, Pending};
 use crate::memory::controller;
 use crate::message::account::{Grant, Standing};
-use crate::message::block::testing::{block_of, messages_of};
 use crate::message::exec_options::ExecOptions;
 use crate::message::inbox::{Caller, MESSAGES_MAX};
 use crate::message::mailbox;

@@ -1,20 +1,20 @@
-//! The outbox collects this lane's messages to other lanes. A lane of this node gets one block in a turn. The messages for
+//! The mailer collects this lane's messages to other lanes. A lane of this node gets one block in a turn. The messages for
 //! a lane of another node wait here until the end of the turn, when its link takes them.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringlane_base::LaneId;
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::ReplyBuffer;
 
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::message::block::{self, Block, OpenBlock};
-use crate::message::lane_message::LaneMessage;
-use crate::message::mailbox::{Receiver, Sender};
-use crate::message::notes::{NOTES_PER_MESSAGE_MAX, Note};
-use crate::message::parcel::{Parcel, Request};
-use crate::message::pool::Pool;
-use crate::message::relays::Relays;
-use crate::threshold::Threshold;
+use crate::block::{self, Block, OpenBlock};
+use crate::lane_message::LaneMessage;
+use crate::mailbox::{Receiver, Sender};
+use crate::notes::{NOTES_PER_MESSAGE_MAX, Note};
+use crate::parcel::{Parcel, Request};
+use crate::pool::Pool;
+use crate::relays::Relays;
 
 /// The capacity of a mailbox between two lanes, in blocks. While it is full, the sender goes on filling its next block.
 pub const MAILBOX_BLOCKS_MAX: usize = 8;
@@ -22,7 +22,7 @@ pub const MAILBOX_BLOCKS_MAX: usize = 8;
 /// between two parcels.
 pub const PARCEL_REQUESTS_MAX: usize = 128;
 /// Bytes of requests in one parcel.
-pub const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60);
+pub const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
 /// The size with which a new buffer begins.
 const FIRST_BUFFER_BYTES: usize = 1024;
 
@@ -41,7 +41,7 @@ struct Pending {
     open: OpenBlock,
     /// The parcel that is being filled with requests that are not records.
     parcel: Option<Box<Parcel>>,
-    /// The lane's position in its list of `Outbox::recipients`. It is None exactly if nothing waits.
+    /// The lane's position in its list of `Mailer::recipients`. It is None exactly if nothing waits.
     listed_at: Option<u16>,
 }
 
@@ -81,7 +81,7 @@ impl Pending {
 }
 
 /// The outgoing messages of a lane.
-pub struct Outbox {
+pub struct Mailer {
     me: LaneId,
     /// The number of this node's lanes. The lanes of other nodes are numbered after them.
     lanes: usize,
@@ -100,7 +100,7 @@ pub struct Outbox {
     mailboxes_full: u64,
 }
 
-impl Outbox {
+impl Mailer {
     pub fn new(me: LaneId, lanes: usize) -> Self {
         Self {
             me,
@@ -117,7 +117,7 @@ impl Outbox {
         }
     }
 
-    /// Grows the outbox for this many lanes, including those of other nodes.
+    /// Grows the mailer for this many lanes, including those of other nodes.
     pub fn make_room(&mut self, lanes: usize) {
         if lanes > self.pending.len() {
             self.pending.resize_with(lanes, Pending::default);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
+use ringlane_io::ring::ConnectionId;
 use ringlane_script::Rights;
 use ringlane_store::{HotCopy, OwnedKey};
 
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::Mark;
-use crate::message::parcel::ReturnTo;
-use crate::message::relays::Relay;
+use crate::exec_options::Mark;
+use crate::parcel::ReturnTo;
+use crate::relays::Relay;
 
 /// The most notes that one message carries.
 pub const NOTES_PER_MESSAGE_MAX: usize = 64;

@@ -1,8 +1,8 @@
 //! This crate builds the lock-free structures that lanes share on their own, for loom and the sanitizers. Nothing
 //! depends on it.
 
-#[path = "../../src/message/mailbox.rs"]
+#[path = "../../src/mailbox.rs"]
 pub mod mailbox;
 
-#[path = "../../src/message/relays.rs"]
+#[path = "../../src/relays.rs"]
 pub mod relays;

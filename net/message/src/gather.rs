@@ -2,16 +2,16 @@
 
 use ringlane_base::Millis;
 use ringlane_command::{Access, CommandSpec, Flags, Merge};
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
 use ringlane_store::regions::RoundId;
 
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::ask::{Answer, Finish};
-use crate::message::exec_options::ExecOptions;
-use crate::message::scan::Scan;
-use crate::message::under_way::UnderWay;
-use crate::message::waits::WatchId;
+use crate::ask::{Answer, Finish};
+use crate::exec_options::ExecOptions;
+use crate::scan::Scan;
+use crate::under_way::UnderWay;
+use crate::waits::WatchId;
 
 /// The kind of parts, and how they become one answer; `L` is the state of the lane that merges
 /// them.

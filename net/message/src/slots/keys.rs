@@ -5,9 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_hooks::rule::{self, Rule};
 use ringlane_store::{Exported, Key, NewValue};
-
-use crate::rule::{self, Rule};
 
 /// How much of a key's entry the command needs. The last three differ only if its value is cold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

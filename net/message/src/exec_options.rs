@@ -6,11 +6,10 @@ use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::keys::keyspace::filtered_handler;
 use ringlane_command::{CommandSpec, Flags, HandlerLimits, Waiting};
+use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
 use ringlane_store::Traces;
 use smallvec::SmallVec;
-
-use crate::io::ring::ConnectionId;
 
 pub const USER_GONE: &str = "NOPERM The user of this command has been deleted";
 

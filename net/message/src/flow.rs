@@ -5,14 +5,14 @@
 use std::collections::VecDeque;
 
 use ringlane_base::LaneId;
+use ringlane_hooks::threshold::Threshold;
 
-use crate::message::notes::{Message, Note};
-use crate::message::outbox::Outbox;
-use crate::message::parcel::ReturnTo;
-use crate::threshold::Threshold;
+use crate::mailer::Mailer;
+use crate::notes::{Message, Note};
+use crate::parcel::ReturnTo;
 
 /// A lane has fallen behind when more than this many bytes are in transit to it or queued there.
-pub const IN_TRANSIT_BYTES_MAX: Threshold = Threshold::new(4 << 20, 300);
+pub const IN_TRANSIT_BYTES_MAX: Threshold = Threshold::new(4 << 20, 300).with_salt(28);
 
 /// A message whose publisher waits for the number of receivers. One publisher has at most `PLACES_MAX` of them.
 pub struct Publication {
@@ -85,12 +85,12 @@ impl Flow {
     }
 
     /// Posts a note and counts it as in transit. Returns false, and drops the note, if the lane has fallen behind.
-    pub fn try_send(&mut self, to: LaneId, note: Note, cost: usize, outbox: &mut Outbox) -> bool {
+    pub fn try_send(&mut self, to: LaneId, note: Note, cost: usize, mailer: &mut Mailer) -> bool {
         if self.is_behind(to) {
             return false;
         }
         self.sent(to, cost);
-        outbox.post_note(to, note);
+        mailer.post_note(to, note);
         true
     }
 
@@ -114,12 +114,12 @@ impl Flow {
 
     /// Posts acknowledgements in the order of the lanes. If this lane owes one to itself, the call stops there and
     /// returns its bytes: the caller handles it like any other acknowledgement, and calls again.
-    pub fn acknowledge(&mut self, outbox: &mut Outbox) -> Option<usize> {
+    pub fn acknowledge(&mut self, mailer: &mut Mailer) -> Option<usize> {
         for (lane, cost) in self.unacknowledged.iter_mut().enumerate() {
             match std::mem::take(cost) {
                 0 => {}
                 cost if lane == self.lane.index() => return Some(cost),
-                cost => outbox.post_note(LaneId(lane as u16), Note::Delivered { cost }),
+                cost => mailer.post_note(LaneId(lane as u16), Note::Delivered { cost }),
             }
         }
         self.has_unacknowledged = false;
@@ -134,7 +134,7 @@ impl Flow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pubsub::testing::{bytes, id, message, notes};
+    use crate::testing::{bytes, id, message, notes};
 
     fn publication(payload: &str) -> Publication {
         let return_to = ReturnTo::Place { connection: id(1), sequence: 0 };
@@ -171,13 +171,13 @@ mod tests {
 
     #[test]
     fn each_lane_gets_one_acknowledgement() {
-        let (mut flow, mut outbox) = (Flow::new(LaneId(1), 3), Outbox::new(LaneId(1), 3));
+        let (mut flow, mut mailer) = (Flow::new(LaneId(1), 3), Mailer::new(LaneId(1), 3));
         for (lane, cost) in [(2, 5), (1, 7), (2, 6)] {
             flow.written(LaneId(lane), cost);
         }
-        assert_eq!(flow.acknowledge(&mut outbox), Some(7));
-        assert_eq!(flow.acknowledge(&mut outbox), None);
-        assert!(matches!(notes(&mut outbox, 2)[..], [Note::Delivered { cost: 11 }]));
-        assert!(outbox.is_empty() && !flow.has_unacknowledged());
+        assert_eq!(flow.acknowledge(&mut mailer), Some(7));
+        assert_eq!(flow.acknowledge(&mut mailer), None);
+        assert!(matches!(notes(&mut mailer, 2)[..], [Note::Delivered { cost: 11 }]));
+        assert!(mailer.is_empty() && !flow.has_unacknowledged());
     }
 }

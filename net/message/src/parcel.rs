@@ -13,15 +13,15 @@ use ringlane_command::cold::Reading;
 use ringlane_command::{
     Args, CommandError, CommandSpec, FormedKeys, HandlerLimits, Keys, RoutedKey, Waiting, slow,
 };
+use ringlane_io::reply_buffer::{ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
+use ringlane_metrics::names;
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 use ringlane_store::Traces;
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Mark, Slices};
-use crate::message::pool::Reusable;
-use crate::metrics::names;
+use crate::exec_options::{ExecOptions, Mark, Slices};
+use crate::pool::Reusable;
 
 /// Buffers that came back larger than this are not kept for reuse.
 const KEEP_BYTES_MAX: usize = 64 << 10;

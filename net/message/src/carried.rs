@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlane_base::LaneId;
 use ringlane_cluster_core::Member;
-
-use crate::threshold::Threshold;
+use ringlane_hooks::threshold::Threshold;
 
 /// A carrier stops reading a link while lanes have not taken this many of the bytes that it has passed to them.
-pub const UNPROCESSED_BYTES_MAX: Threshold = Threshold::new(1 << 20, 2000);
+pub const UNPROCESSED_BYTES_MAX: Threshold = Threshold::new(1 << 20, 2000).with_salt(32);
 
 /// While this many bytes wait for a shared link, further ones stay in their channels.
-pub const UNSENT_BYTES_MAX: Threshold = Threshold::new(1 << 20, 1500);
+pub const UNSENT_BYTES_MAX: Threshold = Threshold::new(1 << 20, 1500).with_salt(32);
 
 /// What a message counts against these limits besides its bytes, so that they also bound the number of messages.
 const MESSAGE_BYTES: usize = 128;

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_access::UserId;
 use ringlane_base::Slot;
+use ringlane_io::ring::ConnectionId;
+use ringlane_metrics::hotkeys::{Counted, Wanted};
+use ringlane_metrics::latency_events::{Event, LatencyEvents};
+use ringlane_metrics::report::LaneReport;
+use ringlane_metrics::sampling::LaneCurve;
+use ringlane_metrics::slowlog::Entry;
+use ringlane_session::client_filter::Filter;
+use ringlane_session::reply::RespReply;
 
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::message::client_filter::Filter;
-use crate::message::notes::Kind;
-use crate::message::waits::Unblock;
-use crate::metrics::hotkeys::{Counted, Wanted};
-use crate::metrics::latency_events::{Event, LatencyEvents};
-use crate::metrics::report::LaneReport;
-use crate::metrics::sampling::LaneCurve;
-use crate::metrics::slowlog::Entry;
+use crate::notes::Kind;
+use crate::waits::Unblock;
 
 /// A question to a lane, for commands about all connections or the whole server.
 #[derive(Clone, Debug)]

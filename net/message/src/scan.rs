@@ -7,13 +7,13 @@ use ringlane_cluster_copies::fresh::FloorAge;
 use ringlane_command::keys::keyspace::{ScanRequest, scan_cursor};
 use ringlane_command::merge::MISFIT;
 use ringlane_command::{Args, CommandSpec, Reply, table};
+use ringlane_io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 use ringlane_store::{cursor_slot, cursor_until, cursor_with_replicas};
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{PIECE_BYTES, ReplyBuffer, Stretch};
-use crate::message::exec_options::ExecOptions;
-use crate::message::merge::header_number;
+use crate::exec_options::ExecOptions;
+use crate::merge::header_number;
 
 /// Keys that one slice looks at: some 200 µs if they are not in the processor's cache.
 pub const SLICE_KEYS: usize = 512;

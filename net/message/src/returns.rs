@@ -1,13 +1,13 @@
 //! This module defines the results that helper threads and the disk thread send back to a lane.
 
 use ringlane_command::{CommandError, CommandSpec, Lookups};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
 use ringlane_script::Tape;
 use ringlane_store::{Effects, Exported, Notice, Reads};
 
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::Outcome;
-use crate::message::parcel::{Named, Parcel};
+use crate::exec_options::Outcome;
+use crate::parcel::{Named, Parcel};
 
 /// The lane's number for the command that a helper has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,9 @@
 use ringlane_base::number::parse_integer;
 use ringlane_command::Merge;
 use ringlane_command::merge::{Head, MISFIT, Merging, Use};
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
 use ringlane_resp::Version;
-
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use ringlane_session::reply::RespReply;
 
 /// The error of a node that answers stale reads, for a key that it cannot read.
 pub const UNREADABLE_KEY: &str = "CLUSTERDOWN This node cannot reach a majority of the Raft voters, and has no replica \

@@ -5,16 +5,16 @@ use bytes::Bytes;
 use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::slow::SlowCommand;
+use ringlane_io::ring::ConnectionId;
+use ringlane_io::socket::Socket;
+use ringlane_session::Session;
 
-use crate::io::ring::ConnectionId;
-use crate::io::session::Session;
-use crate::io::socket::Socket;
-use crate::message::ask::{Answer, Question};
-use crate::message::carried::Carried;
-use crate::message::notes::Note;
-use crate::message::parcel::{Parcel, ReturnTo};
-use crate::message::slots::{Grant, Holder, LockRequest, LookUp, Release};
-use crate::message::waits::{LeaseNote, Number, Unblock, WatchId, WatchRequest};
+use crate::ask::{Answer, Question};
+use crate::carried::Carried;
+use crate::notes::Note;
+use crate::parcel::{Parcel, ReturnTo};
+use crate::slots::{Grant, Holder, LockRequest, LookUp, Release};
+use crate::waits::{LeaseNote, Number, Unblock, WatchId, WatchRequest};
 
 /// A connection that moves to another lane.
 pub struct Migrant {

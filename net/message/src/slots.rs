@@ -7,12 +7,12 @@ pub mod keys;
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, SLOT_COUNT, Slot};
 use ringlane_cluster_copies::stream::Ticket;
+use ringlane_io::ring::ConnectionId;
 use ringlane_store::{Detail, Effects, Exported, Stamp, Traces};
 
 use self::keys::KeyList;
-use crate::io::ring::ConnectionId;
-use crate::message::parcel::Named;
-use crate::message::waits::{Attempted, Number, WatchId};
+use crate::parcel::Named;
+use crate::waits::{Attempted, Number, WatchId};
 
 pub const WORDS: usize = SLOT_COUNT / 64;
 

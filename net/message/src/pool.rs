@@ -1,7 +1,7 @@
 //! A `Pool` keeps a lane's empty buffers for reuse. It keeps nothing for particular lanes, so its size does not depend on
 //! their number, and it shrinks when its buffers are not used.
 
-use crate::io::reply_buffer::ReplyBuffer;
+use ringlane_io::reply_buffer::ReplyBuffer;
 
 /// The most memory that a pool keeps.
 pub const BUSY_BYTES_MAX: usize = 512 << 10;

@@ -2,9 +2,9 @@
 
 use ringlane_base::{Database, LaneId};
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
 
-use crate::io::ring::ConnectionId;
-use crate::message::parcel::{Named, ReturnTo};
+use crate::parcel::{Named, ReturnTo};
 
 /// The number of a blocked command: when it came, in microseconds, and in the lowest bits the lane
 /// that gave the number. So commands that wait at several lanes have one order, that of their

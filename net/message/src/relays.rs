@@ -70,7 +70,6 @@ impl Relays {
     }
 
     /// Whether no relay is under way.
-    #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.under_way.iter().all(|half| half.load(Ordering::Acquire) == 0)
     }

@@ -1,41 +1,10 @@
-//! This file lets tests read a block as messages, and checks that a block returns what was put into it.
+//! These tests check that a block returns what was put into it.
 
 use bytes::Bytes;
 
 use super::*;
-use crate::message::parcel::Parcel;
-
-/// The contents of a block in their order. Each record becomes a parcel of its own.
-pub fn messages_of(mut block: Block) -> VecDeque<LaneMessage> {
-    let (mut cursor, mut messages) = (Cursor::default(), VecDeque::new());
-    loop {
-        let mut parcel = Box::<Parcel>::default();
-        messages.push_back(match block.next(&mut cursor) {
-            Next::Request => {
-                let mut words = Slices::new();
-                let request = block.request(&cursor, &mut words);
-                parcel.push(request.named(words[0]), &words[1..], &[]);
-                block.pass_request(&mut cursor);
-                LaneMessage::Requests(parcel)
-            }
-            Next::Answer => {
-                let (return_to, stretch) = block.read_answer(&mut cursor);
-                parcel.replies.append(block.replies(), stretch);
-                parcel.answers.push((return_to, parcel.replies.whole()));
-                LaneMessage::Answers(parcel)
-            }
-            Next::Message => block.take_message(&mut cursor),
-            Next::End => return messages,
-        });
-    }
-}
-
-/// A block with this message alone.
-pub fn block_of(message: LaneMessage) -> Block {
-    let mut open = OpenBlock::default();
-    open.add_message(message);
-    open.close()
-}
+use crate::parcel::Parcel;
+use crate::testing::messages_of;
 
 fn describe(message: &LaneMessage) -> String {
     match message {

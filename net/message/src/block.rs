@@ -19,20 +19,20 @@ use ringlane_access::UserId;
 use ringlane_base::{Database, KeyHash, Slot};
 use ringlane_cluster_core::Epoch;
 use ringlane_command::{Flags, Keys, RoutedKey, table};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::{Mark, ReplyBuffer, Stretch};
+use ringlane_io::ring::ConnectionId;
 use ringlane_resp::Version;
 use ringlane_store::{Traces, prefetch_for_writing, prefetch_value};
 
-use crate::io::reply_buffer::{Mark, ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::{ExecOptions, Slices};
-use crate::message::lane_message::LaneMessage;
-use crate::message::parcel::{Request, ReturnTo};
-use crate::threshold::Threshold;
+use crate::exec_options::{ExecOptions, Slices};
+use crate::lane_message::LaneMessage;
+use crate::parcel::{Request, ReturnTo};
 
 /// A block with this many bytes of records takes no more.
-const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300);
+const RECORD_BYTES_MAX: Threshold = Threshold::new(32 << 10, 300).with_salt(30);
 /// A block with this many other messages takes no more.
-const MESSAGES_MAX: Threshold = Threshold::new(256, 4);
+const MESSAGES_MAX: Threshold = Threshold::new(256, 4).with_salt(30);
 /// The bytes at the start of a block that are prefetched when it arrives. The processor finds the rest by itself.
 const PREFETCHED_BYTES_MAX: usize = 1024;
 /// How far ahead of its end an open block's memory is prefetched.
@@ -448,4 +448,4 @@ impl OpenBlock {
 }
 
 #[cfg(test)]
-pub mod testing;
+mod tests;
