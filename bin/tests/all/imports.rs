@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 33] = [
+const ALLOWED: [(&str, &[&str]); 34] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -40,6 +40,7 @@ const ALLOWED: [(&str, &[&str]); 33] = [
             "session",
             "metrics",
             "message",
+            "locks",
             "resp",
             "settings",
         ],
@@ -80,6 +81,7 @@ const ALLOWED: [(&str, &[&str]); 33] = [
             "store",
         ],
     ),
+    ("net/locks", &["base", "hooks", "message"]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

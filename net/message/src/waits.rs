@@ -1,10 +1,10 @@
 //! This module defines the messages about clients that wait for keys (blocked commands, leases and WATCH) or for replicas.
 
-use ringlane_base::{Database, LaneId};
+use ringlane_base::{Database, LaneId, Slot};
 use ringlane_command::CommandError;
 use ringlane_io::ring::ConnectionId;
 
-use crate::parcel::{Named, ReturnTo};
+use crate::parcel::{Named, ReturnTo, client_tag};
 
 /// The number of a blocked command: when it came, in microseconds, and in the lowest bits the lane
 /// that gave the number. So commands that wait at several lanes have one order, that of their
@@ -104,4 +104,30 @@ pub struct WatchRequest {
     pub id: WatchId,
     pub database: Database,
     pub keys: Vec<Box<[u8]>>,
+}
+
+/// Identifies requests that wait for cold values and have to run in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueId {
+    pub from: LaneId,
+    number: u16,
+}
+
+impl QueueId {
+    /// The queue for a `Request::client` of this node.
+    #[inline]
+    pub fn of_client(from: LaneId, client: u16) -> Self {
+        Self { from, number: client }
+    }
+
+    #[inline]
+    pub fn of_connection(lane: LaneId, connection: ConnectionId) -> Self {
+        Self::of_client(lane, client_tag(connection))
+    }
+
+    /// Another node does not say whose a part of a command is, so its requests keep their order by slot.
+    #[inline]
+    pub fn of_peer(from: LaneId, slot: Slot) -> Self {
+        Self { from, number: slot.number() }
+    }
 }

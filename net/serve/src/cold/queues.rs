@@ -4,37 +4,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ringlane_base::{LaneId, Slot};
+use ringlane_base::LaneId;
 use ringlane_command::HandlerLimits;
 use ringlane_command::cold::Availability;
+pub use ringlane_message::waits::QueueId;
 use ringlane_store::{Store, TicketId};
 
 use crate::cold::hold::Hold;
-use crate::io::ring::ConnectionId;
-use crate::message::parcel::{Parcel, client_tag};
-
-/// Identifies requests that have to run in order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct QueueId {
-    pub from: LaneId,
-    number: u16,
-}
-
-impl QueueId {
-    /// The queue for a `Request::client` of this node.
-    pub fn of_client(from: LaneId, client: u16) -> Self {
-        Self { from, number: client }
-    }
-
-    pub fn of_connection(lane: LaneId, connection: ConnectionId) -> Self {
-        Self::of_client(lane, client_tag(connection))
-    }
-
-    /// Another node does not say whose a part of a command is, so its requests keep their order by slot.
-    pub fn of_peer(from: LaneId, slot: Slot) -> Self {
-        Self { from, number: slot.number() }
-    }
-}
+use crate::message::parcel::Parcel;
 
 /// A request that is alone in its parcel.
 pub struct Queued {

@@ -11,7 +11,6 @@ pub mod disk;
 pub mod http_numbers;
 pub mod inbox;
 pub mod origins;
-pub mod permit;
 pub mod redirect;
 pub mod refused_reply;
 pub mod region_reply;
@@ -81,5 +80,7 @@ pub use ringlane_message::slots;
 #[allow(unused_imports)] // Alias.
 pub use ringlane_message::under_way;
 
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as permit;
 #[allow(unused_imports)] // Alias.
 pub use ringlane_message::waits;

@@ -1,21 +1,31 @@
-//! This module runs commands over several slots or lanes. A command locks slots (`locks`) or claims keys (`claims`), and
-//! asks its lanes at once or in order (`slot_acquire`, `contention`, `order`). If its keys belong to several lanes, one
-//! lane coordinates it (`coordinator`). The module also implements transactions (`transaction`, `queue`), SCAN over all
-//! lanes (`scan`), and bulk commands, which have very many keys (`bulk`, `one_slot`).
+//! This module runs commands over several slots or lanes. A command locks slots or claims keys (`net/locks`). If its keys
+//! belong to several lanes, one lane coordinates it (`coordinator`). The module also implements transactions
+//! (`transaction`, `queue`), SCAN over all lanes (`scan`), and bulk commands, which have very many keys (`bulk`, `one_slot`).
 
 pub mod bulk;
 mod bulk_check;
 pub mod bulk_commands;
 pub mod bulk_replies;
-pub mod claims;
-mod contention;
 pub mod coordinator;
-pub mod locks;
 pub mod one_slot;
-pub mod order;
 pub mod queue;
 pub mod recheck;
 pub mod scan;
 pub mod slot_access;
-pub mod slot_acquire;
 pub mod transaction;
+
+// These aliases keep the former paths of modules that are now in other crates.
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as locks;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as claims;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as contention;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as order;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_locks as slot_acquire;

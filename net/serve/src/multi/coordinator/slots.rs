@@ -16,7 +16,7 @@ use crate::message::parcel::Parcel;
 use crate::message::permit::Holding;
 use crate::message::slots::{Answer, Ask, Grant, Holder, LockRequest, Release};
 use crate::multi::coordinator::{grants, pairs};
-use crate::multi::locks::{Acquired, Ticket, Waiter};
+use crate::multi::locks::{Acquired, Arrival, Waiter};
 use crate::multi::slot_acquire::{Next, SlotAcquire};
 use crate::regions::adapter as regions;
 use crate::rule::{self, Rule};
@@ -245,12 +245,12 @@ impl LaneState {
     /// Runs commands and requests whose slots are free now. Those that become free through one of
     /// them have their turn after it, not within it: thousands may wait for each other.
     pub fn let_go_on(&mut self) {
-        if std::mem::replace(&mut self.locks.letting_go_on, true) {
+        if !self.locks.begin_resuming() {
             return;
         }
         loop {
-            if let Some((ticket, waiter)) = self.locks.next_freed() {
-                self.park_or_run(waiter, Some(ticket));
+            if let Some((arrival, waiter)) = self.locks.next_freed() {
+                self.park_or_run(waiter, Some(arrival));
             } else if let Some((from, request)) = self.locks.next_that_gave_way() {
                 self.post_grant(from, Grant::to(*request, Answer::NotFree));
             } else if let Some((from, acquired)) = self.locks.next_wide() {
@@ -262,18 +262,18 @@ impl LaneState {
                 }
             }
         }
-        self.locks.letting_go_on = false;
+        self.locks.end_resuming();
     }
 
-    /// Runs a request, or queues it if one of its slots is closed. `ticket` is set if it has waited.
-    pub fn park_or_run(&mut self, mut waiter: Waiter, ticket: Option<Ticket>) {
+    /// Runs a request, or queues it if one of its slots is closed. `arrival` is set if it has waited.
+    pub fn park_or_run(&mut self, mut waiter: Waiter, arrival: Option<Arrival>) {
         if let Some(slot) = self.closed_slot_of(&waiter) {
             match &mut waiter {
                 Waiter::Request(_, parcel) => parcel.has_waited = true,
                 Waiter::RemoteTransaction(_, it) => it.commands.has_waited = true,
                 Waiter::Watch(..) | Waiter::Queue(_) | Waiter::Lock { .. } => {}
             }
-            return self.locks.park(slot, waiter, ticket);
+            return self.locks.park(slot, waiter, arrival);
         }
         match waiter {
             Waiter::Request(from, parcel) => self.run_parcel(from, parcel),

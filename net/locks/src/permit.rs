@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlane_base::LaneId;
-
-use crate::message::slots::Holder;
+use ringlane_message::slots::Holder;
 
 /// A command that has the permit or waits for it: its lane, and its number there.
 pub type Holding = (LaneId, Holder);

@@ -11,16 +11,15 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
 use ringlane_base::{LaneId, Slot};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::lane_message::RemoteTransaction;
+use ringlane_message::parcel::Parcel;
+use ringlane_message::slots::keys::{KeyList, Listed};
+use ringlane_message::slots::{Ask, LockRequest, SlotSet, WORDS};
+use ringlane_message::waits::{QueueId, WatchRequest};
 
-use crate::cold::queues::QueueId;
-use crate::message::lane_message::RemoteTransaction;
-use crate::message::parcel::Parcel;
-use crate::message::slots::keys::{KeyList, Listed};
-use crate::message::slots::{Ask, LockRequest, SlotSet, WORDS};
-use crate::message::waits::WatchRequest;
-use crate::multi::claims::{Claims, spread};
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
+use crate::claims::{Claims, spread};
 
 /// A request or command that waits for a slot, in the order of coming.
 pub enum Waiter {
@@ -45,13 +44,13 @@ impl Waiter {
 /// A waiter's place in the order of arrival. It stays the same however often the waiter finds a
 /// slot held, so that a later request for its key never passes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(u64);
+pub struct Arrival(u64);
 
 /// A command with at least this many slots takes those of a lane all at once, when all are free. If it waited for them
 /// one by one, it would block other commands on the slots that it already had.
-pub const WIDE_SLOTS_MIN: Threshold = Threshold::new(256, 4);
+pub const WIDE_SLOTS_MIN: Threshold = Threshold::new(256, 4).with_salt(28);
 /// Times that slots are given back before such a command takes its slots one after another all the same.
-const PATIENCE: Threshold = Threshold::new(256, 3);
+const PATIENCE: Threshold = Threshold::new(256, 3).with_salt(28);
 
 /// A command of very many slots that waits until none of them is held.
 struct Wide {
@@ -131,20 +130,20 @@ pub struct Locks {
     /// Slots that are held with the permit.
     kept: Box<SlotSet>,
     /// The commands and requests that wait for each slot.
-    queues: SlotMap<BTreeMap<Ticket, Waiter>>,
+    queues: SlotMap<BTreeMap<Arrival, Waiter>>,
     waiting: usize,
-    tickets_issued: u64,
+    arrivals: u64,
     /// Commands of very many slots, in the order of their coming.
     wide: VecDeque<Wide>,
-    /// The next waiter of each slot that has become free. They go on in the order of their tickets,
+    /// The next waiter of each slot that has become free. They go on in the order of their arrival,
     /// since one that waits at its first slot must not pass earlier ones that wait at its others.
-    freed: BTreeSet<(Ticket, Slot)>,
+    freed: BTreeSet<(Arrival, Slot)>,
     /// Commands that have given way while they waited, and are still to be told.
     gave_way: VecDeque<(LaneId, Box<LockRequest>)>,
     /// Slots that those commands held, to be freed next.
     given_up: Vec<Slot>,
     /// True while the waiters of `freed` are being run.
-    pub(super) letting_go_on: bool,
+    is_resuming: bool,
 }
 
 impl Default for Locks {
@@ -157,12 +156,12 @@ impl Default for Locks {
             kept: Box::default(),
             queues: SlotMap::default(),
             waiting: 0,
-            tickets_issued: 0,
+            arrivals: 0,
             wide: VecDeque::new(),
             freed: BTreeSet::new(),
             gave_way: VecDeque::new(),
             given_up: Vec::new(),
-            letting_go_on: false,
+            is_resuming: false,
         }
     }
 }
@@ -344,7 +343,6 @@ impl Locks {
     }
 
     /// The most commands that have shared one of the slots that have claims now.
-    #[cfg(test)]
     pub fn claimants_max(&self) -> usize {
         self.claims.claimants_max()
     }
@@ -371,17 +369,18 @@ impl Locks {
         Some((from, self.acquire_in_order(from, request, 0)))
     }
 
-    /// Queues a request or command that found the slot closed. `ticket` is set if it has waited before.
-    pub fn park(&mut self, slot: Slot, waiter: Waiter, ticket: Option<Ticket>) {
+    /// Queues a request or command that found the slot closed. `arrival` is set if it has waited before.
+    pub fn park(&mut self, slot: Slot, waiter: Waiter, arrival: Option<Arrival>) {
         assert!(
             self.holds(slot) || self.is_closed(slot) || self.is_awaited(slot),
             "nothing waits for a free slot alone"
         );
-        let ticket = ticket.filter(|_| rule::holds(Rule::KeepPlaceInQueue)).unwrap_or_else(|| {
-            self.tickets_issued += 1;
-            Ticket(self.tickets_issued)
-        });
-        self.queues.entry(slot).or_default().insert(ticket, waiter);
+        let arrival =
+            arrival.filter(|_| rule::holds(Rule::KeepPlaceInQueue)).unwrap_or_else(|| {
+                self.arrivals += 1;
+                Arrival(self.arrivals)
+            });
+        self.queues.entry(slot).or_default().insert(arrival, waiter);
         self.waiting += 1;
     }
 
@@ -411,8 +410,9 @@ impl Locks {
     fn hand_over(&mut self, slot: Slot) {
         let Some(queue) = self.queues.get(&slot).filter(|_| !self.holds(slot)) else { return };
         let is_reserved = self.reserved.contains_key(&slot);
-        if let Some((ticket, _)) = queue.iter().find(|(_, waiter)| !is_reserved || waiter.locks()) {
-            self.freed.insert((*ticket, slot));
+        if let Some((arrival, _)) = queue.iter().find(|(_, waiter)| !is_reserved || waiter.locks())
+        {
+            self.freed.insert((*arrival, slot));
         }
     }
 
@@ -430,7 +430,7 @@ impl Locks {
                     self.given_up.extend(&request.slots[..next]);
                     self.gave_way.push_back((from, request));
                 }
-                (ticket, other) => drop(rest.insert(ticket, other)),
+                (arrival, other) => drop(rest.insert(arrival, other)),
             }
         }
         if !rest.is_empty() {
@@ -451,21 +451,32 @@ impl Locks {
         self.gave_way.pop_front()
     }
 
+    /// Notes that the lane begins to run the waiters of freed slots. Returns false if a caller is doing so already.
+    #[inline]
+    pub fn begin_resuming(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_resuming, true)
+    }
+
+    #[inline]
+    pub fn end_resuming(&mut self) {
+        self.is_resuming = false;
+    }
+
     /// Whether there are waiters that may go on.
     pub fn has_freed(&self) -> bool {
         !self.freed.is_empty()
     }
 
     /// The next waiter that may go on. A command that has waited for a slot holds it then. A request
-    /// may find the slot closed again, and is then parked with its ticket.
-    pub fn next_freed(&mut self) -> Option<(Ticket, Waiter)> {
+    /// may find the slot closed again, and is then parked with its first `Arrival`.
+    pub fn next_freed(&mut self) -> Option<(Arrival, Waiter)> {
         loop {
-            let (ticket, slot) = if rule::holds(Rule::ResumeInArrivalOrder) {
+            let (arrival, slot) = if rule::holds(Rule::ResumeInArrivalOrder) {
                 self.freed.pop_first()?
             } else {
                 self.freed.pop_last()?
             };
-            let Some(waiter) = self.leave_queue(slot, ticket) else { continue };
+            let Some(waiter) = self.leave_queue(slot, arrival) else { continue };
             if let Waiter::Lock { request, .. } = &waiter {
                 self.hold(slot);
                 if request.has_permit {
@@ -474,18 +485,18 @@ impl Locks {
             } else {
                 self.hand_over(slot);
             }
-            return Some((ticket, waiter));
+            return Some((arrival, waiter));
         }
     }
 
     /// Takes a waiter from the queue, unless it has left or wants to lock a slot that is held again.
-    fn leave_queue(&mut self, slot: Slot, ticket: Ticket) -> Option<Waiter> {
+    fn leave_queue(&mut self, slot: Slot, arrival: Arrival) -> Option<Waiter> {
         let is_held = self.holds(slot);
         let queue = self.queues.get_mut(&slot)?;
-        if is_held && queue.get(&ticket)?.locks() {
+        if is_held && queue.get(&arrival)?.locks() {
             return None;
         }
-        let waiter = queue.remove(&ticket)?;
+        let waiter = queue.remove(&arrival)?;
         if queue.is_empty() {
             self.queues.remove(&slot);
         }
@@ -497,16 +508,16 @@ impl Locks {
 #[cfg(test)]
 mod tests {
     use ringlane_base::{Database, KeyHash, SLOT_COUNT};
+    use ringlane_message::slots::keys::Need;
     use ringlane_store::Key;
 
     use super::*;
-    use crate::message::slots::keys::Need;
-    use crate::multi::claims::CLAIMANTS_MAX;
+    use crate::claims::CLAIMANTS_MAX;
 
     #[allow(clippy::unnecessary_box_returns, reason = "a message carries this box")]
     fn request(coordinator: u32, slots: &[u16]) -> Box<LockRequest> {
         let slots = slots.iter().map(|&number| slot(number)).collect();
-        let holder = crate::message::slots::Holder::Coordinator(coordinator);
+        let holder = ringlane_message::slots::Holder::Coordinator(coordinator);
         Box::new(LockRequest { slots, ..LockRequest::of_entries(holder, KeyList::default()) })
     }
 
@@ -665,7 +676,7 @@ mod tests {
 
         release(&mut locks, 5);
         let second = wide(&mut locks).expect("no slot is held");
-        assert!(matches!(second.holder, crate::message::slots::Holder::Coordinator(2)));
+        assert!(matches!(second.holder, ringlane_message::slots::Holder::Coordinator(2)));
         assert!(all.iter().all(|&number| locks.holds(slot(number))));
         assert!(wide(&mut locks).is_none(), "the second holds them all");
         for &number in &all {
@@ -707,7 +718,7 @@ mod tests {
         locks.park(slot(9), Waiter::Request(lane, Box::default()), None);
         assert!(matches!(release(&mut locks, 9)[..], [Waiter::Lock { .. }]));
         let (_, gave_way) = locks.next_that_gave_way().expect("it held 4");
-        assert!(matches!(gave_way.holder, crate::message::slots::Holder::Coordinator(4)));
+        assert!(matches!(gave_way.holder, ringlane_message::slots::Holder::Coordinator(4)));
         assert!(!locks.holds(slot(4)) && locks.waiting() == 1);
         // A command that gets the permit later keeps the slots that it has.
         assert!(takes(&mut locks, request(5, &[20]), 0));

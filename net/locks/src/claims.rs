@@ -4,15 +4,14 @@
 
 use hashbrown::HashTable;
 use ringlane_base::{KeyHash, Slot};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::slots::keys::Listed;
 use smallvec::SmallVec;
-
-use crate::message::slots::keys::Listed;
-use crate::rule::{self, Rule};
-use crate::threshold::Threshold;
 
 /// The commands that may claim keys of a slot before it has been free again. This bounds how many of them pass a request
 /// that waits for the slot.
-pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2);
+pub const CLAIMANTS_MAX: Threshold = Threshold::new(4, 2).with_salt(29);
 
 struct Claimed {
     slot: Slot,
@@ -84,7 +83,6 @@ impl Claims {
     }
 
     /// The most commands that have shared one of the slots.
-    #[cfg(test)]
     pub fn claimants_max(&self) -> usize {
         self.0.iter().map(|it| usize::from(it.claimants)).max().unwrap_or(0)
     }

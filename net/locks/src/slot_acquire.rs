@@ -16,12 +16,12 @@
 
 use std::ops::Range;
 
-use crate::message::slots::{Answer, Ask};
-use crate::threshold::Threshold;
+use ringlane_hooks::threshold::Threshold;
+use ringlane_message::slots::{Answer, Ask};
 
 /// Rounds in which a command of very many slots gives back what it has, before it asks for the
 /// permit.
-pub const ROUNDS_MAX: Threshold = Threshold::new(16, 2);
+pub const ROUNDS_MAX: Threshold = Threshold::new(16, 2).with_salt(35);
 
 /// The next step of a command that asks for slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,13 +195,13 @@ mod tests {
     use std::collections::{HashMap, VecDeque};
 
     use ringlane_base::{LaneId, Owners, SLOTS_PER_SHARD, Slot};
+    use ringlane_message::slots::keys::KeyList;
+    use ringlane_message::slots::{Holder, LockRequest};
 
     use super::*;
-    use crate::message::permit::Permit;
-    use crate::message::slots::keys::KeyList;
-    use crate::message::slots::{Holder, LockRequest};
-    use crate::multi::locks::{Acquired, Locks, WIDE_SLOTS_MIN, Waiter};
-    use crate::multi::order::slots_by_lane;
+    use crate::locks::{Acquired, Locks, WIDE_SLOTS_MIN, Waiter};
+    use crate::order::slots_by_lane;
+    use crate::permit::Permit;
 
     /// Slots of each lane. A command that wants all of them wants very many.
     const SLOTS: usize = WIDE_SLOTS_MIN.usual();
