@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 34] = [
+const ALLOWED: [(&str, &[&str]); 35] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -41,6 +41,7 @@ const ALLOWED: [(&str, &[&str]); 34] = [
             "metrics",
             "message",
             "locks",
+            "pubsub",
             "resp",
             "settings",
         ],
@@ -82,6 +83,10 @@ const ALLOWED: [(&str, &[&str]); 34] = [
         ],
     ),
     ("net/locks", &["base", "hooks", "message"]),
+    (
+        "net/pubsub",
+        &["base", "command", "hooks", "io", "message", "resp", "script", "session", "store"],
+    ),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
+use ringlane_pubsub::monitor::MonitorCounts;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, MEMORY_FACTORS, Store};
 
 use crate::io::ring::Waker;
@@ -68,8 +69,6 @@ pub struct LaneLine {
     pub undelivered: AtomicUsize,
     /// Whether the lane is the primary of shard 0.
     pub leads_first_shard: AtomicBool,
-    /// Connections of this lane that have sent MONITOR.
-    pub monitors: AtomicUsize,
 }
 
 impl LaneLine {
@@ -178,8 +177,7 @@ pub struct Shared {
     pub redirects: AtomicUsize,
     /// Messages for clients that travel by way of another lane.
     pub relays: Relays,
-    /// Connections of all lanes that have sent MONITOR.
-    pub monitors: AtomicUsize,
+    pub monitors: MonitorCounts,
     /// What HOTKEYS counts; None before START and after RESET. Locked by that command alone.
     pub hotkeys: Mutex<Option<Session>>,
     /// The requests and the CPU time of each slot.
@@ -255,6 +253,7 @@ impl Shared {
             dictionaries: Arc::new(Dictionaries::new(lane_ids.len())),
             region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
+            monitors: MonitorCounts::new(lane_ids.len()),
             class_bytes: Mutex::new(vec![Default::default(); lane_ids.len()]),
             hash_seed,
             started,
@@ -281,7 +280,6 @@ impl Shared {
             trackings: Arc::default(),
             redirects: AtomicUsize::new(0),
             relays: Relays::default(),
-            monitors: AtomicUsize::new(0),
             hotkeys: Mutex::new(None),
             slot_costs: SlotCosts::default(),
             pause_until_ms: AtomicU64::new(0),

@@ -4,26 +4,22 @@
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::flow::Publication;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Kind, Message, Note};
+use ringlane_message::parcel::ReturnTo;
+use ringlane_pubsub::{self, DELIVERIES_A_SLICE, Deferred, Encoded, PubSub, Sink, Update, monitor};
 use ringlane_resp::Version;
+use ringlane_session::ReplyMode;
+use ringlane_session::reply::RespReply;
 use smallvec::SmallVec;
 
 use crate::clients::connection::{Connection, Connections, Phase};
 use crate::clients::waits::WaitsFor;
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::io::session::ReplyMode;
 use crate::lane::state::LaneState;
-use crate::message::notes::{Kind, Message, Note};
-use crate::message::outbox::Outbox;
-use crate::message::parcel::ReturnTo;
 use crate::nodes::state::Nodes;
-use crate::pubsub::confirmations::Deferred;
-use crate::pubsub::deliver::{DELIVERIES_A_SLICE, Encoded, Sink};
-use crate::pubsub::flow::Publication;
-use crate::pubsub::state::PubSub;
-use crate::pubsub::subscriptions::Update;
-use crate::pubsub::{monitor, notices};
 
 /// Writes pushes to the lane's connections.
 pub struct ConnectionSink<'a> {
@@ -54,7 +50,7 @@ fn exceeds(connection: &Connection, hard_bytes: u64) -> bool {
 
 /// Sends a message that was published on this node to one lane of each other node. In the layout `single` all
 /// subscribers are on the primary.
-pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, outbox: &mut Outbox) {
+pub(super) fn post_to_other_nodes(nodes: Option<&Nodes>, message: &Message, outbox: &mut Mailer) {
     for lane in nodes.filter(|it| !it.is_single()).into_iter().flat_map(Nodes::one_lane_each) {
         outbox.post_note(lane, Note::Announce(message.clone()));
     }
@@ -66,7 +62,7 @@ impl LaneState {
     #[inline]
     pub fn with_pubsub<T>(
         &mut self,
-        step: impl FnOnce(&mut PubSub, &mut Outbox, &mut ConnectionSink<'_>) -> T,
+        step: impl FnOnce(&mut PubSub, &mut Mailer, &mut ConnectionSink<'_>) -> T,
     ) -> T {
         let mut sink = ConnectionSink {
             connections: &mut self.connections,
@@ -179,7 +175,9 @@ impl LaneState {
         let notices = self.store.take_notices();
         if self.pubsub.registry().has_channels() {
             let classes = self.live.notify_keyspace_events;
-            for message in notices.iter().flat_map(|notice| notices::messages(notice, classes)) {
+            for message in
+                notices.iter().flat_map(|notice| ringlane_pubsub::messages(notice, classes))
+            {
                 self.announce(&message);
             }
         }
@@ -233,7 +231,7 @@ impl LaneState {
     /// Ends MONITOR for a connection that is being reset or closed.
     pub fn stop_monitoring(&mut self, id: ConnectionId) {
         if self.connections.get(id).is_some_and(|it| std::mem::take(&mut it.monitor)) {
-            self.monitors.remove(id, &self.shared);
+            self.monitors.remove(id, &self.shared.monitors);
             self.refresh_monitors();
         }
     }
@@ -241,8 +239,8 @@ impl LaneState {
     /// Looks up which lanes have monitors. Scripts record their calls only while some lane has one.
     #[inline]
     pub fn refresh_monitors(&mut self) {
-        if self.monitors.may_be_stale(&self.shared) {
-            self.scripts.set_watcher(self.monitors.refresh(&self.shared));
+        if self.monitors.may_be_stale(&self.shared.monitors) {
+            self.scripts.set_watcher(self.monitors.refresh(&self.shared.monitors));
         }
     }
 

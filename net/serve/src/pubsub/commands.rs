@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_message::flow::Publication;
+use ringlane_message::notes::{Kind, Message, Note};
+use ringlane_message::parcel::ReturnTo;
+use ringlane_session::reply::RespReply;
 
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
-use crate::message::notes::{Kind, Message, Note};
-use crate::message::parcel::ReturnTo;
 use crate::pubsub::adapter::post_to_other_nodes;
-use crate::pubsub::flow::Publication;
 
 /// The longest channel name. Each name is matched against every pattern.
 const CHANNEL_BYTES_MAX: usize = 64 << 10;
@@ -77,7 +77,7 @@ pub fn monitor(state: &mut LaneState, id: ConnectionId) -> Served {
         return Err(CommandError::Fixed(MONITOR_IN_TRANSACTION));
     }
     if !std::mem::replace(&mut connection.monitor, true) {
-        state.monitors.add(id, &state.shared);
+        state.monitors.add(id, &state.shared.monitors);
     }
     Ok(Step::Ask(Question::Refresh, finish_ok))
 }
@@ -126,7 +126,7 @@ fn is_on_lane_port(state: &mut LaneState, id: ConnectionId) -> bool {
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`.
 fn channels(state: &mut LaneState, id: ConnectionId, kind: Kind, args: Args<'_>) -> Served {
     if args.len() > 3 {
-        let name = crate::io::reply::quoted(&args[1]);
+        let name = ringlane_session::reply::quoted(&args[1]);
         return Err(CommandError::Text(format!(
             "ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
         )));

@@ -1,49 +1,37 @@
-//! This module implements pub/sub, keyspace notifications and MONITOR.
-//!
-//! A message first goes to its channel's *sequencer*, a lane that knows how many subscribers each lane has. The
-//! sequencer sends it once to each lane with subscribers, which encodes it once and copies it to their connections.
-//! All channels of PUBLISH share one sequencer. The sequencer of a sharded channel is its *home lane*, which is
-//! computed from the channel's slot.
-//!
-//! ```text
-//! PUBLISH ─▶ sequencer (`registry`, `flow`) ─▶ each lane with subscribers ─▶ connections (`deliver`)
-//!                 ▲ Register / Registered: a subscription is confirmed once the sequencer and the home lane have it
-//! ```
-//!
-//! Patterns and the channels of keyspace notifications are registered on every lane, so any lane can find their
-//! subscribers. No lane ever waits here: a late reply goes into a place that its connection has reserved.
-//!
-//! | File | Contents |
-//! |---|---|
-//! | `state.rs` | `PubSub`, which combines the next seven parts; start here |
-//! | `subscriptions.rs` | the subscriptions of one connection |
-//! | `subscribers.rs` | this lane's subscribers, by channel and pattern |
-//! | `placement.rs` | the home lane and the sequencer of a channel |
-//! | `registry.rs` | the number of subscribers on each lane |
-//! | `confirmations.rs` | replies to SUBSCRIBE and UNSUBSCRIBE that wait for other lanes |
-//! | `flow.rs` | flow control between lanes, which MONITOR and client-side caching use too |
-//! | `deliver.rs` | encoding messages and writing them to subscribers |
-//! | `notices.rs` | the messages of keyspace notifications |
-//! | `monitor.rs` | MONITOR clients and their lines |
-//! | `commands.rs` | the command handlers |
-//! | `adapter.rs` | applies the results of these types to the lane |
-//!
-//! Only the last two files depend on `LaneState`.
+//! This module connects `net/pubsub` to a lane. `commands.rs` has the command handlers, and `adapter.rs` applies the
+//! results of that crate to the connections.
 
 mod adapter;
 pub mod commands;
-mod confirmations;
-pub mod deliver;
-pub mod monitor;
-mod notices;
-mod placement;
-pub mod registry;
-pub mod state;
-mod subscribers;
-pub mod subscriptions;
 #[cfg(test)]
 pub mod testing;
 
 // These aliases keep the former paths of modules that are now in other crates.
 #[allow(unused_imports)] // Alias.
 pub use ringlane_message::flow;
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as confirmations;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as deliver;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as notices;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as placement;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as registry;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as state;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as subscribers;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub as subscriptions;
+
+#[allow(unused_imports)] // Alias.
+pub use ringlane_pubsub::monitor;

@@ -1,4 +1,4 @@
-//! This module holds the pub/sub state of one lane. It posts notes for other lanes to an `Outbox`, writes messages to a
+//! This module holds the pub/sub state of one lane. It posts notes for other lanes to an `Mailer`, writes messages to a
 //! `Sink`, and returns the replies that are due. It never touches a connection.
 
 use std::cell::Ref;
@@ -8,20 +8,20 @@ use std::sync::atomic::AtomicUsize;
 
 use ringlane_base::LaneId;
 use ringlane_command::CommandError;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::backlog::End;
+use ringlane_message::flow::{Flow, Publication};
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Change, Kind, Message, Note};
 use ringlane_resp::Version;
 use ringlane_script::Listeners;
 
-use crate::io::ring::ConnectionId;
-use crate::message::backlog::End;
-use crate::message::notes::{Change, Kind, Message, Note};
-use crate::message::outbox::Outbox;
-use crate::pubsub::confirmations::{Confirmation, Confirmations, Deferred};
-use crate::pubsub::deliver::{Completed, Delivery, Sink};
-use crate::pubsub::flow::{Flow, Publication};
-use crate::pubsub::placement::Placement;
-use crate::pubsub::registry::{Registry, SharedRegistry};
-use crate::pubsub::subscribers::Subscribers;
-use crate::pubsub::subscriptions::{Subscriptions, Update};
+use crate::confirmations::{Confirmation, Confirmations, Deferred};
+use crate::deliver::{Completed, Delivery, Sink};
+use crate::placement::Placement;
+use crate::registry::{Registry, SharedRegistry};
+use crate::subscribers::Subscribers;
+use crate::subscriptions::{Subscriptions, Update};
 
 /// The most subscriptions of all kinds that one connection may have.
 const SUBSCRIPTIONS_MAX: usize = 100_000;
@@ -182,14 +182,14 @@ impl PubSub {
     }
 
     /// Ends all subscriptions of a connection at once, without a confirmation.
-    pub fn disconnect(&mut self, id: ConnectionId, all: Subscriptions, outbox: &mut Outbox) {
+    pub fn disconnect(&mut self, id: ConnectionId, all: Subscriptions, mailer: &mut Mailer) {
         self.connections -= 1;
         let changes = all.end_all();
         for change in &changes {
             self.subscribers.remove(change.kind, &change.name, id);
         }
         for (lane, changes) in self.register_locally(changes) {
-            outbox.post_note(lane, Note::Register { changes, ticket: None });
+            mailer.post_note(lane, Note::Register { changes, ticket: None });
         }
     }
 
@@ -199,7 +199,7 @@ impl PubSub {
         &mut self,
         connection: ConnectionId,
         Update { changes, reply }: Update,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         reserve: impl FnOnce(&Confirmation) -> u32,
     ) -> Option<Confirmation> {
         let ended = changes.iter().filter(|change| !change.comes).cloned().collect();
@@ -214,7 +214,7 @@ impl PubSub {
             self.delivery.enqueue_mark(ticket);
         }
         for (lane, changes) in remote {
-            outbox.post_note(lane, Note::Register { changes, ticket: Some(ticket) });
+            mailer.post_note(lane, Note::Register { changes, ticket: Some(ticket) });
         }
         None
     }
@@ -225,11 +225,11 @@ impl PubSub {
         from: LaneId,
         changes: &[Change],
         ticket: Option<u32>,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         self.record(from, changes);
         if let Some(ticket) = ticket {
-            outbox.post_note(from, Note::Registered { ticket });
+            mailer.post_note(from, Note::Registered { ticket });
         }
     }
 
@@ -286,14 +286,14 @@ impl PubSub {
     pub fn publish(
         &mut self,
         Publication { from, message, return_to }: &Publication,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         sink: &mut impl Sink,
     ) -> Option<u32> {
-        let receivers = self.fan_out(message, Delivery::write_now, outbox, sink);
+        let receivers = self.fan_out(message, Delivery::write_now, mailer, sink);
         if *from == self.lane {
             return Some(receivers);
         }
-        outbox.post_note(*from, Note::Published { return_to: *return_to, receivers });
+        mailer.post_note(*from, Note::Published { return_to: *return_to, receivers });
         None
     }
 
@@ -302,10 +302,10 @@ impl PubSub {
     pub fn try_publish(
         &mut self,
         message: &Message,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         sink: &mut impl Sink,
     ) -> Option<u32> {
-        (!self.flow.is_full()).then(|| self.fan_out(message, Delivery::write_soon, outbox, sink))
+        (!self.flow.is_full()).then(|| self.fan_out(message, Delivery::write_soon, mailer, sink))
     }
 
     /// Publishes a message that has no publisher to slow down. Returns false, and drops the message, if a lane has
@@ -313,13 +313,13 @@ impl PubSub {
     pub fn announce(
         &mut self,
         message: &Message,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         sink: &mut impl Sink,
     ) -> bool {
         if self.flow.is_full() {
             return false;
         }
-        self.fan_out(message, Delivery::write_now, outbox, sink);
+        self.fan_out(message, Delivery::write_now, mailer, sink);
         true
     }
 
@@ -353,7 +353,7 @@ impl PubSub {
         &mut self,
         message: &Message,
         write: impl Fn(&mut Delivery, &Message, &Subscribers, &mut S) -> bool,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
         sink: &mut S,
     ) -> u32 {
         let route = self.registry().route(message.kind, &message.channel);
@@ -361,7 +361,7 @@ impl PubSub {
         for lane in route.lanes {
             if lane != self.lane {
                 self.flow.sent(lane, cost);
-                outbox.post_note(lane, Note::Deliver(message.clone()));
+                mailer.post_note(lane, Note::Deliver(message.clone()));
             } else if !write(&mut self.delivery, message, &self.subscribers, sink) {
                 self.flow.sent(lane, cost);
                 self.delivery.enqueue(lane, message.clone());
@@ -373,26 +373,27 @@ impl PubSub {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
+    use ringlane_message::testing::{bytes, id, message, notes};
+
     use super::*;
-    use crate::pubsub::deliver::DELIVERIES_A_SLICE;
-    use crate::pubsub::flow::IN_TRANSIT_BYTES_MAX;
-    use crate::pubsub::testing::{bytes, id, message, notes};
+    use crate::deliver::DELIVERIES_A_SLICE;
 
     const PLACE: u32 = 9;
 
-    fn pubsub(lane: u16) -> (PubSub, Outbox) {
-        (PubSub::new(LaneId(lane), 2, Arc::default()), Outbox::new(LaneId(lane), 2))
+    fn pubsub(lane: u16) -> (PubSub, Mailer) {
+        (PubSub::new(LaneId(lane), 2, Arc::default()), Mailer::new(LaneId(lane), 2))
     }
 
     /// Subscribes to the channel `b`, whose home and sequencer are both lane 0.
     fn subscribe(
         pubsub: &mut PubSub,
         index: u32,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> (Option<Box<Subscriptions>>, Option<Confirmation>) {
         let (client, mut subscriptions) = ((id(index), Version::Resp3), None);
         let update = pubsub.subscribe(client, &mut subscriptions, Kind::Channel, &[b"b"]).unwrap();
-        (subscriptions, pubsub.register(id(index), update, outbox, |_| PLACE))
+        (subscriptions, pubsub.register(id(index), update, mailer, |_| PLACE))
     }
 
     #[test]
@@ -416,15 +417,15 @@ mod tests {
 
     #[test]
     fn unsubscribe_is_confirmed_after_the_messages_that_counted_the_subscriber() {
-        let ((mut pubsub, mut outbox), mut sink) = (pubsub(0), Vec::new());
-        let (mut first, confirmation) = subscribe(&mut pubsub, 0, &mut outbox);
+        let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
+        let (mut first, confirmation) = subscribe(&mut pubsub, 0, &mut mailer);
         assert!(confirmation.is_some());
         for index in 1..=DELIVERIES_A_SLICE.get() as u32 {
-            subscribe(&mut pubsub, index, &mut outbox);
+            subscribe(&mut pubsub, index, &mut mailer);
         }
-        assert!(pubsub.announce(&message("b", "hi"), &mut outbox, &mut sink));
+        assert!(pubsub.announce(&message("b", "hi"), &mut mailer, &mut sink));
         let update = pubsub.unsubscribe(Version::Resp3, &mut first, Kind::Channel, &[]);
-        assert!(pubsub.register(id(0), update, &mut outbox, |_| PLACE).is_none());
+        assert!(pubsub.register(id(0), update, &mut mailer, |_| PLACE).is_none());
 
         let mut budget = usize::MAX;
         assert!(pubsub.deliver_next(&mut budget, &mut sink).is_none());
@@ -436,15 +437,15 @@ mod tests {
 
     #[test]
     fn nothing_is_published_while_a_lane_is_behind() {
-        let ((mut pubsub, mut outbox), mut sink) = (pubsub(0), Vec::new());
+        let ((mut pubsub, mut mailer), mut sink) = (pubsub(0), Vec::new());
         let change = Change { kind: Kind::Channel, name: bytes("b"), comes: true };
-        pubsub.on_register(LaneId(1), &[change], None, &mut outbox);
+        pubsub.on_register(LaneId(1), &[change], None, &mut mailer);
         let large = message("b", &"x".repeat(IN_TRANSIT_BYTES_MAX.get()));
-        assert!(pubsub.announce(&large, &mut outbox, &mut sink));
-        assert!(!pubsub.announce(&large, &mut outbox, &mut sink));
-        assert_eq!(pubsub.try_publish(&large, &mut outbox, &mut sink), None);
-        assert_eq!(notes(&mut outbox, 1).len(), 1);
+        assert!(pubsub.announce(&large, &mut mailer, &mut sink));
+        assert!(!pubsub.announce(&large, &mut mailer, &mut sink));
+        assert_eq!(pubsub.try_publish(&large, &mut mailer, &mut sink), None);
+        assert_eq!(notes(&mut mailer, 1).len(), 1);
         pubsub.flow().acknowledged(LaneId(1), large.cost());
-        assert_eq!(pubsub.try_publish(&large, &mut outbox, &mut sink), Some(1));
+        assert_eq!(pubsub.try_publish(&large, &mut mailer, &mut sink), Some(1));
     }
 }

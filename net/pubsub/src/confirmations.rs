@@ -1,9 +1,9 @@
 //! Replies to SUBSCRIBE and UNSUBSCRIBE that are held back until other lanes have registered the changes.
 
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::message::notes::Change;
-use crate::message::under_way::UnderWay;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::notes::Change;
+use ringlane_message::under_way::UnderWay;
 
 /// The reply to one SUBSCRIBE or UNSUBSCRIBE command.
 pub struct Confirmation {
@@ -53,8 +53,9 @@ impl Confirmations {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::id;
+
     use super::*;
-    use crate::pubsub::testing::id;
 
     fn deferred(sequence: u32) -> Deferred {
         let reply = ReplyBuffer::default();

@@ -7,22 +7,20 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_command::spec::REDACTED;
 use ringlane_command::{Args, CommandSpec, Flags};
+use ringlane_io::address::Address;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::flow::Flow;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::Note;
 use ringlane_script::Watcher;
-
-use crate::io::address::Address;
-use crate::io::ring::ConnectionId;
-use crate::io::session::Session;
-use crate::message::notes::Note;
-use crate::message::outbox::Outbox;
-use crate::message::shared::Shared;
-use crate::pubsub::flow::Flow;
+use ringlane_session::Session;
 
 /// An argument is truncated after this many bytes.
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
@@ -30,6 +28,21 @@ const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// How many bytes of lines about script calls a lane buffers in one turn. Further lines are counted as dropped.
 pub const CALLED_BYTES_MAX: usize = 4 << 20;
+
+/// The numbers of connections that have sent MONITOR. All lanes share them.
+pub struct MonitorCounts {
+    total: AtomicUsize,
+    by_lane: Box<[AtomicUsize]>,
+}
+
+impl MonitorCounts {
+    pub fn new(lanes: usize) -> Self {
+        Self {
+            total: AtomicUsize::new(0),
+            by_lane: (0..lanes).map(|_| AtomicUsize::new(0)).collect(),
+        }
+    }
+}
 
 /// One lane's view of the connections that have sent MONITOR.
 pub struct Monitors {
@@ -46,16 +59,16 @@ impl Monitors {
     }
 
     /// Adds a monitor on this lane. Each lane finds it at its next `refresh`.
-    pub fn add(&mut self, id: ConnectionId, shared: &Shared) {
+    pub fn add(&mut self, id: ConnectionId, counts: &MonitorCounts) {
         self.local.push(id);
-        shared.lines[self.lane.index()].monitors.fetch_add(1, Ordering::Release);
-        shared.monitors.fetch_add(1, Ordering::Release);
+        counts.by_lane[self.lane.index()].fetch_add(1, Ordering::Release);
+        counts.total.fetch_add(1, Ordering::Release);
     }
 
-    pub fn remove(&mut self, id: ConnectionId, shared: &Shared) {
+    pub fn remove(&mut self, id: ConnectionId, counts: &MonitorCounts) {
         self.local.retain(|other| *other != id);
-        shared.lines[self.lane.index()].monitors.fetch_sub(1, Ordering::Release);
-        shared.monitors.fetch_sub(1, Ordering::Release);
+        counts.by_lane[self.lane.index()].fetch_sub(1, Ordering::Release);
+        counts.total.fetch_sub(1, Ordering::Release);
     }
 
     /// Returns the monitors on this lane.
@@ -75,24 +88,24 @@ impl Monitors {
 
     /// Whether `refresh` could change anything.
     #[inline]
-    pub fn may_be_stale(&self, shared: &Shared) -> bool {
-        shared.monitors.load(Ordering::Acquire) > 0 || self.any()
+    pub fn may_be_stale(&self, counts: &MonitorCounts) -> bool {
+        counts.total.load(Ordering::Acquire) > 0 || self.any()
     }
 
     /// Looks up which lanes have monitors. If any has, returns the watcher to which scripts must report their calls.
     #[cold]
-    pub fn refresh(&mut self, shared: &Shared) -> Option<Rc<dyn Watcher>> {
-        let lines = shared.lines.iter().enumerate();
-        let with = lines.filter(|(_, line)| line.monitors.load(Ordering::Acquire) > 0);
+    pub fn refresh(&mut self, counts: &MonitorCounts) -> Option<Rc<dyn Watcher>> {
+        let lanes = counts.by_lane.iter().enumerate();
+        let with = lanes.filter(|(_, count)| count.load(Ordering::Acquire) > 0);
         self.lanes = with.map(|(lane, _)| LaneId(lane as u16)).collect();
         self.any().then(|| Rc::clone(&self.called) as Rc<dyn Watcher>)
     }
 
     /// Sends a line to the other lanes with monitors. Returns how many miss it because they have fallen behind.
-    pub fn forward(&self, line: &Bytes, flow: &mut Flow, outbox: &mut Outbox) -> u64 {
+    pub fn forward(&self, line: &Bytes, flow: &mut Flow, mailer: &mut Mailer) -> u64 {
         let mut dropped = 0;
         for lane in self.lanes.iter().filter(|lane| **lane != self.lane) {
-            let is_sent = flow.try_send(*lane, Note::Show(line.clone()), line.len(), outbox);
+            let is_sent = flow.try_send(*lane, Note::Show(line.clone()), line.len(), mailer);
             dropped += u64::from(!is_sent);
         }
         dropped
@@ -215,29 +228,29 @@ mod tests {
     use std::time::Duration;
 
     use ringlane_command::table;
+    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
+    use ringlane_message::testing::{bytes, id, notes};
 
     use super::*;
-    use crate::pubsub::flow::IN_TRANSIT_BYTES_MAX;
-    use crate::pubsub::testing::{bytes, id, notes, shared};
 
     #[test]
     fn lines_go_to_lanes_with_monitors_unless_they_are_behind() {
-        let (shared, line) = (shared(3), bytes("line"));
-        let (mut flow, mut outbox) = (Flow::new(LaneId(0), 3), Outbox::new(LaneId(0), 3));
+        let (counts, line) = (MonitorCounts::new(3), bytes("line"));
+        let (mut flow, mut mailer) = (Flow::new(LaneId(0), 3), Mailer::new(LaneId(0), 3));
         let (mut here, mut there) = (Monitors::new(LaneId(0)), Monitors::new(LaneId(2)));
-        assert!(!here.may_be_stale(&shared));
-        there.add(id(1), &shared);
-        assert!(here.may_be_stale(&shared) && here.refresh(&shared).is_some());
+        assert!(!here.may_be_stale(&counts));
+        there.add(id(1), &counts);
+        assert!(here.may_be_stale(&counts) && here.refresh(&counts).is_some());
         assert!(!here.includes_this_lane());
 
-        assert_eq!(here.forward(&line, &mut flow, &mut outbox), 0);
-        assert!(matches!(notes(&mut outbox, 2)[..], [Note::Show(_)]));
+        assert_eq!(here.forward(&line, &mut flow, &mut mailer), 0);
+        assert!(matches!(notes(&mut mailer, 2)[..], [Note::Show(_)]));
         flow.sent(LaneId(2), IN_TRANSIT_BYTES_MAX.get());
-        assert_eq!(here.forward(&line, &mut flow, &mut outbox), 1);
-        assert!(outbox.is_empty());
+        assert_eq!(here.forward(&line, &mut flow, &mut mailer), 1);
+        assert!(mailer.is_empty());
 
-        there.remove(id(1), &shared);
-        assert!(here.may_be_stale(&shared) && here.refresh(&shared).is_none());
+        there.remove(id(1), &counts);
+        assert!(here.may_be_stale(&counts) && here.refresh(&counts).is_none());
     }
 
     fn shown(words: &[&[u8]]) -> String {

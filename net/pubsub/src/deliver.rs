@@ -5,18 +5,18 @@
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::Reply;
+use ringlane_hooks::threshold::Threshold;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::backlog::{Backlog, End};
+use ringlane_message::notes::{Kind, Message};
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::message::backlog::{Backlog, End};
-use crate::message::notes::{Kind, Message};
-use crate::pubsub::subscribers::Subscribers;
-use crate::threshold::Threshold;
+use crate::subscribers::Subscribers;
 
 /// How many connections a slice writes to before the lane polls its sockets again. Each takes about 50 ns.
-pub const DELIVERIES_A_SLICE: Threshold = Threshold::new(1024, 2);
+pub const DELIVERIES_A_SLICE: Threshold = Threshold::new(1024, 2).with_salt(31);
 const RUN_MESSAGES_MAX: usize = 64;
 /// A run ends after this many bytes of channel names and payloads, because each subscriber gets all of it at once.
 const RUN_BYTES_MAX: usize = 8 << 10;
@@ -253,8 +253,9 @@ fn write_message(reply: &mut RespReply<'_>, message: &Message, pattern: Option<&
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::{bytes, id, message, words};
+
     use super::*;
-    use crate::pubsub::testing::{bytes, id, message};
 
     fn encoded(kind: Kind, pattern: Option<&'static str>, version: Version) -> String {
         let message = Message {
@@ -265,6 +266,13 @@ mod tests {
         let pattern = pattern.map(|text| Bytes::from_static(text.as_bytes()));
         let mut encoded = Encoded::new(std::slice::from_ref(&message), pattern.as_ref());
         String::from_utf8(encoded.of(version).bytes.clone()).expect("text")
+    }
+
+    /// Records each write as the connection's index, followed by the words that were written.
+    impl Sink for Vec<String> {
+        fn write(&mut self, to: ConnectionId, messages: &mut Encoded<'_>) {
+            self.push(format!("{}: {}", to.index, words(&messages.of(Version::Resp3).bytes)));
+        }
     }
 
     #[test]

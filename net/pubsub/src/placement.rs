@@ -2,10 +2,10 @@
 //! lanes, so registrations do not move when slots do.
 
 use ringlane_base::{LaneId, SLOT_COUNT, Slot};
+use ringlane_hooks::rule::{self, Rule};
+use ringlane_message::notes::{Change, Kind};
 
-use crate::message::notes::{Change, Kind};
-use crate::pubsub::notices;
-use crate::rule::{self, Rule};
+use crate::notices;
 
 /// The mapping from channels to the lanes of one node.
 #[derive(Clone, Copy)]
@@ -67,8 +67,9 @@ fn is_registered_everywhere(kind: Kind, name: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::bytes;
+
     use super::*;
-    use crate::pubsub::testing::bytes;
 
     #[test]
     fn a_subscription_is_registered_once_on_each_lane_that_needs_it() {

@@ -1,9 +1,8 @@
 //! Turns the store's keyspace notifications into the messages that `notify-keyspace-events` asks for.
 
 use bytes::Bytes;
+use ringlane_message::notes::{Kind, Message};
 use ringlane_store::{Notice, NoticeClasses};
-
-use crate::message::notes::{Kind, Message};
 
 /// The names of all notification channels start with this.
 pub const PREFIX: &[u8] = b"__key";
@@ -35,9 +34,9 @@ fn message(space: &str, notice: &Notice, name: &[u8], payload: Bytes) -> Message
 #[cfg(test)]
 mod tests {
     use ringlane_base::Database;
+    use ringlane_message::testing::bytes;
 
     use super::*;
-    use crate::pubsub::testing::bytes;
 
     #[test]
     fn each_class_has_its_own_channel() {

@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use indexmap::IndexSet;
 use ringlane_command::Reply;
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_message::notes::{Change, Kind};
 use ringlane_resp::Version;
-
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::message::notes::{Change, Kind};
+use ringlane_session::reply::RespReply;
 
 /// The channels and patterns that one connection is subscribed to. A connection without any has no such value.
 #[derive(Debug, Default)]
@@ -106,10 +105,10 @@ impl Subscriptions {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::words;
     use ringlane_resp::Version::Resp3;
 
     use super::*;
-    use crate::pubsub::testing::words;
 
     #[test]
     fn a_repeated_name_is_confirmed_twice_but_changes_once() {

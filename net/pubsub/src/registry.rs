@@ -9,10 +9,9 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use ringlane_base::{LaneId, glob};
 use ringlane_message::lane_counts::LaneCounts;
+use ringlane_message::notes::{Change, Kind};
 use ringlane_script::Listeners;
 use smallvec::SmallVec;
-
-use crate::message::notes::{Change, Kind};
 
 /// The subscribers of one name.
 #[derive(Debug, Default)]

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 use ringlane_base::glob;
-
-use crate::io::ring::ConnectionId;
-use crate::message::notes::{Kind, Message};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::notes::{Kind, Message};
 
 /// This lane's subscribers. A connection that unsubscribes stays here until it gets the confirmation.
 #[derive(Default)]
@@ -66,8 +65,9 @@ impl Subscribers {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::{bytes, id, message};
+
     use super::*;
-    use crate::pubsub::testing::{bytes, id, message};
 
     #[test]
     fn patterns_match_channels_but_not_sharded_channels() {

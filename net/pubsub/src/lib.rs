@@ -1,0 +1,44 @@
+//! This crate implements pub/sub, keyspace notifications and MONITOR.
+//!
+//! A message first goes to its channel's *sequencer*, a lane that knows how many subscribers each lane has. The
+//! sequencer sends it once to each lane with subscribers, which encodes it once and copies it to their connections.
+//! All channels of PUBLISH share one sequencer. The sequencer of a sharded channel is its *home lane*, which is
+//! computed from the channel's slot.
+//!
+//! ```text
+//! PUBLISH ─▶ sequencer (`registry`, `Flow`) ─▶ each lane with subscribers ─▶ connections (`deliver`)
+//!                 ▲ Register / Registered: a subscription is confirmed once the sequencer and the home lane have it
+//! ```
+//!
+//! Patterns and the channels of keyspace notifications are registered on every lane, so any lane can find their
+//! subscribers. No lane ever waits here: a late reply goes into a place that its connection has reserved.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `state.rs` | `PubSub`, which combines the next six parts; start here |
+//! | `subscriptions.rs` | the subscriptions of one connection |
+//! | `subscribers.rs` | this lane's subscribers, by channel and pattern |
+//! | `placement.rs` | the home lane and the sequencer of a channel |
+//! | `registry.rs` | the number of subscribers on each lane |
+//! | `confirmations.rs` | replies to SUBSCRIBE and UNSUBSCRIBE that wait for other lanes |
+//! | `deliver.rs` | encoding messages and writing them to subscribers |
+//! | `notices.rs` | the messages of keyspace notifications |
+//! | `monitor.rs` | MONITOR clients and their lines |
+//!
+//! The command handlers, and the code that writes to connections, are in `net/serve/src/pubsub`.
+
+mod confirmations;
+mod deliver;
+pub mod monitor;
+mod notices;
+mod placement;
+mod registry;
+mod state;
+mod subscribers;
+mod subscriptions;
+
+pub use confirmations::Deferred;
+pub use deliver::{DELIVERIES_A_SLICE, Encoded, Sink};
+pub use notices::messages;
+pub use state::PubSub;
+pub use subscriptions::{Subscriptions, Update};
