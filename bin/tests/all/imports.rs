@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 35] = [
+const ALLOWED: [(&str, &[&str]); 36] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -42,6 +42,7 @@ const ALLOWED: [(&str, &[&str]); 35] = [
             "message",
             "locks",
             "pubsub",
+            "tracking",
             "resp",
             "settings",
         ],
@@ -87,6 +88,7 @@ const ALLOWED: [(&str, &[&str]); 35] = [
         "net/pubsub",
         &["base", "command", "hooks", "io", "message", "resp", "script", "session", "store"],
     ),
+    ("net/tracking", &["access", "base", "command", "io", "message", "resp", "session", "store"]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

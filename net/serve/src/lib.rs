@@ -13,7 +13,7 @@
 //! | `regions/` | sending to and receiving from other regions |
 //! | `memory/` | `maxmemory` |
 //! | `metrics/` | the table of metrics, and the counters behind INFO, SLOWLOG and LATENCY |
-//! | `pubsub/`, `tracking/` | Pub/Sub, keyspace notifications and MONITOR; client-side caching |
+//! | `pubsub/`, `tracking/` | the lane's side of `net/pubsub` and `net/tracking` |
 //! | `caching/` | invalidation, classes, origins and hot copies |
 //! | `disk/` | loading, the journal and snapshots |
 //! | `adoption.rs` | the keys and files of a standalone server that becomes the first node of a cluster |

@@ -282,7 +282,7 @@ impl LaneState {
                 spills_all: settings.start().test_values.cold,
             });
         }
-        let pubsub = PubSub::new(lane, lanes, Arc::clone(&shared.trackings));
+        let pubsub = PubSub::new(lane, lanes, shared.tracking.clients());
         let mut scripts = scripts_of(&shared, &pubsub);
         let locks = Locks::default();
         let slot_access = Rc::new(LaneSlotAccess::new(lane, locks.held(), Arc::clone(&shared)));

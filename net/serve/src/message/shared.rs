@@ -10,6 +10,7 @@ use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
 use ringlane_pubsub::monitor::MonitorCounts;
 use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, MEMORY_FACTORS, Store};
+use ringlane_tracking::TrackingCounts;
 
 use crate::io::ring::Waker;
 use crate::message::account::Account;
@@ -171,10 +172,7 @@ pub struct Shared {
     pub region_sessions: NewSessions,
     /// The bytes of each class on each lane, as of its last tick. They are kept only while some class has a share.
     pub class_bytes: Mutex<Vec<(Classes, Vec<u64>)>>,
-    /// Connections of all lanes that use client-side caching.
-    pub trackings: Arc<AtomicUsize>,
-    /// Connections of `trackings` that have their invalidations sent to a client of another lane.
-    pub redirects: AtomicUsize,
+    pub tracking: TrackingCounts,
     /// Messages for clients that travel by way of another lane.
     pub relays: Relays,
     pub monitors: MonitorCounts,
@@ -277,8 +275,7 @@ impl Shared {
             denials: Denials::default(),
             origins: Vec::new(),
             region_sessions: NewSessions::default(),
-            trackings: Arc::default(),
-            redirects: AtomicUsize::new(0),
+            tracking: TrackingCounts::default(),
             relays: Relays::default(),
             hotkeys: Mutex::new(None),
             slot_costs: SlotCosts::default(),

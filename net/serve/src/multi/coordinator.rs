@@ -16,8 +16,6 @@ mod shares;
 pub mod slots;
 mod undeclared_keys;
 
-use std::sync::atomic::Ordering;
-
 use ringlane_base::{LaneId, Slot};
 use ringlane_command::{Args, CommandError, Flags, Merge, Reply};
 
@@ -361,8 +359,7 @@ impl LaneState {
             || release.ticket.is_some()
         {
             // The lane of the keys knows which clients have read them.
-            let tells = (has_pairs || !release.effects.is_empty())
-                && self.shared.trackings.load(Ordering::Acquire) > 0;
+            let tells = (has_pairs || !release.effects.is_empty()) && self.shared.tracking.any();
             self.outbox.post(lane, LaneMessage::Release(Box::new(release)));
             if tells {
                 self.outbox.post_relay(lane, &self.shared.relays);

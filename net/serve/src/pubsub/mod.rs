@@ -3,8 +3,6 @@
 
 mod adapter;
 pub mod commands;
-#[cfg(test)]
-pub mod testing;
 
 // These aliases keep the former paths of modules that are now in other crates.
 #[allow(unused_imports)] // Alias.

@@ -3,21 +3,20 @@
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
 use ringlane_command::{Args, CommandSpec};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Mark;
+use ringlane_message::notes::{Note, Sweep};
 use ringlane_resp::Version;
 use ringlane_script::READS_MAX;
 use ringlane_store::{Key, Store};
+use ringlane_tracking::{
+    INVALIDATIONS_A_SLICE, Invalidation, KeyWatch, Options, Output, Push, Redirect, Tracker,
+    encode_invalidation,
+};
 
 use crate::clients::connection::Phase;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::Mark;
-use crate::message::notes::{Note, Sweep};
-use crate::tracking::client::{Push, Redirect, encode_invalidation};
-use crate::tracking::options::Options;
-use crate::tracking::queue::{INVALIDATIONS_A_SLICE, Invalidation, Output};
-use crate::tracking::state::KeyWatch;
-use crate::tracking::table::Tracker;
 use crate::wait::key_watchers::{KeyChanged, KeyWatchers, Watcher};
 
 /// Registers tracked keys with the lane's key watchers.
@@ -46,8 +45,12 @@ impl LaneState {
         redirect: Option<Redirect>,
     ) {
         let Some(connection) = self.connections.get(id) else { return };
-        let added =
-            self.tracking.start(id, &mut connection.tracking, (options, redirect), &self.shared);
+        let added = self.tracking.start(
+            id,
+            &mut connection.tracking,
+            (options, redirect),
+            &self.shared.tracking,
+        );
         if self.is_spread && connection.session.port_kind == PortKind::Main {
             self.tracking.share(id, &added, &self.owners, &mut self.outbox);
         }
@@ -67,7 +70,7 @@ impl LaneState {
             }
             self.tracking.disconnect(id, &mut self.outbox);
         }
-        self.tracking.stop(id, &client, &self.shared);
+        self.tracking.stop(id, &client, &self.shared.tracking);
         self.announce_prefixes(client.prefixes(), false);
     }
 
@@ -145,7 +148,8 @@ impl LaneState {
     /// Does one slice of cleaning the table of tracked keys.
     pub fn tend_tracking(&mut self) {
         let watch = &mut Watch(&mut self.key_watchers, &mut self.store);
-        self.stats.tracking_evicted += self.tracking.upkeep(&self.shared, &mut self.random, watch);
+        self.stats.tracking_evicted +=
+            self.tracking.upkeep(&self.shared.tracking, &mut self.random, watch);
     }
 }
 
@@ -162,7 +166,12 @@ impl LaneState {
 
     #[cold]
     fn send_due_invalidations(&mut self) {
-        self.tracking.send(self.pubsub.flow(), &mut self.outbox, &self.shared);
+        self.tracking.send(
+            self.pubsub.flow(),
+            &mut self.outbox,
+            &self.shared.tracking,
+            &self.shared.relays,
+        );
         let mut budget = INVALIDATIONS_A_SLICE;
         while let Some(output) = self.tracking.queue().pop(&mut budget) {
             match output {

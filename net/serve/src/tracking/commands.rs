@@ -3,16 +3,15 @@
 use bytes::Bytes;
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Reply};
+use ringlane_io::listeners::PortKind;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::ask::{Answer, Answers, Question};
+use ringlane_session::reply::RespReply;
+use ringlane_tracking::{Options, Redirect, Tracking};
 
 use crate::clients::connection::Phase;
 use crate::execute::served::{Served, Step, done, finish_ok, ok};
-use crate::io::reply::RespReply;
-use crate::io::ring::ConnectionId;
-use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::ask::{Answer, Answers, Question};
-use crate::tracking::client::{Redirect, Tracking};
-use crate::tracking::options::Options;
 
 const NO_SUCH_CLIENT: CommandError =
     CommandError::Fixed("ERR The client ID you want redirect to does not exist");

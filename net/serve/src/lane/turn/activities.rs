@@ -240,7 +240,7 @@ activities! {
         "unpaused" within SLICE_US "microseconds",
             due |lane| !lane.state.unpaused.is_empty(), slice |lane| lane.state.run_unpaused();
         "tracking" within KEYS_A_SLICE "keys",
-            due |lane| lane.state.tracking.needs_upkeep(&lane.state.shared), slice |lane| lane.state.tend_tracking();
+            due |lane| lane.state.tracking.needs_upkeep(&lane.state.shared.tracking), slice |lane| lane.state.tend_tracking();
         "key_walks" within JOB_UNITS "entries",
             due |lane| !lane.state.jobs.is_empty(), slice |lane| lane.state.work_on_jobs();
         "client_lists" within CONNECTIONS_A_SLICE "connections",

@@ -5,21 +5,22 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, Owners, Shard};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::backlog::End;
+use ringlane_message::flow::Flow;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Invalid, Note, Sweep, Writer};
+use ringlane_message::relays::Relays;
 use ringlane_store::Key;
 
-use crate::io::ring::ConnectionId;
-use crate::message::backlog::End;
-use crate::message::notes::{Invalid, Note, Sweep, Writer};
-use crate::message::outbox::Outbox;
-use crate::message::shared::Shared;
-use crate::pubsub::flow::Flow;
-use crate::tracking::client::{Redirect, Tracking};
-use crate::tracking::options::Options;
-use crate::tracking::outgoing::{Outgoing, Readers};
-use crate::tracking::peers::{OwnClients, PeerClients};
-use crate::tracking::prefixes::Prefixes;
-use crate::tracking::queue::Queue;
-use crate::tracking::table::{KEYS_A_SLICE, Table, Tracker};
+use crate::client::{Redirect, Tracking};
+use crate::counts::TrackingCounts;
+use crate::options::Options;
+use crate::outgoing::{Outgoing, Readers};
+use crate::peers::{OwnClients, PeerClients};
+use crate::prefixes::Prefixes;
+use crate::queue::Queue;
+use crate::table::{KEYS_A_SLICE, Table, Tracker};
 
 /// Selects the keys whose changes the lane reports to `Trackings::key_changed`.
 pub trait KeyWatch {
@@ -68,7 +69,7 @@ impl Trackings {
             table: Table::default(),
             keys_max: 0,
             prefixes: Prefixes::default(),
-            outgoing: Outgoing::new(lane),
+            outgoing: Outgoing::new(lane, lanes),
             queue: Queue::default(),
             own_clients: OwnClients::default(),
             peer_clients: PeerClients::default(),
@@ -140,38 +141,38 @@ impl Trackings {
         id: ConnectionId,
         client: &mut Option<Box<Tracking>>,
         (options, redirect): (Options, Option<Redirect>),
-        shared: &Shared,
+        counts: &TrackingCounts,
     ) -> Vec<Bytes> {
         let is_new = client.is_none();
         let client = client.get_or_insert_default();
         if self.is_remote(redirect) {
-            shared.redirects.fetch_add(1, Ordering::AcqRel);
+            counts.redirects.fetch_add(1, Ordering::AcqRel);
         }
         if self.is_remote(client.redirect()) {
-            shared.redirects.fetch_sub(1, Ordering::AcqRel);
+            counts.redirects.fetch_sub(1, Ordering::AcqRel);
         }
         let added = client.configure(options, redirect);
         self.queue.add_client(id, &added);
         if is_new {
-            shared.trackings.fetch_add(1, Ordering::Release);
+            counts.clients.fetch_add(1, Ordering::Release);
         }
         added
     }
 
     /// Turns tracking off for a connection. The keys that it has read stay in the tables until they change.
-    pub fn stop(&mut self, id: ConnectionId, client: &Tracking, shared: &Shared) {
+    pub fn stop(&mut self, id: ConnectionId, client: &Tracking, counts: &TrackingCounts) {
         self.queue.remove_client(id, client.prefixes());
-        shared.trackings.fetch_sub(1, Ordering::Release);
+        counts.clients.fetch_sub(1, Ordering::Release);
         if self.is_remote(client.redirect()) {
-            shared.redirects.fetch_sub(1, Ordering::AcqRel);
+            counts.redirects.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
     /// Removes a closed connection of this lane from the tables of all lanes.
-    pub fn disconnect(&mut self, id: ConnectionId, outbox: &mut Outbox) {
+    pub fn disconnect(&mut self, id: ConnectionId, mailer: &mut Mailer) {
         self.forget_reader(self.lane, id);
         for lane in self.other_lanes() {
-            outbox.post_note(lane, Note::TrackerGone(id));
+            mailer.post_note(lane, Note::TrackerGone(id));
         }
     }
 
@@ -185,14 +186,14 @@ impl Trackings {
         &mut self,
         changes: &[(Bytes, bool)],
         watch: &mut impl KeyWatch,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         if changes.is_empty() {
             return;
         }
         self.on_prefixes(self.lane, changes, watch);
         for lane in self.other_lanes() {
-            outbox.post_note(lane, Note::Prefixes(changes.to_vec()));
+            mailer.post_note(lane, Note::Prefixes(changes.to_vec()));
         }
     }
 
@@ -231,22 +232,22 @@ impl Trackings {
         id: ConnectionId,
         added: &[Bytes],
         owners: &Owners,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
-        self.own_clients.add(id, added, outbox);
-        self.inform_owners(owners, outbox);
+        self.own_clients.add(id, added, mailer);
+        self.inform_owners(owners, mailer);
     }
 
     /// Reverses `share`. Returns false if that was not called for this client.
-    pub fn unshare(&mut self, id: ConnectionId, client: &Tracking, outbox: &mut Outbox) -> bool {
-        self.own_clients.remove(id, client.prefixes(), outbox)
+    pub fn unshare(&mut self, id: ConnectionId, client: &Tracking, mailer: &mut Mailer) -> bool {
+        self.own_clients.remove(id, client.prefixes(), mailer)
     }
 
     /// Flushes the caches of this lane's clients if an owner does not know what they hold.
-    pub fn on_new_owners(&mut self, old: &Owners, new: &Owners, outbox: &mut Outbox) {
+    pub fn on_new_owners(&mut self, old: &Owners, new: &Owners, mailer: &mut Mailer) {
         let has_moved = |shard| old.lane_of_shard(shard) != new.lane_of_shard(shard);
         if !self.own_clients.is_empty()
-            && (self.inform_owners(new, outbox) || Shard::all().any(has_moved))
+            && (self.inform_owners(new, mailer) || Shard::all().any(has_moved))
         {
             self.flush_lane(self.lane);
         }
@@ -278,10 +279,10 @@ impl Trackings {
         }
     }
 
-    fn inform_owners(&mut self, owners: &Owners, outbox: &mut Outbox) -> bool {
+    fn inform_owners(&mut self, owners: &Owners, mailer: &mut Mailer) -> bool {
         let mut peers = owners.lanes();
         peers.retain(|lane| self.is_peer(*lane) && *lane != LaneId::NOBODY);
-        self.own_clients.inform(peers.into_iter(), outbox)
+        self.own_clients.inform(peers.into_iter(), mailer)
     }
 
     fn is_peer(&self, lane: LaneId) -> bool {
@@ -380,24 +381,30 @@ impl Trackings {
     }
 
     /// Sends this turn's invalidations to other lanes and to this lane's queue.
-    pub fn send(&mut self, flow: &mut Flow, outbox: &mut Outbox, shared: &Shared) {
-        self.outgoing.send(&mut self.queue, flow, outbox, shared);
+    pub fn send(
+        &mut self,
+        flow: &mut Flow,
+        mailer: &mut Mailer,
+        counts: &TrackingCounts,
+        relays: &Relays,
+    ) {
+        self.outgoing.send(&mut self.queue, flow, mailer, counts, relays);
     }
 
     /// Whether `upkeep` has work.
     #[inline]
-    pub fn needs_upkeep(&self, shared: &Shared) -> bool {
+    pub fn needs_upkeep(&self, counts: &TrackingCounts) -> bool {
         self.has_lost_prefixes
             || self.table.has_slices()
             || self.table.keys() > self.keys_max
-            || self.is_unused(shared)
+            || self.is_unused(counts)
     }
 
     /// Does one slice of cleaning the table: it evicts keys above the limit, removes closed connections, and frees
     /// cleared keys. The table is cleared if no client uses tracking. Returns the number of evicted keys.
     pub fn upkeep(
         &mut self,
-        shared: &Shared,
+        counts: &TrackingCounts,
         random: &mut fastrand::Rng,
         watch: &mut impl KeyWatch,
     ) -> u64 {
@@ -405,7 +412,7 @@ impl Trackings {
             watch.watch_all(false);
         }
         let evicted = self.evict(KEYS_A_SLICE.into(), random, watch);
-        if self.is_unused(shared) {
+        if self.is_unused(counts) {
             self.table.clear();
         }
         for key in self.table.search_slice() {
@@ -416,10 +423,8 @@ impl Trackings {
     }
 
     #[inline]
-    fn is_unused(&self, shared: &Shared) -> bool {
-        !self.table.is_empty()
-            && self.peer_clients.is_empty()
-            && shared.trackings.load(Ordering::Acquire) == 0
+    fn is_unused(&self, counts: &TrackingCounts) -> bool {
+        !self.table.is_empty() && self.peer_clients.is_empty() && !counts.any()
     }
 
     /// Evicts at most `max` random keys while the table is above its limit, invalidating them as if they had changed.
@@ -464,9 +469,10 @@ impl Trackings {
 mod tests {
     use std::collections::BTreeSet;
 
+    use ringlane_message::notes::Invalid;
+    use ringlane_message::testing::{bytes, id, key, notes};
+
     use super::*;
-    use crate::message::notes::Invalid;
-    use crate::pubsub::testing::{bytes, id, key, notes, shared};
 
     const READER: Tracker = Tracker {
         lane: LaneId(1),
@@ -509,9 +515,14 @@ mod tests {
     }
 
     fn sent(trackings: &mut Trackings) -> Vec<Note> {
-        let mut outbox = Outbox::new(LaneId(0), 2);
-        trackings.send(&mut Flow::new(LaneId(0), 2), &mut outbox, &shared(2));
-        notes(&mut outbox, 1)
+        let mut mailer = Mailer::new(LaneId(0), 2);
+        trackings.send(
+            &mut Flow::new(LaneId(0), 2),
+            &mut mailer,
+            &TrackingCounts::default(),
+            &Relays::default(),
+        );
+        notes(&mut mailer, 1)
     }
 
     #[test]
@@ -540,16 +551,17 @@ mod tests {
 
     #[test]
     fn upkeep_evicts_to_the_lanes_share_and_clears_an_unused_table() {
-        let ((mut trackings, mut watched), shared) = (having_read(&["a", "b", "c"]), shared(2));
-        shared.trackings.store(1, Ordering::Release);
+        let ((mut trackings, mut watched), counts) =
+            (having_read(&["a", "b", "c"]), TrackingCounts::default());
+        counts.clients.store(1, Ordering::Release);
         trackings.set_limit(Some(3));
-        assert_eq!(trackings.upkeep(&shared, &mut random(), &mut watched), 1);
+        assert_eq!(trackings.upkeep(&counts, &mut random(), &mut watched), 1);
         assert_eq!((sent(&mut trackings).len(), watched.keys.len()), (1, 2));
-        assert!(!trackings.needs_upkeep(&shared));
+        assert!(!trackings.needs_upkeep(&counts));
 
-        shared.trackings.store(0, Ordering::Release);
-        while trackings.needs_upkeep(&shared) {
-            trackings.upkeep(&shared, &mut random(), &mut watched);
+        counts.clients.store(0, Ordering::Release);
+        while trackings.needs_upkeep(&counts) {
+            trackings.upkeep(&counts, &mut random(), &mut watched);
         }
         assert!(watched.keys.is_empty() && !trackings.has_work());
     }

@@ -7,17 +7,17 @@ use ringlane_access::User;
 use ringlane_base::LaneId;
 use ringlane_command::spec::Group;
 use ringlane_command::{Access, CommandError, CommandSpec, Flags, Reply, parse};
+use ringlane_io::reply_buffer::ReplyBuffer;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::exec_options::Mark;
+use ringlane_message::flow::Flow;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Changed, Note, Sweep, cost_of_redirected};
 use ringlane_resp::Version;
+use ringlane_session::reply::RespReply;
 
-use crate::io::reply::RespReply;
-use crate::io::reply_buffer::ReplyBuffer;
-use crate::io::ring::ConnectionId;
-use crate::message::exec_options::Mark;
-use crate::message::notes::{Changed, Note, Sweep, cost_of_redirected};
-use crate::message::outbox::Outbox;
-use crate::pubsub::flow::Flow;
-use crate::tracking::options::{Mode, Options};
-use crate::tracking::queue::Invalidation;
+use crate::options::{Mode, Options};
+use crate::queue::Invalidation;
 
 /// The channel on which RESP2 clients receive redirected invalidations.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -202,15 +202,15 @@ impl Redirect {
         of: ConnectionId,
         keys: Option<Vec<Bytes>>,
         flow: &mut Flow,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         let to = self.connection;
         let is_sent = keys.is_some_and(|keys| {
             let cost = cost_of_redirected(&keys);
-            flow.try_send(self.lane, Note::Redirect { to, of, keys: Some(keys) }, cost, outbox)
+            flow.try_send(self.lane, Note::Redirect { to, of, keys: Some(keys) }, cost, mailer)
         });
         if !is_sent {
-            outbox.post_note(self.lane, Note::Redirect { to, of, keys: None });
+            mailer.post_note(self.lane, Note::Redirect { to, of, keys: None });
         }
     }
 }
@@ -244,9 +244,10 @@ pub fn encode_invalidation(version: Version, keys: Option<&[Bytes]>) -> ReplyBuf
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
+    use ringlane_message::testing::{bytes, id, notes};
+
     use super::*;
-    use crate::pubsub::flow::IN_TRANSIT_BYTES_MAX;
-    use crate::pubsub::testing::{bytes, id, notes};
 
     #[test]
     fn invalidations_are_encoded_as_in_redis() {
@@ -289,14 +290,14 @@ mod tests {
 
     #[test]
     fn a_redirect_to_a_lane_that_is_behind_becomes_a_flush() {
-        let (mut flow, mut outbox) = (Flow::new(LaneId(0), 2), Outbox::new(LaneId(0), 2));
+        let (mut flow, mut mailer) = (Flow::new(LaneId(0), 2), Mailer::new(LaneId(0), 2));
         flow.sent(LaneId(1), IN_TRANSIT_BYTES_MAX.get());
         let redirect = Redirect { client: 7, lane: LaneId(1), connection: id(2) };
         for _ in 0..2 {
-            redirect.forward(id(1), Some(vec![bytes("k")]), &mut flow, &mut outbox);
+            redirect.forward(id(1), Some(vec![bytes("k")]), &mut flow, &mut mailer);
         }
         assert!(matches!(
-            notes(&mut outbox, 1)[..],
+            notes(&mut mailer, 1)[..],
             [Note::Redirect { keys: Some(_), .. }, Note::Redirect { keys: None, .. }]
         ));
     }

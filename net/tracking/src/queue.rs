@@ -5,11 +5,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 use ringlane_base::LaneId;
-
-use crate::io::ring::ConnectionId;
-use crate::message::backlog::{Backlog, End};
-use crate::message::notes::{Changed, Invalid, Sweep};
-use crate::message::relays::Relay;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::backlog::{Backlog, End};
+use ringlane_message::notes::{Changed, Invalid, Sweep};
+use ringlane_message::relays::Relay;
 
 /// The most invalidations that one turn sends, or that wait in one queue. Any more are replaced by a single flush.
 pub const INVALIDATIONS_MAX: usize = 1 << 16;
@@ -182,8 +181,9 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::{bytes, id};
+
     use super::*;
-    use crate::pubsub::testing::{bytes, id};
 
     fn read(by: &[u32]) -> Invalid {
         Invalid::Read { key: bytes("k"), by: by.iter().copied().map(id).collect() }

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use indexmap::IndexSet;
 use ringlane_command::{Args, CommandError, parse};
-
-use crate::io::reply::quoted;
+use ringlane_session::reply::quoted;
 
 /// The most prefixes that one connection may track.
 const PREFIXES_MAX: usize = 1024;
@@ -162,8 +161,9 @@ fn check_prefixes(prefixes: &[Bytes]) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::bytes;
+
     use super::*;
-    use crate::pubsub::testing::bytes;
 
     fn parse(options: &str) -> Result<Option<Options>, CommandError> {
         let words = ["CLIENT", "TRACKING"].into_iter().chain(options.split(' '));

@@ -5,11 +5,10 @@
 use std::collections::HashSet;
 
 use ringlane_base::LaneId;
+use ringlane_io::ring::ConnectionId;
 use ringlane_store::types::Segmented;
 use ringlane_store::{Key, OwnedKey};
 use smallvec::SmallVec;
-
-use crate::io::ring::ConnectionId;
 
 /// A key keeps up to this many readers in a list, and more in a set.
 const FEW_MAX: usize = 16;
@@ -241,8 +240,9 @@ impl Table {
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::testing::key;
+
     use super::*;
-    use crate::pubsub::testing::key;
 
     fn tracker(index: u32) -> Tracker {
         let connection = ConnectionId { index, generation: 1 };

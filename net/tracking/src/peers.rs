@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use bytes::Bytes;
 use ringlane_base::LaneId;
-
-use crate::io::ring::ConnectionId;
-use crate::message::notes::Note;
-use crate::message::outbox::Outbox;
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::Note;
 
 /// This lane's clients that may cache the keys of other nodes.
 #[derive(Default)]
@@ -26,9 +25,9 @@ impl OwnClients {
     }
 
     /// Adds a client, or more prefixes of a known one.
-    pub fn add(&mut self, id: ConnectionId, prefixes: &[Bytes], outbox: &mut Outbox) {
+    pub fn add(&mut self, id: ConnectionId, prefixes: &[Bytes], mailer: &mut Mailer) {
         self.clients.insert(id);
-        self.count(prefixes, true, outbox);
+        self.count(prefixes, true, mailer);
     }
 
     /// Returns whether the connection was such a client.
@@ -36,20 +35,20 @@ impl OwnClients {
         &mut self,
         id: ConnectionId,
         prefixes: impl IntoIterator<Item = &'a Bytes>,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) -> bool {
         let is_known = self.clients.remove(&id);
         if is_known {
-            self.count(prefixes, false, outbox);
+            self.count(prefixes, false, mailer);
         }
         is_known
     }
 
     /// Sends all prefixes to those of these peers that do not know them. Returns whether there was such a peer.
-    pub fn inform(&mut self, peers: impl Iterator<Item = LaneId>, outbox: &mut Outbox) -> bool {
+    pub fn inform(&mut self, peers: impl Iterator<Item = LaneId>, mailer: &mut Mailer) -> bool {
         let before = self.informed.len();
         for peer in peers.filter(|peer| !self.prefixes.is_empty() && self.informed.insert(*peer)) {
-            outbox.post_note(
+            mailer.post_note(
                 peer,
                 Note::Prefixes(self.prefixes.keys().map(|it| (it.clone(), true)).collect()),
             );
@@ -65,7 +64,7 @@ impl OwnClients {
         &mut self,
         prefixes: impl IntoIterator<Item = &'a Bytes>,
         is_added: bool,
-        outbox: &mut Outbox,
+        mailer: &mut Mailer,
     ) {
         let mut changes = Vec::new();
         for prefix in prefixes {
@@ -75,7 +74,7 @@ impl OwnClients {
             changes.extend((before == 0 || after == 0).then(|| (prefix.clone(), is_added)));
         }
         for peer in self.informed.iter().filter(|_| !changes.is_empty()) {
-            outbox.post_note(*peer, Note::Prefixes(changes.clone()));
+            mailer.post_note(*peer, Note::Prefixes(changes.clone()));
         }
         if self.prefixes.is_empty() {
             self.informed.clear();

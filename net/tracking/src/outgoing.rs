@@ -6,14 +6,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId};
+use ringlane_io::ring::ConnectionId;
+use ringlane_message::flow::Flow;
+use ringlane_message::mailer::Mailer;
+use ringlane_message::notes::{Changed, Invalid, Note, Sweep, Writer};
+use ringlane_message::relays::Relays;
 use smallvec::SmallVec;
 
-use crate::io::ring::ConnectionId;
-use crate::message::notes::{Changed, Invalid, Note, Sweep, Writer};
-use crate::message::outbox::Outbox;
-use crate::message::shared::Shared;
-use crate::pubsub::flow::Flow;
-use crate::tracking::queue::{INVALIDATIONS_MAX, Queue};
+use crate::counts::TrackingCounts;
+use crate::queue::{INVALIDATIONS_MAX, Queue};
 
 /// The connections that have read a key, by lane.
 pub type Readers = SmallVec<[(LaneId, Vec<ConnectionId>); 4]>;
@@ -21,6 +22,8 @@ pub type Readers = SmallVec<[(LaneId, Vec<ConnectionId>); 4]>;
 /// The invalidations that have not been sent yet, by the lane of their clients.
 pub struct Outgoing {
     lane: LaneId,
+    /// The number of this node's lanes. Those of other nodes are numbered after them.
+    lanes: usize,
     /// Changed keys that clients have read.
     read: Vec<(LaneId, Invalid)>,
     /// Changed keys that match tracked prefixes. They are sent in sorted order.
@@ -33,8 +36,8 @@ pub struct Outgoing {
 type Source = (Writer, Option<Database>);
 
 impl Outgoing {
-    pub fn new(lane: LaneId) -> Self {
-        Self { lane, read: Vec::new(), prefixed: Vec::new(), flushes: Vec::new() }
+    pub fn new(lane: LaneId, lanes: usize) -> Self {
+        Self { lane, lanes, read: Vec::new(), prefixed: Vec::new(), flushes: Vec::new() }
     }
 
     #[inline]
@@ -106,20 +109,34 @@ impl Outgoing {
         &mut self,
         local: &mut Queue,
         flow: &mut Flow,
-        outbox: &mut Outbox,
-        shared: &Shared,
+        mailer: &mut Mailer,
+        counts: &TrackingCounts,
+        relays: &Relays,
     ) {
+        let lanes = self.lanes;
+        // If clients use REDIRECT, the lane may have to pass invalidations on to a third lane. Push barriers must wait for it.
+        let cover_redirects = |lane: LaneId, mailer: &mut Mailer| {
+            if lane.index() < lanes && counts.redirects.load(Ordering::Acquire) > 0 {
+                mailer.post_relay(lane, relays);
+            }
+        };
+        // A flush bypasses flow control, because clients that already have their replies rely on it.
+        let send_flush = |lane, sweep, mailer: &mut Mailer| {
+            if !mailer.ends_in_forgetting(lane) {
+                mailer.post_note(lane, Note::InvalidateAll(sweep));
+                cover_redirects(lane, mailer);
+            }
+        };
         for (lane, sweep) in take(&mut self.flushes) {
             if lane == self.lane {
                 local.push_all(sweep);
             } else {
-                send_flush(lane, sweep, outbox, shared);
+                send_flush(lane, sweep, mailer);
             }
         }
         let prefixed = take(&mut self.prefixed).into_iter().map(|(lane, keys)| {
             // A peer cannot name the clients of other lanes.
-            let is_known =
-                |(of, _): &(LaneId, ConnectionId)| *of == lane || lane.index() < shared.lanes();
+            let is_known = |(of, _): &(LaneId, ConnectionId)| *of == lane || lane.index() < lanes;
             let keys = keys.into_iter().map(|(key, (writer, database))| Changed {
                 key,
                 writer: writer.filter(is_known),
@@ -132,11 +149,11 @@ impl Outgoing {
         for (lane, invalid) in take(&mut self.read).into_iter().chain(prefixed) {
             if lane == self.lane {
                 local.push(invalid);
-            } else if lane.index() >= shared.lanes() {
-                outbox.post_note(lane, Note::Invalidate(invalid));
+            } else if lane.index() >= lanes {
+                mailer.post_note(lane, Note::Invalidate(invalid));
             } else if !behind.contains(&lane) {
                 let cost = invalid.cost();
-                let is_sent = flow.try_send(lane, Note::Invalidate(invalid), cost, outbox);
+                let is_sent = flow.try_send(lane, Note::Invalidate(invalid), cost, mailer);
                 let list = if is_sent { &mut sent } else { &mut behind };
                 if !list.contains(&lane) {
                     list.push(lane);
@@ -144,57 +161,42 @@ impl Outgoing {
             }
         }
         for lane in behind {
-            send_flush(lane, None, outbox, shared);
+            send_flush(lane, None, mailer);
             sent.retain(|other| *other != lane);
         }
         for lane in sent {
-            cover_redirects(lane, outbox, shared);
+            cover_redirects(lane, mailer);
         }
-    }
-}
-
-/// A flush bypasses flow control, because clients that already have their replies rely on it.
-fn send_flush(lane: LaneId, sweep: Option<Sweep>, outbox: &mut Outbox, shared: &Shared) {
-    if !outbox.ends_in_forgetting(lane) {
-        outbox.post_note(lane, Note::InvalidateAll(sweep));
-        cover_redirects(lane, outbox, shared);
-    }
-}
-
-/// If clients use REDIRECT, the lane may have to pass invalidations on to a third lane. Push barriers must wait for it.
-fn cover_redirects(lane: LaneId, outbox: &mut Outbox, shared: &Shared) {
-    if lane.index() < shared.lanes() && shared.redirects.load(Ordering::Acquire) > 0 {
-        outbox.post_relay(lane, &shared.relays);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ringlane_message::flow::IN_TRANSIT_BYTES_MAX;
+    use ringlane_message::testing::{bytes, id, notes};
     use smallvec::smallvec;
 
     use super::*;
-    use crate::pubsub::flow::IN_TRANSIT_BYTES_MAX;
-    use crate::pubsub::testing::{bytes, id, notes, shared};
 
     const OTHER: LaneId = LaneId(1);
 
     /// Returns the notes that the other lane gets if so many bytes are already in transit to it.
-    fn send(outgoing: &mut Outgoing, in_transit: usize, shared: &Shared) -> Vec<Note> {
-        let (mut flow, mut outbox) = (Flow::new(LaneId(0), 2), Outbox::new(LaneId(0), 2));
+    fn send(outgoing: &mut Outgoing, in_transit: usize, counts: &TrackingCounts) -> Vec<Note> {
+        let (mut flow, mut mailer) = (Flow::new(LaneId(0), 2), Mailer::new(LaneId(0), 2));
         flow.sent(OTHER, in_transit);
-        outgoing.send(&mut Queue::default(), &mut flow, &mut outbox, shared);
+        outgoing.send(&mut Queue::default(), &mut flow, &mut mailer, counts, &Relays::default());
         assert!(outgoing.is_empty());
-        notes(&mut outbox, OTHER.0)
+        notes(&mut mailer, OTHER.0)
     }
 
     #[test]
     fn prefixed_keys_are_sent_once_and_keep_only_a_sole_writer() {
-        let mut outgoing = Outgoing::new(LaneId(0));
+        let mut outgoing = Outgoing::new(LaneId(0), 2);
         let writer = |index| Some((OTHER, id(index)));
         for (key, index) in [(b"b", 1), (b"a", 1), (b"b", 2), (b"a", 1)] {
             assert!(outgoing.add_prefixed(Database(0), key, writer(index), [OTHER].into_iter()));
         }
-        let sent = send(&mut outgoing, 0, &shared(2));
+        let sent = send(&mut outgoing, 0, &TrackingCounts::default());
         let [Note::Invalidate(Invalid::Changed(keys))] = &sent[..] else { panic!() };
         let changed =
             |key, writer| Changed { key: bytes(key), writer, database: Some(Database(0)) };
@@ -203,22 +205,22 @@ mod tests {
 
     #[test]
     fn a_lane_that_is_behind_gets_one_flush_and_a_relay_for_redirects() {
-        let (mut outgoing, shared) = (Outgoing::new(LaneId(0)), shared(2));
-        shared.redirects.store(1, Ordering::Release);
+        let (mut outgoing, counts) = (Outgoing::new(LaneId(0), 2), TrackingCounts::default());
+        counts.redirects.store(1, Ordering::Release);
         for key in [b"a", b"b"] {
             assert!(outgoing.add_read(key, smallvec![(OTHER, vec![id(1)])]));
         }
-        let sent = send(&mut outgoing, IN_TRANSIT_BYTES_MAX.get() + 1, &shared);
+        let sent = send(&mut outgoing, IN_TRANSIT_BYTES_MAX.get() + 1, &counts);
         assert!(matches!(sent[..], [Note::InvalidateAll(None), Note::Relay(_)]));
     }
 
     #[test]
     fn flushes_merge_into_a_sweep_only_if_all_are_sweeps() {
         for (first, expected) in [(Some(Sweep(1)), Some(Sweep(2))), (None, None)] {
-            let mut outgoing = Outgoing::new(LaneId(0));
+            let mut outgoing = Outgoing::new(LaneId(0), 2);
             outgoing.add_flush(OTHER, first);
             outgoing.add_flush(OTHER, Some(Sweep(2)));
-            let sent = send(&mut outgoing, 0, &shared(2));
+            let sent = send(&mut outgoing, 0, &TrackingCounts::default());
             assert!(matches!(sent[..], [Note::InvalidateAll(sweep)] if sweep == expected));
         }
     }
