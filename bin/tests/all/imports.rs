@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 36] = [
+const ALLOWED: [(&str, &[&str]); 37] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -43,6 +43,7 @@ const ALLOWED: [(&str, &[&str]); 36] = [
             "locks",
             "pubsub",
             "tracking",
+            "memory",
             "resp",
             "settings",
         ],
@@ -89,6 +90,7 @@ const ALLOWED: [(&str, &[&str]); 36] = [
         &["base", "command", "hooks", "io", "message", "resp", "script", "session", "store"],
     ),
     ("net/tracking", &["access", "base", "command", "io", "message", "resp", "session", "store"]),
+    ("net/memory", &["base", "io", "metrics", "store"]),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

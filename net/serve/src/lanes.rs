@@ -201,7 +201,7 @@ impl Lanes {
 
     /// The account from which other threads reserve the memory that they take for clients.
     pub fn account(&self) -> Arc<Account> {
-        Arc::clone(&self.0.account)
+        Arc::clone(self.0.memory.account())
     }
 
     /// Where the threads for HTTP count what they do.

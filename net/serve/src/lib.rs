@@ -55,7 +55,6 @@ pub use lane::turn::in_memory;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};
-pub use message::account::{Account, Standing};
 pub use message::alerts::{AlertState, OriginAlert, OriginsSample, Phase};
 pub use message::disk::{ImportLink, ImportStatus};
 pub use message::http_numbers::HttpNumbers;
@@ -69,6 +68,7 @@ pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
 pub use ringlane_io::listeners::listen;
 pub use ringlane_io::shortcut::{Courier, Found, Shortcut};
+pub use ringlane_memory::{Account, Standing};
 pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;
 pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limit_paused_scripts};
 pub use ringlane_session::proxy::SpeaksFor;

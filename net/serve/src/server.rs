@@ -260,8 +260,12 @@ pub fn start_unloaded(
     let backer = Backer::start(start.lanes).map_err(StartError::Thread)?;
     trainer::start(&shared).map_err(StartError::Thread)?;
     // Before the first key can come.
-    controller::share(&shared, settings.live().maxmemory);
-    controller::start(&shared, settings).map_err(StartError::Thread)?;
+    controller::share(&shared.memory, settings.live().maxmemory);
+    let maxmemory = {
+        let settings = Arc::clone(settings);
+        move || settings.live().maxmemory
+    };
+    controller::start(Arc::clone(&shared), maxmemory).map_err(StartError::Thread)?;
     let (begun, begins) = flume::bounded(start.lanes);
     for (lane, thread) in threads.iter().enumerate() {
         let listeners = plain.listeners_of(lane).chain(&unix).cloned().collect();
@@ -294,7 +298,7 @@ pub fn start_unloaded(
         }
     };
     shared.set_startup_bytes(allocator().map_or(0, |allocator| (allocator.usage)().allocated));
-    controller::measure_empty(&shared, settings.machine().memory_bytes);
+    controller::measure_empty(&shared.memory, settings.machine().memory_bytes);
     follow_settings(&shared, settings);
     let unix_socket = start.unix_socket.map(|socket| socket.path);
     Ok(Server {
@@ -322,18 +326,18 @@ fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) 
 /// Applies the memory limit, and passes later changes of the settings on to all threads.
 fn follow_settings(shared: &Arc<Shared>, settings: &Settings) {
     let limit = settings.live().maxmemory;
-    controller::share(shared, limit);
-    controller::warn_if_too_small(shared, limit);
+    controller::share(&shared.memory, limit);
+    controller::warn_if_too_small(&shared.memory, limit);
     settings.on_change({
         let shared = Arc::clone(shared);
         let limit_before = Mutex::new(limit);
         move |live| {
-            controller::share(&shared, live.maxmemory);
+            controller::share(&shared.memory, live.maxmemory);
             let mut before = limit_before.lock().unwrap_or_else(PoisonError::into_inner);
             if std::mem::replace(&mut *before, live.maxmemory) != live.maxmemory {
-                controller::warn_if_too_small(&shared, live.maxmemory);
+                controller::warn_if_too_small(&shared.memory, live.maxmemory);
             }
-            shared.account.wake_keeper();
+            shared.memory.account().wake_keeper();
             shared.disk.wake_thread();
             shared.ring_doorbells();
         }

@@ -1,8 +1,6 @@
 //! This module implements MRC, which estimates the hit ratio at other memory sizes (the miss-ratio curve), and the
 //! lane's background work for it.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use ringlane_command::Reply;
 use ringlane_store::{Curve, MEMORY_FACTORS, PRESENT};
 
@@ -80,7 +78,7 @@ impl LaneState {
     /// could. None: there is no limit.
     fn rooms(&self) -> Option<[usize; MEMORY_FACTORS.len()]> {
         let own = self.store_share? as f64;
-        let pools = self.shared.pools.each_ref().map(|pool| pool.load(Relaxed) as f64);
+        let pools = self.shared.memory.pools().map(|bytes| bytes as f64);
         Some(pools.map(|pool| (own * pool / pools[PRESENT].max(1.0)) as usize))
     }
 }

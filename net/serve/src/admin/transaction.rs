@@ -53,8 +53,8 @@ pub fn exec(state: &mut LaneState, id: ConnectionId) -> Served {
         state.stats.cross_slots += 1;
         return Err(CommandError::Fixed(if on_lane_port { CROSS_SLOT } else { OF_ONE_SLOT }));
     }
-    let lacks_memory =
-        transaction.needs_memory() && (state.store.refuses_writes() || state.shared.is_full());
+    let lacks_memory = transaction.needs_memory()
+        && (state.store.refuses_writes() || state.shared.memory.is_full());
     let verdict = if lacks_memory {
         Err(CommandError::OutOfMemory)
     } else {

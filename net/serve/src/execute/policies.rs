@@ -6,6 +6,7 @@ use ringlane_base::Database;
 use ringlane_cluster_copies::Level;
 use ringlane_command::caching::{Job, check_key_count, check_write_across_lanes};
 use ringlane_command::{Access, CommandError, Flags, Keys};
+use ringlane_memory::LaneMemory;
 use ringlane_settings::LiveSettings;
 use ringlane_store::Store;
 
@@ -78,6 +79,7 @@ pub(super) fn apply_policies(
 #[derive(Default)]
 struct Reach<'a> {
     lanes: &'a [LaneLine],
+    memory: &'a [LaneMemory],
     maxmemory: Option<u64>,
 }
 
@@ -91,19 +93,24 @@ fn reach<'a>(
     if is_spread || call.spec.keys == Keys::First {
         return Reach::default();
     }
-    let lanes: &[LaneLine] = match call.target {
-        Target::Here => &[],
-        Target::Lane(lane) => shared.lines.get(lane.index()).map_or(&[], std::slice::from_ref),
-        Target::Several | Target::Slices => &shared.lines,
+    let reached = match call.target {
+        Target::Here => 0..0,
+        Target::Lane(lane) => lane.index()..lane.index() + 1,
+        Target::Several | Target::Slices => 0..shared.lanes(),
     };
-    Reach { lanes, maxmemory: live.maxmemory }
+    // A lane of another node is in neither list.
+    Reach {
+        lanes: shared.lines.get(reached.clone()).unwrap_or_default(),
+        memory: shared.memory.lanes().get(reached).unwrap_or_default(),
+        maxmemory: live.maxmemory,
+    }
 }
 
 /// Admits a command on behalf of all lanes that it may reach. If it then runs in parts, these are not checked again
 /// (`Store::set_admitted`).
 fn admit(
     store: &mut Store,
-    Reach { lanes, maxmemory }: Reach<'_>,
+    Reach { lanes, memory, maxmemory }: Reach<'_>,
     call: &Call<'_>,
     database: Database,
 ) -> Result<(), CommandError> {
@@ -116,7 +123,7 @@ fn admit(
     // Another lane checks a whole command for itself, but one that is written through arrives there in parts.
     if maxmemory.is_some_and(|limit| long_bytes as u64 > limit)
         || (writes_through(store.classes(), spec, args, database)
-            && lanes.iter().any(LaneLine::is_full))
+            && memory.iter().any(LaneMemory::is_full))
     {
         store.note_refused();
         return Err(CommandError::OutOfMemory);

@@ -7,6 +7,7 @@ use ringlane_command::caching::NOT_UPGRADED;
 use ringlane_command::{
     Access, Args, CommandError, CommandSpec, Flags, FormedKeys, Keys, Merge, parse, table,
 };
+use ringlane_memory::LaneMemory;
 use ringlane_resp::Version;
 
 use crate::access::{check, misspelt};
@@ -17,7 +18,6 @@ use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::message::redirect;
-use crate::message::shared::LaneLine;
 use crate::nodes::reads::outage::Stage;
 use crate::nodes::state::Nodes;
 
@@ -89,11 +89,11 @@ impl LaneState {
             Target::Here => self.store.refuses_writes(),
             // A lane of another node decides when the transaction runs there.
             Target::Lane(lane) => {
-                let neighbour = self.shared.lines.get(lane.index());
-                in_transaction && neighbour.is_some_and(LaneLine::is_full)
+                let neighbour = self.shared.memory.lanes().get(lane.index());
+                in_transaction && neighbour.is_some_and(LaneMemory::is_full)
             }
             Target::Several | Target::Slices => {
-                self.store.refuses_writes() || self.shared.is_full()
+                self.store.refuses_writes() || self.shared.memory.is_full()
             }
         }
     }

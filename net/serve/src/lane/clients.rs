@@ -306,7 +306,7 @@ impl LaneState {
             .sum();
         line.keys.store(keys, Ordering::Relaxed);
         if self.live.maxmemory.is_none() {
-            line.memory.store(self.store.memory().total(), Ordering::Relaxed);
+            self.shared.memory.lane(self.lane).publish_store_total(self.store.memory().total());
         }
     }
 }

@@ -211,7 +211,8 @@ impl Lane {
             );
         }
         lane.state.refresh_settings();
-        own.publish_store(&lane.state.store.memory(), lane.state.store.reserved_bytes());
+        let memory = lane.state.shared.memory.lane(lane.state.lane);
+        memory.publish_store(&lane.state.store.memory(), lane.state.store.reserved_bytes());
         Ok(lane)
     }
 

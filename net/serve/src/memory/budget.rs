@@ -10,6 +10,7 @@ use ringlane_base::{Database, LaneId, Shard, Share, Slot};
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::layout::STREAM_LANE;
 use ringlane_command::{Args, CommandSpec, Flags};
+use ringlane_memory::LaneMemory;
 use ringlane_resp::{BLOB_BYTES_MIN, BLOB_RESERVE_BYTES};
 use ringlane_store::{Budget, Limits};
 
@@ -55,7 +56,7 @@ pub fn tick(state: &mut LaneState) {
 #[inline]
 pub fn throttle(state: &mut LaneState) {
     let is_overdrawn = state.credit.is_closed()
-        && state.shared.account.standing() == Standing::Overdrawn
+        && state.shared.memory.account().standing() == Standing::Overdrawn
         && (state.nodes.is_some() || state.shared.lanes() > 1);
     let lags = do_replicas_lag(state);
     let reason = is_overdrawn.then_some(Reason::Memory).or(lags.then_some(Reason::Replicas));
@@ -87,9 +88,9 @@ impl LaneState {
     fn apply_budget_while(&mut self, moving: usize, received: usize) -> bool {
         let is_shared = self.shares_memory();
         let limit = self.live.maxmemory.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let (line, clients) = (&self.shared.lines[self.lane.index()], self.client_memory.sum());
+        let (line, clients) = (self.shared.memory.lane(self.lane), self.client_memory.sum());
         let keys_alone =
-            limit.is_some_and(|limit| controller::counts_keys_alone(&self.shared, limit));
+            limit.is_some_and(|limit| controller::counts_keys_alone(&self.shared.memory, limit));
         let buffers = if keys_alone {
             0
         } else {
@@ -101,31 +102,30 @@ impl LaneState {
         let buffers = buffers.saturating_sub(if is_shared { 0 } else { moving });
         let memory = self.store.memory();
         let used = memory.total();
-        line.clients.store(clients.total(), Ordering::Relaxed);
+        line.publish_clients(clients.total());
         if limit.is_some() {
             line.publish_store(&memory, self.store.reserved_bytes());
-            line.buffers.store(buffers, Ordering::Relaxed);
-            let (taken, account) = (ringlane_store::thread_taken(), &self.shared.account);
-            self.stats.looks_awaited +=
-                u64::from(self.credit.charge(taken, account, &line.waits_for_memory));
+            line.publish_buffers(buffers);
+            let (taken, account) = (ringlane_store::thread_taken(), self.shared.memory.account());
+            self.stats.looks_awaited += u64::from(self.credit.charge(taken, account, line));
         }
-        let budget = limit.map(|_| line.budget.load(Ordering::Relaxed)).filter(|it| *it > 0);
+        let budget = limit.map(|_| line.budget()).filter(|it| *it > 0);
         let policy = self.live.policy;
         let mut parts = budget.map(|it| split_budget(it, used, buffers, policy));
         if let Some(parts) =
             parts.as_mut().filter(|it| is_shared && clients.total() > it.clients / 2)
         {
             parts.clients =
-                parts.clients.max(controller::room_for_clients(&self.shared, self.lane));
+                parts.clients.max(controller::room_for_clients(&self.shared.memory, self.lane));
         }
         if let Some((parts, budget)) = parts.as_mut().zip(budget)
-            && self.shared.account.standing() > Standing::Within
+            && self.shared.memory.account().standing() > Standing::Within
         {
             parts.clients = budget / CLIENTS_PART_ABOVE;
         }
         let mut bytes_max = self.limit_buffers(parts);
         self.store_share = bytes_max;
-        self.store.set_defragmenting(self.shared.defragmenting.load(Ordering::Relaxed));
+        self.store.set_defragmenting(self.shared.memory.is_defragmenting());
         let mut wants_upkeep = false;
         if is_shared {
             if self.limits_set.is_none_or(|limits| limits.policy != policy) {
@@ -153,7 +153,7 @@ impl LaneState {
         }
         let is_full = self.store.refuses_writes()
             || (self.stream.is_on() && !self.pacer.refused().is_empty());
-        self.shared.set_full(self.lane, is_full);
+        self.shared.memory.set_full(self.lane, is_full);
         wants_upkeep
     }
 
@@ -185,7 +185,7 @@ impl LaneState {
             pacer.look(store);
             return false;
         }
-        let budgets = shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed));
+        let budgets = shared.memory.lanes().iter().map(LaneMemory::budget);
         let pool =
             if has_limit { budgets.fold(0, usize::saturating_add).min(NO_LIMIT) } else { NO_LIMIT };
         let mut ledger = shared.ledger.lock().unwrap_or_else(PoisonError::into_inner);
@@ -259,7 +259,7 @@ impl LaneState {
             self.pacer.note_news();
             self.apply_budget_while(bytes, received);
         } else if bytes > limit / CLAIM_PART {
-            controller::claim(&self.shared, self.lane, from, bytes);
+            controller::claim(&self.shared.memory, self.lane, from, bytes);
             self.apply_budget_while(bytes, 0);
         }
     }

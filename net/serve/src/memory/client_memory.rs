@@ -3,8 +3,6 @@
 //! `intake` bounds commands that are still arriving, and `client-output-buffer-limit` bounds the output of one
 //! connection.
 
-use std::sync::atomic::Ordering;
-
 use tracing::warn;
 
 use crate::clients::connection::{Connection, Phase};
@@ -52,7 +50,7 @@ impl LaneState {
     /// time. Those spared by `CLIENT NO-EVICT` stay.
     pub fn keep_clients_within_bound(&mut self) {
         let Some(bound) = self.live.clients_bytes_max() else { return };
-        let all: usize = self.shared.lines.iter().map(|l| l.clients.load(Ordering::Relaxed)).sum();
+        let all = self.shared.memory.client_bytes();
         let bound = usize::try_from(bound).unwrap_or(usize::MAX);
         if all <= bound {
             return;

@@ -1,8 +1,6 @@
 //! This module computes the memory figures of the process from the lanes' reports, the allocator's statistics and the
 //! kernel's.
 
-use std::sync::atomic::Ordering;
-
 use ringlane_settings::LiveSettings;
 
 use crate::memory::breakdown::{self, Totals};
@@ -45,12 +43,7 @@ impl Figures {
             files: controller::file_bytes().unwrap_or(0),
             used: figures.used.saturating_sub(breakdown::unused_slot_bytes(reports)),
             unused: figures.allocator.resident.saturating_sub(figures.allocator.allocated),
-            in_replies: shared
-                .lines
-                .iter()
-                .map(|line| line.clients.load(Ordering::Relaxed))
-                .sum::<usize>()
-                .saturating_sub(figures.clients),
+            in_replies: shared.memory.client_bytes().saturating_sub(figures.clients),
         };
         let breakdown = breakdown::complete(breakdown::reported(shared, reports), totals);
         Self { startup, breakdown, ..figures }

@@ -1,7 +1,6 @@
 //! This module holds the small amount of state that the lanes share with each other and with other threads. `Shared` has
 //! all of it. The messages between lanes are in `net/message`.
 
-pub mod account;
 pub mod alerts;
 pub mod cluster_state;
 pub mod cluster_users;
@@ -82,5 +81,7 @@ pub use ringlane_message::under_way;
 
 #[allow(unused_imports)] // Alias.
 pub use ringlane_locks as permit;
+#[allow(unused_imports)] // Alias.
+pub use ringlane_memory as account;
 #[allow(unused_imports)] // Alias.
 pub use ringlane_message::waits;

@@ -3,17 +3,17 @@
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use ringlane_base::{HashSeed, LaneId, Now, Owners, Slot};
 use ringlane_disk::cold::ColdFile;
+use ringlane_memory::NodeMemory;
 use ringlane_pubsub::monitor::MonitorCounts;
-use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, MEMORY_FACTORS, Store};
+use ringlane_store::{ClassSet, ClassUses, Classes, Dictionaries, Ledger, Store};
 use ringlane_tracking::TrackingCounts;
 
 use crate::io::ring::Waker;
-use crate::message::account::Account;
 use crate::message::alerts::SharedAlerts;
 use crate::message::cluster_state::SharedClusterState;
 use crate::message::denials::Denials;
@@ -45,24 +45,8 @@ pub struct LaneLine {
     pub main_connections: AtomicUsize,
     pub connections: AtomicUsize,
     pub keys: AtomicUsize,
-    /// Bytes that the lane's store takes.
-    pub memory: AtomicUsize,
-    /// The part of `memory` that does not hold keys.
-    pub fixed: AtomicUsize,
-    /// The part of `memory` that is set aside, but not resident.
-    pub reserved: AtomicUsize,
-    /// Bytes of the lane's connection buffers, and of large arguments on their way to other lanes.
-    pub buffers: AtomicUsize,
-    /// Bytes of the lane's connection buffers, with the values that their replies hold.
-    pub clients: AtomicUsize,
-    /// Writes are refused: the store has passed its limit, and nothing may be evicted.
-    full: AtomicBool,
     /// The classes in which the lane refuses writes, as the bits of a `ClassSet`.
     pub full_classes: AtomicU64,
-    /// Bytes that store and buffers may take, as the controller has decided. 0: no limit.
-    pub budget: AtomicUsize,
-    /// The lane wants to be woken after the keeper's next measurement.
-    pub waits_for_memory: AtomicBool,
     /// The lane has had no traffic for a while. It wakes the keeper and the disk thread when that ends.
     pub is_resting: AtomicBool,
     pub drained: AtomicBool,
@@ -70,30 +54,6 @@ pub struct LaneLine {
     pub undelivered: AtomicUsize,
     /// Whether the lane is the primary of shard 0.
     pub leads_first_shard: AtomicBool,
-}
-
-impl LaneLine {
-    #[inline]
-    pub fn publish_store(&self, memory: &ringlane_store::Memory, reserved_bytes: usize) {
-        self.memory.store(memory.total(), Ordering::Relaxed);
-        self.fixed.store(memory.fixed, Ordering::Relaxed);
-        self.reserved.store(reserved_bytes, Ordering::Relaxed);
-    }
-
-    /// Bytes of its store and its buffers.
-    pub fn used(&self) -> usize {
-        self.memory.load(Ordering::Relaxed) + self.buffers.load(Ordering::Relaxed)
-    }
-
-    /// The part of `used` that is resident.
-    pub fn resident(&self) -> usize {
-        self.used().saturating_sub(self.reserved.load(Ordering::Relaxed))
-    }
-
-    /// Whether the lane refuses writes for want of memory.
-    pub fn is_full(&self) -> bool {
-        self.full.load(Ordering::Relaxed)
-    }
 }
 
 /// The classes in which one of these lanes refuses writes because its part of `outbox-max` is full.
@@ -185,9 +145,6 @@ pub struct Shared {
     /// Whether the pause is for writes alone.
     pub pause_writes_only: AtomicBool,
     running: AtomicU8,
-    /// Whether gaps between small allocations take so much memory that lanes should move elements
-    /// of large collections together (defragmentation).
-    pub defragmenting: AtomicBool,
     /// The number of lanes whose cold files take no value until the disk has caught up.
     pub lagging_cold_files: AtomicUsize,
     /// The thread that waits for the server's end, once there is one.
@@ -195,31 +152,13 @@ pub struct Shared {
     /// The samples and dictionaries for compression, and the queue that wakes the thread which trains them.
     pub dictionaries: Arc<Dictionaries>,
     pub trainer: OnceLock<flume::Sender<()>>,
-    pub account: Arc<Account>,
-    /// Bytes that all lanes could take with each of `MEMORY_FACTORS` times the limit.
-    pub pools: [AtomicUsize; MEMORY_FACTORS.len()],
+    pub memory: NodeMemory,
     /// The memory of all lanes. A lane locks it between commands, when its own has changed by a step.
     pub ledger: Mutex<Ledger>,
     /// `Ledger::version`, so that a lane sees without the lock that nothing has changed.
     pub ledger_version: AtomicU64,
-    /// The number of lanes that refuse writes. Each write to several lanes reads it, instead of a line of every lane.
-    full_lanes: AtomicI32,
     /// Bytes in use before the first client came.
     startup_bytes: OnceLock<usize>,
-    /// Memory of the process before its first key, measured once it has started.
-    pub empty: OnceLock<Empty>,
-}
-
-/// Memory of a process that holds no key, in bytes.
-#[derive(Clone, Copy, Debug)]
-pub struct Empty {
-    pub resident: usize,
-    /// The lanes' stores, a part of `resident`.
-    pub stores: usize,
-    /// The sum of `LaneLine::fixed`.
-    pub fixed: usize,
-    /// Memory of the machine, or the limit that the process runs under.
-    pub machine: usize,
 }
 
 impl Shared {
@@ -247,7 +186,7 @@ impl Shared {
             owners: Arc::new(Owners::in_runs(lane_ids.len() as u16)),
             ledger: Mutex::new(Ledger::new(lane_ids.len())),
             ledger_version: AtomicU64::new(0),
-            full_lanes: AtomicI32::new(0),
+            memory: NodeMemory::new(lane_ids.len()),
             dictionaries: Arc::new(Dictionaries::new(lane_ids.len())),
             region_status: SharedRegionStatus::new(lane_ids.len()),
             disk: SharedDisk::new(lane_ids.len()),
@@ -283,13 +222,9 @@ impl Shared {
             pause_writes_only: AtomicBool::new(false),
             running: AtomicU8::new(Running::Serving as u8),
             lagging_cold_files: AtomicUsize::new(0),
-            defragmenting: AtomicBool::new(false),
             waiter: OnceLock::new(),
             trainer: OnceLock::new(),
-            account: Arc::default(),
-            pools: Default::default(),
             startup_bytes: OnceLock::new(),
-            empty: OnceLock::new(),
         }
     }
 
@@ -337,7 +272,7 @@ impl Shared {
         if let Some(waiter) = self.waiter.get() {
             waiter.unpark();
         }
-        self.account.wake_keeper();
+        self.memory.account().wake_keeper();
     }
 
     /// Sets the number of bytes in use before the first client comes.
@@ -349,21 +284,6 @@ impl Shared {
     /// Bytes in use before the first client came; 0 while the server starts.
     pub fn startup_bytes(&self) -> usize {
         self.startup_bytes.get().copied().unwrap_or(0)
-    }
-
-    /// Whether a lane refuses writes for want of memory.
-    pub fn is_full(&self) -> bool {
-        self.full_lanes.load(Ordering::Relaxed) > 0
-    }
-
-    /// Called by a lane to say whether it refuses writes.
-    #[inline]
-    pub fn set_full(&self, lane: LaneId, is_full: bool) {
-        let full = &self.lines[lane.index()].full;
-        if full.load(Ordering::Relaxed) != is_full {
-            full.store(is_full, Ordering::Relaxed);
-            self.full_lanes.fetch_add(if is_full { 1 } else { -1 }, Ordering::Relaxed);
-        }
     }
 
     /// Whether no lane has had traffic for a while.
@@ -437,5 +357,35 @@ impl Shared {
             // already.
             let _ = rustix::io::write(doorbell, &why.0.to_ne_bytes());
         }
+    }
+}
+
+impl ringlane_memory::controller::Node for Shared {
+    fn memory(&self) -> &NodeMemory {
+        &self.memory
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.cluster_state.is_some()
+    }
+
+    fn is_loading(&self) -> bool {
+        self.disk.is_loading()
+    }
+
+    fn is_saving(&self) -> bool {
+        self.disk.is_saving()
+    }
+
+    fn is_at_rest(&self) -> bool {
+        self.is_at_rest()
+    }
+
+    fn has_stopped(&self) -> bool {
+        self.running() == Running::Stopped
+    }
+
+    fn wake(&self, lane: LaneId) {
+        self.wake(lane);
     }
 }

@@ -125,7 +125,7 @@ fn work(shared: &Shared, mut worker: OffloadWorker, orders: &flume::Receiver<Box
         let before = thread_taken();
         worker.carry_out(shared, *order);
         // If this does not fit, the lanes send no further orders for a while.
-        shared.account.reserve(thread_taken().wrapping_sub(before));
+        shared.memory.account().reserve(thread_taken().wrapping_sub(before));
     }
 }
 

@@ -84,7 +84,7 @@ impl Lane {
         let rests = self.rest.begins(self.activity(), clock::since_boot());
         let line = &self.state.shared.lines[self.state.lane.index()];
         if line.is_resting.swap(rests, Ordering::AcqRel) && !rests {
-            self.state.shared.account.wake_keeper();
+            self.state.shared.memory.account().wake_keeper();
             self.state.shared.disk.wake_thread();
         }
         if !rests {
@@ -168,7 +168,7 @@ impl Lane {
         };
         has_role
             && state.shared.running() == Running::Serving
-            && !state.shared.defragmenting.load(Ordering::Relaxed)
+            && !state.shared.memory.is_defragmenting()
             && self.resting_listeners.is_empty()
             && state.pause.is_none()
             && state.user_waits.is_empty()

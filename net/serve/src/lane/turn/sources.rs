@@ -53,8 +53,7 @@ impl Lane {
     pub(super) fn follow_account(&mut self) {
         let LaneState { credit, shared, lane, .. } = &mut self.state;
         let was_closed = credit.is_closed();
-        let waits = &shared.lines[lane.index()].waits_for_memory;
-        if let Some(standing) = credit.follow(&shared.account, waits)
+        if let Some(standing) = credit.follow(shared.memory.account(), shared.memory.lane(*lane))
             && (was_closed || standing >= Standing::Overdrawn)
         {
             self.take_up_credit(standing);

@@ -182,8 +182,7 @@ impl Bench {
                 shared.owners = Arc::new(Owners::in_stripes(count));
             }
             if has(4) {
-                let lines = shared.lines.iter();
-                lines.for_each(|line| line.budget.store(SHORT_BUDGET, Ordering::Relaxed));
+                shared.memory.lanes().iter().for_each(|lane| lane.set_budget(SHORT_BUDGET));
             }
         };
         let is_cluster = setup >> 6 == TWO_NODES;

@@ -273,7 +273,7 @@ fn only_small_senders_are_read_continuously_when_all_could_exceed_the_budget() {
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     // As much as two connections can bring at once: no room for a third.
     let budget = 4 * 2 * 32 * RECEIVE_BUFFER_BYTES;
-    bench.lane.state.shared.lines[0].budget.store(budget, Ordering::Relaxed);
+    bench.lane.state.shared.memory.lanes()[0].set_budget(budget);
     bench.turn();
     let bytes = set_command(1);
     let of = |bench: &Bench, id| {
@@ -316,7 +316,7 @@ fn only_small_senders_are_read_continuously_when_all_could_exceed_the_budget() {
 fn grant(bench: &Bench, standing: Standing, room: usize) {
     let shared = &bench.lane.state.shared;
     let grant = Grant { standing, room, ..Grant::UNLIMITED };
-    controller::publish(shared, shared.account.begin_measurement(), grant);
+    controller::publish(&**shared, shared.memory.account().begin_measurement(), grant);
 }
 
 #[test]
@@ -459,7 +459,7 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
     // VALUE_BYTES`.
     const MOST: usize = BUDGET / 2 + 2 * VALUE_BYTES;
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
-    bench.lane.state.shared.lines[0].budget.store(BUDGET, Ordering::Relaxed);
+    bench.lane.state.shared.memory.lanes()[0].set_budget(BUDGET);
     let mut clients: Vec<(UnixStream, Vec<u8>)> =
         (0..CLIENTS).map(|number| (bench.connect().1, set_command(number))).collect();
     let (mut most, mut held_back) = (0, 0);
@@ -581,7 +581,7 @@ fn a_lane_does_not_sleep_on_the_rest_of_a_long_reply() {
 fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
     // Buffers are short: requests wait until the reply before them has left.
-    bench.lane.state.shared.lines[0].budget.store(1, Ordering::Relaxed);
+    bench.lane.state.shared.memory.lanes()[0].set_budget(1);
     let (id, mut client) = bench.connect();
     let long = "x".repeat(2 * OUTPUT_PAUSE_BYTES_THRIFTY);
     for (pipeline, sleeps) in [("", true), ("PING\r\n", false)] {
@@ -613,7 +613,7 @@ fn a_lane_does_not_sleep_with_input_behind_a_send_that_was_tried() {
 fn without_memory_for_buffers_a_client_that_only_writes_is_closed() {
     let echo = format!("ECHO {}\r\n", "x".repeat(OUTPUT_PAUSE_BYTES_THRIFTY));
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
-    bench.lane.state.shared.lines[0].budget.store(1, Ordering::Relaxed);
+    bench.lane.state.shared.memory.lanes()[0].set_budget(1);
     let (id, mut client) = bench.connect();
     let mut endless = echo.bytes().cycle().take(16 << 20).collect::<Vec<u8>>().into_iter();
     for _ in 0..2000 {
@@ -638,7 +638,7 @@ fn a_connection_that_waits_for_memory_is_read_again_when_some_comes_free() {
     let (_, mut client) = bench.connect();
     let mut pipeline = echo.repeat(2000).into_bytes().into_iter();
     for (budget, is_read) in [(1, false), (1 << 30, true)] {
-        bench.lane.state.shared.lines[0].budget.store(budget, Ordering::Relaxed);
+        bench.lane.state.shared.memory.lanes()[0].set_budget(budget);
         bench.lane.state.apply_budget();
         bench.lane.state.store.begin_turn(Now::both(clock::now().steady.plus(2000)));
         bench.lane.state.check_idle(0);
@@ -662,7 +662,7 @@ fn unread_replies_stay_within_their_memory_share_and_all_arrive() {
     const MOST: usize =
         BUDGET / 4 + BATCH_COMMANDS_MAX * VALUE + CLIENTS * (VALUE + OUTPUT_PAUSE_BYTES_THRIFTY);
     let mut bench = Bench::new(&[("maxmemory", "1gb")]);
-    bench.lane.state.shared.lines[0].budget.store(BUDGET, Ordering::Relaxed);
+    bench.lane.state.shared.memory.lanes()[0].set_budget(BUDGET);
     let (_, mut writer) = bench.connect();
     let set = format!("SET {{2}}k {}\r\n", "x".repeat(50_000));
     writer.write_all(set.as_bytes()).expect("a socket");

@@ -51,7 +51,7 @@ pub const LANES: &[Metric] = metrics! {
         "Parcels of forwarded commands that exceeded their time budget and continued in the next turn.";
     "keys" Gauge Count Sum(collect::keys), "Keys in the slots that the lane owns.";
     "memory" Gauge Bytes Sum(|lane| lane.store.memory().total() as u64), "Memory used by the lane's store.";
-    "memory_budget" Gauge Bytes Sum(|lane| line(lane).budget.load(Relaxed) as u64),
+    "memory_budget" Gauge Bytes Sum(|lane| lane.shared.memory.lane(lane.lane).budget() as u64),
         "Memory that the lane's store and buffers may currently use; 0 if there is no limit.";
     "hits" Counter Count Sum(|lane| lane.store.stats().reads.hits), "Key lookups on the lane that found the key.";
     "misses" Counter Count Sum(|lane| lane.store.stats().reads.misses),

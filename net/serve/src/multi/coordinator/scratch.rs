@@ -129,7 +129,7 @@ impl LaneState {
         // A transaction was checked as a whole.
         let is_script =
             !coordinator.is_transaction && coordinator.commands.requests[0].spec.runs_script();
-        self.scripts.set_full(is_script && self.shared.is_full());
+        self.scripts.set_full(is_script && self.shared.memory.is_full());
         if let Some(undeclared_keys) = &mut coordinator.undeclared_keys {
             self.scripts.set_scratch(std::mem::take(&mut undeclared_keys.on_scratch));
         }

@@ -1,4 +1,4 @@
-//! The node's account says how much more memory its threads may take. The keeper thread (`memory/controller.rs`) sets the
+//! The node's account says how much more memory its threads may take. The keeper thread (`controller.rs`) sets the
 //! room with each measurement of the process, and threads reserve from it as they allocate. The account does not ask what
 //! the memory is for, so no consumer can bypass it.
 
@@ -122,7 +122,7 @@ impl Account {
     }
 
     /// Has the process measured now.
-    pub(crate) fn wake_keeper(&self) {
+    pub fn wake_keeper(&self) {
         if let Some(keeper) = self.keeper.get()
             && !self.is_keeper_woken.swap(true, Ordering::AcqRel)
         {
@@ -130,7 +130,7 @@ impl Account {
         }
     }
 
-    pub(crate) fn begin_measurement(&self) -> Measurement {
+    pub fn begin_measurement(&self) -> Measurement {
         self.is_keeper_woken.store(false, Ordering::Release);
         Measurement(self.reserved.0.load(Ordering::Relaxed))
     }

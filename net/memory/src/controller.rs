@@ -12,15 +12,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ringlane_base::{LaneId, Share};
-use ringlane_settings::Settings;
+use ringlane_io::clock;
+use ringlane_metrics::process::allocator;
 use ringlane_store::{MEMORY_FACTORS, Policy};
 
-use crate::io::clock;
-use crate::memory::headroom::Headroom;
-use crate::memory::overdraft::{Measured, Overdraft};
-use crate::message::account::{Grant, Measurement, Standing};
-use crate::message::shared::{Empty, LaneLine, Running, Shared};
-use crate::metrics::process::allocator;
+use crate::account::{Grant, Measurement, Standing};
+use crate::headroom::Headroom;
+use crate::overdraft::{Measured, Overdraft};
+use crate::shared::{Empty, LaneMemory, NodeMemory};
 
 /// A lane gets this part of its fair share beyond its present use, if others do not need it, so
 /// that it can grow without asking.
@@ -75,6 +74,27 @@ const READING_AGE_MAX: Duration = Duration::from_secs(1);
 /// After a load, its buffers and the lanes' spare memory are back within this time.
 const LOAD_LINGERS: Duration = Duration::from_secs(5);
 
+/// What the keeper needs to know of the server.
+pub trait Node: Send + Sync + 'static {
+    fn memory(&self) -> &NodeMemory;
+    fn is_cluster(&self) -> bool;
+    fn is_loading(&self) -> bool;
+    fn is_saving(&self) -> bool;
+    /// Whether no lane has had traffic for a while.
+    fn is_at_rest(&self) -> bool;
+    fn has_stopped(&self) -> bool;
+    /// Has a lane take a turn.
+    fn wake(&self, lane: LaneId);
+}
+
+/// What the disk thread does during a measurement.
+#[derive(Clone, Copy, Default)]
+struct Disk {
+    is_loading: bool,
+    /// It saves, loads, or has loaded within `LOAD_LINGERS`.
+    is_busy: bool,
+}
+
 /// The last time that the allocator's statistics were read.
 struct Reading {
     at: Instant,
@@ -89,42 +109,46 @@ struct Reading {
 ///
 /// # Errors
 /// The thread could not be started.
-pub fn start(shared: &Arc<Shared>, settings: &Arc<Settings>) -> std::io::Result<()> {
-    let (shared, settings) = (Arc::clone(shared), Arc::clone(settings));
-    let account = Arc::clone(&shared.account);
+pub fn start(
+    node: Arc<impl Node>,
+    maxmemory: impl Fn() -> Option<u64> + Send + 'static,
+) -> std::io::Result<()> {
+    let account = Arc::clone(node.memory().account());
     let builder = std::thread::Builder::new().name("memory".to_owned());
-    account.set_keeper(builder.spawn(move || keep(&shared, &settings))?.thread().clone());
+    account.set_keeper(builder.spawn(move || keep(&*node, &maxmemory))?.thread().clone());
     Ok(())
 }
 
 /// The main loop of the keeper.
-fn keep(shared: &Shared, settings: &Settings) {
+fn keep(node: &dyn Node, maxmemory: &dyn Fn() -> Option<u64>) {
+    let memory = node.memory();
     let (mut before, mut reading, mut overdraft) = (0, None, Overdraft::default());
-    let (mut headroom, mut loaded_at) = (Headroom::default(), None);
-    while shared.running() != Running::Stopped {
-        let measurement = shared.account.begin_measurement();
-        let setting = settings.live().maxmemory;
-        if shared.disk.is_loading() {
+    let (mut headroom, mut loaded_at) = (node.is_cluster().then(Headroom::default), None);
+    while !node.has_stopped() {
+        let measurement = memory.account().begin_measurement();
+        let setting = maxmemory();
+        if node.is_loading() {
             loaded_at = Some(Instant::now());
         }
         let is_disk_busy =
-            shared.disk.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
-        let resident = measure(shared, setting, is_disk_busy, &mut reading, &mut headroom);
-        let limit = setting.map_or(usize::MAX, |limit| whole(shared, bytes(limit)));
+            node.is_saving() || loaded_at.is_some_and(|at| at.elapsed() < LOAD_LINGERS);
+        let disk = Disk { is_loading: node.is_loading(), is_busy: is_disk_busy };
+        let resident = measure(memory, setting, disk, &mut reading, headroom.as_mut());
+        let limit = setting.map_or(usize::MAX, |limit| whole(memory, bytes(limit)));
         // Without our allocator, the server is a part of another program.
         let grant = setting.filter(|_| allocator().is_some()).map_or(Grant::UNLIMITED, |setting| {
-            let (lanes, is_full) = (shared.lanes(), shared.is_full());
-            let is_small = limit > bytes(setting) || is_held_by_promise(shared, limit, resident);
+            let (lanes, is_full) = (memory.lanes.len(), memory.is_full());
+            let is_small = limit > bytes(setting) || is_held_by_promise(memory, limit, resident);
             let measured = Measured { limit, resident, lanes, is_full, is_small };
             overdraft.grant(measured, clock::since_boot())
         });
-        publish(shared, measurement, grant);
+        publish(node, measurement, grant);
         let near = resident > limit - limit / NEAR_PART;
-        let moves = resident.abs_diff(before) > limit / MOVE_PART || shared.disk.is_loading();
+        let moves = resident.abs_diff(before) > limit / MOVE_PART || node.is_loading();
         before = resident;
         std::thread::park_timeout(if (near && moves) || grant.standing >= Standing::Overdrawn {
             CHECK_INTERVAL_SHORT
-        } else if !moves && shared.is_at_rest() {
+        } else if !moves && node.is_at_rest() {
             CHECK_INTERVAL_AT_REST
         } else {
             CHECK_INTERVAL_LONG
@@ -133,13 +157,14 @@ fn keep(shared: &Shared, settings: &Settings) {
 }
 
 /// Sets the room in the account, and wakes the lanes that wait for it. They may have to evict first.
-pub fn publish(shared: &Shared, measurement: Measurement, grant: Grant) {
-    shared.account.grant(measurement, grant);
-    for (lane, line) in (0..).map(LaneId).zip(&shared.lines) {
+pub fn publish(node: &dyn Node, measurement: Measurement, grant: Grant) {
+    let memory = node.memory();
+    memory.account().grant(measurement, grant);
+    for (lane, line) in (0..).map(LaneId).zip(&memory.lanes) {
         let waits = line.waits_for_memory.swap(false, Ordering::Relaxed);
         // The memory may have gone to other threads while all lanes sleep.
         if waits || (lane == LaneId(0) && grant.standing >= Standing::Overdrawn) {
-            shared.wake(lane);
+            node.wake(lane);
         }
     }
 }
@@ -149,51 +174,56 @@ fn bytes(bytes: u64) -> usize {
 }
 
 /// Performs one measurement: returns unused pages if the limit is near, and then divides the memory among the lanes. Returns
-/// the resident bytes. It may take milliseconds.
+/// the resident bytes. It may take milliseconds. Only a cluster node has a headroom.
 fn measure(
-    shared: &Shared,
+    memory: &NodeMemory,
     limit: Option<u64>,
-    is_disk_busy: bool,
+    disk: Disk,
     reading: &mut Option<Reading>,
-    headroom: &mut Headroom,
+    headroom: Option<&mut Headroom>,
 ) -> usize {
     let Some(bytes_max) = limit.map(bytes) else {
-        shared.defragmenting.store(false, Ordering::Relaxed);
-        share(shared, limit);
+        memory.defragmenting.store(false, Ordering::Relaxed);
+        share(memory, limit);
         return 0;
     };
     let limit = bytes_max;
-    let bytes_max = whole(shared, limit);
-    let (resident, free) = find(shared, bytes_max, reading);
+    let bytes_max = whole(memory, limit);
+    let (resident, free) = find(memory, bytes_max, disk.is_loading, reading);
     let mut needed = resident.saturating_sub(free);
-    if shared.cluster_state.is_some() {
-        let buffers: usize = shared.lines.iter().map(|it| it.buffers.load(Ordering::Relaxed)).sum();
-        let in_lanes: usize = shared.lines.iter().map(LaneLine::resident).sum();
-        let empty = shared.empty.get().map_or(0, |empty| empty.resident);
+    if let Some(headroom) = headroom {
+        let buffers: usize = memory.lanes.iter().map(|it| it.buffers.load(Ordering::Relaxed)).sum();
+        let in_lanes: usize = memory.lanes.iter().map(LaneMemory::resident).sum();
+        let empty = memory.empty.get().map_or(0, |empty| empty.resident);
         let beside_keys = (needed + buffers).saturating_sub(in_lanes + empty);
         // Half of the margin covers small bursts, such as that of a save.
         needed += headroom
             .after(beside_keys, bytes_max, clock::since_boot().0)
             .saturating_sub(limit / MARGIN_PART / 2);
     }
-    share_rest(shared, limit, needed, is_disk_busy);
+    share_rest(memory, limit, needed, disk.is_busy);
     resident
 }
 
 /// Returns the resident bytes, and how many of them the allocator keeps unused. If too many are unused, they are purged
 /// first.
-fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (usize, usize) {
+fn find(
+    memory: &NodeMemory,
+    bytes_max: usize,
+    is_loading: bool,
+    reading: &mut Option<Reading>,
+) -> (usize, usize) {
     let resident = resident_bytes().unwrap_or(0);
     let near = resident > bytes_max - bytes_max / NEAR_PART;
-    let counted: usize = shared.lines.iter().map(LaneLine::resident).sum();
-    let counted = counted + shared.empty.get().map_or(0, |empty| empty.resident);
+    let counted: usize = memory.lanes.iter().map(LaneMemory::resident).sum();
+    let counted = counted + memory.empty.get().map_or(0, |empty| empty.resident);
     let may_have_holes = resident.saturating_sub(counted) > bytes_max / HOLES_PART_LEFT;
     // Asked only when it matters: it takes every lock of the allocator for a moment.
     let Some(allocator) = allocator().filter(|_| near || may_have_holes) else {
-        shared.defragmenting.store(false, Ordering::Relaxed);
+        memory.defragmenting.store(false, Ordering::Relaxed);
         return (resident, 0);
     };
-    let is_defragmenting = shared.defragmenting.load(Ordering::Relaxed);
+    let is_defragmenting = memory.defragmenting.load(Ordering::Relaxed);
     if let Some(last) = reading.as_ref().filter(|_| !near && !is_defragmenting)
         && last.at.elapsed() < READING_AGE_MAX
         && last.resident.abs_diff(resident).max(last.counted.abs_diff(counted))
@@ -206,8 +236,8 @@ fn find(shared: &Shared, bytes_max: usize, reading: &mut Option<Reading>) -> (us
     let part = if is_defragmenting { HOLES_PART_LEFT } else { HOLES_PART };
     let holes = usage.active.saturating_sub(usage.allocated);
     let is_worth_it = near || holes > usage.active / HOLES_OF_PAGES_PART;
-    shared.defragmenting.store(is_worth_it && holes > bytes_max / part, Ordering::Relaxed);
-    let purge_part = if shared.disk.is_loading() { LOAD_PURGE_PART } else { PURGE_PART };
+    memory.defragmenting.store(is_worth_it && holes > bytes_max / part, Ordering::Relaxed);
+    let purge_part = if is_loading { LOAD_PURGE_PART } else { PURGE_PART };
     if resident > bytes_max - bytes_max / purge_part && usage.free > bytes_max / FREE_PART {
         (allocator.purge)();
         return (resident_bytes().unwrap_or(0), 0);
@@ -223,61 +253,61 @@ fn keys_part(empty: &Empty, limit: usize) -> usize {
 
 /// Whether the limit is so small that it holds for keys and values alone.
 #[inline]
-pub fn counts_keys_alone(shared: &Shared, limit: usize) -> bool {
-    shared.empty.get().is_some_and(|empty| keys_part(empty, limit) == limit)
+pub fn counts_keys_alone(memory: &NodeMemory, limit: usize) -> bool {
+    memory.empty.get().is_some_and(|empty| keys_part(empty, limit) == limit)
 }
 
 /// Bytes that the process may take under this limit.
-fn whole(shared: &Shared, limit: usize) -> usize {
-    let least = shared.empty.get().map_or(0, |empty| keys_part(empty, limit) + empty.resident);
+fn whole(memory: &NodeMemory, limit: usize) -> usize {
+    let least = memory.empty.get().map_or(0, |empty| keys_part(empty, limit) + empty.resident);
     limit.max(least)
 }
 
 /// Computes every lane's budget.
-pub fn share(shared: &Shared, limit: Option<u64>) {
+pub fn share(memory: &NodeMemory, limit: Option<u64>) {
     match limit.map(bytes) {
-        Some(limit) => share_rest(shared, limit, resident_bytes().unwrap_or(0), false),
-        None => shared.lines.iter().for_each(|line| line.budget.store(0, Ordering::Relaxed)),
+        Some(limit) => share_rest(memory, limit, resident_bytes().unwrap_or(0), false),
+        None => memory.lanes.iter().for_each(|line| line.set_budget(0)),
     }
 }
 
 /// Raises a lane's budget by the bytes that it is about to store, out of memory that other lanes leave unused, because
 /// the next check would come too late. Until they are stored, the bytes are in the buffers of `from`.
-pub fn claim(shared: &Shared, lane: LaneId, from: LaneId, bytes: usize) {
-    let mut used: Vec<usize> = shared.lines.iter().map(LaneLine::used).collect();
+pub fn claim(memory: &NodeMemory, lane: LaneId, from: LaneId, bytes: usize) {
+    let mut used: Vec<usize> = memory.lanes.iter().map(LaneMemory::used).collect();
     // Bytes from a lane of another node are in this lane's buffers.
     let from = if from.index() < used.len() { from } else { lane };
     used[from.index()] = used[from.index()].saturating_sub(bytes);
     used[lane.index()] += bytes;
-    let pool = shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed)).sum();
-    for (line, budget) in shared.lines.iter().zip(fair_shares(pool, &used)) {
-        line.budget.store(budget.max(1), Ordering::Relaxed);
+    let pool = memory.lanes.iter().map(LaneMemory::budget).sum();
+    for (line, budget) in memory.lanes.iter().zip(fair_shares(pool, &used)) {
+        line.set_budget(budget.max(1));
     }
 }
 
 /// Computes every lane's budget under a limit. `resident`: bytes that cannot be given back.
-fn share_rest(shared: &Shared, limit: usize, resident: usize, is_disk_busy: bool) {
-    let used: Vec<usize> = shared.lines.iter().map(LaneLine::used).collect();
-    let beside = beside_lanes(shared, resident);
-    let pool = pool(shared, limit, beside, is_disk_busy);
-    for (pool, factor) in shared.pools.iter().zip(MEMORY_FACTORS) {
+fn share_rest(memory: &NodeMemory, limit: usize, resident: usize, is_disk_busy: bool) {
+    let used: Vec<usize> = memory.lanes.iter().map(LaneMemory::used).collect();
+    let beside = beside_lanes(memory, resident);
+    let pool = pool(memory, limit, beside, is_disk_busy);
+    for (pool, factor) in memory.pools.iter().zip(MEMORY_FACTORS) {
         let limit = (limit as f64 * factor) as usize;
-        pool.store(self::pool(shared, limit, beside, false), Ordering::Relaxed);
+        pool.store(self::pool(memory, limit, beside, false), Ordering::Relaxed);
     }
-    for (line, budget) in shared.lines.iter().zip(fair_shares(pool, &used)) {
-        line.budget.store(budget.max(1), Ordering::Relaxed);
+    for (line, budget) in memory.lanes.iter().zip(fair_shares(pool, &used)) {
+        line.set_budget(budget.max(1));
     }
 }
 
-fn beside_lanes(shared: &Shared, resident: usize) -> usize {
-    resident.saturating_sub(shared.lines.iter().map(LaneLine::resident).sum())
+fn beside_lanes(memory: &NodeMemory, resident: usize) -> usize {
+    resident.saturating_sub(memory.lanes.iter().map(LaneMemory::resident).sum())
 }
 
 /// Whether the rule for small limits keeps the lanes from evicting, which also happens just above those limits. Clients
 /// would then wait in vain.
-fn is_held_by_promise(shared: &Shared, limit: usize, resident: usize) -> bool {
-    let beside = beside_lanes(shared, resident);
-    pool(shared, limit, beside, false) > left_for_lanes(limit, beside, false)
+fn is_held_by_promise(memory: &NodeMemory, limit: usize, resident: usize) -> bool {
+    let beside = beside_lanes(memory, resident);
+    pool(memory, limit, beside, false) > left_for_lanes(limit, beside, false)
 }
 
 fn left_for_lanes(limit: usize, beside: usize, is_disk_busy: bool) -> usize {
@@ -287,18 +317,18 @@ fn left_for_lanes(limit: usize, beside: usize, is_disk_busy: bool) -> usize {
 }
 
 /// The bytes for all lanes together under a limit, when `beside` bytes are resident outside them.
-fn pool(shared: &Shared, limit: usize, beside: usize, is_disk_busy: bool) -> usize {
+fn pool(memory: &NodeMemory, limit: usize, beside: usize, is_disk_busy: bool) -> usize {
     let rest = left_for_lanes(limit, beside, is_disk_busy);
-    let Some(empty) = shared.empty.get() else { return rest };
+    let Some(empty) = memory.empty.get() else { return rest };
     // What the stores have given back since the start is no room for keys.
-    let returned = empty.fixed.saturating_sub(fixed_bytes(shared));
-    let first_keys = shared.lanes() * FIRST_KEY_BYTES;
+    let returned = empty.fixed.saturating_sub(fixed_bytes(memory));
+    let first_keys = memory.lanes.len() * FIRST_KEY_BYTES;
     let withheld = first_keys.saturating_sub(limit.saturating_mul(FIRST_KEYS_MULTIPLE_MAX));
     rest.max(promised(empty, limit, beside).saturating_sub(returned + withheld))
 }
 
-fn fixed_bytes(shared: &Shared) -> usize {
-    shared.lines.iter().map(|line| line.fixed.load(Ordering::Relaxed)).sum()
+fn fixed_bytes(memory: &NodeMemory) -> usize {
+    memory.lanes.iter().map(|line| line.fixed.load(Ordering::Relaxed)).sum()
 }
 
 /// What the rule for small limits promises the lanes. Under a limit that the process can keep, the promise gives way to
@@ -327,6 +357,7 @@ pub struct Parts {
 
 /// Divides a lane's budget, while its store takes `used` and its buffers `buffers` bytes. Where
 /// nothing can be evicted to make room for what arrives, only what is left may arrive.
+#[inline]
 pub fn split_budget(budget: usize, used: usize, buffers: usize, policy: Policy) -> Parts {
     let (least, clients) = (budget / LANES_PART_MIN, budget / Share::Clients.part());
     let input = if policy == Policy::NoEviction || policy.is_volatile() {
@@ -339,16 +370,14 @@ pub fn split_budget(budget: usize, used: usize, buffers: usize, policy: Policy) 
 }
 
 /// What the buffers of a lane's clients may take, if it borrows what the other lanes leave of their `Parts::clients`.
-pub fn room_for_clients(shared: &Shared, lane: LaneId) -> usize {
-    let clients = |line: &LaneLine| line.clients.load(Ordering::Relaxed);
-    let parts =
-        shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed) / Share::Clients.part());
-    let taken: usize = shared.lines.iter().map(clients).sum();
-    (parts.sum::<usize>() + clients(&shared.lines[lane.index()])).saturating_sub(taken)
+pub fn room_for_clients(memory: &NodeMemory, lane: LaneId) -> usize {
+    let parts: usize = memory.lanes.iter().map(|line| line.budget() / Share::Clients.part()).sum();
+    let taken = memory.client_bytes();
+    (parts + memory.lane(lane).clients.load(Ordering::Relaxed)).saturating_sub(taken)
 }
 
 /// Splits `pool` bytes among lanes that use so much now: max-min fairness with headroom.
-pub fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
+fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
     let lanes = used.len();
     let headroom = pool / lanes / HEADROOM_PART;
     let mut wanted: Vec<(usize, usize)> =
@@ -369,22 +398,22 @@ pub fn fair_shares(pool: usize, used: &[usize]) -> Vec<usize> {
 }
 
 /// Measures the memory of the empty process, before the first client connects. `machine` is the available memory.
-pub fn measure_empty(shared: &Shared, machine: u64) {
-    let stores = shared.lines.iter().map(|line| line.resident() + FIRST_KEY_BYTES).sum();
+pub fn measure_empty(memory: &NodeMemory, machine: u64) {
+    let stores = memory.lanes.iter().map(|line| line.resident() + FIRST_KEY_BYTES).sum();
     let resident = resident_bytes().unwrap_or(0);
     // The server starts only once.
-    let _ = shared.empty.set(Empty {
+    let _ = memory.empty.set(Empty {
         resident,
         stores,
-        fixed: fixed_bytes(shared),
+        fixed: fixed_bytes(memory),
         machine: bytes(machine),
     });
 }
 
 /// Warns if the process will exceed `maxmemory` because it takes much of it when empty.
-pub fn warn_if_too_small(shared: &Shared, limit: Option<u64>) {
-    let (Some(limit), Some(empty)) = (limit.map(bytes), shared.empty.get()) else { return };
-    let (own, whole) = (empty.resident, whole(shared, limit));
+pub fn warn_if_too_small(memory: &NodeMemory, limit: Option<u64>) {
+    let (Some(limit), Some(empty)) = (limit.map(bytes), memory.empty.get()) else { return };
+    let (own, whole) = (empty.resident, whole(memory, limit));
     if whole > limit {
         tracing::warn!(
             "maxmemory is {limit} bytes, but the empty process already uses {own} bytes: keys and \
@@ -416,30 +445,23 @@ mod tests {
 
     #[test]
     fn a_larger_limit_never_leaves_less_room() {
-        let shared = Shared::new(
-            vec![String::new()],
-            String::new(),
-            ringlane_base::HashSeed(0),
-            ringlane_base::Now::default(),
-            0,
-            Vec::new(),
-        );
+        let memory = NodeMemory::new(1);
         let resident = 15 << 20;
-        let _ = shared.empty.set(Empty { resident, stores: 1 << 20, fixed: 0, machine: 1 << 30 });
+        let _ = memory.empty.set(Empty { resident, stores: 1 << 20, fixed: 0, machine: 1 << 30 });
         let room = |limit: usize| {
-            share_rest(&shared, limit, resident + (4 << 20), false);
-            shared.lines[0].budget.load(Ordering::Relaxed)
+            share_rest(&memory, limit, resident + (4 << 20), false);
+            memory.lanes[0].budget()
         };
         let rooms: Vec<usize> = (1..200).map(|megabytes| room(megabytes << 20)).collect();
         assert!(rooms.is_sorted(), "{rooms:?}");
         for megabytes in [2, 10, 16, 30] {
             assert!(room(megabytes << 20) >= megabytes << 20);
-            assert!(counts_keys_alone(&shared, megabytes << 20));
+            assert!(counts_keys_alone(&memory, megabytes << 20));
         }
-        assert_eq!(whole(&shared, 100 << 20), 100 << 20);
+        assert_eq!(whole(&memory, 100 << 20), 100 << 20);
         // The buffers of a busy server do not come on top of a limit that can be kept.
-        assert!(pool(&shared, 64 << 20, 40 << 20, false) <= 24 << 20);
-        assert!(pool(&shared, 40 << 20, 40 << 20, false) >= 30 << 20);
+        assert!(pool(&memory, 64 << 20, 40 << 20, false) <= 24 << 20);
+        assert!(pool(&memory, 40 << 20, 40 << 20, false) >= 30 << 20);
         // Never more than the machine has.
         let small = Empty { resident, stores: 0, fixed: 0, machine: 40 << 20 };
         assert_eq!(keys_part(&small, 30 << 20), 21 << 20);
@@ -474,38 +496,29 @@ mod tests {
 
     #[test]
     fn the_lanes_get_what_the_rest_of_the_process_leaves() {
-        let shared = Shared::new(
-            vec![String::new(), String::new()],
-            String::new(),
-            ringlane_base::HashSeed(0),
-            ringlane_base::Now::default(),
-            0,
-            Vec::new(),
-        );
-        let budgets = || -> Vec<usize> {
-            shared.lines.iter().map(|line| line.budget.load(Ordering::Relaxed)).collect()
-        };
+        let memory = NodeMemory::new(2);
+        let budgets = || -> Vec<usize> { memory.lanes.iter().map(LaneMemory::budget).collect() };
         let (limit, resident) = (1 << 30, 100 << 20);
-        share_rest(&shared, limit, resident, false);
+        share_rest(&memory, limit, resident, false);
         let left = limit - limit / MARGIN_PART - resident;
         assert_eq!(budgets(), [left / 2, left / 2]);
         // Memory of the lanes themselves is not taken off.
-        shared.lines[0].memory.store(60 << 20, Ordering::Relaxed);
-        shared.lines[1].buffers.store(40 << 20, Ordering::Relaxed);
-        share_rest(&shared, limit, resident, false);
+        memory.lanes[0].store.store(60 << 20, Ordering::Relaxed);
+        memory.lanes[1].buffers.store(40 << 20, Ordering::Relaxed);
+        share_rest(&memory, limit, resident, false);
         assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART);
         // A reserve that is not resident must not hide memory outside the lanes.
-        shared.lines[0].reserved.store(10 << 20, Ordering::Relaxed);
-        share_rest(&shared, limit, resident, false);
+        memory.lanes[0].reserved.store(10 << 20, Ordering::Relaxed);
+        share_rest(&memory, limit, resident, false);
         assert_eq!(budgets().iter().sum::<usize>(), limit - limit / MARGIN_PART - (10 << 20));
         // Far too little is left: the lanes get a quarter of the limit.
-        shared.lines[0].memory.store(0, Ordering::Relaxed);
-        shared.lines[1].buffers.store(0, Ordering::Relaxed);
-        share_rest(&shared, 8000, resident, false);
+        memory.lanes[0].store.store(0, Ordering::Relaxed);
+        memory.lanes[1].buffers.store(0, Ordering::Relaxed);
+        share_rest(&memory, 8000, resident, false);
         assert_eq!(budgets(), [1000, 1000]);
-        assert!(measure(&shared, Some(1 << 60), false, &mut None, &mut Headroom::default()) > 0);
+        assert!(measure(&memory, Some(1 << 60), Disk::default(), &mut None, None) > 0);
         assert!(budgets().iter().sum::<usize>() > 1 << 59);
-        measure(&shared, None, false, &mut None, &mut Headroom::default());
+        measure(&memory, None, Disk::default(), &mut None, None);
         assert_eq!(budgets(), [0, 0]);
     }
 }

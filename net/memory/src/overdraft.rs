@@ -4,7 +4,7 @@
 
 use ringlane_base::Millis;
 
-use crate::message::account::{Grant, Standing};
+use crate::account::{Grant, Standing};
 
 /// After this long above the limit, long commands that are still arriving are refused.
 pub const WAIT_MS_MAX: u64 = 1000;

@@ -1,0 +1,30 @@
+//! This crate enforces `maxmemory` as a limit on resident memory (`docs/decisions/memory-limit.md`). It measures and
+//! decides; the lanes evict and make their clients wait.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `shared.rs`, `account.rs` | what each lane uses and may use, and the room that the node has left; start here |
+//! | `controller.rs`, `overdraft.rs` | the thread that measures the process, and what it grants the node's account |
+//! | `headroom.rs` | the memory that a cluster node keeps free for bursts |
+//! | `credit.rs` | a lane's reservations from that account |
+//! | `throttle.rs` | when a cluster node's lane holds back the requests of other lanes and nodes too |
+//! | `transit.rs` | the replies that other lanes owe |
+//!
+//! Memory that is resident outside the lanes is subtracted first, and the lanes share the rest. Whatever a lane or a helper
+//! thread allocates is reserved from the account. Without room, the commands of clients wait, but replies, evictions,
+//! replication and heartbeats never do.
+
+mod account;
+pub mod controller;
+mod credit;
+mod headroom;
+mod overdraft;
+mod shared;
+mod throttle;
+mod transit;
+
+pub use account::{Account, Grant, Standing};
+pub use credit::Credit;
+pub use shared::{LaneMemory, NodeMemory};
+pub use throttle::{Reason, Throttle};
+pub use transit::{Transit, UNSAMPLED_BYTES_MAX};
