@@ -8,7 +8,7 @@ use ringlane_base::HashSeed;
 use ringlane_cluster_control::Options;
 use ringlane_http::{Http, HttpListeners};
 use ringlane_origin::Origins;
-use ringlane_serve::{Adoption, Server};
+use ringlane_serve::Server;
 use ringlane_settings::Settings;
 
 use crate::background::Background;
@@ -131,7 +131,7 @@ fn start_server(settings: &Arc<Settings>) -> Result<(Server, Option<(Node, Optio
     let server =
         ringlane_serve::start_unloaded(settings, Some(HashSeed(options.hash_seed)), directory)
             .map_err(|error| error.to_string())?;
-    let adoption = start.adopts_keys.then(|| Adoption::new(&server, knows_cluster));
+    let adoption = start.adopts_keys.then(|| server.adoption(knows_cluster));
     match Node::start(&server, options.clone(), adoption) {
         Ok(node) => Ok((server, Some((node, options)))),
         Err(reason) => {

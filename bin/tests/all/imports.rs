@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 37] = [
+const ALLOWED: [(&str, &[&str]); 38] = [
     ("engine/base", &[]),
     ("engine/store", &["base"]),
     ("engine/command", &["base", "store"]),
@@ -44,6 +44,7 @@ const ALLOWED: [(&str, &[&str]); 37] = [
             "pubsub",
             "tracking",
             "memory",
+            "persistence",
             "resp",
             "settings",
         ],
@@ -91,6 +92,23 @@ const ALLOWED: [(&str, &[&str]); 37] = [
     ),
     ("net/tracking", &["access", "base", "command", "io", "message", "resp", "session", "store"]),
     ("net/memory", &["base", "io", "metrics", "store"]),
+    (
+        "net/persistence",
+        &[
+            "base",
+            "cluster-copies",
+            "cluster-core",
+            "codec",
+            "command",
+            "disk",
+            "io",
+            "journal",
+            "message",
+            "script",
+            "settings",
+            "store",
+        ],
+    ),
     ("net/origin", &["base", "store", "serve", "settings", "tls"]),
     ("net/http", &["base", "store", "command", "resp", "serve", "settings", "access", "tls"]),
     ("cluster/core", &["base"]),

@@ -15,8 +15,7 @@
 //! | `metrics/` | the table of metrics, and the counters behind INFO, SLOWLOG and LATENCY |
 //! | `pubsub/`, `tracking/` | the lane's side of `net/pubsub` and `net/tracking` |
 //! | `caching/` | invalidation, classes, origins and hot copies |
-//! | `disk/` | loading, the journal and snapshots |
-//! | `adoption.rs` | the keys and files of a standalone server that becomes the first node of a cluster |
+//! | `disk/` | the lane's part in loading, the journal and snapshots |
 //! | `cold/` | commands that wait for cold values, and the jobs for the cold file |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
@@ -25,7 +24,6 @@
 
 mod access;
 mod admin;
-mod adoption;
 mod caching;
 mod clients;
 mod cold;
@@ -49,26 +47,25 @@ mod wait;
 
 pub use access::credentials::{Credentials, LoginError};
 pub use admin::renames::rename_commands;
-pub use adoption::Adoption;
 pub use execute::scope::Scope;
 pub use lane::turn::in_memory;
 #[cfg(fuzzing)]
 pub use lane::turn::stepped;
 pub use lanes::{Lanes, Pending, PendingReports, Refused};
 pub use message::alerts::{AlertState, OriginAlert, OriginsSample, Phase};
-pub use message::disk::{ImportLink, ImportStatus};
 pub use message::http_numbers::HttpNumbers;
 pub use message::inbox::Caller;
 pub use message::origins::{OriginAction, OriginAnswer, OriginJob, OriginState};
 pub use message::region_sessions::RegionSession;
 pub use message::region_status::SharedRegionStatus;
-pub use metrics::process::{Allocator, AllocatorUsage, set_allocator};
 #[cfg(fuzzing)]
 pub use nodes::wire::read_frame;
 pub use ringlane_command::REDIS_VERSION;
 pub use ringlane_io::listeners::listen;
 pub use ringlane_io::shortcut::{Courier, Found, Shortcut};
 pub use ringlane_memory::{Account, Standing};
+pub use ringlane_metrics::process::{Allocator, AllocatorUsage, set_allocator};
+pub use ringlane_persistence::{Adoption, ImportLink, ImportStatus};
 pub use ringlane_script::vm::STACK_BYTES as SCRIPT_STACK_BYTES;
 pub use ringlane_script::{PAUSED_MAX as PAUSED_SCRIPTS_MAX, limit_paused as limit_paused_scripts};
 pub use ringlane_session::proxy::SpeaksFor;

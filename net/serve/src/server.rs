@@ -12,12 +12,11 @@ use std::{fmt, io};
 use ringlane_base::{HashSeed, Owners};
 use ringlane_disk::cold;
 use ringlane_disk::load::{LogLoad, LogReplay};
+use ringlane_persistence::{Adoption, Paths};
 use ringlane_settings::{Io, LiveSettings, Settings, StartSettings, UnixSocket};
 use ringlane_tls::{Handshakes, Listening};
 use tracing::{info, warn};
 
-use crate::disk::thread::start::{self, Start};
-use crate::disk::thread::{Persistence, host};
 use crate::io::clock;
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Depth, Way};
@@ -161,7 +160,7 @@ pub struct Server {
     tls_listeners: Vec<Listening>,
     unix_socket: Option<PathBuf>,
     settings: Arc<Settings>,
-    paths: host::Paths,
+    paths: Paths,
     disk_thread: Option<JoinHandle<Result<(), String>>>,
 }
 
@@ -315,12 +314,12 @@ pub fn start_unloaded(
 }
 
 /// Returns the paths of the server's files. Those of a cluster node are in `directory`, which `CONFIG GET dir` then shows.
-fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) -> host::Paths {
+fn choose_paths(start: &StartSettings, directory: PathBuf, shared: &mut Shared) -> Paths {
     if start.cluster.is_none() {
-        return host::Paths::of_standalone(start);
+        return Paths::of_standalone(start);
     }
     shared.node_directory = Some(std::path::absolute(&directory).unwrap_or(directory.clone()));
-    host::Paths::of_node(directory, start)
+    Paths::of_node(directory, start)
 }
 
 /// Applies the memory limit, and passes later changes of the settings on to all threads.
@@ -390,9 +389,9 @@ impl Server {
         Stopper(Arc::clone(&self.shared))
     }
 
-    /// This cluster node as the standalone server that has its settings.
-    pub(crate) fn as_standalone(&self) -> host::Server {
-        host::Server::as_standalone(Arc::clone(&self.shared), Arc::clone(&self.settings))
+    /// This node's part in `adopt-keys yes`.
+    pub fn adoption(&self, knows_cluster: bool) -> Adoption {
+        Adoption::new(self.shared.clone(), Arc::clone(&self.settings), knows_cluster)
     }
 
     /// Loads the files, and begins to keep them. Returns false if the server was told to stop meanwhile.
@@ -400,26 +399,12 @@ impl Server {
     /// # Errors
     /// The server must be stopped, for this reason.
     pub fn load(&mut self, replay: LogReplay<'_>) -> Result<bool, String> {
-        let server = host::Server::new(
-            Arc::clone(&self.shared),
-            Arc::clone(&self.settings),
-            self.paths.clone(),
-        );
-        if server.is_cluster() && self.shared.disk.found.get().is_none() {
-            start::log_ignored(&self.as_standalone());
-        }
-        let was_loading = self.shared.disk.is_loading();
-        let start = if was_loading { start::load(&server, replay)? } else { Start::default() };
-        // Keys that are loaded in part must never be saved. A server without files has been taking writes, so its last
-        // save is due even if it has been told to stop.
-        if !was_loading || self.shared.running() == Running::Serving {
-            let (serving, is_serving) = flume::bounded(0);
-            let thread = std::thread::Builder::new()
-                .name("disk".to_owned())
-                .spawn(|| Persistence::run(server, start, serving));
+        let (node, settings) = (Arc::clone(&self.shared), Arc::clone(&self.settings));
+        if let Some(loaded) =
+            ringlane_persistence::load(node, settings, self.paths.clone(), replay)?
+        {
+            let thread = loaded.start_thread();
             self.disk_thread = Some(thread.map_err(|error| StartError::Thread(error).to_string())?);
-            // It fails when the sender has gone.
-            let _ = is_serving.recv();
         }
         Ok(self.shared.running() == Running::Serving)
     }

@@ -6,7 +6,6 @@ pub mod cluster_state;
 pub mod cluster_users;
 pub mod denials;
 pub mod directory;
-pub mod disk;
 pub mod http_numbers;
 pub mod inbox;
 pub mod origins;
@@ -85,3 +84,5 @@ pub use ringlane_locks as permit;
 pub use ringlane_memory as account;
 #[allow(unused_imports)] // Alias.
 pub use ringlane_message::waits;
+#[allow(unused_imports)] // Alias.
+pub use ringlane_persistence as disk;

@@ -1,29 +1,24 @@
 //! The disk thread takes the lanes' pieces in their order, and passes them to the journal and to a snapshot. It has the
 //! lanes make one copy of all keys at a time, for either of the two.
 
-mod encoding;
-pub mod host;
-mod journaling;
-mod left_out;
-mod saving;
-pub mod start;
-mod writer;
-
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ringlane_base::ShardSet;
 use ringlane_cluster_copies::disk::{CopyEnd, Piece};
 use ringlane_cluster_copies::stream::{CopyOrder, TapOrders};
 use ringlane_disk::Host;
-use ringlane_settings::LiveSettings;
+use ringlane_disk::load::LogReplay;
+use ringlane_settings::{LiveSettings, Settings};
 
-use crate::message::disk::{Orders, Position, Problem, Promise, Stage};
-use crate::message::shared::Running;
-use host::Server;
-use journaling::Journaling;
-use saving::Saving;
-use start::Start;
+use crate::host::{Paths, Server};
+use crate::journaling::Journaling;
+use crate::node::Node;
+use crate::saving::Saving;
+use crate::shared::{Orders, Position, Problem, Promise, Stage};
+use crate::start::{self, Start};
 
 /// A frame of this size, or of half the backlog, takes no further piece.
 const FRAME_BYTES_MAX: usize = 1 << 20;
@@ -38,6 +33,47 @@ const QUIET: Duration = Duration::from_secs(2);
 /// How long the last save waits for the commands in progress.
 const IDLE_WAIT_MAX: Duration = Duration::from_secs(10);
 
+/// Loads the server's files. Returns None if it was told to stop meanwhile.
+///
+/// # Errors
+/// The server must be stopped, for this reason.
+pub fn load(
+    node: Arc<dyn Node>,
+    settings: Arc<Settings>,
+    paths: Paths,
+    replay: LogReplay<'_>,
+) -> Result<Option<Loaded>, String> {
+    let server = Server::new(Arc::clone(&node), Arc::clone(&settings), paths);
+    if server.is_cluster() && node.disk().found.get().is_none() {
+        start::log_ignored(&Server::as_standalone(node, settings));
+    }
+    let was_loading = server.disk().is_loading();
+    let start = if was_loading { start::load(&server, replay)? } else { Start::default() };
+    // Keys that are loaded in part must never be saved. A server without files has been taking writes, so its last
+    // save is due even if it has been told to stop.
+    Ok((!was_loading || server.node.is_serving()).then_some(Loaded { server, start }))
+}
+
+/// A server that has all its keys, so that they may be saved.
+pub struct Loaded {
+    server: Server,
+    start: Start,
+}
+
+impl Loaded {
+    /// Starts the disk thread, and waits until clients may use the keys. The thread ends with an error if data that the
+    /// settings promise to keep may be lost.
+    pub fn start_thread(self) -> std::io::Result<JoinHandle<Result<(), String>>> {
+        let (serving, is_serving) = flume::bounded(0);
+        let thread = std::thread::Builder::new()
+            .name("disk".to_owned())
+            .spawn(|| Persistence::run(self.server, self.start, serving))?;
+        // It fails when the sender has gone.
+        let _ = is_serving.recv();
+        Ok(thread)
+    }
+}
+
 /// A copy that the lanes are making.
 struct Copy {
     order: CopyOrder,
@@ -45,7 +81,7 @@ struct Copy {
     missing: usize,
 }
 
-pub struct Persistence {
+struct Persistence {
     server: Server,
     stage: Stage,
     journaling: Journaling,
@@ -64,11 +100,11 @@ impl Persistence {
     ///
     /// # Errors
     /// Data that the settings promise to keep may be lost.
-    pub fn run(server: Server, start: Start, serving: flume::Sender<()>) -> Result<(), String> {
-        server.shared.disk.thread.get_or_init(std::thread::current);
+    fn run(server: Server, start: Start, serving: flume::Sender<()>) -> Result<(), String> {
+        server.disk().thread.get_or_init(std::thread::current);
         let flavour = start.flavour.unwrap_or_default();
         let mut this = Self {
-            stage: if server.shared.disk.is_loading() { Stage::Preparing } else { Stage::Serving },
+            stage: if server.disk().is_loading() { Stage::Preparing } else { Stage::Serving },
             journaling: Journaling::new(start, &server),
             saving: Saving::new(flavour, &server),
             server,
@@ -80,15 +116,15 @@ impl Persistence {
         };
         this.work_until(|it| !it.journaling.is_beginning());
         this.stage = Stage::Serving;
-        this.work_until(|it| it.server.shared.disk.is_obeyed());
+        this.work_until(|it| it.server.disk().is_obeyed());
         drop(serving);
-        this.work_until(|it| it.server.shared.disk.is_leaving.load(Ordering::SeqCst));
+        this.work_until(|it| it.server.disk().is_leaving.load(Ordering::SeqCst));
         this.end()
     }
 
     fn end(&mut self) -> Result<(), String> {
-        let shared = std::sync::Arc::clone(&self.server.shared);
-        let (disk, is_cluster) = (&shared.disk, self.server.is_cluster());
+        let node = Arc::clone(&self.server.node);
+        let (disk, is_cluster) = (node.disk(), self.server.is_cluster());
         let saves = disk.saves_at_end(&self.server.settings.live());
         self.saves_at_end = Some(saves);
         self.saving.cancel(&self.server);
@@ -133,7 +169,7 @@ impl Persistence {
         let mut taken_at = Instant::now();
         loop {
             let (has_more, live) = (self.take_pieces(), self.server.settings.live());
-            self.server.shared.disk.feed.set_memory(live.maxmemory);
+            self.server.disk().feed.set_memory(live.maxmemory);
             self.tend(&live);
             let orders = self.give_orders(&live);
             if is_done(self) {
@@ -151,7 +187,7 @@ impl Persistence {
     }
 
     fn is_calm(&self) -> bool {
-        self.server.shared.is_at_rest()
+        self.server.node.is_at_rest()
             && self.saves_at_end.is_none()
             && self.copy.is_none()
             && self.saving.is_calm()
@@ -161,7 +197,7 @@ impl Persistence {
     /// Writes one frame. Returns false if there was nothing to take.
     fn take_pieces(&mut self) -> bool {
         let mut pieces = std::mem::take(&mut self.pieces);
-        let disk = &self.server.shared.disk;
+        let disk = self.server.disk();
         let frame_bytes = FRAME_BYTES_MAX.min(disk.backlog_bytes_max(self.copy.is_some()) / 2);
         self.position.feed = disk.feed.take(frame_bytes, &mut pieces);
         let has_pieces = !pieces.is_empty();
@@ -182,13 +218,13 @@ impl Persistence {
             }
         }
         self.journaling.append(&pieces, copy_for(true), self.position, &self.server);
-        let shared = &self.server.shared;
-        shared.disk.feed.release(&mut pieces);
+        let node = &self.server.node;
+        node.disk().feed.release(&mut pieces);
         self.pieces = pieces;
         // Under `always`, the sync that follows wakes them.
-        if has_pieces && (order.is_some() || shared.disk.status().orders.promise != Promise::Synced)
+        if has_pieces && (order.is_some() || node.disk().status().orders.promise != Promise::Synced)
         {
-            shared.wake_disk_waiters();
+            node.wake_disk_waiters();
         }
         has_pieces
     }
@@ -220,7 +256,7 @@ impl Persistence {
 
     fn tend(&mut self, live: &LiveSettings) {
         let Self { server, journaling, saving, .. } = self;
-        let (disk, is_leaving) = (&server.shared.disk, self.saves_at_end.is_some());
+        let (disk, is_leaving) = (server.disk(), self.saves_at_end.is_some());
         let (given, is_obeyed) = (disk.status().orders.tap, disk.is_obeyed());
         // Pieces of an earlier recording must not reach a new file, which would lack the changes after them.
         let is_settled =
@@ -231,9 +267,8 @@ impl Persistence {
         }
         saving.tend(may_begin, server);
         journaling.tend(may_begin && !is_leaving && !saving.needs_copy(), live, server);
-        if journaling.failure().is_some() && server.shared.running() == Running::Serving {
-            server.shared.set_running(Running::Draining);
-            server.shared.ring_doorbells();
+        if journaling.failure().is_some() && server.node.is_serving() {
+            server.node.begin_shutdown();
         }
         let rewrites = journaling.needs_copy() && (!is_leaving || journaling.is_beginning());
         self.copy
@@ -243,17 +278,17 @@ impl Persistence {
         if self.copy.is_none() && is_recorded && (rewrites || saving.needs_copy()) {
             self.last_copy += 1;
             let order = CopyOrder { id: self.last_copy, is_for_journal: !saving.needs_copy() };
-            self.copy = Some(Copy { order, missing: server.shared.lanes() });
+            self.copy = Some(Copy { order, missing: server.node.lanes() });
         }
     }
 
     fn give_orders(&self, live: &LiveSettings) -> Orders {
-        let (shared, (promise, durability)) = (&self.server.shared, self.journaling.promise(live));
+        let (node, (promise, durability)) = (&self.server.node, self.journaling.promise(live));
         let (records, copy) = (
             self.journaling.records(live) || self.saving.needs_copy(),
             self.copy.as_ref().map(|it| it.order),
         );
-        let mut status = shared.disk.status();
+        let mut status = node.disk().status();
         status.has_journal = self.journaling.is_binding();
         let saves = !live.save_points.is_empty();
         let orders = Orders {
@@ -269,9 +304,9 @@ impl Persistence {
             saved: self.saving.saved_copy(),
         };
         if std::mem::replace(&mut status.orders, orders) != orders {
-            shared.disk.raise_version();
+            node.disk().raise_version();
             drop(status);
-            shared.ring_doorbells();
+            node.ring_doorbells();
         }
         orders
     }

@@ -10,7 +10,7 @@ use ringlane_disk::Host;
 use ringlane_journal::Record;
 use ringlane_store::Classes;
 
-use super::host::Server;
+use crate::host::Server;
 
 /// A larger buffer is not kept for the next frame.
 const BUFFER_BYTES_MAX: usize = 2 << 20;
@@ -45,7 +45,7 @@ pub struct Unwritten {
 
 impl Unwritten {
     pub fn new(server: &Server) -> Self {
-        let charge = Charge::new(&server.shared.disk.frame_bytes, 0);
+        let charge = Charge::new(&server.disk().frame_bytes, 0);
         Self { definitions: Definitions::default(), bytes: Vec::new(), charge }
     }
 
@@ -90,7 +90,7 @@ struct Definitions {
 impl Definitions {
     /// Writes the records of what has changed.
     fn write_changes(&mut self, server: &Server, out: &mut Vec<u8>) {
-        let versions = (server.settings.version(), server.shared.scripts.libraries_version());
+        let versions = (server.settings.version(), server.node.scripts().libraries_version());
         let before = self.versions.replace(versions);
         if before == Some(versions) {
             return;
@@ -104,7 +104,7 @@ impl Definitions {
         if self.classes.replace(classes.clone()).as_ref() != Some(&classes) {
             Record::Classes { encoded: &classes.encode() }.write(out);
         }
-        let all = server.shared.scripts.library_news();
+        let all = server.node.scripts().library_news();
         all.iter()
             .filter(|news| !self.libraries.contains(*news))
             .for_each(|news| Record::Library { news }.write(out));

@@ -13,14 +13,14 @@ use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::interface::StandaloneKeys;
 use ringlane_disk::Host;
 use ringlane_disk::journal;
-use ringlane_settings::Catalog;
+use ringlane_settings::{Catalog, Settings};
 use ringlane_store::Classes;
 use tracing::info;
 
-use crate::disk::thread::host;
-use crate::disk::thread::start::old_snapshot::unused_name;
-use crate::disk::thread::start::{self, Source};
-use crate::server::Server;
+use crate::host;
+use crate::node::Node;
+use crate::start::old_snapshot::unused_name;
+use crate::start::{self, Source};
 
 /// How soon a rewrite of the journal is asked for again after a failure.
 const REWRITE_AGAIN_MS: u64 = 5000;
@@ -54,8 +54,8 @@ impl fmt::Debug for Adoption {
 
 impl Adoption {
     /// The node supplies keys if it has the files of a standalone server and knows of no cluster.
-    pub fn new(server: &Server, knows_cluster: bool) -> Self {
-        let standalone = server.as_standalone();
+    pub fn new(node: Arc<dyn Node>, settings: Arc<Settings>, knows_cluster: bool) -> Self {
+        let standalone = host::Server::as_standalone(node, settings);
         let source = if knows_cluster { None } else { start::source(&standalone) };
         if !knows_cluster && source.is_none() {
             info!(
@@ -67,7 +67,7 @@ impl Adoption {
         Self { standalone, source, configured_classes, rewrite: Mutex::default() }
     }
 
-    /// Loads the keys, if this node supplies them. It must be called before `Server::load`.
+    /// Loads the keys, if this node supplies them. It must be called before the node loads its own files.
     ///
     /// # Errors
     /// The server must be stopped, for this reason. The files are unchanged.
@@ -94,7 +94,7 @@ impl Adoption {
         };
         info!("This node will bootstrap a new cluster with the keys of {}.", path.display());
         let owners = Arc::new(server.owners().clone());
-        server.shared.disk.found.get_or_init(Found::supplied);
+        server.disk().found.get_or_init(Found::supplied);
         if server.on_each_lane(move |lane, store| Found::prepare(store, lane, &owners)).is_err() {
             return Ok(());
         }
@@ -164,9 +164,9 @@ impl StandaloneKeys for Adoption {
     }
 
     fn discard(&self) {
-        let host::Server { shared, settings, .. } = &self.standalone;
-        shared.disk.found.get().into_iter().for_each(Found::withdraw_supply);
-        shared.scripts.forget_libraries();
+        let host::Server { node, settings, .. } = &self.standalone;
+        node.disk().found.get().into_iter().for_each(Found::withdraw_supply);
+        node.scripts().forget_libraries();
         // This change cannot fail.
         let _ = settings.update_classes(|_| Ok(self.configured_classes.clone()));
         // The node's journal has begun with the libraries.
@@ -178,7 +178,7 @@ impl StandaloneKeys for Adoption {
         if !self.standalone.settings.live().append_only {
             return true;
         }
-        let (disk, now) = (&self.standalone.shared.disk, self.standalone.now().steady);
+        let (disk, now) = (self.standalone.disk(), self.standalone.now().steady);
         let mut rewrite = self.rewrite.lock().unwrap_or_else(PoisonError::into_inner);
         let rewrites = &mut disk.status().rewrites;
         if rewrite.is_some_and(|it| rewrites.count > it.count) {

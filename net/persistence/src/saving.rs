@@ -14,16 +14,15 @@ use ringlane_command::dump::file::Flavour;
 use ringlane_disk::Host;
 use ringlane_disk::snapshot::{self, Options, Spool};
 use ringlane_journal::Record;
+use ringlane_message::returns::{Finished, Written};
 use ringlane_settings::{LiveSettings, RdbFlavour};
 use tracing::info;
 
-use super::encoding::{owners_of, record_of};
-use super::host::Server;
-use super::start::journal_note::JournalNote;
-use crate::message::disk::{Problem, Snapshot};
-use crate::message::inbox::Message;
-use crate::message::returns::{Finished, Written};
-use crate::message::shared::Shared;
+use crate::encoding::{owners_of, record_of};
+use crate::host::Server;
+use crate::node::Node;
+use crate::shared::{Problem, Snapshot};
+use crate::start::journal_note::JournalNote;
 
 /// After a failure, the setting `save` begins no save for this long.
 const RETRY_MS: u64 = 5000;
@@ -58,7 +57,7 @@ impl Saving {
         let saves = !server.settings.live().save_points.is_empty();
         let error = saves.then(|| snapshot::nameless_file(directory).err()).flatten();
         if let Some(error) = &error {
-            server.shared.disk.report(
+            server.disk().report(
                 Problem::Save,
                 &format!(
                     "Nothing is saved, because {} cannot be written: {error}.",
@@ -94,7 +93,7 @@ impl Saving {
 
     /// Asks for a save if the setting `save` calls for one.
     pub fn schedule(&self, live: &LiveSettings, server: &Server) {
-        let (disk, now) = (&server.shared.disk, server.now().steady);
+        let (disk, now) = (server.disk(), server.now().steady);
         // Until the lanes have heard of the last save, their counts include its changes.
         if live.save_points.is_empty() || now < self.retry_at || !disk.is_obeyed() {
             return;
@@ -126,11 +125,11 @@ impl Saving {
         if !may_begin || self.current.is_some() {
             return;
         }
-        let Some(target) = server.shared.disk.status().snapshots.pop_front() else { return };
+        let Some(target) = server.disk().status().snapshots.pop_front() else { return };
         if matches!(target, Snapshot::File(_)) {
-            server.shared.disk.was_flushed.store(false, Ordering::Relaxed);
+            server.disk().was_flushed.store(false, Ordering::Relaxed);
         }
-        let (maxmemory, control) = (server.settings.live().maxmemory, &server.shared.disk.spool);
+        let (maxmemory, control) = (server.settings.live().maxmemory, &server.disk().spool);
         let spool =
             Spool::create(&server.paths.directory, maxmemory, control).and_then(|mut spool| {
                 spool.push(&Record::Owners { lanes: &owners_of(server) })?;
@@ -180,7 +179,7 @@ impl Saving {
             self.retry_at = server.now().steady.plus(RETRY_MS);
             return refuse(target, "This node has no shards to save.", server);
         }
-        let (shared, options) = (Arc::clone(&server.shared), self.options(server));
+        let (node, options) = (Arc::clone(&server.node), self.options(server));
         let (directory, old) = (server.paths.directory.clone(), Arc::clone(&server.old_snapshot));
         let (is_download, (done, output)) =
             (matches!(target, Snapshot::Download(..)), flume::bounded(1));
@@ -194,7 +193,7 @@ impl Saving {
             };
             // The disk thread waits for this before it ends.
             let _ = done.send(output);
-            shared.disk.wake_thread();
+            node.disk().wake_thread();
         });
         if let Err(error) = started {
             self.end(Err(error), server);
@@ -203,7 +202,7 @@ impl Saving {
 
     /// Abandons all snapshots, because the server stops.
     pub fn cancel(&mut self, server: &Server) {
-        let disk = &server.shared.disk;
+        let disk = server.disk();
         if let Some((_, Pass::Second { output, .. })) = &self.current {
             disk.spool.is_cancelled.store(true, Ordering::Relaxed);
             // However it has ended, the file is a whole one.
@@ -239,7 +238,7 @@ impl Saving {
 
     /// Lets a server that starts from the journal continue the snapshots of this one.
     fn update_journal_note(&mut self, server: &Server) {
-        let has_journal = server.shared.disk.status().has_journal;
+        let has_journal = server.disk().status().has_journal;
         let current =
             has_journal.then(|| (self.flavour(&server.settings.live()), server.capacity_bytes()));
         if std::mem::replace(&mut self.noted, current) != current
@@ -256,8 +255,8 @@ impl Saving {
             flavour: self.flavour(&live),
             compresses: live.rdb_compression,
             libraries: server
-                .shared
-                .scripts
+                .node
+                .scripts()
                 .libraries()
                 .1
                 .iter()
@@ -282,7 +281,7 @@ impl Saving {
     }
 
     fn report(&mut self, target: Snapshot, copy: u64, output: Output, server: &Server) {
-        let (disk, now, path) = (&server.shared.disk, server.now(), server.paths.rdb.display());
+        let (disk, now, path) = (server.disk(), server.now(), server.paths.rdb.display());
         let waiter = match (target, &output) {
             (Snapshot::File(waiter), _) => waiter,
             (target, Err(error)) => {
@@ -303,7 +302,7 @@ impl Saving {
                 status.problems.remove(&Problem::Save);
                 disk.raise_version();
                 drop(status);
-                server.shared.ring_doorbells();
+                server.node.ring_doorbells();
             }
             Err(text) => {
                 self.retry_at = now.steady.plus(RETRY_MS);
@@ -313,7 +312,7 @@ impl Saving {
         disk.status().saves.end(result.is_ok(), now.steady);
         if let Some((lane, ticket)) = waiter {
             let result = result.map(|_| Finished::Written).map_err(|text| format!("ERR {text}"));
-            server.shared.send_back(lane, Message::Written(Box::new(Written { ticket, result })));
+            server.node.answer_save(lane, Written { ticket, result });
         }
     }
 }
@@ -322,46 +321,46 @@ impl Saving {
 fn refuse(target: Snapshot, reason: &str, server: &Server) {
     match target {
         Snapshot::File(waiter) => {
-            server.shared.disk.status().saves.since = None;
+            server.disk().status().saves.since = None;
             if let Some((lane, ticket)) = waiter {
                 let written = Written { ticket, result: Err(format!("ERR {reason}")) };
-                server.shared.send_back(lane, Message::Written(Box::new(written)));
+                server.node.answer_save(lane, written);
             }
         }
         Snapshot::Download(lane, parts) => {
-            server.shared.disk.status().downloads -= 1;
+            server.disk().status().downloads -= 1;
             // The client may have gone.
             let _ = parts.try_send(format!("-ERR {reason}\r\n").into());
-            server.shared.wake(lane);
+            server.node.wake(lane);
         }
     }
 }
 
 fn begin_download(file: Option<File>, lane: LaneId, parts: flume::Sender<Bytes>, server: &Server) {
-    let shared = Arc::clone(&server.shared);
+    let node = Arc::clone(&server.node);
     let started = std::thread::Builder::new().name("download".to_owned()).spawn(move || {
-        if let Some(Err(error)) = file.map(|file| download(file, lane, &parts, &shared)) {
+        if let Some(Err(error)) = file.map(|file| download(file, lane, &parts, &*node)) {
             info!("A client has not received its whole snapshot: {error}.");
         }
-        shared.disk.status().downloads -= 1;
+        node.disk().status().downloads -= 1;
         drop(parts);
-        shared.wake(lane);
+        node.wake(lane);
     });
-    server.shared.disk.status().downloads -= usize::from(started.is_err());
+    server.disk().status().downloads -= usize::from(started.is_err());
 }
 
 fn download(
     mut file: File,
     lane: LaneId,
     parts: &flume::Sender<Bytes>,
-    shared: &Shared,
+    node: &dyn Node,
 ) -> io::Result<()> {
     file.rewind()?;
     let mut part = format!("${}\r\n", file.metadata()?.len()).into_bytes();
     while (&file).take(PART_BYTES).read_to_end(&mut part)? > 0 {
         let sent = parts.send_timeout(std::mem::take(&mut part).into(), PART_TIME_MAX);
         sent.map_err(|_| io::Error::other("it has disconnected or stopped reading"))?;
-        shared.wake(lane);
+        node.wake(lane);
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use ringlane_disk::journal::Chain;
 use ringlane_journal::Record;
 use ringlane_store::{Changed, Effect, Name, Removal, Store, TaskStatus};
 
-use super::host::Server;
+use crate::host::Server;
 
 /// The names are looked up once they take this much memory. Each counts for its length and for the overhead.
 const NAMES_BYTES_MAX: usize = 4 << 20;

@@ -12,10 +12,9 @@ use ringlane_cluster_copies::stream::{Number, TapOrders};
 use ringlane_codec::Totals;
 use ringlane_disk::Task;
 use ringlane_disk::snapshot::Control;
+use ringlane_io::socket::Socket;
+use ringlane_message::returns::Ticket;
 use ringlane_settings::LiveSettings;
-
-use crate::io::socket::Socket;
-use crate::message::returns::Ticket;
 
 /// The most tasks of loading that wait for one lane.
 const TASKS_MAX: usize = 16;

@@ -26,9 +26,8 @@ use ringlane_disk::load::{self, LoadError, Loaded, LogOptions, LogReplay, Option
 use ringlane_settings::DamagedFiles;
 use tracing::{info, warn};
 
-use super::host::{Paths, Server};
-use crate::message::disk::Problem;
-use crate::message::shared::Running;
+use crate::host::{Paths, Server};
+use crate::shared::Problem;
 use journal_note::JournalNote;
 use journal_place::may_be_file;
 use old_snapshot::unused_name;
@@ -81,7 +80,7 @@ pub fn source(server: &Server) -> Option<Source> {
 /// The server must not start, for this reason.
 pub fn load(server: &Server, replay: LogReplay<'_>) -> Result<Start, String> {
     let (mut start, paths) = (Start::default(), &server.paths);
-    if server.shared.disk.found.get().is_some() {
+    if server.disk().found.get().is_some() {
         // The node has adopted the keys of a standalone server.
         return Ok(start);
     }
@@ -265,7 +264,7 @@ fn continue_journal(
     if server.settings.start().damaged_files == DamagedFiles::Stop {
         return Err(reason);
     }
-    server.shared.disk.report(Problem::Load, &format!("{reason}."));
+    server.disk().report(Problem::Load, &format!("{reason}."));
     Ok(())
 }
 
@@ -346,11 +345,7 @@ fn load_journal(server: &Server) -> Result<Option<(Chain, Loaded)>, LoadError> {
             .map(|it| (std::mem::take(&mut it.cluster), std::mem::take(&mut it.replicas)));
         let (cluster, replicas) = found.unwrap_or_default();
         let is_partial = result.as_ref().is_ok_and(|it| it.skipped_keys > 0);
-        server
-            .shared
-            .disk
-            .found
-            .get_or_init(|| Found::new(cluster, replicas).partial_if(is_partial));
+        server.disk().found.get_or_init(|| Found::new(cluster, replicas).partial_if(is_partial));
     }
     let loaded = result?;
     note_loaded(server, &loaded, begun);
@@ -390,8 +385,8 @@ fn load_redis_log(
 ) -> Result<(), String> {
     let (begun, live) = (Instant::now(), server.settings.live());
     info!("Loading Redis's append-only log {}.", path.display());
-    server.shared.disk.status().orders.is_replaying_log = true;
-    server.shared.disk.raise_version();
+    server.disk().status().orders.is_replaying_log = true;
+    server.disk().raise_version();
     let options = LogOptions {
         maxmemory: live.maxmemory,
         is_volatile: live.policy.is_volatile(),
@@ -427,7 +422,7 @@ fn note_loaded(server: &Server, loaded: &Loaded, begun: Instant) {
             "{skipped_keys} of the least used keys were left out, because they do not fit into maxmemory."
         );
     }
-    let mut status = server.shared.disk.status();
+    let mut status = server.disk().status();
     (status.loaded_keys, status.expired_keys, status.skipped_keys) =
         (keys, expired_keys, skipped_keys);
 }
@@ -459,7 +454,7 @@ fn give_up_journal(server: &Server, start: &mut Start, error: LoadError) -> Resu
         Err(error) => format!("stays in place, because it cannot be set aside: {error}"),
     };
     let text = format!("{reason}. The server has started empty, and the journal {fate}.");
-    server.shared.disk.report(Problem::Load, &text);
+    server.disk().report(Problem::Load, &text);
     Ok(())
 }
 
@@ -498,13 +493,13 @@ fn give_up_rdb(server: &Server, error: LoadError) -> Result<(), String> {
 
 /// Starts without a snapshot or a log if `damaged-files` allows it. `keep` then says what becomes of the file.
 fn give_up_file(server: &Server, reason: &str, keep: impl Fn() -> String) -> Result<(), String> {
-    if server.shared.running() != Running::Serving {
+    if !server.node.is_serving() {
         return Ok(());
     }
     if server.settings.start().damaged_files == DamagedFiles::Stop {
         return Err(format!("{reason}. {START_WITHOUT}"));
     }
     let text = format!("{reason}. The server has started empty, and {}.", keep());
-    server.shared.disk.report(Problem::Load, &text);
+    server.disk().report(Problem::Load, &text);
     Ok(())
 }

@@ -8,16 +8,15 @@ use std::time::Duration;
 use flume::SendTimeoutError;
 use ringlane_base::{LaneId, Now, Owners};
 use ringlane_disk::{Host, Stopped, Task};
-use ringlane_script::LaneScripts;
+use ringlane_io::clock;
 use ringlane_settings::{Catalog, Settings, StartSettings};
 use ringlane_store::{ClassUses, Classes, Store, TaskStatus};
 
-use super::start::journal_place::{JournalPlace, may_be_file};
-use super::start::old_snapshot::OldSnapshot;
-use super::start::redis_log::RedisLog;
-use crate::io::clock;
-use crate::lane::state::SCRIPT_CLOCKS;
-use crate::message::shared::{Running, Shared};
+use crate::node::Node;
+use crate::shared::SharedDisk;
+use crate::start::journal_place::{JournalPlace, may_be_file};
+use crate::start::old_snapshot::OldSnapshot;
+use crate::start::redis_log::RedisLog;
 
 /// How often a thread that waits for a lane checks whether the server stops.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,7 +54,7 @@ impl Paths {
 }
 
 pub struct Server {
-    pub shared: Arc<Shared>,
+    pub node: Arc<dyn Node>,
     pub settings: Arc<Settings>,
     pub paths: Paths,
     pub old_snapshot: Arc<OldSnapshot>,
@@ -70,20 +69,21 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(shared: Arc<Shared>, settings: Arc<Settings>, paths: Paths) -> Self {
+    pub fn new(node: Arc<dyn Node>, settings: Arc<Settings>, paths: Paths) -> Self {
         paths.journal.choose(settings.live().append_only);
-        let owners = match shared.cluster_state {
-            Some(_) => Arc::new(Owners::in_runs(shared.lanes() as u16)),
-            None => Arc::clone(&shared.owners),
+        let owners = if node.is_cluster() {
+            Arc::new(Owners::in_runs(node.lanes() as u16))
+        } else {
+            node.owners()
         };
         Self {
             old_snapshot: Arc::new(OldSnapshot::new(&paths.rdb)),
-            is_cluster: shared.cluster_state.is_some(),
+            is_cluster: node.is_cluster(),
             configured_classes: settings.live().classes.clone(),
             loaded_classes: Mutex::default(),
             lineage: OnceLock::new(),
             cold_bytes: settings.start().cold.map_or(0, |it| it.bytes),
-            shared,
+            node,
             settings,
             paths,
             owners,
@@ -91,15 +91,15 @@ impl Server {
     }
 
     /// Shows a cluster node as the standalone server that has its settings, so that it can load that server's files.
-    pub fn as_standalone(shared: Arc<Shared>, settings: Arc<Settings>) -> Self {
+    pub fn as_standalone(node: Arc<dyn Node>, settings: Arc<Settings>) -> Self {
         let paths = Paths::of_standalone(&settings.start());
-        Self { is_cluster: false, ..Self::new(shared, settings, paths) }
+        Self { is_cluster: false, ..Self::new(node, settings, paths) }
     }
 
     /// Names the history of the data, and changes whenever data is lost at a restart. A standalone server continues only the
     /// lineage of its journal. That of a cluster ends when a shard begins empty.
     pub fn lineage(&self) -> String {
-        let Some(table) = self.shared.cluster_state.as_ref().and_then(|it| it.newer_than(0)) else {
+        let Some(table) = self.node.table() else {
             return self.lineage.get_or_init(|| format!("{:016x}", fastrand::u64(..))).clone();
         };
         let born = table.table.rows().map(|(_, row)| row.born.0).max().unwrap_or(0);
@@ -118,7 +118,7 @@ impl Server {
 
     /// Whether a file has brought function libraries or classes to a standalone server.
     pub fn has_loaded_definitions(&self) -> bool {
-        !self.shared.scripts.libraries().1.is_empty()
+        !self.node.scripts().libraries().1.is_empty()
             || self.settings.live().classes != self.configured_classes
     }
 
@@ -133,11 +133,12 @@ impl Server {
     /// The classes that a journal records. In a cluster they only tell a load what to compress and how to fold
     /// tombstones, since the table comes later.
     pub fn journal_classes(&self) -> Classes {
-        let Some(cluster) = &self.shared.cluster_state else {
+        if !self.node.is_cluster() {
             return self.settings.live().classes.clone();
-        };
-        let catalog = cluster
-            .newer_than(0)
+        }
+        let catalog = self
+            .node
+            .table()
             .filter(|it| it.table.classes().0 > 0)
             .and_then(|it| Catalog::decode(it.table.classes().1).ok());
         let classes = catalog.map_or_else(
@@ -176,14 +177,14 @@ impl Server {
         Ok(())
     }
 
-    fn scripts(&self) -> LaneScripts {
-        LaneScripts::new(Arc::clone(&self.shared.scripts), SCRIPT_CLOCKS)
+    pub fn disk(&self) -> &SharedDisk {
+        self.node.disk()
     }
 }
 
 impl Host for Server {
     fn lanes(&self) -> u16 {
-        self.shared.lanes() as u16
+        self.node.lanes() as u16
     }
 
     fn owners(&self) -> &Owners {
@@ -199,14 +200,14 @@ impl Host for Server {
     }
 
     fn scratch_bytes(&self) -> Arc<AtomicUsize> {
-        Arc::clone(&self.shared.disk.spool.scratch_bytes)
+        Arc::clone(&self.disk().spool.scratch_bytes)
     }
 
     fn run(&self, lane: LaneId, mut task: Task) -> Result<(), Stopped> {
-        while self.shared.running() == Running::Serving || !self.shared.disk.is_loading() {
-            match self.shared.disk.lines[lane.index()].tasks.0.send_timeout(task, CHECK_INTERVAL) {
+        while self.node.is_serving() || !self.disk().is_loading() {
+            match self.disk().lines[lane.index()].tasks.0.send_timeout(task, CHECK_INTERVAL) {
                 Ok(()) => {
-                    self.shared.wake_disk_waiters();
+                    self.node.wake_disk_waiters();
                     return Ok(());
                 }
                 Err(SendTimeoutError::Timeout(again)) => task = again,
@@ -217,14 +218,16 @@ impl Host for Server {
     }
 
     fn load_library_news(&self, news: &[u8]) -> Result<(), String> {
-        self.scripts()
+        self.node
+            .interpreter()
             .hear(news)
             .then_some(())
             .ok_or_else(|| "a function library is malformed".to_owned())
     }
 
     fn load_library(&self, source: &[u8]) -> Result<(), String> {
-        self.scripts()
+        self.node
+            .interpreter()
             .restore_library(source)
             .then_some(())
             .ok_or_else(|| "a function library has no valid first line".to_owned())
@@ -259,13 +262,13 @@ impl Host for Server {
     fn forget_definitions(&self) {
         // A cluster node also has libraries from the other nodes, which do not send them again.
         if !self.is_cluster {
-            self.shared.scripts.forget_libraries();
+            self.node.scripts().forget_libraries();
         }
         self.load_classes(&Classes::default());
     }
 
     fn note_progress(&self, loaded: u64, total: u64) {
-        let mut status = self.shared.disk.status();
+        let mut status = self.disk().status();
         (status.loaded_bytes, status.total_bytes) = (loaded, total);
     }
 }

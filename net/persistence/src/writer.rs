@@ -16,9 +16,9 @@ use ringlane_disk::journal::{Chain, Journal, RewriteEnd, SyncJob, Target, lacks_
 use ringlane_journal::compress_records;
 use ringlane_settings::Fsync;
 
-use super::encoding::Unwritten;
-use super::host::Server;
-use crate::message::disk::Position;
+use crate::encoding::Unwritten;
+use crate::host::Server;
+use crate::shared::Position;
 
 /// The intervals of syncs under `everysec` and under `no`. A cluster has to learn what is on disk under `no` too.
 const EVERY_SECOND_MS: u64 = 1000;
@@ -82,11 +82,11 @@ impl Writer {
     /// Continues the loaded files if there are any. Otherwise nothing is written before `begin_rewrite`.
     pub fn new(journal: Journal, loaded: Option<Rc<Chain>>, server: &Server) -> io::Result<Self> {
         let ((jobs, queue), (done, results)) = (flume::bounded::<SyncJob>(1), flume::bounded(1));
-        let shared = Arc::clone(&server.shared);
+        let node = Arc::clone(&server.node);
         std::thread::Builder::new().name("journal-sync".to_owned()).spawn(move || {
             while queue.recv().is_ok_and(|job| done.send(job.run()).is_ok()) {
-                shared.disk.late_from_ms.store(0, Ordering::Relaxed);
-                shared.disk.wake_thread();
+                node.disk().late_from_ms.store(0, Ordering::Relaxed);
+                node.disk().wake_thread();
             }
         })?;
         Ok(Self {
@@ -174,7 +174,7 @@ impl Writer {
         if self.stall.is_none_or(|it| server.now().steady >= it.retry_at) {
             self.flush(server);
         }
-        let bytes_max = server.shared.disk.feed.memory_part(STALLED_PART, STALLED_BYTES);
+        let bytes_max = server.disk().feed.memory_part(STALLED_PART, STALLED_BYTES);
         if self.current.as_ref().is_some_and(|it| it.bytes().len() > bytes_max) {
             self.give_up_current();
         }
@@ -183,7 +183,7 @@ impl Writer {
     /// Releases the replies that wait for the feed to be written up to this position.
     pub fn note_written(&mut self, position: Position, server: &Server) {
         self.written = position;
-        server.shared.disk.written.raise(position);
+        server.disk().written.raise(position);
     }
 
     fn flush(&mut self, server: &Server) {
@@ -239,7 +239,7 @@ impl Writer {
             Target::Rewrite => self.rewrite.as_mut().map(|it| &mut it.0),
         };
         let Some(unwritten) = unwritten.filter(|it| !it.bytes().is_empty()) else { return Ok(()) };
-        let (disk, records) = (&server.shared.disk, unwritten.bytes());
+        let (disk, records) = (server.disk(), unwritten.bytes());
         if disk.feed.bytes() <= LAG_BYTES.min(disk.backlog_bytes_max(false))
             && server.settings.live().rdb_compression
             && let Some(content) = compress_records(records, &mut self.compressor)
@@ -288,7 +288,7 @@ impl Writer {
         let result = if waits { self.results.recv().ok() } else { self.results.try_recv().ok() };
         let Some(result) = result else { return };
         self.syncing = None;
-        server.shared.disk.status().late_syncs +=
+        server.disk().status().late_syncs +=
             u64::from(server.now().steady.since(self.last_sync) > LATE_MS);
         let has_succeeded = result.is_ok();
         if matches!(self.rewrite, Some((_, Rewrite::Completing))) {
@@ -332,7 +332,7 @@ impl Writer {
     }
 
     fn sync(&mut self, policy: Fsync, server: &Server) {
-        let (disk, now) = (&server.shared.disk, server.now().steady);
+        let (disk, now) = (server.disk(), server.now().steady);
         let interval_ms = if policy == Fsync::No { RARELY_MS } else { EVERY_SECOND_MS };
         if self.is_dirty && self.counts() && policy == Fsync::Always {
             // All clients wait for it anyway, and their next writes gather meanwhile.
@@ -364,9 +364,9 @@ impl Writer {
     }
 
     fn publish(&self, position: Position, server: &Server) {
-        if self.current.is_some() && !server.shared.disk.synced.get().covers(position) {
-            server.shared.disk.synced.raise(position);
-            server.shared.wake_disk_waiters();
+        if self.current.is_some() && !server.disk().synced.get().covers(position) {
+            server.disk().synced.raise(position);
+            server.node.wake_disk_waiters();
         }
     }
 

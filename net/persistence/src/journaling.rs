@@ -20,11 +20,11 @@ use ringlane_disk::journal::{self, Chain, Journal};
 use ringlane_settings::{Fsync, LiveSettings};
 use tracing::{info, warn};
 
-use super::host::Server;
-use super::left_out;
-use super::start::Start;
-use super::writer::Writer;
-use crate::message::disk::{Position, Problem, Promise};
+use crate::host::Server;
+use crate::left_out;
+use crate::shared::{Position, Problem, Promise};
+use crate::start::Start;
+use crate::writer::Writer;
 
 /// The pause after a failed rewrite doubles from the first value to the second, or during an outage to the third.
 const PAUSE_MS_MIN: u64 = 1000;
@@ -102,7 +102,7 @@ impl Journaling {
         }
         // The lanes of a cluster node copy nothing before it serves, so it cannot wait for a rewrite here.
         if writer.counts() || is_new || !(is_cluster || writer.is_stalled()) {
-            server.shared.disk.status().rewrites.since.get_or_insert(server.now().steady);
+            server.disk().status().rewrites.since.get_or_insert(server.now().steady);
             writer.begin_rewrite(server)?;
             if is_cluster && is_new {
                 writer.note_copied();
@@ -123,7 +123,7 @@ impl Journaling {
             keep_outdated(server)?;
         }
         self.is_stale = false;
-        server.shared.disk.status().base_bytes = loaded.as_deref().map_or(0, Chain::bytes);
+        server.disk().status().base_bytes = loaded.as_deref().map_or(0, Chain::bytes);
         Ok(self.writer.insert(Writer::new(journal, loaded, server)?))
     }
 
@@ -236,7 +236,7 @@ impl Journaling {
         writer.tend(live.append_fsync, server);
         let (result, failure) = (writer.take_rewrite_result(), writer.take_failure());
         let bytes = writer.journal().total_bytes();
-        server.shared.disk.status().journal_bytes = bytes;
+        server.disk().status().journal_bytes = bytes;
         match result {
             Some(Ok(())) => self.note_rewritten(bytes, server),
             Some(Err(error)) => self.note_failed_rewrite(&error, server),
@@ -251,7 +251,7 @@ impl Journaling {
         if self.writer_is(|it| it.is_rewriting() || it.is_syncing()) {
             return false;
         }
-        let status = server.shared.disk.status();
+        let status = server.disk().status();
         let growth = status.base_bytes.saturating_mul(live.rewrite_percentage) / 100;
         let has_grown = live.rewrite_percentage > 0
             && status.journal_bytes > live.rewrite_bytes_min.max(status.base_bytes + growth);
@@ -264,7 +264,7 @@ impl Journaling {
     }
 
     fn begin_rewrite(&mut self, server: &Server) -> io::Result<()> {
-        server.shared.disk.status().rewrites.since.get_or_insert(server.now().steady);
+        server.disk().status().rewrites.since.get_or_insert(server.now().steady);
         match &mut self.writer {
             Some(writer) => writer.begin_rewrite(server),
             None => self.open(None, None, server)?.begin_rewrite(server),
@@ -275,7 +275,7 @@ impl Journaling {
         (self.is_binding, self.retry_at) = (true, Millis(0));
         server.note_complete_journal();
         info!("The journal has been rewritten, and has {bytes} bytes.");
-        let mut status = server.shared.disk.status();
+        let mut status = server.disk().status();
         status.base_bytes = bytes;
         status.problems.remove(&Problem::Rewrite);
         status.rewrites.end(true, server.now().steady);
@@ -283,7 +283,7 @@ impl Journaling {
 
     fn note_failed_rewrite(&mut self, error: &io::Error, server: &Server) {
         let (disk, now, counts) =
-            (&server.shared.disk, server.now().steady, self.writer_is(Writer::counts));
+            (server.disk(), server.now().steady, self.writer_is(Writer::counts));
         if counts {
             let directory = server.paths.journal.display();
             disk.report(Problem::Rewrite, &format!("The journal in {directory} could not be rewritten: {error}. It stays in use, and grows until a rewrite succeeds."));
@@ -320,7 +320,7 @@ impl Journaling {
 
     fn tend_outage(&mut self, live: &LiveSettings, server: &Server) {
         let Some(Outage { since, cause }) = &self.outage else { return };
-        let (disk, directory) = (&server.shared.disk, server.paths.journal.display());
+        let (disk, directory) = (server.disk(), server.paths.journal.display());
         if self.writer_is(Writer::counts) {
             info!("The journal in {directory} is being written again.");
             self.outage = None;
@@ -370,7 +370,7 @@ impl Journaling {
             "The outdated journal in {} cannot be set aside: {error}. Move it away before the next start.",
             server.paths.journal.display()
         );
-        server.shared.disk.report(Problem::Load, &text);
+        server.disk().report(Problem::Load, &text);
         if self.is_cluster {
             (self.failure, self.is_binding) = (Some(text), true);
         }
@@ -388,7 +388,7 @@ impl Journaling {
             self.is_stale = !is_removed;
         }
         (self.is_binding, self.outage, self.retry_at) = (false, None, Millis(0));
-        let mut status = server.shared.disk.status();
+        let mut status = server.disk().status();
         (status.rewrites.since, status.journal_bytes, status.base_bytes) = (None, 0, 0);
         status.problems.retain(|it, _| !matches!(it, Problem::Journal | Problem::Rewrite));
     }
@@ -404,7 +404,7 @@ impl Journaling {
 }
 
 fn changes(server: &Server) -> u64 {
-    server.shared.disk.lines.iter().map(|line| line.changes.load(Ordering::Relaxed)).sum()
+    server.disk().lines.iter().map(|line| line.changes.load(Ordering::Relaxed)).sum()
 }
 
 fn keep_outdated(server: &Server) -> io::Result<()> {
