@@ -36,6 +36,7 @@ impl Address {
         }
     }
 
+    #[inline]
     pub fn is_unix(self) -> bool {
         matches!(self, Self::Unix(_))
     }

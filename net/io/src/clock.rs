@@ -33,6 +33,7 @@ pub fn ticks() -> u64 {
 }
 
 /// Ticks a microsecond, measured once against the monotonic clock.
+#[inline]
 pub fn ticks_per_us() -> u64 {
     static RATE: OnceLock<u64> = OnceLock::new();
     #[cfg(feature = "testing")]

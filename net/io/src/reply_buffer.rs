@@ -38,34 +38,40 @@ pub struct Stretch {
 
 impl Mark {
     /// How many of `ReplyBuffer::bytes` stand before it.
+    #[inline]
     pub fn bytes_before(self) -> usize {
         self.bytes
     }
 
     /// The position so many bytes later; no large value stands between.
     #[must_use]
+    #[inline]
     pub fn after(self, bytes: usize) -> Self {
         Self { bytes: self.bytes + bytes, ..self }
     }
 
     /// How many large values stand before it.
+    #[inline]
     pub fn blobs_before(self) -> usize {
         self.blobs
     }
 
     /// The position behind so many large values that stand here or earlier.
     #[must_use]
+    #[inline]
     pub fn after_blobs(self, blobs: usize) -> Self {
         Self { blobs: self.blobs + blobs, ..self }
     }
 }
 
 impl ReplyBuffer {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.blobs.is_empty()
     }
 
     /// All bytes to send, large values included.
+    #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len() + self.blob_bytes
     }
@@ -83,11 +89,13 @@ impl ReplyBuffer {
     }
 
     /// Length of the longest of the large values; 0 without one. Looks at each.
+    #[inline]
     pub fn longest_blob(&self) -> usize {
         self.blobs.iter().map(|(_, blob)| blob.len()).max().unwrap_or(0)
     }
 
     /// A large value at the end; its header must have been written to `bytes` before.
+    #[inline]
     pub fn push_blob(&mut self, blob: Bytes) {
         self.blob_bytes += blob.len();
         self.blobs.push((self.bytes.len(), blob));
@@ -99,6 +107,7 @@ impl ReplyBuffer {
     }
 
     /// Bytes of a stretch, large values included.
+    #[inline]
     pub fn len_of(&self, stretch: Stretch) -> usize {
         let blobs = &self.blobs[stretch.from.blobs..stretch.to.blobs];
         let blob_bytes: usize = blobs.iter().map(|(_, blob)| blob.len()).sum();
@@ -106,16 +115,19 @@ impl ReplyBuffer {
     }
 
     /// Bytes behind a mark.
+    #[inline]
     pub fn len_since(&self, from: Mark) -> usize {
         self.len_of(Stretch { from, to: self.mark() })
     }
 
     /// The stretch from the beginning to the end.
+    #[inline]
     pub fn whole(&self) -> Stretch {
         Stretch { from: Mark { bytes: 0, blobs: 0 }, to: self.mark() }
     }
 
     /// Takes back everything written since `mark`.
+    #[inline]
     pub fn truncate(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         let kept = mark.blobs.min(self.blobs.len());
@@ -200,6 +212,7 @@ impl ReplyBuffer {
     }
 
     /// The bytes of a stretch, large values included.
+    #[inline]
     pub fn length_of(&self, stretch: Stretch) -> usize {
         let blobs = &self.blobs[stretch.from.blobs..stretch.to.blobs];
         self.plain(stretch).len() + blobs.iter().map(|(_, blob)| blob.len()).sum::<usize>()
@@ -240,16 +253,19 @@ impl ReplyBuffer {
     }
 
     /// The bytes of a stretch, without its large values.
+    #[inline]
     pub fn plain(&self, stretch: Stretch) -> &[u8] {
         &self.bytes[stretch.from.bytes..stretch.to.bytes]
     }
 
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.blobs.clear();
         self.blob_bytes = 0;
     }
 
+    #[inline]
     pub fn has_blobs(&self) -> bool {
         !self.blobs.is_empty()
     }

@@ -259,6 +259,7 @@ impl Ring {
 
     /// After `enter` and `reap`: whether the kernel has taken all that was asked, and every completion has
     /// been reaped. Then each `try_send` without a completion has sent all of its bytes.
+    #[inline]
     pub fn is_settled(&mut self) -> bool {
         ask!(self, kernel => kernel.is_settled())
     }

@@ -104,6 +104,7 @@ impl Shortcut {
     }
 
     /// The lane that serves the connection, if one has been chosen.
+    #[inline]
     pub fn lane(&self) -> Option<LaneId> {
         lock(&self.0).lane
     }

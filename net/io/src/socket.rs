@@ -60,6 +60,7 @@ impl Socket {
         Self { descriptor: None, raw, tls: None }
     }
 
+    #[inline]
     pub fn is_channel(&self) -> bool {
         self.descriptor.is_none()
     }
@@ -185,6 +186,7 @@ impl Tls {
     }
 
     /// Returns the encrypted bytes that the kernel has not taken yet.
+    #[inline]
     pub fn unsent(&self) -> &[u8] {
         &self.records[self.sent..]
     }

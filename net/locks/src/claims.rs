@@ -25,6 +25,7 @@ struct Claimed {
 pub struct Claims(HashTable<Claimed>);
 
 /// Spreads the number of a slot over all bits. A client cannot make this slow, since there are few slots.
+#[inline]
 pub fn spread(slot: u16) -> u64 {
     u64::from(slot).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -14,6 +14,7 @@ pub struct Contention {
 
 impl Contention {
     /// Whether the next command asks all its lanes at once.
+    #[inline]
     pub fn asks_at_once(&mut self) -> bool {
         if self.refusals.count_ones() <= u16::BITS / 2 {
             return true;
@@ -23,6 +24,7 @@ impl Contention {
     }
 
     /// Notes the outcome of asking all lanes of a command at once.
+    #[inline]
     pub fn note_attempt(&mut self, was_refused: bool) {
         self.refusals = self.refusals << 1 | u16::from(was_refused);
     }

@@ -95,6 +95,7 @@ impl Hasher for SlotHasher {
         unreachable!("a slot is hashed as one number");
     }
 
+    #[inline]
     fn write_u16(&mut self, slot: u16) {
         self.0 = spread(slot);
     }
@@ -174,6 +175,7 @@ impl Locks {
     }
 
     /// Whether requests for this slot must wait.
+    #[inline]
     pub fn is_closed(&self, slot: Slot) -> bool {
         (self.holds(slot) && (rule::holds(Rule::RequestsWaitForClaims) || !self.claims.has(slot)))
             || self.reserved.contains_key(&slot)
@@ -186,6 +188,7 @@ impl Locks {
 
     /// Whether a key of this slot may be looked up for another client than its holder, which removes it if it has
     /// expired. In a held slot, that removal could enter the stream behind the holder's write and yet precede it here.
+    #[inline]
     pub fn lets_expire(&self, slot: Slot) -> bool {
         !self.holds(slot) || !rule::holds(Rule::ExpiryWaitsForRelease)
     }
@@ -196,6 +199,7 @@ impl Locks {
     }
 
     /// The held slots, for readers that look at them while a command has the lane.
+    #[inline]
     pub fn held(&self) -> Rc<Held> {
         Rc::clone(&self.held)
     }
@@ -348,6 +352,7 @@ impl Locks {
     }
 
     /// Notes that slots have been freed and their waiters have run.
+    #[inline]
     pub fn note_given_back(&mut self) {
         if let Some(first) = self.wide.front_mut() {
             first.given_back += 1;
@@ -447,6 +452,7 @@ impl Locks {
     }
 
     /// The next command that has given way. It holds nothing here, and must be told.
+    #[inline]
     pub fn next_that_gave_way(&mut self) -> Option<(LaneId, Box<LockRequest>)> {
         self.gave_way.pop_front()
     }
@@ -463,6 +469,7 @@ impl Locks {
     }
 
     /// Whether there are waiters that may go on.
+    #[inline]
     pub fn has_freed(&self) -> bool {
         !self.freed.is_empty()
     }

@@ -65,6 +65,7 @@ pub struct SlotAcquire {
 impl SlotAcquire {
     /// A command with slots of so many lanes. `very_many`: it holds none of them while it waits for
     /// others.
+    #[inline]
     pub fn new(lanes: usize, very_many: bool) -> Self {
         let ask = if very_many && lanes > 1 { Ask::Try } else { Ask::Wait };
         Self {
@@ -91,10 +92,12 @@ impl SlotAcquire {
     }
 
     /// A command that has the permit and all its slots.
+    #[inline]
     pub fn all_taken(lanes: usize) -> Self {
         Self { next: lanes, permission: Permission::Given, ..Self::new(lanes, false) }
     }
 
+    #[inline]
     pub fn next(&self) -> Next {
         if self.permission == Permission::Wanted {
             Next::Permit

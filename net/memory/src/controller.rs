@@ -246,6 +246,7 @@ fn find(
 }
 
 /// Bytes for keys and values under this limit, however much the process takes beside them.
+#[inline]
 fn keys_part(empty: &Empty, limit: usize) -> usize {
     let machine = empty.machine - empty.machine / FREE_OF_MACHINE_PART;
     limit.min(OWN_PARTS * empty.resident).min(machine.saturating_sub(empty.resident))

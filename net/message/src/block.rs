@@ -194,6 +194,7 @@ pub struct Block {
 
 impl Block {
     /// The number of its records that are requests.
+    #[inline]
     pub fn requests(&self) -> u32 {
         self.requests
     }
@@ -292,6 +293,7 @@ impl Block {
     }
 
     /// The buffer of its records, for reuse, and its unread messages.
+    #[inline]
     pub fn into_parts(self) -> (ReplyBuffer, VecDeque<LaneMessage>) {
         (self.records, self.messages)
     }
@@ -351,6 +353,7 @@ impl OpenBlock {
         self.block.records.bytes.capacity() == 0
     }
 
+    #[inline]
     pub fn give_buffer(&mut self, buffer: ReplyBuffer) {
         self.block.records = buffer;
         self.prefetch_room(0..WRITTEN_AHEAD_BYTES);
@@ -373,6 +376,7 @@ impl OpenBlock {
     }
 
     /// The last message, unless a record follows it.
+    #[inline]
     pub fn last_message(&mut self) -> Option<&mut LaneMessage> {
         self.block.messages.back_mut().filter(|_| self.header.is_none())
     }

@@ -88,6 +88,7 @@ impl Flow {
         (before - weight + 1..=before).contains(&UNPROCESSED_BYTES_MAX.get())
     }
 
+    #[inline]
     pub fn is_congested(&self) -> bool {
         self.unprocessed_bytes.load(Ordering::Relaxed) >= UNPROCESSED_BYTES_MAX.get()
     }

@@ -53,6 +53,7 @@ pub struct ExecOptions {
 }
 
 impl Default for ExecOptions {
+    #[inline]
     fn default() -> Self {
         let (database, limits) = (Database(0), HandlerLimits::default());
         Self {
@@ -74,6 +75,7 @@ impl Default for ExecOptions {
 
 /// Returns `ExecOptions::user` for a command of a restricted user. Most commands are checked completely by the lane of
 /// their connection. Only those that reach keys which they do not name carry their user.
+#[inline]
 pub fn user_for(spec: &CommandSpec, user: UserId) -> Option<UserId> {
     let lists_keys = filtered_handler(spec.merge).is_some();
     let forms_keys = spec.formed_keys.is_some();

@@ -73,6 +73,7 @@ impl Flow {
     }
 
     /// Takes the oldest waiting publication, unless a lane is still behind.
+    #[inline]
     pub fn resume(&mut self) -> Option<Publication> {
         if self.lanes_behind > 0 { None } else { self.waiting.pop_front() }
     }
@@ -126,6 +127,7 @@ impl Flow {
         None
     }
 
+    #[inline]
     fn is_behind(&self, lane: LaneId) -> bool {
         self.in_transit[lane.index()] > IN_TRANSIT_BYTES_MAX.get()
     }

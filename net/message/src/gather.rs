@@ -43,12 +43,14 @@ pub enum Merger {
 }
 
 impl From<Merge> for Merger {
+    #[inline]
     fn from(merge: Merge) -> Self {
         Self::Row(merge)
     }
 }
 
 impl From<&CommandSpec> for Merger {
+    #[inline]
     fn from(spec: &CommandSpec) -> Self {
         if spec.flags.contains(Flags::REPORTS_LINKS) {
             Self::RegionStatus

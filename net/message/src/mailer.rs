@@ -63,6 +63,7 @@ impl Pending {
         self.full.get_or_insert_default().push_back(self.open.close());
     }
 
+    #[inline]
     fn blocks(&self) -> usize {
         self.full.as_ref().map_or(0, |full| full.len())
             + usize::from(!self.open.is_empty() || self.parcel.is_some())
@@ -125,6 +126,7 @@ impl Mailer {
     }
 
     /// Whether anything waits for a lane.
+    #[inline]
     pub fn has_messages(&self, to: LaneId) -> bool {
         self.pending[to.index()].listed_at.is_some()
     }
@@ -312,6 +314,7 @@ impl Mailer {
     }
 
     /// Posts an answered parcel as it is.
+    #[inline]
     pub fn post_answers(&mut self, to: LaneId, parcel: Box<Parcel>) {
         self.post(to, LaneMessage::Answers(parcel));
     }
@@ -327,6 +330,7 @@ impl Mailer {
     }
 
     /// An empty buffer, reused if there is one.
+    #[inline]
     pub fn fresh_buffer(&mut self) -> ReplyBuffer {
         fresh_buffer(&mut self.buffers)
     }
@@ -340,6 +344,7 @@ impl Mailer {
     }
 
     /// The memory of the parcels and buffers that are kept for reuse.
+    #[inline]
     pub fn pooled_bytes(&self) -> usize {
         self.buffers.bytes() + self.parcels.bytes()
     }
@@ -396,6 +401,7 @@ impl Mailer {
         }
     }
 
+    #[inline]
     fn unlist(&mut self, to: LaneId) {
         let pending = self.pending.get_mut(to.index());
         let Some(at) = pending.and_then(|it| it.listed_at.take()) else { return };

@@ -26,6 +26,7 @@ pub struct Merged {
 
 impl Merged {
     /// Begins an answer in `out`; of so many elements, if it is an array.
+    #[inline]
     pub fn begin(merge: Merge, elements: usize, version: Version, out: &mut ReplyBuffer) -> Self {
         let from = out.mark();
         let merging = Merging::begin(merge, elements, &mut RespReply::new(out, version));
@@ -63,11 +64,13 @@ impl Merged {
     }
 
     /// Whether the answer is an error already, whatever parts follow.
+    #[inline]
     pub fn is_refused(&self) -> bool {
         self.merging.is_refused()
     }
 
     /// Ends the answer, and returns its stretch.
+    #[inline]
     pub fn finish(&self, out: &mut ReplyBuffer) -> Stretch {
         self.merging.finish(&mut RespReply::new(out, self.version));
         Stretch { from: self.from, to: out.mark() }

@@ -41,6 +41,7 @@ pub enum ReturnTo {
 
 impl ReturnTo {
     /// The connection that gets the reply, unless that is a part of a larger one.
+    #[inline]
     pub fn connection(self) -> Option<ConnectionId> {
         if let Self::Place { connection, .. } = self { Some(connection) } else { None }
     }
@@ -155,6 +156,7 @@ impl Request {
             && !self.is_read_only
     }
 
+    #[inline]
     pub fn set_user(&mut self, user: Option<UserId>) {
         (self.sender, self.carries_user) = (user.or(self.sender), user.is_some());
     }
@@ -221,21 +223,25 @@ impl Request {
     }
 
     /// Number of arguments after the name.
+    #[inline]
     pub fn arguments(&self) -> usize {
         (self.args.1 - self.args.0) as usize
     }
 
     /// The same command for one of its keys alone.
+    #[inline]
     pub fn of_one_key(self, return_to: ReturnTo) -> Self {
         Self { return_to, routed: None, ..self }
     }
 
     /// Whether the request is a part of a larger command, with keys of one slot.
+    #[inline]
     pub fn is_part_in_slot(&self) -> bool {
         self.routed.is_some() && matches!(self.return_to, ReturnTo::Part { .. })
     }
 
     /// The slot of its keys, if it is known without reading them that they have only one.
+    #[inline]
     pub fn only_slot(&self) -> Option<Slot> {
         let has_one = self.spec.keys == Keys::First || self.is_part_in_slot();
         self.routed.filter(|_| has_one).map(|routed| routed.slot)
@@ -314,6 +320,7 @@ impl Parcel {
     }
 
     /// The connection that sent these commands, if it tracks; `lane` is its lane.
+    #[inline]
     pub fn writer(&self, lane: LaneId) -> Option<(LaneId, ConnectionId)> {
         let mark = self.requests.first()?.mark?;
         Some((lane, mark.connection))
@@ -330,6 +337,7 @@ impl Parcel {
         self.words(request).take(slow::ARGS_MAX).collect()
     }
 
+    #[inline]
     fn words<'a>(&'a self, request: &Request) -> impl Iterator<Item = &'a [u8]> {
         let Range { start, end } = request.args.0 as usize..request.args.1 as usize;
         let args = self.args[start..end].iter().map(|place| match *place {
@@ -340,6 +348,7 @@ impl Parcel {
     }
 
     /// An argument of a request, counted from the one after its name.
+    #[inline]
     pub fn argument(&self, request: &Request, index: usize) -> &[u8] {
         match self.args[request.args.0 as usize + index] {
             ArgumentAt::Bytes(start, end) => &self.bytes[start as usize..end as usize],
@@ -404,10 +413,12 @@ impl Parcel {
     }
 
     /// Bytes of the requests, shared values not counted.
+    #[inline]
     pub fn request_bytes(&self) -> usize {
         self.bytes.len()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.answers.is_empty()
     }

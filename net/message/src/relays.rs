@@ -30,6 +30,7 @@ pub struct Relay {
 pub struct Taken([usize; 2]);
 
 impl Taken {
+    #[inline]
     pub fn add(&mut self, relay: Relay) {
         self.0[relay.half] += 1;
     }
@@ -74,6 +75,7 @@ impl Relays {
         self.under_way.iter().all(|half| half.load(Ordering::Acquire) == 0)
     }
 
+    #[inline]
     pub fn era(&self) -> Era {
         fence(Ordering::SeqCst);
         Era(self.era.load(Ordering::Acquire))

@@ -22,12 +22,14 @@ const _: () = assert!(SLOT_COUNT.is_multiple_of(64));
 pub struct SlotSet([u64; WORDS]);
 
 impl Default for SlotSet {
+    #[inline]
     fn default() -> Self {
         Self([0; WORDS])
     }
 }
 
 impl SlotSet {
+    #[inline]
     pub fn add(&mut self, slot: Slot) {
         self.0[slot.index() / 64] |= 1 << (slot.index() % 64);
     }
@@ -36,23 +38,28 @@ impl SlotSet {
         Self(std::array::from_fn(word))
     }
 
+    #[inline]
     pub fn add_all(&mut self, other: &Self) {
         self.0.iter_mut().zip(other.0).for_each(|(own, bits)| *own |= bits);
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0 == [0; WORDS]
     }
 
+    #[inline]
     pub fn remove(&mut self, slot: Slot) {
         self.0[slot.index() / 64] &= !(1 << (slot.index() % 64));
     }
 
+    #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
         self.0[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
     }
 
     /// Ascending.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         self.0.iter().enumerate().flat_map(|(word, bits)| {
             (0..64).filter(move |bit| bits >> bit & 1 == 1).map(move |bit| {
@@ -117,6 +124,7 @@ pub struct LockRequest {
 
 impl LockRequest {
     /// A request for entries alone, whose slots the command holds.
+    #[inline]
     pub fn of_entries(holder: Holder, keys: KeyList) -> Self {
         Self {
             holder,
@@ -156,6 +164,7 @@ pub struct Grant {
 
 impl Grant {
     /// An answer that only returns the keys of the request.
+    #[inline]
     pub fn to(request: LockRequest, answer: Answer) -> Self {
         Self {
             holder: request.holder,

@@ -32,6 +32,7 @@ pub struct Wanted {
 
 impl Wanted {
     /// Whether it has not ended by itself.
+    #[inline]
     pub fn lasts(&self, now: Now) -> bool {
         self.until_ms.is_none_or(|until| now.steady.0 < until)
     }
@@ -53,6 +54,7 @@ pub struct Session {
 }
 
 impl Session {
+    #[inline]
     pub fn is_active(&self, now: Now) -> bool {
         self.stopped_after_ms.is_none() && self.wanted.lasts(now)
     }
@@ -133,6 +135,7 @@ impl HotKeys {
         }
     }
 
+    #[inline]
     pub fn lasts(&self, now: Now) -> bool {
         self.wanted.lasts(now)
     }

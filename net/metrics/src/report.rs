@@ -244,6 +244,7 @@ pub fn percentile(latencies: &Latencies, percent: f64) -> u64 {
 }
 
 /// Microseconds of so many ticks.
+#[inline]
 pub fn ticks_to_us(ticks: u64) -> u64 {
     ticks / clock::ticks_per_us()
 }

@@ -138,14 +138,17 @@ impl Delivery {
         !self.queue.is_empty()
     }
 
+    #[inline]
     pub fn queued(&self) -> usize {
         self.queue.len()
     }
 
+    #[inline]
     pub fn end(&self) -> End {
         self.queue.end()
     }
 
+    #[inline]
     pub fn has_passed(&self, end: End) -> bool {
         self.queue.has_passed(end)
     }

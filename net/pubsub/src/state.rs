@@ -129,10 +129,12 @@ impl PubSub {
     }
 
     /// Returns the current end of the delivery queue, for the push barrier.
+    #[inline]
     pub fn end(&self) -> End {
         self.delivery.end()
     }
 
+    #[inline]
     pub fn has_passed(&self, end: End) -> bool {
         self.delivery.has_passed(end)
     }

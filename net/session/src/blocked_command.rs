@@ -23,6 +23,7 @@ impl BlockedCommand {
         }
     }
 
+    #[inline]
     pub fn end(&mut self) {
         (self.spec, self.refusal) = (None, None);
         self.words.clear();
@@ -41,6 +42,7 @@ impl BlockedCommand {
         (self.spec, self.refusal) = (None, Some(error));
     }
 
+    #[inline]
     pub fn refusal(&self) -> Option<&CommandError> {
         self.refusal.as_ref()
     }

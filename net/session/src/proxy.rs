@@ -44,6 +44,7 @@ impl SpeaksFor {
         *self.lock() = Latest { sender: Some(Sender { client, user, is_composed }), is_new: true };
     }
 
+    #[inline]
     pub fn shortcut(&self) -> &Shortcut {
         &self.0.shortcut
     }

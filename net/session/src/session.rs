@@ -254,6 +254,7 @@ impl Session {
     }
 
     /// The error for the client's blocked command, if its user may no longer run it.
+    #[inline]
     pub fn blocked_refusal(&self) -> Option<&CommandError> {
         self.blocked_command.as_ref()?.refusal()
     }
@@ -270,6 +271,7 @@ impl Session {
     }
 
     /// The version of the users that this node needs before it may serve the client.
+    #[inline]
     pub fn awaited_users(&self) -> u64 {
         match self.claim.as_deref() {
             Some(Claim::User { version, .. }) => version.unwrap_or(0),

@@ -44,6 +44,7 @@ pub struct AtRisk {
 }
 
 impl AtRisk {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -59,6 +60,7 @@ impl Written {
     }
 
     /// The shards with writes that are not known to be replicated.
+    #[inline]
     pub fn unconfirmed(&self) -> ShardSet {
         self.shards.as_ref().map(|it| it.recent | it.answered).unwrap_or_default()
     }
@@ -91,6 +93,7 @@ impl Written {
     }
 
     /// Notes that all writes so far have been answered.
+    #[inline]
     pub fn note_answered(&mut self, now: Millis) {
         if let Some(shards) = self.shards.as_mut().filter(|it| !it.recent.is_empty()) {
             shards.answered.append(&mut shards.recent);

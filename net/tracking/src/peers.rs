@@ -20,6 +20,7 @@ pub struct OwnClients {
 }
 
 impl OwnClients {
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }

@@ -34,6 +34,7 @@ impl Prefixes {
         self.0.len()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -170,10 +170,12 @@ impl Queue {
         self.entries.len()
     }
 
+    #[inline]
     pub fn end(&self) -> End {
         self.entries.end()
     }
 
+    #[inline]
     pub fn has_passed(&self, end: End) -> bool {
         self.entries.has_passed(end)
     }

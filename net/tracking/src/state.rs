@@ -118,10 +118,12 @@ impl Trackings {
     }
 
     /// Returns the current end of the queue, for the push barrier.
+    #[inline]
     pub fn end(&self) -> End {
         self.queue.end()
     }
 
+    #[inline]
     pub fn has_passed(&self, end: End) -> bool {
         self.queue.has_passed(end)
     }

@@ -223,11 +223,13 @@ impl Table {
         self.keys.bytes() + self.deferred_free.iter().map(Segmented::bytes).sum::<usize>()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
     /// Returns the number of keys.
+    #[inline]
     pub fn keys(&self) -> usize {
         self.keys.len()
     }

@@ -270,12 +270,14 @@ impl Channels {
     }
 
     /// Returns the ids of the channels whose trunks are not encrypted.
+    #[inline]
     pub fn plain(&self) -> impl Iterator<Item = ConnectionId> {
         let plain = self.bundles.iter().filter(|(_, it)| !it.trunk.socket().is_encrypted());
         plain.flat_map(|(_, it)| it.places.values()).filter_map(|place| self.table[*place].id)
     }
 
     /// Whether the kernel has everything that the channels have sent.
+    #[inline]
     pub fn is_flushed(&self) -> bool {
         self.bundles.iter().all(|(_, bundle)| bundle.trunk.is_flushed())
     }

@@ -51,6 +51,7 @@ impl ConnectionId {
     }
 
     /// The client, if this is the id of an upstream.
+    #[inline]
     pub fn relayed_client(self) -> Option<Self> {
         (UPSTREAMS_FROM..TRUNKS_FROM)
             .contains(&self.index)

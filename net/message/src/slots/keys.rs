@@ -47,26 +47,31 @@ pub struct Listed {
 }
 
 impl Listed {
+    #[inline]
     pub fn has_entry(&self) -> bool {
         matches!(self.carried, Carried::Entry(_))
     }
 
     /// Sets the entry that travels to the coordinator. None means that the key does not exist.
+    #[inline]
     pub fn lend(&mut self, entry: Option<Exported>) {
         self.carried = entry.map_or(Carried::Nothing, Carried::Entry);
     }
 
     /// Sets the state in which a checked-out key returns. None deletes it.
+    #[inline]
     pub fn set_outcome(&mut self, entry: Option<Exported>) {
         self.carried = entry.map_or(Carried::Deleted, Carried::Entry);
     }
 
+    #[inline]
     pub fn take_entry(&mut self) -> Option<Exported> {
         self.take_outcome().flatten()
     }
 
     /// Takes the state that travels with the key, if one does.
     #[allow(clippy::option_option, reason = "the inner one is the state, as `give_back` takes it")]
+    #[inline]
     pub fn take_outcome(&mut self) -> Option<Option<Exported>> {
         match std::mem::replace(&mut self.carried, Carried::Nothing) {
             Carried::Entry(entry) => Some(Some(entry)),
@@ -78,6 +83,7 @@ impl Listed {
         }
     }
 
+    #[inline]
     fn key<'a>(&self, bytes: &'a [u8]) -> Key<'a> {
         let Self { slot, hash, database, .. } = *self;
         Key { bytes: part(bytes, &self.name), slot, hash, database }
@@ -92,6 +98,7 @@ pub struct KeyList {
 }
 
 impl KeyList {
+    #[inline]
     pub fn with_capacity(keys: usize, bytes: usize) -> Self {
         Self { keys: Vec::with_capacity(keys), bytes: Vec::with_capacity(bytes) }
     }
@@ -112,6 +119,7 @@ impl KeyList {
         self.push(key, Need::Nothing, false).carried = carried;
     }
 
+    #[inline]
     fn copy(&mut self, bytes: &[u8]) -> Range<u32> {
         let start = self.bytes.len() as u32;
         self.bytes.extend_from_slice(bytes);
@@ -139,32 +147,39 @@ impl KeyList {
         });
     }
 
+    #[inline]
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
+    #[inline]
     pub fn listed(&self) -> &[Listed] {
         &self.keys
     }
 
     /// The keys of each slot of a sorted list.
+    #[inline]
     pub fn by_slot(&self) -> impl Iterator<Item = (Slot, &[Listed])> {
         self.keys.chunk_by(|one, next| one.slot == next.slot).map(|keys| (keys[0].slot, keys))
     }
 
     /// The slots of a sorted list, ascending.
+    #[inline]
     pub fn slots(&self) -> impl Iterator<Item = Slot> {
         self.by_slot().map(|(slot, _)| slot)
     }
 
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (Key<'_>, &Listed)> {
         self.keys.iter().map(|listed| (listed.key(&self.bytes), listed))
     }
 
+    #[inline]
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (Key<'_>, &mut Listed)> {
         let Self { keys, bytes } = self;
         let bytes = &bytes[..];
@@ -172,6 +187,7 @@ impl KeyList {
     }
 
     /// The keys that are overwritten, with their values.
+    #[inline]
     pub fn pairs(&self) -> impl Iterator<Item = (Key<'_>, NewValue<'_>)> {
         self.iter().filter_map(|(key, listed)| match &listed.carried {
             Carried::Text(range) => Some((key, NewValue::Text(part(&self.bytes, range)))),
@@ -194,6 +210,7 @@ impl KeyList {
     }
 }
 
+#[inline]
 fn part<'a>(bytes: &'a [u8], range: &Range<u32>) -> &'a [u8] {
     &bytes[range.start as usize..range.end as usize]
 }
