@@ -33,7 +33,6 @@ const ALLOWED: [(&str, &[&str]); 38] = [
             "store",
             "command",
             "script",
-            "journal",
             "disk",
             "hooks",
             "io",
@@ -49,7 +48,7 @@ const ALLOWED: [(&str, &[&str]); 38] = [
             "settings",
         ],
     ),
-    ("net/hooks", &[]),
+    ("net/hooks", &["base"]),
     ("net/io", &["base", "cluster-core", "hooks", "tls"]),
     (
         "net/session",

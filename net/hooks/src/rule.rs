@@ -2,106 +2,77 @@
 //! failover. The code calls `holds` where it follows a rule, and in a server the answer is always yes. The simulations in
 //! `net/serve` leave out one rule at a time and must then find the fault.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
-    /// A lane's share of a transaction does not lock the slots that the transaction holds.
-    ShareUsesHeldSlots,
-    /// A request that finds its slot held again keeps its place in the queue.
-    KeepPlaceInQueue,
-    /// Requests that wait for different slots go on in the order in which they arrived.
-    ResumeInArrivalOrder,
-    /// A postponed command with a large argument is encoded again, since the input no longer has
-    /// that argument.
-    EncodePostponedCommand,
-    /// A request waits behind the earlier ones of its connection that wait for cold values.
-    QueueBehindFetch,
-    /// A bulk command whose keys are in one slot runs as a transaction instead of key by key.
-    OneSlotRunsWhole,
-    /// All messages of PUBLISH pass through one lane.
-    PublishThroughOneLane,
-    /// A connection is read even while its client does not read the replies.
-    ReadBesideUnreadReplies,
-    /// No hot copy answers a connection that has an unanswered command for the same slot.
-    CopyKeepsOwnOrder,
-    /// An invalidation starts again if a lane's shards or their epochs change while it runs.
-    RestartInvalidation,
-    /// An invalidation is answered only when the replicas have it.
-    InvalidationAwaitsReplicas,
-    /// An invalidation also waits where it has found nothing, because a replica may still have a key there.
-    AwaitEveryShard,
-    /// The commands on locks have at least the level `quorum`.
-    LocksNeedMajority,
-    /// A write is delivered from its outbox, even if its key has left the cache.
-    ValueInOutbox,
-    /// A write is sent to its origin only when all in-sync replicas have it.
-    DeliveryAwaitsReplicas,
-    /// Two commands cannot claim the same key.
-    ClaimsExcludeEachOther,
-    /// A request waits for a slot with claims.
-    RequestsWaitForClaims,
-    /// A command that needs a whole slot waits for its claims.
-    WholeSlotWaitsForClaims,
-    /// Only a few commands claim keys of a slot before it has been free again.
-    FewCommandsJoin,
-    /// A command that was refused gives back the later lanes before it waits.
-    GiveBackLaterLanes,
-    /// It forgets the entries that it had from those lanes.
-    ReadAgain,
-    /// A command gives back everything when it meets a slot that is held with the permit.
-    GiveWayToPermit,
-    /// Pairs are written with the release, not with the grant.
-    WriteAtRelease,
-    /// The pairs of a release are written even if the lane is full.
-    ReleaseIsNeverRefused,
-    /// A transaction claims the keys that its client watches.
-    ClaimWatchedKeys,
-    /// A slot stays pinned until its last claim has ended.
-    PinUntilLastRelease,
-    /// An invalidation is applied to a slot when its last claim has ended.
-    InvalidateAtLastRelease,
-    /// A full sync or a save copies a slot when its last claim has ended.
-    CopyAtLastRelease,
-    /// A lane numbers its changes before a grant leaves. The order of a turn's activities ensures this.
-    #[cfg(feature = "testing")]
-    NumberBeforeGrant,
-    /// All releases of a command carry one number, which is drawn while it holds all its locks.
-    OneTicket,
-    /// A coordinated command begins when its connection is owed no reply.
-    AwaitEarlierReplies,
-    /// The coordinator of a command that overwrites pairs reports them to the clients that track their keys.
-    PushesFromPairs,
-    /// No expired key is removed for another client while its slot is held.
-    ExpiryWaitsForRelease,
-    /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
-    #[cfg(feature = "testing")]
-    OriginComparesVersions,
-}
-
-#[cfg(not(feature = "testing"))]
-#[inline(always)]
-pub const fn holds(_: Rule) -> bool {
-    true
-}
-
-#[cfg(feature = "testing")]
-pub use planted::{holds, leave_out};
-
-#[cfg(feature = "testing")]
-mod planted {
-    use std::cell::Cell;
-
-    use super::Rule;
-
-    thread_local! {
-        static LEFT_OUT: Cell<Option<Rule>> = const { Cell::new(None) };
-    }
-
-    /// Leaves out a rule on this thread, or none.
-    pub fn leave_out(rule: Option<Rule>) {
-        LEFT_OUT.set(rule);
-    }
-
-    pub fn holds(rule: Rule) -> bool {
-        LEFT_OUT.get() != Some(rule)
+ringlane_base::planted_rules! {
+    can_be_left_out_if(feature = "testing");
+    pub enum Rule {
+        /// A lane's share of a transaction does not lock the slots that the transaction holds.
+        ShareUsesHeldSlots,
+        /// A request that finds its slot held again keeps its place in the queue.
+        KeepPlaceInQueue,
+        /// Requests that wait for different slots go on in the order in which they arrived.
+        ResumeInArrivalOrder,
+        /// A postponed command with a large argument is encoded again, since the input no longer has
+        /// that argument.
+        EncodePostponedCommand,
+        /// A request waits behind the earlier ones of its connection that wait for cold values.
+        QueueBehindFetch,
+        /// A bulk command whose keys are in one slot runs as a transaction instead of key by key.
+        OneSlotRunsWhole,
+        /// All messages of PUBLISH pass through one lane.
+        PublishThroughOneLane,
+        /// A connection is read even while its client does not read the replies.
+        ReadBesideUnreadReplies,
+        /// No hot copy answers a connection that has an unanswered command for the same slot.
+        CopyKeepsOwnOrder,
+        /// An invalidation starts again if a lane's shards or their epochs change while it runs.
+        RestartInvalidation,
+        /// An invalidation is answered only when the replicas have it.
+        InvalidationAwaitsReplicas,
+        /// An invalidation also waits where it has found nothing, because a replica may still have a key there.
+        AwaitEveryShard,
+        /// The commands on locks have at least the level `quorum`.
+        LocksNeedMajority,
+        /// A write is delivered from its outbox, even if its key has left the cache.
+        ValueInOutbox,
+        /// A write is sent to its origin only when all in-sync replicas have it.
+        DeliveryAwaitsReplicas,
+        /// Two commands cannot claim the same key.
+        ClaimsExcludeEachOther,
+        /// A request waits for a slot with claims.
+        RequestsWaitForClaims,
+        /// A command that needs a whole slot waits for its claims.
+        WholeSlotWaitsForClaims,
+        /// Only a few commands claim keys of a slot before it has been free again.
+        FewCommandsJoin,
+        /// A command that was refused gives back the later lanes before it waits.
+        GiveBackLaterLanes,
+        /// It forgets the entries that it had from those lanes.
+        ReadAgain,
+        /// A command gives back everything when it meets a slot that is held with the permit.
+        GiveWayToPermit,
+        /// Pairs are written with the release, not with the grant.
+        WriteAtRelease,
+        /// The pairs of a release are written even if the lane is full.
+        ReleaseIsNeverRefused,
+        /// A transaction claims the keys that its client watches.
+        ClaimWatchedKeys,
+        /// A slot stays pinned until its last claim has ended.
+        PinUntilLastRelease,
+        /// An invalidation is applied to a slot when its last claim has ended.
+        InvalidateAtLastRelease,
+        /// A full sync or a save copies a slot when its last claim has ended.
+        CopyAtLastRelease,
+        /// A lane numbers its changes before a grant leaves. The order of a turn's activities ensures this.
+        NumberBeforeGrant,
+        /// All releases of a command carry one number, which is drawn while it holds all its locks.
+        OneTicket,
+        /// A coordinated command begins when its connection is owed no reply.
+        AwaitEarlierReplies,
+        /// The coordinator of a command that overwrites pairs reports them to the clients that track their keys.
+        PushesFromPairs,
+        /// No expired key is removed for another client while its slot is held.
+        ExpiryWaitsForRelease,
+        /// An origin ignores a write with a lower version than its own. The origin follows this rule, not the server.
+        OriginComparesVersions,
     }
 }

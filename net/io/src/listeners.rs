@@ -201,7 +201,7 @@ pub fn take_over(socket: &impl AsFd) -> io::Result<(Address, Address)> {
 }
 
 /// Treats a connection to another node on loopback as `listen` treats those of clients there.
-pub fn tune_if_loopback(socket: &impl AsFd) {
+pub(crate) fn tune_if_loopback(socket: &impl AsFd) {
     let socket = socket2::SockRef::from(socket);
     let peer = socket.peer_addr().ok().and_then(|it| it.as_socket());
     if peer.is_some_and(|it| is_loopback(it.ip())) {

@@ -56,7 +56,7 @@ impl Socket {
         Self::new(descriptor, cipher.map(Cipher::Node))
     }
 
-    pub fn of_channel(raw: RawFd) -> Self {
+    pub(crate) fn of_channel(raw: RawFd) -> Self {
         Self { descriptor: None, raw, tls: None }
     }
 

@@ -70,7 +70,7 @@ pub fn is_simple(request: &Request, arguments: usize) -> bool {
 
 /// Whether a request can travel as a record.
 #[inline(always)]
-pub fn fits_record(request: &Request, args: &[&[u8]]) -> bool {
+pub(crate) fn fits_record(request: &Request, args: &[&[u8]]) -> bool {
     is_simple(request, args.len())
         && usize::from(request.spec.id) < table::all().len()
         && args.iter().all(|arg| u16::try_from(arg.len()).is_ok())
@@ -349,12 +349,12 @@ impl OpenBlock {
 
     /// Whether `give_buffer` should be called before a record is added.
     #[inline(always)]
-    pub fn lacks_buffer(&self) -> bool {
+    pub(crate) fn lacks_buffer(&self) -> bool {
         self.block.records.bytes.capacity() == 0
     }
 
     #[inline]
-    pub fn give_buffer(&mut self, buffer: ReplyBuffer) {
+    pub(crate) fn give_buffer(&mut self, buffer: ReplyBuffer) {
         self.block.records = buffer;
         self.prefetch_room(0..WRITTEN_AHEAD_BYTES);
     }
@@ -377,19 +377,19 @@ impl OpenBlock {
 
     /// The last message, unless a record follows it.
     #[inline]
-    pub fn last_message(&mut self) -> Option<&mut LaneMessage> {
+    pub(crate) fn last_message(&mut self) -> Option<&mut LaneMessage> {
         self.block.messages.back_mut().filter(|_| self.header.is_none())
     }
 
     #[inline]
-    pub fn add_message(&mut self, message: LaneMessage) {
+    pub(crate) fn add_message(&mut self, message: LaneMessage) {
         self.header = None;
         self.block.messages.push_back(message);
     }
 
     /// Adds a request that `fits_record`.
     #[inline(always)]
-    pub fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
+    pub(crate) fn add_request(&mut self, request: &Request, name: &[u8], args: &[&[u8]]) {
         let (header, number) = Header::of_request(request);
         self.prefetch_room(WRITTEN_AHEAD_BYTES..WRITTEN_AHEAD_BYTES + 64);
         self.add_header::<4>(header);

@@ -41,7 +41,7 @@ pub struct ExecOptions {
     pub mark: Option<Mark>,
     /// The client's user, if it is restricted and its rights matter while the command runs (`user_for`).
     pub user: Option<UserId>,
-    /// The client's user in any case, for a command that waits and is checked again (`access::waiting`).
+    /// The client's user in any case, for a command that waits and is checked again.
     pub sender: Option<UserId>,
     pub limits: HandlerLimits,
     /// `Later` outside transactions, and otherwise `Never`.

@@ -22,7 +22,7 @@ pub const MAILBOX_BLOCKS_MAX: usize = 8;
 /// between two parcels.
 pub const PARCEL_REQUESTS_MAX: usize = 128;
 /// Bytes of requests in one parcel.
-pub const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
+const PARCEL_BYTES_MAX: Threshold = Threshold::new(1 << 20, 60).with_salt(31);
 /// The size with which a new buffer begins.
 const FIRST_BUFFER_BYTES: usize = 1024;
 

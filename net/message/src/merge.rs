@@ -130,7 +130,7 @@ fn head_of(replies: &ReplyBuffer, part: Stretch) -> Option<(Head, usize)> {
 }
 
 /// The number of a `:n`, `*n` or `$n` line and the length of that line.
-pub fn header_number(reply: &[u8]) -> Option<(i64, usize)> {
+pub(crate) fn header_number(reply: &[u8]) -> Option<(i64, usize)> {
     let end = reply.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r')?;
     if reply.get(end + 1) != Some(&b'\n') {
         return None;

@@ -14,7 +14,7 @@ use crate::parcel::ReturnTo;
 use crate::relays::Relay;
 
 /// The most notes that one message carries.
-pub const NOTES_PER_MESSAGE_MAX: usize = 64;
+pub(crate) const NOTES_PER_MESSAGE_MAX: usize = 64;
 
 /// The three spaces of names that clients can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

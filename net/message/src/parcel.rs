@@ -148,7 +148,7 @@ impl Request {
 
     /// Whether its client neither tracks keys, reads from replicas nor waits for them, and has had its rights checked.
     #[inline(always)]
-    pub fn has_usual_options(&self) -> bool {
+    pub(crate) fn has_usual_options(&self) -> bool {
         self.level == Level::Async
             && self.at_replica.is_none()
             && self.mark.is_none()

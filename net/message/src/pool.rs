@@ -4,7 +4,7 @@
 use ringlane_io::reply_buffer::ReplyBuffer;
 
 /// The most memory that a pool keeps.
-pub const BUSY_BYTES_MAX: usize = 512 << 10;
+const BUSY_BYTES_MAX: usize = 512 << 10;
 /// The most memory that a pool keeps in buffers that were not used for a whole tick.
 pub const IDLE_BYTES_MAX: usize = 128 << 10;
 /// A larger buffer is freed, because it would take the room of many others.

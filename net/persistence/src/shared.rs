@@ -286,7 +286,7 @@ impl SharedDisk {
     }
 
     /// Whether all lanes have ended a turn under the present orders.
-    pub fn is_obeyed(&self) -> bool {
+    pub(crate) fn is_obeyed(&self) -> bool {
         let version = self.version();
         self.lines.iter().all(|line| line.obeyed.load(Ordering::SeqCst) == version)
     }

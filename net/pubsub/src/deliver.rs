@@ -59,7 +59,12 @@ struct Sliced {
 impl Delivery {
     /// Writes a message to all its subscribers. Returns false if it must be queued instead, because it has many
     /// subscribers or other messages are waiting.
-    pub fn write_now(&mut self, message: &Message, to: &Subscribers, sink: &mut impl Sink) -> bool {
+    pub(crate) fn write_now(
+        &mut self,
+        message: &Message,
+        to: &Subscribers,
+        sink: &mut impl Sink,
+    ) -> bool {
         self.end_run(to, sink);
         if self.has_queue() || to.receivers(message) > DELIVERIES_A_SLICE.get() {
             return false;
@@ -70,7 +75,7 @@ impl Delivery {
 
     /// Works like `write_now`, but may keep the message in a run. The caller must call `end_run` before anything else
     /// is written to a possible subscriber.
-    pub fn write_soon(
+    pub(crate) fn write_soon(
         &mut self,
         message: &Message,
         to: &Subscribers,
@@ -106,12 +111,12 @@ impl Delivery {
     }
 
     /// Queues a mark, which completes when all messages before it have been written.
-    pub fn enqueue_mark(&mut self, ticket: u32) {
+    pub(crate) fn enqueue_mark(&mut self, ticket: u32) {
         self.queue.push(Queued::Mark(ticket));
     }
 
     /// Works on the first entry of the queue, and subtracts the connections that it visits from `budget`.
-    pub fn write_next(
+    pub(crate) fn write_next(
         &mut self,
         budget: &mut usize,
         to: &Subscribers,
@@ -134,7 +139,7 @@ impl Delivery {
     }
 
     #[inline]
-    pub fn has_queue(&self) -> bool {
+    pub(crate) fn has_queue(&self) -> bool {
         !self.queue.is_empty()
     }
 

@@ -77,7 +77,7 @@ impl Subscriptions {
     }
 
     /// Ends all subscriptions, without a reply.
-    pub fn end_all(self) -> Vec<Change> {
+    pub(crate) fn end_all(self) -> Vec<Change> {
         let kinds = [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter().zip(self.names);
         let changes = kinds.flat_map(|(kind, names)| {
             names.into_iter().map(move |name| Change { kind, name, comes: false })

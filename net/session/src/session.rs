@@ -111,7 +111,7 @@ pub struct Session {
     pub server_name: Option<Box<str>>,
     pub authenticated: bool,
     /// None before the client has authenticated, and for the server's own clients. It is current while a command is
-    /// dispatched. See `access::login`.
+    /// dispatched. See `net/serve/src/access/login.rs`.
     pub user: Option<Arc<User>>,
     pub claim: Option<Box<Claim>>,
     /// The client is authenticated and may run everything.

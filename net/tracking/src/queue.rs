@@ -11,7 +11,7 @@ use ringlane_message::notes::{Changed, Invalid, Sweep};
 use ringlane_message::relays::Relay;
 
 /// The most invalidations that one turn sends, or that wait in one queue. Any more are replaced by a single flush.
-pub const INVALIDATIONS_MAX: usize = 1 << 16;
+pub(crate) const INVALIDATIONS_MAX: usize = 1 << 16;
 /// How many connections a slice writes to before the lane polls its sockets again. Each takes about 100 ns.
 pub const INVALIDATIONS_A_SLICE: usize = 1024;
 
@@ -54,14 +54,14 @@ pub struct Queue {
 
 impl Queue {
     /// Adds a client, or more prefixes for a known one.
-    pub fn add_client(&mut self, id: ConnectionId, prefixes: &[Bytes]) {
+    pub(crate) fn add_client(&mut self, id: ConnectionId, prefixes: &[Bytes]) {
         self.clients.insert(id);
         for prefix in prefixes {
             self.by_prefix.entry(prefix.clone()).or_default().insert(id);
         }
     }
 
-    pub fn remove_client(&mut self, id: ConnectionId, prefixes: &IndexSet<Bytes>) {
+    pub(crate) fn remove_client(&mut self, id: ConnectionId, prefixes: &IndexSet<Bytes>) {
         self.clients.swap_remove(&id);
         if self.clients.is_empty() {
             self.clients.shrink_to_fit();

@@ -133,7 +133,7 @@ impl Table {
     }
 
     /// Returns a uniformly random key.
-    pub fn any_key(&self, rng: &mut fastrand::Rng) -> Option<OwnedKey> {
+    pub(crate) fn any_key(&self, rng: &mut fastrand::Rng) -> Option<OwnedKey> {
         self.keys.random(rng).map(|entry| entry.key.clone())
     }
 
@@ -156,12 +156,12 @@ impl Table {
 
     /// Whether `search_slice` or `drain_slice` has work.
     #[inline]
-    pub fn has_slices(&self) -> bool {
+    pub(crate) fn has_slices(&self) -> bool {
         !self.deferred_free.is_empty() || !self.gone.is_empty() || !self.leaving.is_empty()
     }
 
     /// Removes closed connections from one slice of the keys. Keys left without readers are removed and returned.
-    pub fn search_slice(&mut self) -> Vec<OwnedKey> {
+    pub(crate) fn search_slice(&mut self) -> Vec<OwnedKey> {
         if self.gone.is_empty() {
             if self.leaving.is_empty() {
                 return Vec::new();
@@ -199,7 +199,7 @@ impl Table {
     }
 
     /// Frees one slice of the cleared keys, and passes those that have not been read again to `unread`.
-    pub fn drain_slice(&mut self, mut unread: impl FnMut(&OwnedKey)) {
+    pub(crate) fn drain_slice(&mut self, mut unread: impl FnMut(&OwnedKey)) {
         let Some(deferred) = self.deferred_free.last_mut() else { return };
         let keys = &self.keys;
         let mut units = KEYS_A_SLICE;

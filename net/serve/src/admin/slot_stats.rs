@@ -1,5 +1,5 @@
 //! This module implements `CLUSTER SLOT-STATS`, with the syntax, reply and errors of Valkey 8. The lanes count the keys
-//! of their slots in slices, and the costs come from the node's table (`metrics/slot_costs.rs`).
+//! of their slots in slices, and the costs come from the node's table (`net/metrics/src/slot_costs.rs`).
 
 use ringlane_base::{SLOT_COUNT, Slot};
 use ringlane_command::{Args, CommandError, Reply, parse};

@@ -5,7 +5,7 @@
 //! client ◀─ output ◀─ upstream ◀═══════════════
 //! ```
 //! Completions only record what has happened. All sends and receives of upstreams begin in `drive_relays`. Under
-//! protocol 4 the upstreams of a lane are channels on one trunk (`io/ring/channels.rs`).
+//! protocol 4 the upstreams of a lane are channels on one trunk (`net/io/src/ring/channels.rs`).
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;

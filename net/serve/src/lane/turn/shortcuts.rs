@@ -1,4 +1,4 @@
-//! This file is a lane's end of the shortcuts (`io/shortcut.rs`). What passes through them counts as if it had been
+//! This file is a lane's end of the shortcuts (`net/io/src/shortcut.rs`). What passes through them counts as if it had been
 //! received from the connection's socket or sent to it.
 
 use std::sync::Arc;
