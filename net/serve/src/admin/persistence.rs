@@ -2,7 +2,7 @@
 
 use ringlane_command::{Args, CommandError, CommandSpec, Reply, parse};
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::served::{Served, Step, done};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -86,7 +86,7 @@ pub fn sync(state: &mut LaneState, id: ConnectionId) -> Served {
     }
     status.downloads += 1;
     status.snapshots.push_back(Snapshot::Download(state.lane, sender));
-    connection.waits_for.insert(WaitsFor::COMMAND);
+    connection.parked.add(Reason::Command);
     state.disk.waits().add_download(id, parts);
     state.shared.disk.wake_thread();
     Ok(Step::Done)

@@ -6,7 +6,7 @@ use ringlane_command::{Args, CommandError, Reply, parse};
 use ringlane_resp::Version;
 
 use super::role_port::RoleReport;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::served::{Served, Step, Subcommand, done};
 use crate::io::reply::{RespReply, quoted};
 use crate::io::ring::ConnectionId;
@@ -117,7 +117,7 @@ pub fn shutdown(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Serv
     {
         // The client learns of the shutdown when its connection closes.
         if let Some(connection) = state.connections.get(id) {
-            connection.waits_for.insert(WaitsFor::COMMAND);
+            connection.parked.add(Reason::Command);
         }
     } else {
         // It takes less than a second, and no command runs in that time.

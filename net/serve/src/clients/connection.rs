@@ -9,9 +9,9 @@ use ringlane_command::{CommandSpec, Flags, Run};
 use crate::caching::policy::LateReads;
 use crate::clients::input::{INPUT_PAUSE_BYTES, Input};
 use crate::clients::long_reads::LongReads;
+use crate::clients::parked::{Reason, Reasons};
 use crate::clients::replies::{PendingSend, Replies, SendState};
 use crate::clients::upstream::Upstream;
-use crate::clients::waits::{Lists, WaitsFor};
 use crate::cold::replies::Window;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::{ConnectionId, GENERATION_MASK, RECEIVE_BUFFER_BYTES};
@@ -59,6 +59,21 @@ pub enum Phase {
     Closing,
 }
 
+bitflags::bitflags! {
+    /// Lists of the lane that a connection stands in.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Lists: u8 {
+        /// Connections with input to parse.
+        const READY = 1;
+        /// Connections whose input is in the batch that is being planned or executed.
+        const BATCH = 1 << 1;
+        /// Connections with output to send.
+        const DIRTY = 1 << 2;
+        /// Connections whose output waits for other lanes' replies.
+        const WITHHELD = 1 << 3;
+    }
+}
+
 /// Since when a client has taken no output, by the steady clock, and `Session::bytes_out` then.
 #[derive(Clone, Copy)]
 struct Stall {
@@ -83,7 +98,7 @@ pub struct Connection {
     /// Replies that are being sent.
     pub pending_send: PendingSend,
     pub phase: Phase,
-    pub waits_for: WaitsFor,
+    pub parked: Reasons,
     pub lists: Lists,
     /// The kernel has a multishot receive of the connection.
     pub receiving: bool,
@@ -146,7 +161,7 @@ impl Connection {
             replies: Replies::default(),
             pending_send: PendingSend::default(),
             phase: Phase::Open,
-            waits_for: WaitsFor::default(),
+            parked: Reasons::default(),
             lists: Lists::default(),
             receiving: false,
             cancelled: false,
@@ -274,7 +289,7 @@ impl Connection {
     /// Whether so much input waits for its turn that no more is to be read. An unfinished command
     /// does not count: the parser needs more to go on.
     pub fn input_is_full(&self) -> bool {
-        if self.waits_for.contains(WaitsFor::MEMORY) {
+        if self.parked.has(Reason::MemoryCredit) {
             return true;
         }
         if self.thrifty && self.waits_for_its_reader() {
@@ -447,31 +462,33 @@ impl Connection {
         self.phase == Phase::Open
             && self.input.parser.is_idle()
             && self.input.is_empty()
-            && !self.waits_for.contains(WaitsFor::COMMAND)
+            && !self.parked.has(Reason::Command)
             && !self.lists.contains(Lists::READY)
             && self.replies.is_empty()
             && self.pending_send.send_state == SendState::Completed
             && !self.input.ended
     }
 
+    /// Parks the connection until it is owed no reply. Returns false if it is owed none.
+    #[inline]
+    pub fn await_replies(&mut self) -> bool {
+        let is_owed = self.replies.places_waiting() > 0;
+        self.parked.set(Reason::Replies, is_owed);
+        is_owed
+    }
+
     /// A reply that was owed has come: what has waited for the last of them may go on.
     #[inline]
     pub fn note_answered(&mut self) {
         if self.replies.places_waiting() == 0 {
-            self.waits_for.remove(WaitsFor::ANSWERS);
+            self.parked.remove(Reason::Replies);
         }
     }
 
     /// Whether commands of the connection may be parsed and executed now.
     pub fn may_execute(&self) -> bool {
         self.phase == Phase::Open
-            && !self.waits_for.intersects(
-                WaitsFor::PRIMARY
-                    | WaitsFor::COMMAND
-                    | WaitsFor::ANSWERS
-                    | WaitsFor::REPLICA
-                    | WaitsFor::DISK,
-            )
+            && !self.parked.stops_commands()
             && self.leaving_for.is_none()
             && !self.is_owed_enough()
     }
@@ -481,7 +498,7 @@ impl Connection {
     pub fn is_worth_withholding(&self) -> bool {
         self.replies.places_waiting() > 0
             && self.phase == Phase::Open
-            && !self.waits_for.contains(WaitsFor::COMMAND)
+            && !self.parked.has(Reason::Command)
             && !self.replies.late
             && self.blocked.is_none()
             && self.replies.output.len() < WITHHELD_BYTES_MAX.get()
@@ -682,7 +699,7 @@ mod tests {
         assert!(connection.is_worth_withholding());
 
         let cases: [(&str, Set); 3] = [
-            ("a barrier", |connection, on| connection.waits_for.set(WaitsFor::COMMAND, on)),
+            ("a barrier", |connection, on| connection.parked.set(Reason::Command, on)),
             ("waiting", |connection, on| connection.blocked = on.then_some((0, LaneId(1)))),
             ("draining", |connection, on| {
                 connection.phase = if on { Phase::Draining } else { Phase::Open };

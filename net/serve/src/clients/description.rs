@@ -6,7 +6,7 @@ use ringlane_base::{LaneId, Millis};
 use ringlane_resp::Version;
 
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::io::address::Address;
 use crate::message::notes::Kind as Space;
 use crate::metrics::names::command_name;
@@ -130,7 +130,7 @@ pub fn flags(connection: &Connection) -> String {
         (connection.monitor, 'O'),
         (connection.listening.is_some(), 'P'),
         (connection.transaction.is_some(), 'x'),
-        (connection.blocked.is_some() || connection.waits_for.contains(WaitsFor::PAUSE), 'b'),
+        (connection.blocked.is_some() || connection.parked.has(Reason::Pause), 'b'),
         (session.watch_touched, 'd'),
         (connection.tracking.is_some(), 't'),
         (connection.tracking.as_ref().is_some_and(|it| it.is_redirect_broken()), 'R'),

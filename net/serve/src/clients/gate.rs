@@ -1,4 +1,4 @@
-//! The gate decides whether a command may begin on this node, and lists the connections that wait for a primary. A
+//! The gate decides from the role of this node whether a command may begin here, or has to wait for a primary. A
 //! waiting command stays in its connection's input, so it can still run here, be relayed or be refused.
 //!
 //! `execute/admission.rs` applies the verdicts, and `lane/turn/gate.rs` ends the waits.
@@ -10,6 +10,7 @@ use ringlane_command::{Flags, Run, ServeCommand};
 use ringlane_settings::LiveSettings;
 
 use crate::clients::connection::Connection;
+use crate::clients::parked::{PrimaryWait, Wait};
 use crate::clients::role_port;
 use crate::execute::call::Call;
 use crate::execute::scope::Scope;
@@ -37,18 +38,6 @@ pub enum Verdict {
     Close,
 }
 
-/// The wait of one connection.
-#[derive(Clone, Copy, Debug)]
-pub struct Wait {
-    pub since: Millis,
-    /// CLIENT PAUSE has taken the command out of the input, and it is among the commands that are held back.
-    pub was_paused: bool,
-    /// There has been no reachable primary at some time during the wait.
-    pub has_stalled: bool,
-    /// The command waits for this instead of a primary, and is not relayed.
-    pub missing: Option<Missing>,
-}
-
 /// One lane's gate.
 pub struct Gate {
     role: Role,
@@ -56,8 +45,6 @@ pub struct Gate {
     title: Title,
     /// Since when the node has had no lease, or the cluster no primary.
     down_since: Option<Millis>,
-    /// In the order of their arrival.
-    waiting: Vec<(ConnectionId, Wait)>,
     /// Connections whose wait has timed out. The rest of their input is refused without another wait.
     overdue: IndexSet<ConnectionId>,
     has_new_waits: bool,
@@ -69,12 +56,11 @@ pub struct Gate {
 
 impl Gate {
     pub fn new(role: Role) -> Self {
-        let (down_since, waiting, overdue) = Default::default();
+        let (down_since, overdue) = Default::default();
         Self {
             role,
             title: if role == Role::Unrestricted { Title::Primary } else { Title::Detached },
             down_since,
-            waiting,
             overdue,
             has_new_waits: false,
             users_version: 0,
@@ -196,32 +182,21 @@ impl Gate {
         self.role.other_primary().filter(|_| !stays)
     }
 
-    pub fn begin_wait(
-        &mut self,
-        id: ConnectionId,
-        was_paused: bool,
-        missing: Option<Missing>,
-        now: Millis,
-    ) {
+    /// Returns the wait with which to park a connection.
+    pub fn begin_wait(&mut self, was_paused: bool, missing: Option<Missing>, now: Millis) -> Wait {
         let has_stalled = missing.is_some() || self.role.other_primary().is_none();
-        self.waiting.push((id, Wait { since: now, was_paused, has_stalled, missing }));
         self.has_new_waits |= !has_stalled;
+        Wait::Primary(PrimaryWait { since: now, was_paused, has_stalled, missing })
     }
 
-    /// Whether a connection has begun to wait for a relay since the last `take_waits`.
+    pub fn begin_review(&mut self) {
+        self.has_new_waits = false;
+    }
+
+    /// Whether a connection has begun to wait for a relay since the last `begin_review`.
     #[inline]
     pub fn has_new_waits(&self) -> bool {
         self.has_new_waits
-    }
-
-    /// Takes all waits. Those that go on are given back with `keep_waiting`.
-    pub fn take_waits(&mut self) -> Vec<(ConnectionId, Wait)> {
-        self.has_new_waits = false;
-        std::mem::take(&mut self.waiting)
-    }
-
-    pub fn keep_waiting(&mut self, id: ConnectionId, wait: Wait) {
-        self.waiting.push((id, wait));
     }
 
     /// Whether a connection has waited for a primary in vain.
@@ -248,10 +223,6 @@ impl Gate {
 
     pub fn note_relay_ended(&mut self) {
         self.relayed -= 1;
-    }
-
-    pub fn waiting(&self) -> u64 {
-        self.waiting.len() as u64
     }
 
     pub fn refusals(&self) -> u64 {

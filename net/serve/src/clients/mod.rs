@@ -6,7 +6,7 @@ pub mod dials;
 pub mod gate;
 pub mod input;
 pub mod long_reads;
+pub mod parked;
 pub mod replies;
 pub mod role_port;
 pub mod upstream;
-pub mod waits;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ringlane_disk::cold::ColdFile;
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::execute::cold::{lacks_interpreter, run_queue};
 use crate::io::clock;
@@ -89,7 +89,9 @@ pub fn resume(state: &mut LaneState) {
     if state.store.take_room_for_long_writes() {
         state.shared.lanes_except(state.lane).for_each(|other| state.shared.wake(other));
     }
-    resume_writers(state);
+    if state.cold_writers.end_delay(&state.store) {
+        state.unpark_all(Reason::ColdFile);
+    }
     if state.fetches.is_idle() && !can_resume(state) {
         return;
     }
@@ -123,15 +125,5 @@ fn resume_one(state: &mut LaneState, fetcher: Fetcher, begun: u64) {
             state.unblock(number, Unblock::Error);
             state.let_go_on();
         }
-    }
-}
-
-fn resume_writers(state: &mut LaneState) {
-    for id in state.cold_writers.take_resumed(&state.store) {
-        if let Some(connection) = state.connections.get(id) {
-            connection.waits_for.remove(WaitsFor::DISK);
-        }
-        state.mark_ready(id);
-        state.resume.push(id);
     }
 }

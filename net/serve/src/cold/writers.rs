@@ -6,7 +6,6 @@ use ringlane_base::Millis;
 use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_store::{COMPRESSED_BLOCK_BYTES, Store};
 
-use crate::io::ring::ConnectionId;
 use crate::io::session::Session;
 
 /// After this time without any room, writes run and are refused.
@@ -46,8 +45,6 @@ impl Write {
 
 #[derive(Default)]
 pub struct Writers {
-    /// Each connection is here at most once.
-    waiting: Vec<ConnectionId>,
     /// The first write that has been delayed, and since when.
     first: Option<(Write, Millis)>,
     /// The cold file of some lane lags. An import waits for all of them, because its keys may belong to any.
@@ -57,12 +54,11 @@ pub struct Writers {
 }
 
 impl Writers {
-    /// Returns true if the connection has to wait until `take_resumed` returns it.
-    pub fn delay(&mut self, connection: ConnectionId, write: Write, store: &Store) -> bool {
+    /// Returns true if the write has to wait for `end_delay`.
+    pub fn delay(&mut self, write: Write, store: &Store) -> bool {
         let waits = self.must_wait(write, store) && !self.is_overdue(store);
         if waits {
             self.first.get_or_insert((write, store.now().steady));
-            self.waiting.push(connection);
         }
         waits
     }
@@ -72,13 +68,13 @@ impl Writers {
         self.first.is_some_and(|(write, _)| !self.must_wait(write, store))
     }
 
-    pub(super) fn take_resumed(&mut self, store: &Store) -> Vec<ConnectionId> {
-        if self.is_due(store) {
+    /// Returns whether the delayed writes may run now.
+    pub(super) fn end_delay(&mut self, store: &Store) -> bool {
+        let is_due = self.is_due(store);
+        if is_due {
             self.first = None;
-        } else if !self.is_overdue(store) {
-            return Vec::new();
         }
-        std::mem::take(&mut self.waiting)
+        is_due || self.is_overdue(store)
     }
 
     fn must_wait(&self, write: Write, store: &Store) -> bool {
@@ -111,11 +107,10 @@ mod tests {
             entries_max: None,
             policy: Policy::NoEviction,
         });
-        let (connection, write) =
-            (ConnectionId { index: 1, generation: 1 }, Write { bytes: 4096, is_import: false });
+        let write = Write { bytes: 4096, is_import: false };
         let mut writers = Writers::default();
         for number in 0..100_000_u32 {
-            if writers.delay(connection, write, &store) {
+            if writers.delay(write, &store) {
                 break;
             }
             let name = number.to_be_bytes();
@@ -123,11 +118,11 @@ mod tests {
                 .set(&store.key(Database(0), &name), NewValue::Text(&[7; 4096]), Expiry::Never)
                 .expect("it has not been delayed");
         }
-        assert_eq!(writers.take_resumed(&store), []);
+        assert!(!writers.end_delay(&store));
 
         store.begin_turn(Now { steady: Millis(WRITE_DELAY_MS_MAX), ..Now::default() });
-        assert_eq!(writers.take_resumed(&store), [connection]);
-        assert!(!writers.delay(connection, write, &store) && !writers.is_due(&store));
+        assert!(writers.end_delay(&store));
+        assert!(!writers.delay(write, &store) && !writers.is_due(&store));
 
         TestDisk::new(1).settle(&mut store);
         assert!(writers.is_due(&store));

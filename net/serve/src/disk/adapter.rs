@@ -8,7 +8,7 @@ use ringlane_command::{Reply, table};
 use ringlane_resp::Version;
 use ringlane_store::TaskStatus;
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::disk::waits::Awaited;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
@@ -78,6 +78,7 @@ pub fn counted_changes(state: &LaneState) -> u64 {
 /// Publishes what the setting `save` goes by.
 pub fn tick(state: &mut LaneState) {
     state.disk.waits.retain(|id| state.connections.get(id).is_some());
+    state.parked.forget_closed(Reason::Journal, &mut state.connections);
     let flushes = table::find(b"flushall").map_or(0, |spec| state.stats.successes(spec));
     let was_flushed = std::mem::replace(&mut state.disk.changes.flushes, flushes) < flushes;
     if state.disk.orders.counts_changes {
@@ -188,13 +189,7 @@ pub fn position(state: &LaneState) -> Position {
 pub fn end_turn(state: &mut LaneState) {
     state.disk.look(&state.shared.disk, state.store.now().steady);
     if !state.disk.is_congested() {
-        for id in std::mem::take(&mut state.disk.waits.writers) {
-            if let Some(connection) = state.connections.get(id) {
-                connection.waits_for.remove(WaitsFor::DISK);
-            }
-            state.mark_ready(id);
-            state.resume.push(id);
-        }
+        state.unpark_all(Reason::Journal);
     }
     answer_commands(state);
     send_downloads(state);

@@ -37,8 +37,6 @@ pub enum Awaited {
 pub struct DiskWaits {
     /// In the order of their positions.
     outputs: VecDeque<HeldOutput>,
-    /// The connections whose next command is a write.
-    pub(super) writers: Vec<ConnectionId>,
     pub(super) commands: Vec<WaitingCommand>,
     pub(super) downloads: Vec<(ConnectionId, flume::Receiver<Bytes>)>,
     /// Some link holds replies for another node.
@@ -50,7 +48,6 @@ pub struct DiskWaits {
 impl DiskWaits {
     pub fn is_empty(&self) -> bool {
         self.outputs.is_empty()
-            && self.writers.is_empty()
             && self.commands.is_empty()
             && self.downloads.is_empty()
             && !self.has_held_links
@@ -65,10 +62,6 @@ impl DiskWaits {
     pub fn next_output(&mut self, safe: Option<Position>) -> Option<HeldOutput> {
         let position = self.outputs.front()?.position;
         if safe.is_none_or(|safe| safe.covers(position)) { self.outputs.pop_front() } else { None }
-    }
-
-    pub fn hold_writer(&mut self, connection: ConnectionId) {
-        self.writers.push(connection);
     }
 
     pub fn add_command(&mut self, command: WaitingCommand) {
@@ -88,6 +81,5 @@ impl DiskWaits {
     /// Forgets the connections that have closed.
     pub fn retain(&mut self, mut exists: impl FnMut(ConnectionId) -> bool) {
         self.outputs.retain(|output| exists(output.connection));
-        self.writers.retain(|connection| exists(*connection));
     }
 }

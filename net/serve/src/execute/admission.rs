@@ -5,7 +5,7 @@ use ringlane_command::CommandError;
 
 use crate::access::check;
 use crate::clients::gate::{Verdict, closes_when_down};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::call::Call;
 use crate::io::clock;
 use crate::lane::state::LaneState;
@@ -41,20 +41,20 @@ pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) ->
     let verdict =
         if missing.is_some() { Verdict::Wait } else { state.gate.judge(connection, call) };
     let is_owed = connection.replies.places_waiting() > 0;
-    let is_busy = is_owed || connection.waits_for.contains(WaitsFor::COMMAND);
+    let is_busy = is_owed || connection.parked.has(Reason::Command);
     let error = match verdict {
         Verdict::Run => return Admission::Run,
         // Earlier commands finish first, so that their replies precede those of a relay.
         _ if is_busy && !was_paused => {
-            connection.waits_for.set(WaitsFor::ANSWERS, is_owed);
+            connection.await_replies();
             return Admission::Keep;
         }
         Verdict::Wait => {
-            connection.waits_for.insert(WaitsFor::PRIMARY);
             if was_paused {
-                connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::PAUSE);
+                connection.parked.add(Reason::Pause);
             }
-            state.gate.begin_wait(id, was_paused, missing, clock::since_boot());
+            let wait = state.gate.begin_wait(was_paused, missing, clock::since_boot());
+            state.parked.park(connection, wait);
             return Admission::Keep;
         }
         Verdict::Close => {

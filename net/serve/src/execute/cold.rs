@@ -9,7 +9,7 @@ use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, ServeCommand};
 use ringlane_store::Store;
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Wait;
 use crate::cold::fetches::Fetcher;
 use crate::cold::queues::{First, QueueId, Queued};
 use crate::cold::replies::{Window, parts_exceed};
@@ -209,9 +209,9 @@ pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
         Some(_) | None => Write::of(&connection.session, call.spec, call.args),
     };
     let waits = connection.session.authenticated
-        && write.is_some_and(|it| state.cold_writers.delay(call.connection, it, &state.store));
+        && write.is_some_and(|it| state.cold_writers.delay(it, &state.store));
     if waits {
-        connection.waits_for.insert(WaitsFor::DISK);
+        state.parked.park(connection, Wait::ColdFile);
     } else if let Some(write) = write.filter(|it| it.is_paced(&state.store)) {
         connection.window.note_import(write.bytes);
     }

@@ -3,7 +3,7 @@
 use ringlane_command::{CommandError, Flags, Merge, Run, ServeCommand};
 use ringlane_script::writes_nothing;
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Wait;
 use crate::execute::call::Call;
 use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
@@ -19,8 +19,7 @@ pub(super) fn waits_for_disk(state: &mut LaneState, call: &Call<'_>) -> bool {
         && (connection.data_use(call.spec) == DataUse::Writes
             || matches!(call.spec.run, Run::Serve(ServeCommand::With)));
     if waits {
-        connection.waits_for.insert(WaitsFor::DISK);
-        state.disk.waits().hold_writer(call.connection);
+        state.parked.park(connection, Wait::Journal);
     }
     waits
 }

@@ -15,8 +15,8 @@ use crate::access::{check, login, waiting};
 use crate::caching::policy::{is_scattered, may_take_lease, overtakes_read, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::long_reads::LongReads;
+use crate::clients::parked::Reason;
 use crate::clients::role_port;
-use crate::clients::waits::WaitsFor;
 use crate::execute::admission::{Admission, admit};
 use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
@@ -164,7 +164,7 @@ impl LaneState {
             && (overtakes_read(self.store.classes(), spec, args, loading)
                 || owed && self.may_overtake(spec, target, args))
         {
-            self.wait_for_answers(id);
+            self.connections.get(id).map(Connection::await_replies);
             return self.cut_before(command, course.batch, course.ring);
         }
         if !spec.flags.contains(Flags::PLAIN) {
@@ -174,13 +174,13 @@ impl LaneState {
         let ticks = course.end_command();
         let later = self.offloads.take_begun();
         let waits = (later || spec.flags.contains(Flags::RUNS_QUEUED))
-            && self.connections.get(id).is_some_and(|it| it.waits_for.contains(WaitsFor::COMMAND));
+            && self.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command));
         if waits {
             self.cut_behind(command);
         }
         if !queued
             && self.may_be_overtaken(spec, (target, later), args)
-            && self.wait_for_answers(id)
+            && self.connections.get(id).is_some_and(Connection::await_replies)
         {
             self.cut_behind(command);
         }
@@ -262,19 +262,11 @@ impl LaneState {
             && (has_several_slots(spec, args) || self.allows_undeclared_keys(spec, args))
     }
 
-    /// The next commands of a connection wait until no other lane owes it a reply. False if none does.
-    fn wait_for_answers(&mut self, id: ConnectionId) -> bool {
-        let Some(connection) = self.connections.get(id) else { return false };
-        let owed = connection.replies.places_waiting() > 0;
-        connection.waits_for.set(WaitsFor::ANSWERS, owed);
-        owed
-    }
-
     /// Runs one command of a connection. True if a pause holds it back instead.
     #[inline]
     fn execute(&mut self, call: &Call<'_>) -> bool {
         let connection = self.connections.get(call.connection).expect("looked up by the caller");
-        let waits = connection.waits_for.contains(WaitsFor::COMMAND);
+        let waits = connection.parked.has(Reason::Command);
         let session = &mut connection.session;
         session.commands += 1;
         session.last_command = Some(call.spec.id);
@@ -393,7 +385,7 @@ impl LaneState {
             return self.execute_under_locks(call, options);
         }
         let connection = self.connections.get(call.connection).expect("looked up by the caller");
-        connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::HELPER);
+        connection.parked.add(Reason::Helper);
         let alone = alone(connection, call, options);
         self.offloads.note_begun();
         self.begin_offload(Offload::of_request(self.lane, alone, Some(call.connection)));

@@ -6,7 +6,7 @@ use ringlane_base::LaneId;
 use ringlane_command::{Merge, Reply};
 use ringlane_resp::Version;
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -22,9 +22,9 @@ impl LaneState {
     /// commands wait for it.
     pub fn reserve(&mut self, id: ConnectionId, barrier: bool) -> Recipient {
         let connection = self.connections.get(id).expect("looked up by the caller");
-        connection
-            .waits_for
-            .set(WaitsFor::COMMAND, barrier || connection.waits_for.contains(WaitsFor::COMMAND));
+        if barrier {
+            connection.parked.add(Reason::Command);
+        }
         Recipient::Place { connection: id, sequence: connection.replies.reserve_place(), barrier }
     }
 

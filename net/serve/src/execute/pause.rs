@@ -6,7 +6,7 @@ use ringlane_command::{Args, CommandSpec, Flags};
 use ringlane_script::writes_nothing;
 
 use crate::access::login;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::admission::{Admission, admit};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
@@ -58,7 +58,7 @@ impl LaneState {
     pub fn hold_for_pause(&mut self, call: &Call<'_>) {
         let Call { connection: id, spec, target, routed, args } = *call;
         let Some(connection) = self.connections.get(id) else { return };
-        connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::PAUSE);
+        connection.parked.add(Reason::Pause);
         let held = Held { connection: id, spec, target, routed, args: args.to_shared() };
         self.pause.as_mut().expect("asked by the caller").held.entry(id).or_default().push(held);
     }
@@ -93,16 +93,13 @@ impl LaneState {
             return all.into_iter().for_each(|held| self.hold_again(held));
         }
         if let Some(connection) = self.connections.get(id) {
-            connection.waits_for.remove(WaitsFor::PAUSE);
-            connection
-                .waits_for
-                .set(WaitsFor::COMMAND, connection.waits_for.contains(WaitsFor::HELPER));
+            connection.parked.end_pause();
         }
         for held in all {
             let Some(connection) = self.connections.get(id) else { return };
             // A command before it may have to wait: for a helper, or for the locks of a
             // transaction.
-            if connection.waits_for.contains(WaitsFor::COMMAND) {
+            if connection.parked.has(Reason::Command) {
                 self.offloads.hold_back(held);
             } else {
                 self.run_held(&held);
@@ -118,7 +115,7 @@ impl LaneState {
     /// Holds back until the pause is over a command that was held back for another reason.
     pub fn hold_again(&mut self, held: Held) {
         if let Some(connection) = self.connections.get(held.connection) {
-            connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::PAUSE);
+            connection.parked.add(Reason::Pause);
             let held_by = &mut self.pause.get_or_insert_default().held;
             held_by.entry(held.connection).or_default().push(held);
         }
@@ -133,7 +130,7 @@ impl LaneState {
         }
         let slices: Slices<'_> = held.args.iter().map(|arg| &arg[..]).collect();
         let connection = self.connections.get(id).expect("is open");
-        connection.waits_for.remove(WaitsFor::COMMAND);
+        connection.parked.remove(Reason::Command);
         let args = Args::new(&slices, &held.args);
         let (target, routed) = if self.nodes.is_some() && target != Target::Slices {
             self.aim_anew(spec, args) // Its keys may have left meanwhile.

@@ -8,8 +8,8 @@ use ringlane_resp::{Arg, Limits, Parser, Step, write_command};
 use ringlane_store::{Asked, ClassUses, Trace, follow};
 use smallvec::SmallVec;
 
-use crate::clients::connection::Phase;
-use crate::clients::waits::{Lists, WaitsFor};
+use crate::clients::connection::{Lists, Phase};
+use crate::clients::parked::Reason;
 use crate::execute::batch::{
     Action, ArgumentRoom, BATCH_COMMANDS_MAX, Batch, Cut, InputBytes, Named, Naming, Planned, Room,
     Source, is_full,
@@ -454,7 +454,7 @@ impl LaneState {
             }
             if let Some(connection) = self.connections.get(source.connection) {
                 connection.lists.remove(Lists::BATCH);
-                if connection.waits_for.contains(WaitsFor::ROOM) || connection.input.ended {
+                if connection.parked.has(Reason::InputFull) || connection.input.ended {
                     self.resume.push(source.connection);
                 }
             }

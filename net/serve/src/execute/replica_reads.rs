@@ -10,14 +10,14 @@ use crate::access::check;
 use crate::caching::policy::needs_primary;
 use crate::clients::connection::Connection;
 use crate::clients::gate::Gate;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::{Reason, Wait};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::dispatch::has_several_slots;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;
-use crate::nodes::reads::{ReplicaReads, runs_at_replicas};
+use crate::nodes::reads::{FreshnessWait, ReplicaReads, runs_at_replicas};
 use crate::nodes::role::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,10 +98,11 @@ pub(super) fn place(state: &mut LaneState, call: &Call<'_>) -> Placement {
                 None => Placement::Replica(Target::Several, age),
             };
         }
-        Route::AwaitReplies => connection.waits_for.insert(WaitsFor::ANSWERS),
+        Route::AwaitReplies => connection.parked.add(Reason::Replies),
         Route::AwaitFresh { source, floor, deadline } => {
-            connection.waits_for.insert(WaitsFor::REPLICA);
-            router.reads.wait(id, (source, floor, deadline), &mut state.outbox);
+            let wait = FreshnessWait { source, floor, deadline };
+            state.parked.park(connection, Wait::FreshReplica(wait));
+            router.reads.begin_wait(wait, &mut state.outbox);
         }
     }
     Placement::Waits

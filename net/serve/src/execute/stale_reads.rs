@@ -15,7 +15,7 @@ use ringlane_command::{
 use crate::access::check;
 use crate::caching::policy::class_level;
 use crate::clients::gate::closes_when_down;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
@@ -133,7 +133,7 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Judgement {
     let Call { connection: id, spec, .. } = *call;
     let Some(connection) = state.connections.get(id) else { return Judgement::Usual };
     // A refusal must not overtake the commands that CLIENT PAUSE holds back. This one is judged again after them.
-    if connection.waits_for.contains(WaitsFor::PAUSE) {
+    if connection.parked.has(Reason::Pause) {
         return Judgement::Usual;
     }
     let closes = closes_when_down(connection, &state.live, state.nodes.as_deref());

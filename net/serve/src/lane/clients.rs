@@ -10,7 +10,7 @@ use tracing::{debug, warn};
 use crate::access::login;
 use crate::admin::reads::default_reader;
 use crate::clients::connection::{Connection, Phase, UNAUTHENTICATED_OUTPUT_BYTES_MAX};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::io::address::Address;
 use crate::io::listeners;
 use crate::io::ring::{ConnectionId, Ring};
@@ -49,7 +49,7 @@ fn is_long_polling(connection: &Connection) -> bool {
 
 /// When `check_idle` may next have to close a connection that stays silent, by the steady clock.
 pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -> u64 {
-    if connection.has_nothing_pending() && WaitsFor::PRIMARY.contains(connection.waits_for) {
+    if connection.has_nothing_pending() && !connection.parked.has_other_than(Reason::Primary) {
         let is_exempt = connection.is_restricted() || connection.session.is_own_import;
         let seconds = timeout_seconds.filter(|_| !is_exempt);
         return seconds.map_or(u64::MAX, |it| connection.session.active_ms + u64::from(it) * 1000);
@@ -60,7 +60,8 @@ pub fn idle_deadline_ms(connection: &Connection, timeout_seconds: Option<u32>) -
         && connection.caller.is_none()
         && connection.output_len() == 0
         && connection.replies.places_waiting() == 1
-        && connection.waits_for == WaitsFor::COMMAND
+        && connection.parked.has(Reason::Command)
+        && !connection.parked.has_other_than(Reason::Command)
         && connection.session.blocked_refusal().is_none();
     if only_blocks { u64::MAX } else { 0 }
 }
@@ -165,10 +166,10 @@ impl LaneState {
     /// Stops reading from a connection whose input piles up unexecuted.
     pub fn pause_reading_if_full(&mut self, id: ConnectionId, ring: &mut Ring) {
         let Some(connection) = self.connections.get(id) else { return };
-        if connection.waits_for.contains(WaitsFor::ROOM) || !connection.input_is_full() {
+        if connection.parked.has(Reason::InputFull) || !connection.input_is_full() {
             return;
         }
-        connection.waits_for.insert(WaitsFor::ROOM);
+        connection.parked.add(Reason::InputFull);
         if connection.receiving {
             ring.cancel_receive(id);
         }
@@ -251,7 +252,7 @@ impl LaneState {
             {
                 connection.release_buffers();
                 self.client_memory.count(connection);
-                if connection.waits_for.contains(WaitsFor::ROOM) {
+                if connection.parked.has(Reason::InputFull) {
                     // The memory that it waits for may have come free without any event of its own.
                     self.mark_ready(id);
                     self.resume.push(id);
@@ -287,10 +288,7 @@ impl LaneState {
         let Some(seconds) = self.live.timeout_seconds else { return false };
         let waits = |connection: &mut Connection| {
             connection.phase == Phase::Open
-                && !connection.waits_for.contains(WaitsFor::COMMAND)
-                && !connection
-                    .waits_for
-                    .intersects(WaitsFor::TURN | WaitsFor::PRIMARY | WaitsFor::DISK)
+                && !connection.parked.suspends_timeout()
                 && connection.replies.places_waiting() == 0
                 && !connection.is_restricted()
                 && !connection.session.is_own_import

@@ -17,9 +17,9 @@ use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store, UrlPath};
 use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
-use crate::clients::connection::{Connection, Connections, Phase};
+use crate::clients::connection::{Connection, Connections, Lists, Phase};
 use crate::clients::gate::{self, Gate};
-use crate::clients::waits::{Lists, WaitsFor};
+use crate::clients::parked::{Parked, Reason};
 use crate::cold::fetches::Fetches;
 use crate::cold::replies::cold_bytes_max;
 use crate::cold::writers::Writers;
@@ -117,6 +117,7 @@ pub(crate) struct LaneState {
     pub live_version: u64,
     pub store: Store,
     pub connections: Connections,
+    pub parked: Parked,
     pub outbox: Outbox,
     pub gathers: Gathers<Self>,
     pub coordinators: Coordinators,
@@ -322,6 +323,7 @@ impl LaneState {
             live,
             store,
             connections: Connections::default(),
+            parked: Parked::default(),
             outbox: Outbox::new(lane, lanes),
             gathers: Gathers::default(),
             coordinators: Coordinators::default(),
@@ -503,6 +505,14 @@ impl LaneState {
         }
     }
 
+    /// Unparks the connections that wait for this reason. Their commands run, and their sockets are read again.
+    pub fn unpark_all(&mut self, reason: Reason) {
+        while let Some(id) = self.parked.unpark_next(reason, &mut self.connections) {
+            self.mark_ready(id);
+            self.resume.push(id);
+        }
+    }
+
     /// Puts a connection that has output into the list of those to send.
     #[inline]
     pub fn mark_dirty(dirty: &mut Vec<ConnectionId>, connection: &mut Connection) {
@@ -634,10 +644,7 @@ impl LaneState {
     /// The command that held up a connection is done: its later commands may run.
     pub fn lift_barrier(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get(id) {
-            // Commands that a pause holds come before those behind them.
-            connection
-                .waits_for
-                .set(WaitsFor::COMMAND, connection.waits_for.contains(WaitsFor::PAUSE));
+            connection.parked.end_command();
         }
         self.run_held_back(id);
         self.mark_ready(id);

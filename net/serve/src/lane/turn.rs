@@ -30,6 +30,7 @@ mod stream;
 mod tests;
 mod tls;
 
+use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,18 +44,18 @@ use relay::Relays;
 use rest::Rest;
 use ringlane_store::Budget;
 use sends::Tried;
-use sources::{Arrival, DeferredInput};
+use sources::Arrival;
 use spare_memory::SpareMemory;
 use tls::TlsWork;
 
 use crate::access::changes::acknowledgement;
 use crate::access::login;
 use crate::admin::config;
-use crate::clients::connection::Phase;
+use crate::clients::connection::{Lists, Phase};
 use crate::clients::dials::Dials;
+use crate::clients::parked::{Reason, Wait};
 use crate::clients::replies::SendState;
 use crate::clients::role_port;
-use crate::clients::waits::{Lists, WaitsFor};
 use crate::execute::batch::Batch;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
@@ -114,10 +115,9 @@ pub struct Lane {
     budget_us: u64,
     catch_up: catch_up::CatchUp,
     completions: Vec<Completion>,
-    arrivals: std::collections::VecDeque<Arrival>,
-    /// Input that waits for memory credit: bytes of large commands, and connections for which no
-    /// buffer was left.
-    deferred: DeferredInput,
+    arrivals: VecDeque<Arrival>,
+    /// Input that waits for memory credit, in the order of its arrival.
+    deferred: VecDeque<Arrival>,
     /// Input that waits until its connection has received all earlier pushes.
     push_barrier: PushBarrier,
     batch: Batch,
@@ -178,8 +178,8 @@ impl Lane {
             budget_us: TURN_BUDGET_US,
             catch_up: catch_up::CatchUp::default(),
             completions: Vec::with_capacity(1024),
-            arrivals: std::collections::VecDeque::new(),
-            deferred: DeferredInput::default(),
+            arrivals: VecDeque::new(),
+            deferred: VecDeque::new(),
             push_barrier: PushBarrier::default(),
             batch: Batch::default(),
             tried: Tried::default(),
@@ -566,7 +566,7 @@ impl Lane {
                     libc::ENOBUFS => {
                         self.state.stats.receive_buffers_exhausted += 1;
                         if self.state.credit.is_closed() {
-                            return self.deferred.hold(connection);
+                            return self.state.parked.park_once(connection, Wait::MemoryCredit);
                         }
                     }
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
@@ -805,7 +805,7 @@ impl Lane {
             let Some(connection) = self.state.connections.get(id) else { return };
             if !unread
                 && !connection.lists.contains(Lists::READY)
-                && !connection.waits_for.contains(WaitsFor::COMMAND)
+                && !connection.parked.has(Reason::Command)
                 && connection.may_execute()
             {
                 leases::release(&mut self.state, id);
@@ -813,12 +813,12 @@ impl Lane {
             }
             return;
         }
-        if connection.input_is_full() || connection.waits_for.contains(WaitsFor::TURN) {
+        if connection.input_is_full() || connection.parked.has(Reason::Intake) {
             // The receive may have ended for another reason. The next batch must still resume it.
-            connection.waits_for.insert(WaitsFor::ROOM);
+            connection.parked.add(Reason::InputFull);
             return;
         }
-        connection.waits_for.remove(WaitsFor::ROOM);
+        connection.parked.remove(Reason::InputFull);
         connection.receiving = true;
         self.state.receive(id, &mut self.ring);
     }

@@ -1,8 +1,6 @@
 //! This module accounts for the memory of a lane's connections in two totals, each with a limit: buffers
 //! (`ClientMemory`), and commands that are still arriving (`Intake`).
 
-use std::collections::VecDeque;
-
 use crate::clients::connection::{Connection, Footprint};
 use crate::io::ring::ConnectionId;
 
@@ -101,8 +99,6 @@ pub struct Intake {
     /// The bytes that have left `forwarded` since `take_answered` was last called.
     pub(super) answered: usize,
     pub(super) limit: usize,
-    /// The paused connections, in the order in which they will resume.
-    pub(super) waiting: VecDeque<ConnectionId>,
     pub(super) guest: Option<Guest>,
     /// The place of the connection that was last checked for a command to discard.
     pub(super) next_check: usize,
@@ -117,11 +113,6 @@ impl Intake {
     /// Sets the number of bytes above which connections wait.
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = bytes;
-    }
-
-    /// Whether any connection waits for a turn.
-    pub fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
     }
 
     /// Counts a connection whose unfinished commands took `before` bytes and take `after` now.
@@ -159,10 +150,5 @@ impl Intake {
 
     pub(super) fn is_guest(&self, id: ConnectionId) -> bool {
         self.guest.as_ref().is_some_and(|guest| guest.id == id && !guest.done)
-    }
-
-    /// How many connections wait for a turn.
-    pub fn held_back(&self) -> usize {
-        self.waiting.len()
     }
 }

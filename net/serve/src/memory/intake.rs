@@ -6,7 +6,7 @@
 use ringlane_resp::BLOB_BYTES_MIN;
 
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::{Reason, Wait};
 use crate::io::ring::{Brings, ConnectionId, RECEIVE_BUFFER_BYTES, Ring};
 use crate::lane::state::LaneState;
 use crate::memory::connections::{Guest, SMALL_BYTES};
@@ -132,32 +132,32 @@ impl LaneState {
         }
         let Some(connection) = self.connections.get(id) else { return };
         // A connection whose unexecuted input is full is paused anyway; it needs no place in this queue.
-        if connection.waits_for.contains(WaitsFor::TURN)
+        if connection.parked.has(Reason::Intake)
             || connection.input.arriving == 0
             || connection.input_is_full()
         {
             return;
         }
-        connection.waits_for.insert(WaitsFor::TURN);
-        connection.waits_for.insert(WaitsFor::ROOM);
+        self.parked.park(connection, Wait::Intake);
+        connection.parked.add(Reason::InputFull);
         if connection.receiving {
             ring.cancel_receive(id);
         }
-        self.intake.waiting.push_back(id);
     }
 
     /// Resumes the connections that now fit within the limit, or whose turn has come.
     pub fn let_input_go_on(&mut self) {
         let now = self.store.now().steady.0;
         let mut room = self.intake.limit.saturating_sub(self.intake.bytes);
-        while self.intake.has_waiting() {
+        while self.parked.count(Reason::Intake) > 0 {
             let is_full = room < NEXT_BYTES;
             if is_full && !self.next_is_due(now) {
                 return;
             }
-            let Some(id) = self.intake.waiting.pop_front() else { return };
+            let Some(id) = self.parked.unpark_next(Reason::Intake, &mut self.connections) else {
+                return;
+            };
             let Some(connection) = self.connections.get(id) else { continue };
-            connection.waits_for.remove(WaitsFor::TURN);
             self.resume.push(id);
             if connection.input_is_full() {
                 continue; // It is not read from anyway, so its turn would be lost.

@@ -15,7 +15,7 @@ use ringlane_store::KEY_BYTES_MAX;
 
 use crate::access::check;
 use crate::caching::policy::is_scattered;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::cold::replies::slice_keys_max;
 use crate::execute::batch::OwnedCommand;
 use crate::execute::call::Target;
@@ -64,7 +64,7 @@ impl LaneState {
         options: ExecOptions,
     ) {
         let connection = self.connections.get(id).expect("looked up by the caller");
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         self.bulk_commands.begun = Some(Begun { connection: id, sequence, spec, options });
     }

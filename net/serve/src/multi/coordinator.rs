@@ -22,7 +22,7 @@ use ringlane_command::{Args, CommandError, Flags, Merge, Reply};
 use self::groups::Group;
 use self::scratch::Segment;
 use crate::access::waiting;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::cold::loans::Loan;
 use crate::execute::call::{Call, Target};
 use crate::execute::run::run_here;
@@ -53,7 +53,7 @@ impl LaneState {
     pub fn begin_coordinator(&mut self, call: &Call<'_>, options: ExecOptions, lane_alone: bool) {
         let id = call.connection;
         let connection = self.connections.get(id).expect("looked up by the caller");
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let return_to = ReturnTo::Place { connection: id, sequence };
         let request = Request::new(return_to, call.spec, None, options);

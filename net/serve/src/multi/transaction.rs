@@ -10,7 +10,7 @@ use ringlane_cluster_copies::Level;
 use ringlane_command::{Args, CommandError, CommandSpec, Flags, Reply, Run, ServeCommand};
 
 use crate::access::{check, login, waiting};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::execute::call::{Call, Target};
 use crate::execute::cold::lacks_values;
 use crate::execute::refusals::OF_ONE_SLOT;
@@ -165,7 +165,7 @@ impl LaneState {
         }
         self.show_transaction(id, &transaction.commands, 0);
         let connection = self.connections.get(id).expect("its command is running");
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let has = (transaction.wide, transaction.on_databases);
         let heavy = transaction.is_heavy().then(|| Box::new(Heavy::new(has, slots)));
@@ -229,7 +229,7 @@ impl LaneState {
         }
         self.show_transaction(id, &transaction.commands, 0);
         let connection = self.connections.get(id).expect("its command is running");
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let mut coordinator = Coordinator::new(id, sequence, transaction.commands);
         coordinator.is_transaction = true;
@@ -321,7 +321,7 @@ impl LaneState {
     ) {
         self.show_transaction(id, &commands, next);
         let connection = self.connections.get(id).expect("its command is running");
-        connection.waits_for.insert(WaitsFor::COMMAND | WaitsFor::HELPER);
+        connection.parked.add(Reason::Helper);
         let sequence = connection.replies.reserve_place();
         self.begin_offload(
             Offload::of_rest(self.lane, (id, sequence), commands, next).watching(watched),
@@ -559,7 +559,7 @@ impl LaneState {
         } else if coordinator.is_transaction {
             reply.array_header(commands.len());
             if coordinator.serves {
-                connection.waits_for.remove(WaitsFor::COMMAND);
+                connection.parked.remove(Reason::Command);
                 self.deliver_in_pieces(&coordinator, &out.bytes);
                 return self.lift_barrier(id);
             }

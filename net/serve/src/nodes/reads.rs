@@ -1,5 +1,5 @@
 //! This file routes the reads of one lane's connections to the replicas on this node or in its zone (see
-//! `cluster/copies/src/fresh`). It keeps the connections that wait for a replica, and tells primaries which keys are read.
+//! `cluster/copies/src/fresh`). It decides how long a read waits for a replica, and tells primaries which keys are read.
 //! `outage.rs` and `diversion.rs` add the stale reads of a node without a lease.
 
 pub mod diversion;
@@ -16,7 +16,6 @@ use ringlane_command::{CommandSpec, Flags, Keys, RoutedKey, Run};
 use ringlane_store::OwnedKey;
 
 use crate::io::clock;
-use crate::io::ring::ConnectionId;
 use crate::message::notes::Note;
 use crate::message::outbox::Outbox;
 use crate::message::parcel::Request;
@@ -45,19 +44,18 @@ pub struct ReplicaReads {
     is_single: bool,
     /// The time of this turn.
     now: Millis,
-    /// At most one for each connection.
-    waiters: Vec<Waiter>,
     uses: Vec<(Database, Vec<u8>)>,
     uses_sent_at: Millis,
     random: fastrand::Rng,
     counts: ReadCounts,
 }
 
-struct Waiter {
-    connection: ConnectionId,
-    source: Source,
-    floor: Moment,
-    deadline: Millis,
+/// What a read waits for after `Route::AwaitFresh`.
+#[derive(Clone, Copy)]
+pub struct FreshnessWait {
+    pub source: Source,
+    pub floor: Moment,
+    pub deadline: Millis,
 }
 
 /// Counters since the start.
@@ -78,7 +76,7 @@ impl ReplicaReads {
             .cluster_state
             .as_ref()
             .map_or_else(Arc::default, |it| Arc::clone(it.freshness()));
-        let (is_single, now, waiters, uses, uses_sent_at, counts) = Default::default();
+        let (is_single, now, uses, uses_sent_at, counts) = Default::default();
         let (holders, random) = (vec![None; SHARD_COUNT], fastrand::Rng::with_seed(lane.0.into()));
         let in_zone = holders.clone();
         Self {
@@ -91,7 +89,6 @@ impl ReplicaReads {
             lanes: shared.lanes() as u16,
             is_single,
             now,
-            waiters,
             uses,
             uses_sent_at,
             random,
@@ -280,14 +277,12 @@ impl ReplicaReads {
     }
 
     /// Begins the wait of `Route::AwaitFresh`.
-    pub fn wait(
+    pub fn begin_wait(
         &mut self,
-        connection: ConnectionId,
-        (source, floor, deadline): (Source, Moment, Millis),
+        FreshnessWait { source, floor, .. }: FreshnessWait,
         outbox: &mut Outbox,
     ) {
         self.counts.waits += 1;
-        self.waiters.push(Waiter { connection, source, floor, deadline });
         self.board.set_waiting(self.lane, true);
         let asker = self.asker(source.lane);
         if self.board.want(asker, floor) && asker != self.lane {
@@ -302,20 +297,11 @@ impl ReplicaReads {
         }
     }
 
-    /// Returns the connections whose waits are over.
-    #[inline]
-    pub fn take_resumed(&mut self) -> Vec<ConnectionId> {
-        if self.waiters.is_empty() {
-            return Vec::new();
-        }
-        let over = self.waiters.extract_if(.., |waiter| {
-            let is_fresh = self.board.is_fresh(waiter.source, waiter.floor);
-            self.counts.timeouts += u64::from(!is_fresh && self.now >= waiter.deadline);
-            is_fresh || self.now >= waiter.deadline
-        });
-        let resumed = over.map(|waiter| waiter.connection).collect();
-        self.board.set_waiting(self.lane, !self.waiters.is_empty());
-        resumed
+    /// Returns whether a wait is over, and counts it if it has timed out.
+    pub fn try_end_wait(&mut self, wait: FreshnessWait) -> bool {
+        let is_fresh = self.board.is_fresh(wait.source, wait.floor);
+        self.counts.timeouts += u64::from(!is_fresh && self.now >= wait.deadline);
+        is_fresh || self.now >= wait.deadline
     }
 
     /// Sends the uses that are due. Those of unreachable primaries are dropped.

@@ -8,7 +8,7 @@ use ringlane_command::cold::{Availability, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandError, Flags, FormedKeys, Lookups, Run};
 use ringlane_script::{Needs, PausedScript};
 
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetcher;
 use crate::cold::hold::{cold_bytes, is_on_disk};
 use crate::execute::visit::Visit;
@@ -474,7 +474,7 @@ impl LaneState {
     /// The connection's command has been answered: commands that were planned behind it run now.
     fn resume_after_offload(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get(id) {
-            connection.waits_for.remove(WaitsFor::HELPER);
+            connection.parked.remove(Reason::Helper);
         }
         self.lift_barrier(id);
     }
@@ -496,7 +496,7 @@ impl LaneState {
             if self
                 .connections
                 .get(id)
-                .is_some_and(|connection| connection.waits_for.contains(WaitsFor::COMMAND))
+                .is_some_and(|connection| connection.parked.has(Reason::Command))
             {
                 return;
             }

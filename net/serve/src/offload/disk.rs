@@ -4,7 +4,7 @@
 use ringlane_command::{CommandError, CommandSpec};
 
 use crate::access::changes::acknowledgement;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -33,7 +33,7 @@ impl LaneState {
             self.stats.disk_jobs_refused += 1;
             return Err(refusal);
         }
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         let reserved = connection.replies.reserve_place();
         debug_assert_eq!(reserved, sequence);
         Ok(())

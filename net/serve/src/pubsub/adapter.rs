@@ -17,7 +17,7 @@ use ringlane_session::reply::RespReply;
 use smallvec::SmallVec;
 
 use crate::clients::connection::{Connection, Connections, Phase};
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
 use crate::nodes::state::Nodes;
 
@@ -83,7 +83,7 @@ impl LaneState {
     pub(super) fn register(&mut self, id: ConnectionId, update: Update) {
         let connection = self.connections.get(id).expect("its command is running");
         let immediate = self.pubsub.register(id, update, &mut self.outbox, |confirmation| {
-            connection.waits_for.insert(WaitsFor::COMMAND);
+            connection.parked.add(Reason::Command);
             let sequence = connection.replies.reserve_place_of_message();
             if !confirmation.ended.is_empty() && !connection.replies.is_in_group() {
                 connection.replies.parting.get_or_insert_default();

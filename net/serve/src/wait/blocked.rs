@@ -9,7 +9,7 @@ use ringlane_store::{OwnedKey, Store};
 
 use crate::access::waiting;
 use crate::clients::connection::Phase;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::Reason;
 use crate::cold::fetches::Fetches;
 use crate::execute::counted::Counted;
 use crate::execute::visit::Visit;
@@ -55,7 +55,7 @@ impl LaneState {
     /// its connection.
     pub fn expect_to_wait(&mut self, id: ConnectionId, lane: LaneId) {
         let connection = self.connections.get(id).expect("looked up by the caller");
-        connection.waits_for.insert(WaitsFor::COMMAND);
+        connection.parked.add(Reason::Command);
         connection.blocked = Some((connection.replies.next_place(), lane));
         self.blocked.clients.insert(connection.session.id, id);
     }
@@ -68,7 +68,7 @@ impl LaneState {
             if let Some(command) = &mut connection.session.blocked_command {
                 command.end();
             }
-            connection.waits_for.remove(WaitsFor::COMMAND);
+            connection.parked.remove(Reason::Command);
             let client = connection.session.id;
             self.blocked.clients.remove(&client);
         }

@@ -8,9 +8,9 @@ use ringlane_cluster_core::interface::Report;
 
 use super::Lane;
 use crate::clients::connection::{Connection, Phase};
-use crate::clients::gate::{Verdict, Wait};
+use crate::clients::gate::Verdict;
+use crate::clients::parked::{PrimaryWait, Reason, Wait};
 use crate::clients::role_port;
-use crate::clients::waits::WaitsFor;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortRole;
@@ -125,7 +125,9 @@ impl Lane {
         let now = clock::since_boot();
         self.renew_trunk(now);
         let mut unrelayed = 0;
-        for (id, wait) in self.state.gate.take_waits() {
+        self.state.gate.begin_review();
+        for (id, wait) in self.state.parked.take(Reason::Primary) {
+            let Wait::Primary(wait) = wait else { unreachable!("each reason has its own queue") };
             unrelayed += usize::from(self.review_wait(id, wait, now));
         }
         let needed = self.connections_needed(unrelayed, now);
@@ -139,7 +141,7 @@ impl Lane {
     }
 
     /// Returns true if the connection goes on waiting, and needs a connection to the primary.
-    fn review_wait(&mut self, id: ConnectionId, mut wait: Wait, now: Millis) -> bool {
+    fn review_wait(&mut self, id: ConnectionId, mut wait: PrimaryWait, now: Millis) -> bool {
         let state = &mut self.state;
         let connection = state.connections.get(id).filter(|it| it.phase == Phase::Open);
         if let (Some(connection), Some(nodes)) = (connection, &state.nodes) {
@@ -164,14 +166,15 @@ impl Lane {
                     return false;
                 }
                 if waited_ms < nodes.wait_ms_max() {
-                    state.gate.keep_waiting(id, wait);
+                    state.parked.put_back(id, Wait::Primary(wait));
                     return target.is_some();
                 }
                 state.gate.note_overdue(id);
             }
         }
         if let Some(connection) = state.connections.get(id) {
-            connection.waits_for.remove(WaitsFor::PRIMARY | WaitsFor::PAUSE);
+            connection.parked.remove(Reason::Primary);
+            connection.parked.remove(Reason::Pause);
         }
         state.lift_barrier(id);
         state.resume.push(id);

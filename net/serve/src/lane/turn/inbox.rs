@@ -10,8 +10,8 @@ use ringlane_command::CommandError;
 use super::Lane;
 use crate::access::login;
 use crate::clients::connection::Phase;
+use crate::clients::parked::Reason;
 use crate::clients::replies::SendState;
-use crate::clients::waits::WaitsFor;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -144,7 +144,7 @@ impl LaneState {
         let Some(connection) = self.connections.get(id) else { return };
         // Input behind a protocol error is never run.
         let waits = connection.phase == Phase::Open
-            && (!connection.input.is_empty() || connection.waits_for.contains(WaitsFor::COMMAND));
+            && (!connection.input.is_empty() || connection.parked.has(Reason::Command));
         if waits || connection.replies.places_waiting() > 0 {
             return;
         }

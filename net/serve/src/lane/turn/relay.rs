@@ -16,8 +16,8 @@ use ringlane_cluster_core::Member;
 use super::Lane;
 use crate::access;
 use crate::clients::connection::{Connection, OUTPUT_PAUSE_BYTES_THRIFTY, Phase};
+use crate::clients::parked::Reason;
 use crate::clients::upstream::Upstream;
-use crate::clients::waits::WaitsFor;
 use crate::io::address::Address;
 use crate::io::ring::channels::{Opening, Room};
 use crate::io::ring::{Completion, ConnectionId};
@@ -259,7 +259,7 @@ impl Lane {
             self.tried.connections.push(id.upstream());
         }
         self.tried.is_awaited |= upstream.is_trying() && upstream.has_more(&connection.input);
-        if connection.input.len() < waiting && connection.waits_for.contains(WaitsFor::ROOM) {
+        if connection.input.len() < waiting && connection.parked.has(Reason::InputFull) {
             self.state.resume.push(id);
         }
         self.state.count_input(id);

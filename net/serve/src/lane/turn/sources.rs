@@ -1,13 +1,11 @@
 //! This module chooses the connections whose input is parsed next, and plans, executes and finishes a batch of their
 //! commands.
 
-use std::collections::VecDeque;
-
 use ringlane_store::thread_taken;
 
 use super::Lane;
-use crate::clients::connection::Connection;
-use crate::clients::waits::{Lists, WaitsFor};
+use crate::clients::connection::{Connection, Lists};
+use crate::clients::parked::{Reason, Wait};
 use crate::execute::batch::{InputBytes, Source};
 use crate::io::ring::{ConnectionId, RECEIVE_BUFFER_BYTES};
 use crate::lane::state::LaneState;
@@ -26,25 +24,6 @@ pub(super) struct Arrival {
     pub(super) has_passed_barrier: bool,
     /// They have waited for memory credit for so long that they must leave the ring's buffer.
     pub(super) is_overdue: bool,
-}
-
-/// Input that waits until the lane has memory credit again.
-#[derive(Default)]
-pub(super) struct DeferredInput {
-    /// In the order of their coming.
-    arrivals: VecDeque<Arrival>,
-    /// The connections that are not read meanwhile.
-    connections: Vec<ConnectionId>,
-}
-
-impl DeferredInput {
-    /// Stops reading from a connection once its present receive has ended.
-    pub(super) fn hold(&mut self, connection: &mut Connection) {
-        if !connection.waits_for.contains(WaitsFor::MEMORY) {
-            connection.waits_for.insert(WaitsFor::MEMORY);
-            self.connections.push(connection.id);
-        }
-    }
 }
 
 impl Lane {
@@ -71,18 +50,17 @@ impl Lane {
         if is_closed && self.state.nodes.is_none() {
             return;
         }
-        while let Some(arrival) = self.deferred.arrivals.pop_back() {
+        while let Some(arrival) = self.deferred.pop_back() {
             self.arrivals.push_front(Arrival { is_overdue: is_closed, ..arrival });
         }
         if is_closed {
             return;
         }
         self.state.send_waiting_orders();
-        for id in self.deferred.connections.drain(..) {
-            if let Some(connection) = self.state.connections.get(id) {
-                connection.waits_for.remove(WaitsFor::MEMORY);
-                self.state.resume.push(id);
-            }
+        let state = &mut self.state;
+        while let Some(id) = state.parked.unpark_next(Reason::MemoryCredit, &mut state.connections)
+        {
+            state.resume.push(id);
         }
     }
 
@@ -108,7 +86,7 @@ impl Lane {
 
     /// Whether bytes of a connection are in the ring's buffers.
     pub(super) fn has_arrivals_of(&self, id: ConnectionId) -> bool {
-        let mut here = self.arrivals.iter().chain(&self.deferred.arrivals);
+        let mut here = self.arrivals.iter().chain(&self.deferred);
         here.any(|arrival| arrival.connection == id) || self.push_barrier.has_any_of(id)
     }
 
@@ -171,12 +149,10 @@ impl Lane {
             let lacks_credit = credit.is_closed()
                 && (credit.stops_short_commands() || !is_short(connection, length));
             if lacks_credit {
-                self.deferred.hold(connection);
+                self.state.parked.park_once(connection, Wait::MemoryCredit);
                 if !arrival.is_overdue {
                     // If its client begins to receive pushes, this must not wait behind later input.
-                    self.deferred
-                        .arrivals
-                        .push_back(Arrival { has_passed_barrier: true, ..arrival });
+                    self.deferred.push_back(Arrival { has_passed_barrier: true, ..arrival });
                     continue;
                 }
             }
@@ -240,7 +216,7 @@ impl Lane {
                 if connection.upstream.is_some() {
                     self.relays.due.push(id);
                 }
-                if connection.waits_for.contains(WaitsFor::ROOM) {
+                if connection.parked.has(Reason::InputFull) {
                     // It may wait for its client now, and must then be read again.
                     self.state.resume.push(id);
                 }
@@ -255,7 +231,7 @@ impl Lane {
 /// Whether this many new bytes are all of a connection's input. They take little memory, unless their replies are long.
 fn is_short(connection: &Connection, length: usize) -> bool {
     length < RECEIVE_BUFFER_BYTES
-        && !connection.waits_for.contains(WaitsFor::MEMORY)
+        && !connection.parked.has(Reason::MemoryCredit)
         && connection.input.is_empty()
         && connection.input.parser.is_idle()
 }

@@ -478,7 +478,7 @@ fn values_that_arrive_at_once_take_their_share_and_all_come_in() {
                 break;
             }
         }
-        held_back += usize::from(bench.lane.state.intake.has_waiting());
+        held_back += usize::from(bench.lane.state.parked.count(Reason::Intake) > 0);
         if clients.iter().all(|(_, bytes)| bytes.is_empty()) {
             break;
         }

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
 use crate::message::shared::LaneLine;
 use crate::metrics::collect;
@@ -88,7 +89,7 @@ pub const QUEUES: &[Metric] = metrics! {
         "Number of times that a lane found another lane's mailbox full.";
     "arriving_bytes" Gauge Bytes Sum(|lane| lane.intake.bytes() as u64),
         "Memory held by commands that are partly received or waiting to be executed.";
-    "arriving_held_back" Gauge Count Sum(|lane| lane.intake.held_back() as u64),
+    "arriving_held_back" Gauge Count Sum(|lane| lane.parked.count(Reason::Intake) as u64),
         "Clients whose input is paused because unexecuted commands take too much of `maxmemory`.";
     "publish_bytes_under_way" Gauge Bytes Sum(|lane| lane.pubsub.bytes_under_way() as u64),
         "Size of the published messages in transit to the lanes of their subscribers.";

@@ -1,5 +1,6 @@
 //! These rows describe each lane's traffic with other nodes: the INFO section `nodes`.
 
+use crate::clients::parked::Reason;
 use crate::lane::state::LaneState;
 use crate::metrics::table::Source::Sum;
 use crate::metrics::table::{Metric, metrics};
@@ -49,7 +50,7 @@ pub const NODES: &[Metric] = metrics! {
         "Commands that reached the lane when it no longer owned their keys, or did not own them yet.";
     "unknown" Counter Count Sum(|lane| of(lane, |it| it.counts().unknown)),
         "UNKNOWN replies, for commands that may or may not have run.";
-    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.gate.waiting()),
+    "held" Gauge Count Sum(|lane| of(lane, |it| it.held() as u64) + lane.parked.count(Reason::Primary) as u64),
         "Commands that are waiting for their shard to have a reachable primary.";
     "held_too_long" Counter Count Sum(refusals),
         "Commands that waited too long for a primary and were answered with CLUSTERDOWN, or whose connection was \

@@ -11,7 +11,7 @@ use ringlane_command::{Args, CommandError, Flags};
 
 use crate::caching::policy::writes_through;
 use crate::caching::write_waits::WriteWait;
-use crate::clients::waits::WaitsFor;
+use crate::clients::parked::{Reason, Wait};
 use crate::io::clock;
 use crate::io::reply_buffer::Stretch;
 use crate::lane::state::LaneState;
@@ -192,10 +192,14 @@ fn end_reads_turn(state: &mut LaneState) {
         state.replica_reads.note_renewal(key);
     }
     state.replica_reads.send_uses(primary_of, &mut state.outbox);
-    for id in state.replica_reads.take_resumed() {
-        if let Some(connection) = state.connections.get(id) {
-            connection.waits_for.remove(WaitsFor::REPLICA);
-        }
+    if state.parked.count(Reason::FreshReplica) == 0 {
+        return;
+    }
+    let reads = &mut state.replica_reads;
+    let is_over = |wait| matches!(wait, Wait::FreshReplica(wait) if reads.try_end_wait(wait));
+    let unparked = state.parked.unpark_if(Reason::FreshReplica, &mut state.connections, is_over);
+    reads.board().set_waiting(state.lane, state.parked.count(Reason::FreshReplica) > 0);
+    for id in unparked {
         state.mark_ready(id);
     }
 }

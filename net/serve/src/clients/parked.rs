@@ -1,0 +1,259 @@
+//! This file answers the question why a command waits. A connection is *parked* while its next commands do not run, or its
+//! next bytes are not read. `Reason` lists the causes, each with what ends it and with its deadline. The command stays in
+//! the connection's input, and passes the checks of `execute/admission.rs` again when the connection is unparked.
+//!
+//! A command can also wait without its connection being parked:
+//!
+//! | What waits | For what | Where |
+//! |---|---|---|
+//! | all requests of a lane | eviction, an overdrawn account, or replicas whose backlog is full | `Pacer::must_wait`, `Throttle` |
+//! | | another lane that is behind with the stream | `Lane::is_stream_congested` |
+//! | the input of a connection | the client to read, or fewer outstanding replies | `Connection::is_owed_enough` |
+//! | | earlier pushes | `lane/turn/push_barrier.rs` |
+//! | a request that has begun | a locked slot | `Locks` |
+//! | | a cold or long compressed value | `cold/queues.rs` |
+//! | | a primary for its shard, in the layout `spread` | `nodes/held.rs` |
+//! | | a change of a key, a lease or a load | `wait/blocked.rs` |
+//! | its reply | the journal, or the replicas in the layout `single` | `held_output.rs` |
+//! | | the replicas in the layout `spread` | `nodes/required_acks.rs` |
+//! | | the origin of a write-through | `caching/write_waits.rs` |
+
+use std::collections::VecDeque;
+
+use ringlane_base::Millis;
+
+use crate::clients::connection::{Connection, Connections};
+use crate::io::ring::ConnectionId;
+use crate::message::starting::Missing;
+use crate::nodes::reads::FreshnessWait;
+
+/// Why a connection is parked. Several reasons can hold at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    // Something outside the connection ends these, so it is in one of the queues of `Parked`.
+    /// Its next command is a write, and the disk thread is behind. `disk/adapter.rs` unparks it. Writes are refused
+    /// once the backlog has been full for `BACKLOG_WAIT_MS_MAX`.
+    Journal,
+    /// Its next command is a write, and the cold file or compression is behind. `cold/adapter.rs` unparks it, at the
+    /// latest `WRITE_DELAY_MS_MAX` after the first such write.
+    ColdFile,
+    /// Its next command needs a primary, or something that a starting node lacks. `lane/turn/gate.rs` unparks it, at the
+    /// latest after `Nodes::wait_ms_max`. A connection that is relayed leaves the queue, and keeps this reason.
+    Primary,
+    /// Its next command is a read whose replica is not fresh enough. `nodes/adapter/replication.rs` unparks it, at the
+    /// latest at `FreshnessWait::deadline`.
+    FreshReplica,
+    /// It is not read, because commands that are still arriving have used up their memory. `memory/intake.rs` then gives
+    /// each connection a turn of at most `TURN_MS_MAX`.
+    Intake,
+    /// It is not read until the lane has memory credit again. `lane/turn/sources.rs` unparks it. There is no deadline.
+    MemoryCredit,
+
+    // The connection's own commands end these, so they need neither a queue nor a deadline.
+    /// A command is under way that later ones must not overtake, such as BLPOP or one over several lanes.
+    Command,
+    /// That command runs on a helper thread, so the end of a pause does not end `Command`.
+    Helper,
+    /// CLIENT PAUSE has taken that command out of the input, and holds it back (`execute/pause.rs`).
+    Pause,
+    /// Its next command could overtake requests that have not been answered. The last of their replies unparks it.
+    Replies,
+    /// It is not read, because much of its input has not run yet.
+    InputFull,
+}
+
+const QUEUES: usize = Reason::Command as usize;
+
+/// The reasons for which one connection is parked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reasons(u16);
+
+impl Reasons {
+    const STOP_COMMANDS: Self = Self::of(&[
+        Reason::Journal,
+        Reason::ColdFile,
+        Reason::Primary,
+        Reason::FreshReplica,
+        Reason::Command,
+        Reason::Replies,
+    ]);
+    const SUSPEND_TIMEOUT: Self = Self::of(&[
+        Reason::Journal,
+        Reason::ColdFile,
+        Reason::Primary,
+        Reason::Intake,
+        Reason::Command,
+    ]);
+
+    const fn of(reasons: &[Reason]) -> Self {
+        match reasons {
+            [] => Self(0),
+            [first, rest @ ..] => Self(bit(*first) | Self::of(rest).0),
+        }
+    }
+
+    #[inline]
+    pub fn has(self, reason: Reason) -> bool {
+        self.0 & bit(reason) != 0
+    }
+
+    pub fn has_other_than(self, reason: Reason) -> bool {
+        self.0 & !bit(reason) != 0
+    }
+
+    #[inline]
+    pub fn stops_commands(self) -> bool {
+        self.0 & Self::STOP_COMMANDS.0 != 0
+    }
+
+    /// Whether the client waits for the server, so that the setting `timeout` does not close it.
+    pub fn suspends_timeout(self) -> bool {
+        self.0 & Self::SUSPEND_TIMEOUT.0 != 0
+    }
+
+    /// Adds a reason that needs no queue. `Helper` and `Pause` add `Command` too.
+    #[inline]
+    pub fn add(&mut self, reason: Reason) {
+        debug_assert!(reason as usize >= QUEUES, "only `Parked::park` adds {reason:?}");
+        self.0 |= bit(reason);
+        if matches!(reason, Reason::Helper | Reason::Pause) {
+            self.0 |= bit(Reason::Command);
+        }
+    }
+
+    #[inline]
+    pub fn remove(&mut self, reason: Reason) {
+        self.0 &= !bit(reason);
+    }
+
+    #[inline]
+    pub fn set(&mut self, reason: Reason, holds: bool) {
+        if holds { self.add(reason) } else { self.remove(reason) }
+    }
+
+    /// Ends `Command`, unless a pause holds further commands, which come before those in the input.
+    #[inline]
+    pub fn end_command(&mut self) {
+        self.set(Reason::Command, self.has(Reason::Pause));
+    }
+
+    pub fn end_pause(&mut self) {
+        self.remove(Reason::Pause);
+        self.set(Reason::Command, self.has(Reason::Helper));
+    }
+}
+
+#[inline]
+const fn bit(reason: Reason) -> u16 {
+    1 << reason as u16
+}
+
+/// A reason that has a queue, with the condition and the time of this one wait. The others are the same for a whole queue.
+#[derive(Clone, Copy)]
+pub enum Wait {
+    Journal,
+    ColdFile,
+    Primary(PrimaryWait),
+    FreshReplica(FreshnessWait),
+    Intake,
+    MemoryCredit,
+}
+
+impl Wait {
+    fn reason(self) -> Reason {
+        match self {
+            Self::Journal => Reason::Journal,
+            Self::ColdFile => Reason::ColdFile,
+            Self::Primary(_) => Reason::Primary,
+            Self::FreshReplica(_) => Reason::FreshReplica,
+            Self::Intake => Reason::Intake,
+            Self::MemoryCredit => Reason::MemoryCredit,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct PrimaryWait {
+    /// The deadline follows from this at each review, because the limit can change meanwhile.
+    pub since: Millis,
+    /// CLIENT PAUSE has taken the command out of the input, and it is among the commands that are held back.
+    pub was_paused: bool,
+    /// There has been no reachable primary at some time during the wait.
+    pub has_stalled: bool,
+    /// The command waits for this instead of a primary, and is not relayed.
+    pub missing: Option<Missing>,
+}
+
+/// The parked connections of a lane, by reason and in the order of their arrival. Some may have closed since.
+#[derive(Default)]
+pub struct Parked([VecDeque<(ConnectionId, Wait)>; QUEUES]);
+
+impl Parked {
+    pub fn park(&mut self, connection: &mut Connection, wait: Wait) {
+        connection.parked.0 |= bit(wait.reason());
+        self.put_back(connection.id, wait);
+    }
+
+    /// Parks a connection unless it is parked for that reason already.
+    pub fn park_once(&mut self, connection: &mut Connection, wait: Wait) {
+        if !connection.parked.has(wait.reason()) {
+            self.park(connection, wait);
+        }
+    }
+
+    #[inline]
+    pub fn count(&self, reason: Reason) -> usize {
+        self.0[reason as usize].len()
+    }
+
+    /// Unparks the connection that has waited longest.
+    #[inline]
+    pub fn unpark_next(
+        &mut self,
+        reason: Reason,
+        connections: &mut Connections,
+    ) -> Option<ConnectionId> {
+        let (id, _) = self.0[reason as usize].pop_front()?;
+        unpark(id, reason, connections);
+        Some(id)
+    }
+
+    /// Unparks the connections whose waits are over.
+    pub fn unpark_if(
+        &mut self,
+        reason: Reason,
+        connections: &mut Connections,
+        mut is_over: impl FnMut(Wait) -> bool,
+    ) -> Vec<ConnectionId> {
+        let mut unparked = Vec::new();
+        self.0[reason as usize].retain(|&(id, wait)| {
+            let is_over = is_over(wait);
+            if is_over {
+                unpark(id, reason, connections);
+                unparked.push(id);
+            }
+            !is_over
+        });
+        unparked
+    }
+
+    /// Empties a queue for a review that needs the whole lane. Its connections stay parked.
+    pub fn take(&mut self, reason: Reason) -> VecDeque<(ConnectionId, Wait)> {
+        std::mem::take(&mut self.0[reason as usize])
+    }
+
+    /// Continues a wait that `take` has returned.
+    pub fn put_back(&mut self, id: ConnectionId, wait: Wait) {
+        self.0[wait.reason() as usize].push_back((id, wait));
+    }
+
+    pub fn forget_closed(&mut self, reason: Reason, connections: &mut Connections) {
+        self.0[reason as usize].retain(|(id, _)| connections.get(*id).is_some());
+    }
+}
+
+fn unpark(id: ConnectionId, reason: Reason, connections: &mut Connections) {
+    if let Some(connection) = connections.get(id) {
+        connection.parked.remove(reason);
+    }
+}
