@@ -16,6 +16,7 @@
 //! | `pubsub/`, `tracking/` | the lane's side of `net/pubsub` and `net/tracking` |
 //! | `caching/` | invalidation, classes, origins and hot copies |
 //! | `disk/` | the lane's part in loading, the journal and snapshots |
+//! | `held_output.rs` | output that waits for the journal or for replicas |
 //! | `cold/` | commands that wait for cold values, and the jobs for the cold file |
 //! | `admin/` | commands about connections and the server |
 //! | `lane/` | the event loop of a lane and its state |
@@ -29,6 +30,7 @@ mod clients;
 mod cold;
 mod disk;
 mod execute;
+mod held_output;
 mod io;
 mod lane;
 mod lanes;

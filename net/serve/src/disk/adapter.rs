@@ -77,7 +77,7 @@ pub fn counted_changes(state: &LaneState) -> u64 {
 
 /// Publishes what the setting `save` goes by.
 pub fn tick(state: &mut LaneState) {
-    state.disk.waits.retain(|id| state.connections.get(id).is_some());
+    state.disk.waits.outputs.retain(|(id, _)| state.connections.get(*id).is_some());
     state.parked.forget_closed(Reason::Journal, &mut state.connections);
     let flushes = table::find(b"flushall").map_or(0, |spec| state.stats.successes(spec));
     let was_flushed = std::mem::replace(&mut state.disk.changes.flushes, flushes) < flushes;

@@ -1,21 +1,14 @@
 //! This file lists what waits for the disk on one lane. Each connection is in each list at most once.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use ringlane_base::Millis;
 
+use crate::held_output::HeldOutput;
 use crate::io::ring::ConnectionId;
 use crate::message::disk::Position;
 
-/// Output that is ready to be sent, once the journal has reached its position.
-#[derive(Clone, Copy)]
-pub struct HeldOutput {
-    pub connection: ConnectionId,
-    pub position: Position,
-    /// See `Replies::take_required_acks`.
-    pub required_acks: Option<bool>,
-}
+/// A connection whose output is ready to be sent, with the result of its `Replies::take_required_acks`.
+pub type HeldSend = (ConnectionId, Option<bool>);
 
 /// A blocked command, with the place of its reply.
 pub struct WaitingCommand {
@@ -35,8 +28,7 @@ pub enum Awaited {
 
 #[derive(Default)]
 pub struct DiskWaits {
-    /// In the order of their positions.
-    outputs: VecDeque<HeldOutput>,
+    pub outputs: HeldOutput<Position, HeldSend>,
     pub(super) commands: Vec<WaitingCommand>,
     pub(super) downloads: Vec<(ConnectionId, flume::Receiver<Bytes>)>,
     /// Some link holds replies for another node.
@@ -54,16 +46,6 @@ impl DiskWaits {
             && !self.has_held_calls
     }
 
-    pub fn hold_output(&mut self, output: HeldOutput) {
-        self.outputs.push_back(output);
-    }
-
-    /// Takes the oldest output if this position covers it, or if there is none.
-    pub fn next_output(&mut self, safe: Option<Position>) -> Option<HeldOutput> {
-        let position = self.outputs.front()?.position;
-        if safe.is_none_or(|safe| safe.covers(position)) { self.outputs.pop_front() } else { None }
-    }
-
     pub fn add_command(&mut self, command: WaitingCommand) {
         self.commands.push(command);
     }
@@ -76,10 +58,5 @@ impl DiskWaits {
     pub fn cut_short(&mut self, connection: ConnectionId) -> bool {
         let command = self.commands.iter_mut().find(|it| it.connection == connection);
         command.map(|it| it.deadline = Some(Millis(0))).is_some()
-    }
-
-    /// Forgets the connections that have closed.
-    pub fn retain(&mut self, mut exists: impl FnMut(ConnectionId) -> bool) {
-        self.outputs.retain(|output| exists(output.connection));
     }
 }

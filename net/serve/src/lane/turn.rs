@@ -56,6 +56,7 @@ use crate::clients::dials::Dials;
 use crate::clients::parked::{Reason, Wait};
 use crate::clients::replies::SendState;
 use crate::clients::role_port;
+use crate::disk::waits::HeldSend;
 use crate::execute::batch::Batch;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
@@ -134,6 +135,8 @@ pub struct Lane {
     withheld: Vec<ConnectionId>,
     /// Connections of `withheld` that have been there for a tick.
     withheld_long: Vec<ConnectionId>,
+    /// Reused for the output that the journal releases.
+    released: Vec<HeldSend>,
     /// The store has upkeep to do.
     store_is_due: bool,
     /// Which of `EACH_TICK` are to have a slice, a bit each.
@@ -192,6 +195,7 @@ impl Lane {
             link_sends: LinkSends::default(),
             withheld: Vec::new(),
             withheld_long: Vec::new(),
+            released: Vec::new(),
             store_is_due: false,
             called: 0,
             next_called: 0,

@@ -4,6 +4,7 @@ use ringlane_base::Millis;
 use ringlane_cluster_copies::Replicas;
 use ringlane_cluster_core::interface::Carries;
 
+use crate::held_output::HeldOutput;
 use crate::nodes::link::Link;
 use crate::nodes::peers::Peer;
 use crate::nodes::state::{Counts, Nodes};
@@ -19,7 +20,7 @@ impl Nodes {
     pub fn calm_until(&self) -> Millis {
         let is_calm = self.held.count() == 0
             && self.pending_replies.count() == 0
-            && self.unconfirmed.count() == 0
+            && self.unconfirmed.iter().all(HeldOutput::is_empty)
             && self.replica_waits.is_empty()
             && self.client_waits.is_empty()
             && self.newer_users.is_empty()

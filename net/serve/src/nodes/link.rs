@@ -11,12 +11,12 @@ use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_codec::{Assembler, Backlog};
 
+use crate::held_output::HeldOutput;
 use crate::io::ring::{ConnectionId, GENERATION_MASK, LINKS_FROM};
 use crate::io::socket::Socket;
 use crate::message::carried::Carried;
 use crate::message::disk::Position;
 use crate::nodes::channel::Channel;
-use crate::nodes::held_replies::HeldReplies;
 use crate::threshold::Threshold;
 
 /// The longest frame, which has room for a transaction with the longest value.
@@ -115,7 +115,8 @@ pub struct Link {
     /// Batches that go to `output` once they are compressed.
     backlog: Backlog,
     output: Vec<u8>,
-    held: HeldReplies,
+    /// Replies that wait for the journal, and the frames behind them.
+    held: HeldOutput<Position, u8>,
     /// Bytes that the kernel is sending. They stay untouched until the send completes.
     pending_send: Vec<u8>,
     sent_bytes: usize,
@@ -275,7 +276,7 @@ impl Link {
         buffers.iter().sum::<usize>()
             + self.records.capacity()
             + self.backlog.bytes()
-            + self.held.bytes()
+            + self.held.len()
             + tls_bytes
     }
 
@@ -427,7 +428,7 @@ impl Link {
 
     /// Returns the buffer to which frames for the peer are appended.
     pub fn output(&mut self) -> &mut Vec<u8> {
-        if self.held.bytes() > 0 {
+        if !self.held.is_empty() {
             return self.held.buffer();
         }
         if self.output.capacity() == 0 {
@@ -480,7 +481,7 @@ impl Link {
             Medium::Socket(_) => 0,
             Medium::Channel(channel) => channel.unsent_bytes(),
         };
-        self.waiting() + self.held.bytes() + at_carrier > OUTPUT_BYTES_MAX
+        self.waiting() + self.held.len() + at_carrier > OUTPUT_BYTES_MAX
     }
 
     /// Bytes that the kernel, or the carrier of a channel, has not taken yet.
@@ -658,7 +659,7 @@ impl Links {
             assembler: Assembler::default(),
             backlog: Backlog::default(),
             output: Vec::new(),
-            held: HeldReplies::default(),
+            held: HeldOutput::default(),
             pending_send: Vec::new(),
             sent_bytes: 0,
             cork_turns: 0,
@@ -697,13 +698,16 @@ impl Links {
         self.places[place as usize].1.as_mut()
     }
 
-    /// See `HeldReplies::end_turn`. Returns whether any link still holds replies.
+    /// Makes this turn's replies wait for `position`, and releases those that `safe` covers. None covers all.
+    /// Returns whether any link still holds replies.
     pub fn hold_replies(&mut self, position: Position, safe: Option<Position>) -> bool {
         let mut holds = false;
         for place in &self.busy {
             if let Some(link) = &mut self.places[*place as usize].1 {
-                link.held.end_turn(position, safe, &mut link.output);
-                holds |= link.held.bytes() > 0;
+                link.held.seal(position);
+                link.held.release(|it| safe.is_none_or(|safe| safe.covers(it)), &mut link.output);
+                link.held.shrink();
+                holds |= !link.held.is_empty();
             }
         }
         holds
@@ -745,7 +749,7 @@ impl Links {
             self.places[*place as usize].1.as_mut().is_some_and(|link| {
                 link.is_busy = link.has_input()
                     || link.has_output()
-                    || link.held.bytes() > 0
+                    || !link.held.is_empty()
                     || link.has_ended();
                 link.is_busy
             })

@@ -39,7 +39,6 @@
 //! | `reads.rs` | routes reads to the replicas on this node |
 //! | `replication.rs` | drives the lane's replicas |
 //! | `required_acks.rs` | replies that wait for acknowledgements from replicas |
-//! | `unconfirmed.rs` | the same for the output of connections in the layout `single` |
 //! | `replica_waits.rs` | WAIT and WAITAOF |
 //! | `scripts.rs` | keeps scripts and functions the same on all nodes |
 //! | `users.rs` | holds requests until this node's users are as new as their sender's |
@@ -57,7 +56,6 @@ mod everywhere;
 #[cfg(test)]
 mod fixtures;
 pub mod held;
-mod held_replies;
 mod in_flight;
 pub mod link;
 mod notes;
@@ -75,7 +73,6 @@ pub mod sent;
 pub mod state;
 mod table;
 mod transport;
-mod unconfirmed;
 mod usage;
 mod users;
 pub mod wire;

@@ -11,6 +11,7 @@ use ringlane_cluster_core::{Epoch, Member, NodeId, Topology};
 use ringlane_codec::Totals;
 use ringlane_store::{Store, Supply};
 
+use crate::held_output::HeldOutput;
 use crate::io::ring::ConnectionId;
 use crate::message::shared::Shared;
 use crate::nodes::everywhere;
@@ -25,7 +26,6 @@ use crate::nodes::role::Role;
 use crate::nodes::scripts::ScriptSync;
 use crate::nodes::table::Table;
 use crate::nodes::transport::{Traffic, Transport};
-use crate::nodes::unconfirmed::UnconfirmedOutput;
 use crate::nodes::usage::UsageReporter;
 use crate::nodes::users::NewerUsers;
 
@@ -38,7 +38,9 @@ pub struct Nodes {
     pub(super) held: HeldWork,
     pub(super) replication: Replication,
     pub(super) pending_replies: PendingReplies,
-    pub(super) unconfirmed: UnconfirmedOutput,
+    /// The output that waits for all replicas, and that which waits for a majority.
+    pub(super) unconfirmed: [HeldOutput<u64, ConnectionId>; 2],
+    last_confirmation: u64,
     pub(super) replica_waits: ReplicaWaits,
     pub(super) client_waits: ClientWaits,
     pub(super) script_sync: ScriptSync,
@@ -73,7 +75,8 @@ impl Nodes {
             held: HeldWork::default(),
             replication: Replication::default(),
             pending_replies: PendingReplies::default(),
-            unconfirmed: UnconfirmedOutput::default(),
+            unconfirmed: Default::default(),
+            last_confirmation: 0,
             replica_waits: ReplicaWaits::new(lane),
             client_waits: ClientWaits::default(),
             script_sync: ScriptSync::default(),
@@ -215,13 +218,32 @@ impl Nodes {
         self.topology().map_or(Copies::DEFAULT, Topology::copies)
     }
 
-    pub fn unconfirmed_output(&mut self) -> &mut UnconfirmedOutput {
-        &mut self.unconfirmed
+    /// Holds back a connection's output until the replicas have confirmed everything so far, in the layout `single`.
+    pub fn hold_until_confirmed(&mut self, id: ConnectionId, by_majority: bool) {
+        self.unconfirmed[usize::from(by_majority)].buffer().push(id);
+    }
+
+    /// Returns the id of a confirmation to request for newly held output, and whether a majority is enough.
+    pub(super) fn next_confirmation(&mut self) -> Option<(u64, bool)> {
+        let index = self.unconfirmed.iter().position(HeldOutput::has_unsealed)?;
+        self.last_confirmation += 1;
+        self.unconfirmed[index].seal(self.last_confirmation);
+        Some((self.last_confirmation, index == 1))
+    }
+
+    /// Returns the connections that have waited for this confirmation.
+    pub fn take_confirmed(&mut self, confirmation: u64) -> Vec<ConnectionId> {
+        let mut connections = Vec::new();
+        for held in &mut self.unconfirmed {
+            held.release_at(confirmation, &mut connections);
+        }
+        connections
     }
 
     #[inline]
     pub fn has_stream_work(&self) -> bool {
-        self.unconfirmed.has_new() || self.replication.has_early_message()
+        self.unconfirmed.iter().any(HeldOutput::has_unsealed)
+            || self.replication.has_early_message()
     }
 
     /// Passes the stream its next message from another lane. Returns false if there is none for this turn.
@@ -365,7 +387,7 @@ impl Nodes {
 
     /// Counts the replies that wait for acknowledgements from replicas.
     pub fn awaiting_ack(&self) -> usize {
-        self.pending_replies.count() + self.unconfirmed.count()
+        self.pending_replies.count() + self.unconfirmed.iter().map(HeldOutput::len).sum::<usize>()
     }
 
     pub fn replicas_misfit(&self) -> u64 {

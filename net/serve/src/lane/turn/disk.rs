@@ -4,7 +4,6 @@ use super::Lane;
 use crate::clients::connection::Phase;
 use crate::clients::replies::SendState;
 use crate::disk::adapter;
-use crate::disk::waits::HeldOutput;
 use crate::io::ring::ConnectionId;
 use crate::io::session::DataUse;
 use crate::message::disk::Position;
@@ -29,11 +28,9 @@ impl Lane {
             if state.disk.is_broken() {
                 return state.close(id);
             } else if !safe.covers(position) {
-                return state.disk.waits().hold_output(HeldOutput {
-                    connection: id,
-                    position,
-                    required_acks,
-                });
+                let held = &mut state.disk.waits().outputs;
+                held.buffer().push((id, required_acks));
+                return held.seal(position);
             }
         }
         self.launch_when_confirmed(id, required_acks);
@@ -52,9 +49,10 @@ impl Lane {
     /// tells their clients that the outcome is unknown.
     pub(super) fn end_disk_turn(&mut self) {
         let safe = self.state.disk.safe_position(DataUse::Writes, &self.state.shared.disk);
-        while let Some(HeldOutput { connection: id, required_acks, .. }) =
-            self.state.disk.waits().next_output(safe)
-        {
+        let mut released = std::mem::take(&mut self.released);
+        let is_safe = |position| safe.is_none_or(|safe| safe.covers(position));
+        self.state.disk.waits().outputs.release(is_safe, &mut released);
+        for (id, required_acks) in released.drain(..) {
             if let Some(connection) =
                 self.state.connections.get(id).filter(|it| it.phase != Phase::Closing)
             {
@@ -63,11 +61,13 @@ impl Lane {
                 self.launch_when_confirmed(id, required_acks);
             }
         }
-        while self.state.disk.is_broken()
-            && let Some(output) = self.state.disk.waits().next_output(None)
-        {
-            self.state.close(output.connection);
+        if self.state.disk.is_broken() {
+            self.state.disk.waits().outputs.release(|_| true, &mut released);
+            for (id, _) in released.drain(..) {
+                self.state.close(id);
+            }
         }
+        self.released = released;
         if self.state.disk.waits().has_held_calls {
             // A journal that has failed must not keep writes from their origins.
             let safe = safe.filter(|_| !self.state.disk.is_broken());

@@ -71,7 +71,7 @@ impl Lane {
             && let Some(connection) = self.state.connections.get(id)
         {
             connection.pending_send.send_state = SendState::Unconfirmed;
-            return nodes.unconfirmed_output().add(id, by_majority);
+            return nodes.hold_until_confirmed(id, by_majority);
         }
         self.launch(id, SendState::Tried);
     }
@@ -84,7 +84,7 @@ impl Lane {
             && let Some(nodes) = &mut self.state.nodes
         {
             self.state.caching.on_stream_confirmed(confirmation, is_kept);
-            for id in nodes.unconfirmed_output().take(confirmation) {
+            for id in nodes.take_confirmed(confirmation) {
                 if is_kept
                     && self.state.connections.get(id).is_some_and(|it| it.phase != Phase::Closing)
                 {

@@ -38,7 +38,7 @@ impl LaneState {
     fn end_replication_turn(&mut self) {
         let Some(nodes) = &mut self.nodes else { return };
         let (now, timeout) = (nodes.now, nodes.table.failure_timeout());
-        while let Some((id, by_majority)) = nodes.unconfirmed.next_request() {
+        while let Some((id, by_majority)) = nodes.next_confirmation() {
             self.stream.confirm(id, by_majority, &mut self.store);
         }
         let parts =

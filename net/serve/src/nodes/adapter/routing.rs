@@ -113,7 +113,7 @@ impl LaneState {
         // They also replace those that a journal has left.
         self.store.set_classes(&self.caching.class_changes().catalog().classes);
         if has_new_layout {
-            nodes.unconfirmed.clear();
+            nodes.unconfirmed = Default::default();
         }
         if replicates {
             replicate_by(self, new, is_new_identity, has_new_layout);
