@@ -61,11 +61,11 @@ pub fn with(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     let session = session(state, id);
     let before = std::mem::replace(&mut session.level, level);
     // `CLIENT REPLY` has already been applied to WITH itself.
-    state.execute_now(&Call { connection: id, spec, target, routed, args }, false);
+    let dispatched = state.execute_now(&Call { connection: id, spec, target, routed, args }, false);
     if let Some(connection) = state.connections.get(id) {
         connection.session.level = before;
     }
-    Ok(Step::Done)
+    Ok(Step::Wrapped(dispatched))
 }
 
 /// `WAIT numreplicas timeout`. A standalone server answers 0 at once, whatever the timeout, because it has no replicas

@@ -221,6 +221,12 @@ impl Connection {
         Some(writes && level == Level::Quorum)
     }
 
+    /// Whether a command is queued until EXEC.
+    #[inline]
+    pub fn queues(&self, spec: &CommandSpec) -> bool {
+        self.transaction.is_some() && spec.is_queued()
+    }
+
     /// What a command of this connection does with the data. For EXEC that depends on the queued commands.
     pub fn data_use(&self, spec: &CommandSpec) -> DataUse {
         let queued = self.transaction.iter().filter(|_| spec.flags.contains(Flags::RUNS_QUEUED));
@@ -579,6 +585,12 @@ impl Connections {
             return None;
         }
         connection.as_deref_mut()
+    }
+
+    /// The connection whose command is being executed.
+    #[inline]
+    pub fn running(&mut self, id: ConnectionId) -> &mut Connection {
+        self.get(id).expect("a connection is removed only between batches")
     }
 
     pub fn remove(&mut self, id: ConnectionId) -> Option<Box<Connection>> {

@@ -1,87 +1,138 @@
-//! This module applies the verdicts of the gate (`clients/gate.rs`) to the commands of a cluster node.
+//! This file lists the checks that a command passes before it runs, in their order:
+//!
+//! 1. `route_to_replica` decides whether a replica answers it.
+//! 2. `check_waits` may park its connection, for one of the reasons in `clients/parked.rs`.
+//! 3. CLIENT PAUSE may hold it back (`pause`).
+//! 4. `check_refusals` may answer it with an error.
+//!
+//! The fast path (`plain`) skips these tables. It must hand over every command that a row could stop, so a new condition on
+//! the client or the lane also needs a field in `checks`.
 
-use ringlane_base::Slot;
-use ringlane_command::CommandError;
+use ringlane_command::{CommandError, Flags};
 
 use crate::access::check;
-use crate::clients::gate::{Verdict, closes_when_down};
-use crate::clients::parked::Reason;
-use crate::execute::call::Call;
-use crate::io::clock;
+use crate::clients::role_port;
+use crate::execute::call::{Admission, Call, Stop, Target};
+use crate::execute::checks::{ClientChecks, LaneChecks};
+use crate::execute::overtaking::keep_order;
+use crate::execute::policies::apply_policies;
+use crate::execute::refusals::forbidden;
+use crate::execute::replica_reads::{self, Placement};
+use crate::execute::role_checks::check_role;
+use crate::execute::{cold, disk_checks, stale_reads};
+use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::starting::Missing;
-use crate::nodes::outputs::Failure;
+use crate::message::exec_options::{ExecOptions, user_for};
+use crate::nodes::role::Role;
 
-const USERS_BEHIND: CommandError =
-    CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");
-
-/// What the caller does with a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
-    Run,
-    /// It keeps the command, which comes up again when its connection may go on.
-    Keep,
-    /// It drops the command, which has been answered or whose connection is closing.
-    Drop,
+/// Each row is `when it applies => check;`, and the first check that fails decides. The rows become one straight line of
+/// code, so a row that does not apply costs only its condition.
+macro_rules! checks {
+    ($($applies:expr => $check:expr;)*) => {{
+        $(if $applies { $check?; })*
+        Ok(())
+    }};
 }
 
-/// Decides whether a command begins now. `was_paused` is true if it does not come from its connection's input.
-#[inline(never)]
-pub(super) fn admit(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
-    let Call { connection: id, spec, args, .. } = *call;
-    let Some(connection) = state.connections.get(id) else { return Admission::Drop };
-    if connection.session.at_replica.is_some() {
-        return Admission::Run;
+/// Returns the target of a read at a replica, or None for a command that runs where it was planned.
+/// `replica_reads::finish` must follow the dispatch of such a read.
+#[inline]
+pub(super) fn route_to_replica(
+    state: &mut LaneState,
+    call: &Call<'_>,
+) -> Admission<Option<Target>> {
+    let stale = stale_reads::judge(state, call)?;
+    let session = &state.connections.running(call.connection).session;
+    if stale.is_some() || !replica_reads::concerns(session, &state.gate, state.nodes.is_some()) {
+        return Ok(stale);
     }
-    let knows_users = state.logins.may_authenticate();
-    let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
-        .filter(|_| !state.gate.is_overdue(id))
-        // The role port has no map of slots.
-        .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
-    let verdict =
-        if missing.is_some() { Verdict::Wait } else { state.gate.judge(connection, call) };
-    let is_owed = connection.replies.places_waiting() > 0;
-    let is_busy = is_owed || connection.parked.has(Reason::Command);
-    let error = match verdict {
-        Verdict::Run => return Admission::Run,
-        // Earlier commands finish first, so that their replies precede those of a relay.
-        _ if is_busy && !was_paused => {
-            connection.await_replies();
-            return Admission::Keep;
-        }
-        Verdict::Wait => {
-            if was_paused {
-                connection.parked.add(Reason::Pause);
-            }
-            let wait = state.gate.begin_wait(was_paused, missing, clock::since_boot());
-            state.parked.park(connection, wait);
-            return Admission::Keep;
-        }
-        Verdict::Close => {
-            if connection.session.awaited_users() > 0
-                && !closes_when_down(connection, &state.live, state.nodes.as_deref())
-            {
-                state.refuse(id, &USERS_BEHIND);
-            }
-            state.drain(id);
-            return Admission::Drop;
-        }
-        Verdict::Redirect => {
-            let key = spec.keys_of(args).next().and_then(|index| args.get(index));
-            let denial = check::command(state, id, spec, args.from(0)).err();
-            denial.or_else(|| state.moved(id, Slot::of(key.unwrap_or_default())))
-        }
-        Verdict::Refuse => {
-            state.gate.note_refusal();
-            if closes_when_down(connection, &state.live, state.nodes.as_deref()) {
-                state.drain(id);
-                return Admission::Drop;
-            }
-            None
-        }
-    };
-    state.mute(id);
-    state.turn_down(id, spec, error.unwrap_or_else(|| Failure::Down.error()));
-    state.unmute(id);
-    Admission::Drop
+    match replica_reads::place(state, call) {
+        Placement::Usual => Ok(None),
+        Placement::Replica(target, _) => Ok(Some(target)),
+        Placement::Waits => Err(Stop::Parked),
+    }
+}
+
+/// Decides whether a command leaves its connection's input now.
+#[inline]
+pub(super) fn check_waits(state: &mut LaneState, call: &Call<'_>) -> Admission {
+    let (connection, parked) = (state.connections.running(call.connection), &mut state.parked);
+    let is_queued = connection.queues(call.spec);
+    checks! {
+        // `Reason::Journal`
+        state.disk.is_congested() => disk_checks::park_write(parked, connection, call.spec);
+        // `Reason::ColdFile`
+        state.store.encodes_values()
+            => cold::park_write(parked, connection, &mut state.cold_writers, &state.store, call);
+        // `Reason::Primary`, or else MOVED or CLUSTERDOWN
+        state.gate.role() != Role::Unrestricted && !state.disk.answers_loading()
+            => check_role(state, call, false);
+        // `Reason::Replies`
+        !is_queued => keep_order(state, call);
+    }
+}
+
+/// Decides whether a command may run or be queued, and adds its user and its consistency level to the options.
+#[inline]
+pub(super) fn check_refusals(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    options: &mut ExecOptions,
+) -> Result<(), CommandError> {
+    let connection = state.connections.running(call.connection);
+    let ClientChecks { in_transaction, is_restricted, .. } = ClientChecks::of(connection);
+    let is_lane_port = connection.session.port_kind == PortKind::Lane;
+    checks! {
+        // NOAUTH, NOPERM, and READONLY at the role port
+        is_restricted || options.is_read_only || !connection.session.is_unrestricted
+            => authorize(state, call, options);
+        // LOADING, MISCONF, READONLY during an import, and OOM for a stalled disk
+        state.disk.restricts() || state.disk.holds_replies() => disk_checks::check_disk(state, call);
+        // MOVED and CROSSSLOT
+        (is_lane_port || state.is_spread) && (call.target != Target::Slices || in_transaction)
+            => check_port(state, call);
+        // OOM
+        call.spec.flags.contains(Flags::DENYOOM) => check_memory(state, call, in_transaction);
+        // NOREPLICAS, and the limits of classes
+        true => apply_policies(state, call, in_transaction, options);
+    }
+}
+
+/// Checks the command of a client that may not run everything, and adds its user to the options if that is needed.
+#[inline(never)]
+fn authorize(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    options: &mut ExecOptions,
+) -> Result<(), CommandError> {
+    check::command(state, call.connection, call.spec, call.args.from(0))?;
+    let connection = state.connections.running(call.connection);
+    options.user =
+        connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
+    let refusal = role_port::refusal(&connection.session, call.spec);
+    refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
+}
+
+#[inline]
+fn check_port(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
+    if state.is_at_right_port(call) {
+        return Ok(());
+    }
+    state.wrong_port(call.connection, call.spec, call.args).map_or(Ok(()), Err)
+}
+
+#[inline]
+fn check_memory(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    in_transaction: bool,
+) -> Result<(), CommandError> {
+    if state.lacks_memory(call.target, in_transaction)
+        || LaneChecks::of(state).has_full_replica
+            && state.lacks_replica_memory(call.spec, call.args)
+    {
+        state.store.note_refused();
+        return Err(CommandError::OutOfMemory);
+    }
+    Ok(())
 }

@@ -322,16 +322,6 @@ impl Naming<'_> {
     }
 }
 
-/// A command behind which nothing of its source is executed: the commands planned there are planned
-/// again.
-pub struct Cut {
-    pub(super) source: u32,
-    /// Where the command behind it begins in the source, once that one has come up.
-    pub(super) from: Option<u32>,
-    /// A command that comes again before the rest, and whose bytes were not all in the source.
-    pub(super) again: Vec<u8>,
-}
-
 /// A command that owns its bytes.
 #[derive(Default)]
 pub struct OwnedCommand {

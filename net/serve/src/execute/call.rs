@@ -1,9 +1,10 @@
-//! A `Call` is a command of a connection that has been parsed and routed.
+//! A `Call` is a command of a connection that has been parsed and routed. The other types say what becomes of it.
 
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandSpec, RoutedKey};
 
 use crate::io::ring::ConnectionId;
+use crate::message::exec_options::ExecOptions;
 
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,4 +28,45 @@ pub struct Call<'a> {
     /// The first key, hashed, if one lane owns all keys.
     pub routed: Option<RoutedKey>,
     pub args: Args<'a>,
+}
+
+/// The result of a check that may keep a command from beginning.
+pub type Admission<T = ()> = Result<T, Stop>;
+
+/// Why a command does not begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// Its connection is parked. The caller keeps the command, which comes up again later.
+    Parked,
+    /// It has been answered with an error, or its connection is closing.
+    Refused,
+}
+
+/// What has become of a command that was dispatched.
+pub enum Dispatched {
+    /// Nothing is left but to count it, if its target is this lane or several.
+    Done,
+    /// It is coordinated, paused or waits for cold values, and is counted once it has run.
+    CountedLater,
+    /// It waits for a slot, a helper or the disk. It is counted once it has run, and later commands could overtake it.
+    Deferred,
+    /// It runs in slices, once the caller has given it bytes of its own.
+    Bulk(Box<BulkCall>),
+}
+
+impl Dispatched {
+    /// Whether the caller counts the command. One that runs elsewhere or later is counted where it runs.
+    #[inline]
+    pub fn is_counted_now(&self, target: Target) -> bool {
+        matches!(self, Self::Done) && matches!(target, Target::Here | Target::Several)
+    }
+}
+
+/// A command with very many keys that has just begun, with the place of its reply.
+#[derive(Clone, Copy)]
+pub struct BulkCall {
+    pub connection: ConnectionId,
+    pub sequence: u32,
+    pub spec: &'static CommandSpec,
+    pub options: ExecOptions,
 }

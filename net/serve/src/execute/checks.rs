@@ -1,4 +1,4 @@
-//! This module decides which checks a command needs before it runs. `dispatch` makes those that are needed, and the
+//! This module decides which checks a command needs before it runs. `admission` makes those that are needed, and the
 //! fast path in `plain` runs only while none is. A field that is added here therefore applies to both paths.
 //!
 //! The checks of a client are separate from those of the lane, because the fast path caches the former. Both are

@@ -9,12 +9,13 @@ use ringlane_command::cold::{Availability, Reading, TOO_MUCH_COLD_DATA};
 use ringlane_command::{Args, CommandSpec, Flags, Merge, Run, ServeCommand};
 use ringlane_store::Store;
 
-use crate::clients::parked::Wait;
+use crate::clients::connection::Connection;
+use crate::clients::parked::{Parked, Wait};
 use crate::cold::fetches::Fetcher;
 use crate::cold::queues::{First, QueueId, Queued};
 use crate::cold::replies::{Window, parts_exceed};
-use crate::cold::writers::Write;
-use crate::execute::call::Call;
+use crate::cold::writers::{Write, Writers};
+use crate::execute::call::{Admission, Call, Dispatched, Stop};
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
@@ -58,26 +59,28 @@ fn enqueue(
 
 /// Queues a command of this lane's client and keys, if it has to wait. Its slots are not locked.
 #[inline(never)]
-pub(super) fn queue_call(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> bool {
+pub(super) fn queue_call(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    options: ExecOptions,
+) -> Option<Dispatched> {
     let Call { connection, spec, routed, args, .. } = *call;
     let id = QueueId::of_connection(state.lane, connection);
     let reading =
         Reading { spec, args, routed, database: options.database, limits: options.limits };
     if !must_queue(state, id, &reading) {
-        return false;
+        return None;
     }
-    let sequence =
-        state.connections.get(connection).expect("looked up by the caller").replies.reserve_place();
+    let sequence = state.connections.running(connection).replies.reserve_place();
     let request = Request::new(ReturnTo::Place { connection, sequence }, spec, routed, options)
         .named(&args[0]);
     enqueue(state, id, (&request, args), None);
     if spec.merge.is_by_key() {
         // The queue keeps later commands behind it, and so do its locks if it is then offloaded.
-        state.coordinators.note_counts_later();
+        Some(Dispatched::CountedLater)
     } else {
-        state.offloads.note_begun();
+        Some(Dispatched::Deferred)
     }
-    true
 }
 
 /// Queues a request of a parcel, if it has to wait. Its slots are not locked.
@@ -194,10 +197,15 @@ pub(super) fn may_overtake_fetch(state: &LaneState, spec: &CommandSpec) -> bool 
     }
 }
 
-/// Returns true if the command is a write that has to stay in its connection's input until the cold file has caught up.
+/// Parks the connection if its command is a write that has to wait until the cold file has caught up.
 #[inline(never)]
-pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
-    let Some(connection) = state.connections.get(call.connection) else { return false };
+pub(super) fn park_write(
+    parked: &mut Parked,
+    connection: &mut Connection,
+    writers: &mut Writers,
+    store: &Store,
+    call: &Call<'_>,
+) -> Admission {
     if call.spec.flags.contains(Flags::LONG_POLL) {
         // Another region bounds its own requests, and needs all of them to be open at once.
         connection.window = Window::UNLIMITED;
@@ -208,14 +216,16 @@ pub(super) fn delays_write(state: &mut LaneState, call: &Call<'_>) -> bool {
         }
         Some(_) | None => Write::of(&connection.session, call.spec, call.args),
     };
-    let waits = connection.session.authenticated
-        && write.is_some_and(|it| state.cold_writers.delay(it, &state.store));
+    let waits =
+        connection.session.authenticated && write.is_some_and(|it| writers.delay(it, store));
     if waits {
-        state.parked.park(connection, Wait::ColdFile);
-    } else if let Some(write) = write.filter(|it| it.is_paced(&state.store)) {
+        parked.park(connection, Wait::ColdFile);
+        return Err(Stop::Parked);
+    }
+    if let Some(write) = write.filter(|it| it.is_paced(store)) {
         connection.window.note_import(write.bytes);
     }
-    waits
+    Ok(())
 }
 
 /// The error that replaces the next part of an MGET, if its parts have become too long.

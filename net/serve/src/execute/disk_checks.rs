@@ -1,34 +1,38 @@
 //! This module refuses or holds back commands while the server loads, follows a Redis primary, or cannot keep up its files.
 
-use ringlane_command::{CommandError, Flags, Merge, Run, ServeCommand};
+use ringlane_command::{CommandError, CommandSpec, Flags, Merge, Run, ServeCommand};
 use ringlane_script::writes_nothing;
 
-use crate::clients::parked::Wait;
-use crate::execute::call::Call;
+use crate::clients::connection::Connection;
+use crate::clients::parked::{Parked, Wait};
+use crate::execute::call::{Admission, Call, Stop};
 use crate::io::session::{DataUse, PortKind};
 use crate::lane::state::LaneState;
 
 /// Clients recognise this error by its whole text.
 const LOADING: CommandError = CommandError::Fixed("LOADING Redis is loading the dataset in memory");
 
-/// Returns true if the command is a write that has to stay in its connection's input until the disk has caught up.
-pub(super) fn waits_for_disk(state: &mut LaneState, call: &Call<'_>) -> bool {
-    let Some(connection) = state.connections.get(call.connection) else { return false };
-    let waits = state.disk.is_congested()
-        && connection.session.authenticated
-        && (connection.data_use(call.spec) == DataUse::Writes
-            || matches!(call.spec.run, Run::Serve(ServeCommand::With)));
-    if waits {
-        state.parked.park(connection, Wait::Journal);
+/// Parks the connection if its command is a write. The disk thread is behind.
+pub(super) fn park_write(
+    parked: &mut Parked,
+    connection: &mut Connection,
+    spec: &CommandSpec,
+) -> Admission {
+    if connection.session.authenticated
+        && (connection.data_use(spec) == DataUse::Writes
+            || matches!(spec.run, Run::Serve(ServeCommand::With)))
+    {
+        parked.park(connection, Wait::Journal);
+        return Err(Stop::Parked);
     }
-    waits
+    Ok(())
 }
 
 /// Refuses a command, or notes what its reply has to wait for.
 #[inline(never)]
 pub(super) fn check_disk(state: &mut LaneState, call: &Call<'_>) -> Result<(), CommandError> {
     let LaneState { connections, disk, shared, store, nodes, .. } = state;
-    let connection = connections.get(call.connection).expect("looked up by the caller");
+    let connection = connections.running(call.connection);
     let (data_use, is_import) = (connection.data_use(call.spec), connection.session.is_own_import);
     let must_have_loaded = if disk.answers_loading() {
         !call.spec.flags.contains(Flags::LOADING) || data_use == DataUse::Writes

@@ -11,29 +11,28 @@ use ringlane_command::{
 use ringlane_resp::ProtocolError;
 use ringlane_store::{ClassUses, KEY_BYTES_MAX};
 
-use crate::access::{check, login, waiting};
-use crate::caching::policy::{is_scattered, may_take_lease, overtakes_read, writes_through};
+use crate::access::{login, waiting};
+use crate::caching::policy::{is_scattered, may_take_lease, writes_through};
 use crate::clients::connection::{Connection, Phase};
 use crate::clients::long_reads::LongReads;
 use crate::clients::parked::Reason;
-use crate::clients::role_port;
-use crate::execute::admission::{Admission, admit};
+use crate::execute::admission::{check_refusals, check_waits, route_to_replica};
 use crate::execute::alone::run_alone;
 use crate::execute::batch::{Action, ArgumentRoom, Batch};
-use crate::execute::call::{Call, Target};
+use crate::execute::call::{Admission, BulkCall, Call, Dispatched, Stop, Target};
 use crate::execute::checks::{ClientChecks, LaneChecks};
 use crate::execute::cold;
 use crate::execute::counted::Counted;
-use crate::execute::disk_checks::{check_disk, waits_for_disk};
 use crate::execute::forwarded::{self, InParcel};
+use crate::execute::overtaking::{has_several_slots, may_be_overtaken};
 use crate::execute::plain::Course;
-use crate::execute::policies::apply_policies;
 use crate::execute::records;
-use crate::execute::refusals::{forbidden, refuse_discarded};
-use crate::execute::replica_reads::{self, Placement};
+use crate::execute::refusals::refuse_discarded;
+use crate::execute::replica_reads;
 use crate::execute::run::{run_here, run_part};
 use crate::execute::served::{Step, session};
-use crate::execute::stale_reads::{self, Judgement};
+use crate::execute::stale_reads;
+use crate::execute::unfinished::Unfinished;
 use crate::execute::visit::Visit;
 use crate::io::clock;
 use crate::io::relayed_session::restore_sender;
@@ -42,22 +41,25 @@ use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::{PortKind, ReplyMode, Session};
 use crate::lane::state::LaneState;
-use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices, user_for};
+use crate::message::exec_options::{ExecOptions, Mark, Outcome, Slices};
 use crate::message::gather::{Gather, Kind, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
 use crate::message::parcel::{Parcel, Request, ReturnTo, client_id};
 use crate::message::scan;
 use crate::multi::locks::Waiter;
-use crate::nodes::role::Role;
 use crate::nodes::work::Work;
 use crate::offload::offloads::Offload;
-use crate::rule::{self, Rule};
 use crate::wait::lease_tasks::LeaseTask;
 
 impl LaneState {
     /// Runs the commands of a batch in order; returns the ticks that took.
-    pub fn execute_batch(&mut self, batch: &Batch, ring: &Ring) -> u64 {
-        let (mut course, mut next) = (Course::new(batch, ring), 0);
+    pub fn execute_batch(
+        &mut self,
+        batch: &Batch,
+        unfinished: &mut Unfinished,
+        ring: &Ring,
+    ) -> u64 {
+        let (mut course, mut next) = (Course::new(batch, unfinished, ring), 0);
         loop {
             next = self.run_plain(&mut course, next);
             if next == batch.commands.len() {
@@ -74,7 +76,7 @@ impl LaneState {
     fn run_any(&mut self, course: &mut Course<'_>, index: usize) {
         let Course { batch, ring, .. } = *course;
         let command = &batch.commands[index];
-        if !self.cuts.is_empty() && self.is_cut(command) {
+        if course.unfinished.is_cut(command) {
             return;
         }
         if self.pubsub.has_run() && !joins_run(&command.action) {
@@ -110,25 +112,16 @@ impl LaneState {
         match command.action {
             Action::Command { spec, target, routed } => {
                 let call = Call { connection: command.connection, spec, target, routed, args };
-                match stale_reads::judge(self, &call) {
-                    Judgement::Usual => {}
-                    Judgement::Run(target) => {
-                        self.run_command(course, index, &Call { target, ..call });
-                        return replica_reads::finish(self, call.connection);
-                    }
-                    Judgement::Refused => return,
-                }
-                let Some(connection) = self.connections.get(command.connection) else { return };
-                if !replica_reads::concerns(&connection.session, &self.gate, self.nodes.is_some()) {
-                    return self.run_command(course, index, &call);
-                }
-                match replica_reads::place(self, &call) {
-                    Placement::Usual => self.run_command(course, index, &call),
-                    Placement::Replica(target, _) => {
-                        self.run_command(course, index, &Call { target, ..call });
+                let admission = route_to_replica(self, &call).and_then(|replica| {
+                    let call = Call { target: replica.unwrap_or(target), ..call };
+                    let admission = self.run_command(course, index, &call);
+                    if replica.is_some() {
                         replica_reads::finish(self, call.connection);
                     }
-                    Placement::Waits => self.cut_before(command, batch, ring),
+                    admission
+                });
+                if admission == Err(Stop::Parked) {
+                    course.unfinished.cut_before(command, batch, ring);
                 }
             }
             Action::Unresolved if restore_sender(slices, &mut connection.session) => {
@@ -140,70 +133,45 @@ impl LaneState {
         }
     }
 
-    /// Runs a command of a batch, unless it would overtake earlier ones, and sees whether later ones may follow.
-    fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) {
+    /// Runs a command of a batch if it may begin, and decides whether later ones of its connection may follow.
+    fn run_command(&mut self, course: &mut Course<'_>, index: usize, call: &Call<'_>) -> Admission {
         let Call { connection: id, spec, target, args, .. } = *call;
         let command = &course.batch.commands[index];
-        if (self.disk.restricts() && waits_for_disk(self, call))
-            || (self.store.encodes_values() && cold::delays_write(self, call))
-        {
-            return self.cut_before(command, course.batch, course.ring);
-        }
-        if self.gate.role() != Role::Unrestricted && !self.disk.answers_loading() {
-            match admit(self, call, false) {
-                Admission::Run => {}
-                Admission::Keep => return self.cut_before(command, course.batch, course.ring),
-                Admission::Drop => return,
-            }
-        }
-        let connection = self.connections.get(id).expect("looked up by the caller");
-        let queued = connection.transaction.is_some() && spec.is_queued();
-        let owed = connection.replies.places_waiting() > 0;
-        let loading = (&mut connection.late_reads, owed);
-        if !queued
-            && (overtakes_read(self.store.classes(), spec, args, loading)
-                || owed && self.may_overtake(spec, target, args))
-        {
-            self.connections.get(id).map(Connection::await_replies);
-            return self.cut_before(command, course.batch, course.ring);
-        }
+        check_waits(self, call)?;
+        let is_queued = self.connections.running(id).queues(spec);
         if !spec.flags.contains(Flags::PLAIN) {
             course.forget();
         }
-        let held = self.execute(call);
+        let dispatched = self.execute(call);
         let ticks = course.end_command();
-        let later = self.offloads.take_begun();
-        let waits = (later || spec.flags.contains(Flags::RUNS_QUEUED))
-            && self.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command));
-        if waits {
-            self.cut_behind(command);
-        }
-        if !queued
-            && self.may_be_overtaken(spec, (target, later), args)
-            && self.connections.get(id).is_some_and(Connection::await_replies)
+        let is_deferred = matches!(dispatched, Dispatched::Deferred);
+        if (is_deferred || spec.flags.contains(Flags::RUNS_QUEUED))
+            && self.connections.get(id).is_some_and(|it| it.parked.has(Reason::Command))
         {
-            self.cut_behind(command);
+            course.unfinished.cut_behind(command);
         }
-        self.bulk_commands.note_begun(index);
-        // A command that runs elsewhere or later is timed where it runs, a queued one when it runs.
-        if !self.counts_elsewhere(target) && !queued && !later && !held {
-            self.observe(id, spec, ticks, args.from(0));
+        if !is_queued {
+            if may_be_overtaken(self, spec, (target, is_deferred), args)
+                && self.connections.get(id).is_some_and(Connection::await_replies)
+            {
+                course.unfinished.cut_behind(command);
+            }
+            if dispatched.is_counted_now(target) {
+                self.observe(id, spec, ticks, args.from(0));
+            }
+            if LongReads::includes(spec)
+                && let Some(connection) = self.connections.get(id)
+            {
+                connection.note_long_read();
+            }
         }
-        if !queued
-            && LongReads::includes(spec)
-            && let Some(connection) = self.connections.get(id)
-        {
-            connection.note_long_read();
+        if let Dispatched::Bulk(begun) = dispatched {
+            course.unfinished.bulk_calls.push((index, *begun));
         }
         if course.taken() > self.batch_ticks || self.must_pause(id) {
-            self.cut_for_time(command);
+            course.unfinished.cut_for_time(command, &mut self.stats);
         }
-    }
-
-    /// Whether the command that was just executed is counted by whatever runs it.
-    #[inline]
-    pub fn counts_elsewhere(&mut self, target: Target) -> bool {
-        self.coordinators.take_counts_later() || matches!(target, Target::Lane(_) | Target::Slices)
+        Ok(())
     }
 
     /// Replies with a protocol error and stops reading from the connection.
@@ -217,138 +185,64 @@ impl LaneState {
         self.drain(id);
     }
 
-    /// True if a command locks slots, or goes through keys, by another way than earlier ones of its connection that
-    /// other lanes have still to run: it could come first. Also if it ends what these bring besides their answers, such
-    /// as messages, or changes the user against which they may be checked again.
-    fn may_overtake(&self, spec: &CommandSpec, target: Target, args: Args<'_>) -> bool {
-        match target {
-            Target::Several => {
-                !matches!(spec.merge, Merge::Ordered | Merge::Sum)
-                    && rule::holds(Rule::AwaitEarlierReplies)
-            }
-            Target::Slices => true,
-            Target::Here | Target::Lane(_) => {
-                spec.flags.contains(Flags::RUNS_QUEUED)
-                    || matches!(
-                        spec.run,
-                        Run::Serve(
-                            ServeCommand::Auth
-                                | ServeCommand::Hello
-                                | ServeCommand::Quit
-                                | ServeCommand::Reset
-                                | ServeCommand::Save
-                                | ServeCommand::BgSave
-                                | ServeCommand::Sync
-                                | ServeCommand::WaitAof
-                        )
-                    )
-                    || cold::may_overtake_fetch(self, spec)
-                    || self.allows_undeclared_keys(spec, args)
-                    || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
-            }
-        }
-    }
-
-    /// True if a command that has been sent elsewhere, or runs `later`, may wait for one slot while later commands of
-    /// its connection would find another of its slots free.
-    fn may_be_overtaken(
-        &self,
-        spec: &CommandSpec,
-        (target, later): (Target, bool),
-        args: Args<'_>,
-    ) -> bool {
-        let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum);
-        (later || !in_parts && matches!(target, Target::Lane(_)))
-            && (has_several_slots(spec, args) || self.allows_undeclared_keys(spec, args))
-    }
-
-    /// Runs one command of a connection. True if a pause holds it back instead.
+    /// Runs one command of a connection, unless a pause holds it back.
     #[inline]
-    fn execute(&mut self, call: &Call<'_>) -> bool {
-        let connection = self.connections.get(call.connection).expect("looked up by the caller");
+    fn execute(&mut self, call: &Call<'_>) -> Dispatched {
+        let connection = self.connections.running(call.connection);
         let waits = connection.parked.has(Reason::Command);
         let session = &mut connection.session;
         session.commands += 1;
         session.last_command = Some(call.spec.id);
         let is_muted = ClientChecks::of(connection).is_muted;
         // Later commands of the same connection in this batch wait behind one that is held back.
-        let held = LaneChecks::of(self).has_pause && (waits || self.is_paused(call));
-        if held {
+        if LaneChecks::of(self).has_pause && (waits || self.is_paused(call)) {
             self.hold_for_pause(call);
-        } else {
-            self.execute_now(call, is_muted);
+            return Dispatched::CountedLater;
         }
-        held
+        self.execute_now(call, is_muted)
     }
 
     /// Runs one command that no pause holds back. A muted client does not receive the reply.
     #[inline]
-    pub fn execute_now(&mut self, call: &Call<'_>, is_muted: bool) {
+    pub fn execute_now(&mut self, call: &Call<'_>, is_muted: bool) -> Dispatched {
         if is_muted {
             self.mute(call.connection);
         }
-        let runs = self.dispatch(call);
-        if LaneChecks::of(self).has_monitors && runs {
+        let dispatched = self.admit(call).map(|options| self.dispatch(call, options));
+        if LaneChecks::of(self).has_monitors && dispatched.is_some() {
             self.show_command(call.connection, call.spec, call.args);
             self.show_called();
         }
         if is_muted {
             self.unmute(call.connection);
         }
+        dispatched.unwrap_or(Dispatched::Done)
     }
 
-    /// Chooses how and where a command runs. Returns false if it was refused or queued for EXEC. A condition on
-    /// the client or the lane belongs in `checks`, so that the fast path observes it too.
+    /// Returns the options with which a command runs now, or None if it has been refused or queued for EXEC.
     #[inline]
-    fn dispatch(&mut self, call: &Call<'_>) -> bool {
-        let Call { connection: id, spec, target, args, .. } = *call;
-        let connection = self.connections.get(id).expect("looked up by the caller");
+    fn admit(&mut self, call: &Call<'_>) -> Option<ExecOptions> {
+        let Call { connection: id, spec, .. } = *call;
+        let connection = self.connections.running(id);
         connection.busy_slots = u64::MAX;
-        let ClientChecks { in_transaction, is_tracking, is_restricted, .. } =
-            ClientChecks::of(connection);
+        let ClientChecks { in_transaction, is_tracking, .. } = ClientChecks::of(connection);
         let tracking = connection.tracking.as_mut().filter(|_| is_tracking);
         let mark = tracking.map(|tracking| tracking.mark(id, spec, in_transaction));
         let mut options = options_of(connection, self.lane, mark, self.handler_limits);
         stale_reads::restrict(&mut options, in_transaction);
-        let is_lane_port = connection.session.port_kind == PortKind::Lane;
-        if (is_restricted || options.is_read_only || !connection.session.is_unrestricted)
-            && let Err(error) = authorize(self, call, &mut options)
-        {
-            self.turn_down(id, spec, error);
-            return false;
+        match check_refusals(self, call, &mut options) {
+            Err(error) => self.reject_command(id, spec, error),
+            Ok(()) if in_transaction && spec.is_queued() => self.queue_command(call, options),
+            Ok(()) => return Some(options),
         }
-        if (self.disk.restricts() || self.disk.holds_replies())
-            && let Err(error) = check_disk(self, call)
-        {
-            self.turn_down(id, spec, error);
-            return false;
-        }
-        if (is_lane_port || self.is_spread)
-            && (target != Target::Slices || in_transaction)
-            && !self.is_at_right_port(call)
-            && let Some(error) = self.wrong_port(id, spec, args)
-        {
-            self.turn_down(id, spec, error);
-            return false;
-        }
-        if spec.flags.contains(Flags::DENYOOM)
-            && (self.lacks_memory(target, in_transaction)
-                || LaneChecks::of(self).has_full_replica && self.lacks_replica_memory(spec, args))
-        {
-            self.store.note_refused();
-            self.turn_down(id, spec, CommandError::OutOfMemory);
-            return false;
-        }
-        if let Err(error) = apply_policies(self, call, in_transaction, &mut options) {
-            self.turn_down(id, spec, error);
-            return false;
-        }
-        if in_transaction && spec.is_queued() {
-            self.queue_command(call, options);
-            return false;
-        }
-        let may_wait = spec.flags.contains(Flags::BLOCKING);
-        if may_wait {
+        None
+    }
+
+    /// Chooses how and where a command runs.
+    #[inline]
+    fn dispatch(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
+        let Call { connection: id, spec, target, args, .. } = *call;
+        if spec.flags.contains(Flags::BLOCKING) {
             self.expect_to_wait(id, if let Target::Lane(lane) = target { lane } else { self.lane });
             session(self, id).blocked_command.get_or_insert_default().begin(spec, args.from(0));
         }
@@ -357,22 +251,32 @@ impl LaneState {
         }
         match (spec.run, target) {
             (Run::Serve(command), _) => self.serve(id, spec, command, args),
-            (Run::Store(_), Target::Slices) => self.begin_bulk(id, spec, options),
+            (Run::Store(_), Target::Slices) => {
+                begin_bulk(self.connections.running(id), spec, options)
+            }
             (Run::Store(_), _)
                 if is_scattered(self.store.classes(), spec, args, options.database) =>
             {
                 self.forward_in_parts(call, options);
+                Dispatched::Done
             }
             (Run::Store(_), Target::Here) => execute_own(self, call, options),
-            (Run::Store(_), Target::Lane(lane)) => self.forward(call, lane, options),
+            (Run::Store(_), Target::Lane(lane)) => {
+                self.forward(call, lane, options);
+                Dispatched::Done
+            }
             (Run::Store(_), Target::Several) => self.execute_on_several(call, options),
         }
-        true
     }
 
     /// Refuses a command that may be one of a transaction, which then cannot run.
     #[cold]
-    pub(super) fn turn_down(&mut self, id: ConnectionId, spec: &CommandSpec, error: CommandError) {
+    pub(super) fn reject_command(
+        &mut self,
+        id: ConnectionId,
+        spec: &CommandSpec,
+        error: CommandError,
+    ) {
         self.stats.rejected(spec.id);
         let error = self.spoil_transaction(id, Some(spec), error);
         self.refuse(id, &error);
@@ -380,39 +284,41 @@ impl LaneState {
 
     /// Offloads a command that would hold the lane for too long. Its connection waits for it.
     #[cold]
-    fn execute_offloaded(&mut self, call: &Call<'_>, options: ExecOptions) {
+    fn execute_offloaded(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if formed_keys(call) != FormedKeys::None {
             return self.execute_under_locks(call, options);
         }
-        let connection = self.connections.get(call.connection).expect("looked up by the caller");
+        let connection = self.connections.running(call.connection);
         connection.parked.add(Reason::Helper);
         let alone = alone(connection, call, options);
-        self.offloads.note_begun();
         self.begin_offload(Offload::of_request(self.lane, alone, Some(call.connection)));
+        Dispatched::Deferred
     }
 
     /// Sends a command of this lane's keys the way of other lanes' requests, since a slot is held
     /// by another command, or since the command may wait by itself.
     #[cold]
-    fn execute_here_later(&mut self, call: &Call<'_>, options: ExecOptions) {
+    fn execute_here_later(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if formed_keys(call) == FormedKeys::Any {
             return self.execute_under_locks(call, options);
         }
-        let connection = self.connections.get(call.connection).expect("looked up by the caller");
+        let connection = self.connections.running(call.connection);
         let alone = alone(connection, call, options);
         self.park_or_run(Waiter::Request(self.lane, alone), None);
-        if !call.spec.flags.contains(Flags::BLOCKING) {
-            self.offloads.note_begun(); // It is counted where it runs.
+        if call.spec.flags.contains(Flags::BLOCKING) {
+            Dispatched::Done
+        } else {
+            Dispatched::Deferred
         }
     }
 
     /// Runs a command that names keys by patterns: their slots must be locked first. Its connection
     /// waits.
     #[cold]
-    fn execute_under_locks(&mut self, call: &Call<'_>, options: ExecOptions) {
+    fn execute_under_locks(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         self.begin_coordinator(call, options, true);
         self.hand_out_changes(); // Of keys that were found to be due.
-        self.offloads.note_begun();
+        Dispatched::Deferred
     }
 
     /// Sends the command to the lane that owns its key, and reserves a place for the reply.
@@ -426,7 +332,7 @@ impl LaneState {
         if in_parts && has_several_slots(spec, args) {
             return self.forward_in_parts(call, options);
         }
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let return_to =
             ReturnTo::Place { connection: id, sequence: connection.replies.reserve_place() };
         // These bytes count until the connection is owed nothing, which never happens between long polls.
@@ -457,20 +363,22 @@ impl LaneState {
     }
 
     /// Runs a command over several lanes, as its row's `merge` says.
-    fn execute_on_several(&mut self, call: &Call<'_>, options: ExecOptions) {
+    fn execute_on_several(&mut self, call: &Call<'_>, options: ExecOptions) -> Dispatched {
         if stale_reads::walk(self, call, options) {
-            return;
+            return Dispatched::Done;
         }
         let Call { connection: id, spec, args, .. } = *call;
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let lane_port = connection.session.port_kind == PortKind::Lane;
         let is_job = spec.flags.contains(Flags::JOB);
         if is_job && !self.is_spread {
             let to = self.reserve(id, true);
-            return self.spread(to, spec, options, args, self.lanes_concerned(false));
+            self.spread(to, spec, options, args, self.lanes_concerned(false));
+            return Dispatched::Done;
         }
         if is_job || (self.is_spread && !lane_port) || spec.merge == Merge::Single {
-            return self.execute_on_nodes(call, options);
+            self.execute_on_nodes(call, options);
+            return Dispatched::Done;
         }
         // A change of whole databases enters the stream for all lanes.
         let is_for_all = spec.merge == Merge::SpreadOk && self.stream.is_on();
@@ -494,7 +402,7 @@ impl LaneState {
                 self.execute_here(call, options);
             }
             Merge::Together | Merge::SpreadOk => {
-                self.begin_coordinator(call, options, lane_alone);
+                return self.begin_coordinator(call, options, lane_alone);
             }
             Merge::SpreadJoin => {
                 let to = self.reserve(id, true);
@@ -510,6 +418,7 @@ impl LaneState {
             }
             Merge::Single => unreachable!("a command of one key has one lane"),
         }
+        Dispatched::Done
     }
 
     /// Runs a command over lanes of all nodes. None of them holds slots for it: each does its part at once.
@@ -627,18 +536,19 @@ impl LaneState {
         spec: &'static CommandSpec,
         command: ServeCommand,
         args: Args<'_>,
-    ) {
+    ) -> Dispatched {
         if !spec.flags.contains(Flags::PUBLISHES) {
             self.end_run();
         }
         match self.run_served(id, spec, command, args) {
             Ok(Step::Done) => {}
+            Ok(Step::Wrapped(dispatched)) => return dispatched,
             Err(error) => {
                 self.stats.note_failed(spec.id);
                 self.refuse(id, &error);
             }
             Ok(Step::Ask(question, finish)) => {
-                let Some(connection) = self.connections.get(id) else { return };
+                let Some(connection) = self.connections.get(id) else { return Dispatched::Done };
                 let version = connection.session.version;
                 let lanes = self.shared.lanes();
                 let gather = Gather {
@@ -663,6 +573,7 @@ impl LaneState {
                 self.on_answer(gather, u32::from(self.lane.0), answer);
             }
         }
+        Dispatched::Done
     }
 
     /// Runs the requests of a parcel on this lane's store and sends or delivers the answers.
@@ -945,21 +856,6 @@ pub(super) fn note_for_leases(connection: &mut Connection, action: &Action) -> b
     connection.leases.note_command(read_key.map(|key| key.hash), connection.replies.next_place())
 }
 
-/// Checks the command of a client that may not run everything, and adds its user to the options if that is needed.
-#[inline(never)]
-fn authorize(
-    state: &mut LaneState,
-    call: &Call<'_>,
-    options: &mut ExecOptions,
-) -> Result<(), CommandError> {
-    check::command(state, call.connection, call.spec, call.args.from(0))?;
-    let connection = state.connections.get(call.connection).expect("looked up by the caller");
-    options.user =
-        connection.session.restricted_user().and_then(|user| user_for(call.spec, user.id()));
-    let refusal = role_port::refusal(&connection.session, call.spec);
-    refusal.or_else(|| forbidden(connection, call.spec)).map_or(Ok(()), Err)
-}
-
 /// Answers the next request of a parcel, unless it has to wait, run alone or go back. `may_fetch` says whether it may have
 /// to wait for cold values.
 fn run_or_defer(
@@ -1022,17 +918,6 @@ fn joins_run(action: &Action) -> bool {
     }
 }
 
-/// True if the command's keys are of several slots.
-#[inline]
-pub(super) fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
-    if matches!(spec.keys, Keys::First) {
-        return false;
-    }
-    let mut slots = spec.keys_of(args).map(|index| Slot::of(&args[index]));
-    let first = slots.next();
-    slots.any(|slot| Some(slot) != first)
-}
-
 /// Which keys the command's patterns may form.
 fn formed_keys(call: &Call<'_>) -> FormedKeys {
     let words = call.args.from(0);
@@ -1048,21 +933,35 @@ fn alone(connection: &mut Connection, call: &Call<'_>, options: ExecOptions) -> 
 
 /// Runs a command whose keys are of this lane.
 #[inline]
-fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) {
+fn execute_own(state: &mut LaneState, call: &Call<'_>, options: ExecOptions) -> Dispatched {
     let Call { spec, args, .. } = *call;
     if spec.flags.intersects(Flags::BLOCKING | Flags::LONG_POLL)
         || options.level != Level::Async
         || writes_through(state.store.classes(), spec, args, options.database)
         || (LaneChecks::of(state).has_locks && state.touches_held_slot(spec, args))
     {
-        state.execute_here_later(call, options);
-    } else if !(state.store.encodes_values() && cold::queue_call(state, call, options))
-        && state.execute_here(call, options) == Outcome::Offload
+        state.execute_here_later(call, options)
+    } else if state.store.encodes_values()
+        && let Some(queued) = cold::queue_call(state, call, options)
     {
-        if spec.flags.contains(Flags::AWAITS_FILL) {
-            state.execute_here_later(call, options);
-        } else {
-            state.execute_offloaded(call, options);
-        }
+        queued
+    } else if state.execute_here(call, options) != Outcome::Offload {
+        Dispatched::Done
+    } else if spec.flags.contains(Flags::AWAITS_FILL) {
+        state.execute_here_later(call, options)
+    } else {
+        state.execute_offloaded(call, options)
     }
+}
+
+/// Begins a command that runs in slices. Its connection waits.
+#[cold]
+fn begin_bulk(
+    connection: &mut Connection,
+    spec: &'static CommandSpec,
+    options: ExecOptions,
+) -> Dispatched {
+    connection.parked.add(Reason::Command);
+    let sequence = connection.replies.reserve_place();
+    Dispatched::Bulk(Box::new(BulkCall { connection: connection.id, sequence, spec, options }))
 }

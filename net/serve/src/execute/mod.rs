@@ -1,8 +1,8 @@
-//! This module takes one command from bytes to reply. The command is parsed and routed (`plan`), sent to where it runs
-//! (`dispatch`), admitted to that lane's store (`visit`) and run (`run`). If several lanes took part, their replies are
-//! merged (`gather`). `refusals` and `pause` handle commands that are refused or held back on the way. Most commands
-//! take the fast path (`plain`), which needs only `plan` and `run`; `checks` decides when they can. `policies` sets a
-//! command's consistency level, and `alone` runs the requests whose replies may come late.
+//! This module takes one command from bytes to reply. The command is parsed and routed (`plan`), passes the checks that
+//! may park its connection or refuse it (`admission`), is sent to where it runs (`dispatch`), reaches that lane's store
+//! (`visit`) and runs (`run`). If several lanes took part, their replies are merged (`gather`). Most commands take the fast
+//! path (`plain`), which needs only `plan` and `run`; `checks` decides when they can. `alone` runs the requests whose
+//! replies may come late.
 
 mod admission;
 mod alone;
@@ -19,6 +19,7 @@ pub mod gather;
 pub mod held;
 pub mod lookahead;
 pub mod openings;
+mod overtaking;
 pub mod pause;
 pub mod plain;
 pub mod plan;
@@ -27,9 +28,11 @@ pub mod records;
 pub mod refusals;
 pub mod replica_reads;
 pub mod rights;
+mod role_checks;
 pub mod run;
 pub mod scope;
 pub mod served;
 pub mod stale_reads;
+pub mod unfinished;
 pub mod visit;
 pub mod web_guard;

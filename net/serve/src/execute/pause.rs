@@ -7,12 +7,13 @@ use ringlane_script::writes_nothing;
 
 use crate::access::login;
 use crate::clients::parked::Reason;
-use crate::execute::admission::{Admission, admit};
-use crate::execute::call::{Call, Target};
+use crate::execute::batch::OwnedCommand;
+use crate::execute::call::{Call, Dispatched, Stop, Target};
 use crate::execute::checks::ClientChecks;
 use crate::execute::held::Held;
 use crate::execute::replica_reads;
-use crate::execute::stale_reads::{self, Judgement};
+use crate::execute::role_checks::check_role;
+use crate::execute::stale_reads;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -138,25 +139,22 @@ impl LaneState {
             (target, routed)
         };
         let call = Call { connection: id, spec, target, routed, args };
-        let call = match stale_reads::judge(self, &call) {
-            Judgement::Usual => call,
-            Judgement::Run(target) => Call { target, ..call },
-            Judgement::Refused => return self.mark_ready(id),
-        };
-        match admit(self, &call, true) {
-            Admission::Run => {}
-            Admission::Keep => return self.offloads.hold_back_first(held.clone()),
-            Admission::Drop => return self.mark_ready(id),
+        let Ok(stale) = stale_reads::judge(self, &call) else { return self.mark_ready(id) };
+        let call = Call { target: stale.unwrap_or(target), ..call };
+        match check_role(self, &call, true) {
+            Ok(()) => {}
+            Err(Stop::Parked) => return self.offloads.hold_back_first(held.clone()),
+            Err(Stop::Refused) => return self.mark_ready(id),
         }
         let connection = self.connections.get(id).expect("is open");
         let begun = clock::ticks();
-        let queued = connection.transaction.is_some() && spec.is_queued();
+        let queued = connection.queues(spec);
         let is_muted = ClientChecks::of(connection).is_muted;
-        self.execute_now(&call, is_muted);
+        let dispatched = self.execute_now(&call, is_muted);
         replica_reads::finish(self, id);
-        self.own_begun_bulk(args);
-        let later = self.offloads.take_begun();
-        if !self.counts_elsewhere(call.target) && !queued && !later {
+        if let Dispatched::Bulk(begun) = dispatched {
+            self.start_bulk(*begun, OwnedCommand::copy_of(args));
+        } else if !queued && dispatched.is_counted_now(call.target) {
             self.observe(id, spec, clock::ticks().wrapping_sub(begun), &slices);
         }
         self.mark_ready(id);

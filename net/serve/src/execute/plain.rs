@@ -25,6 +25,7 @@ use crate::execute::dispatch::{note_for_leases, options_of};
 use crate::execute::refusals::awaits_upgrade;
 use crate::execute::replica_reads::{Placement, Router, concerns};
 use crate::execute::run::run_here;
+use crate::execute::unfinished::Unfinished;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::ring::{ConnectionId, Ring};
@@ -54,6 +55,7 @@ struct Looked {
 pub(super) struct Course<'a> {
     pub batch: &'a Batch,
     pub ring: &'a Ring,
+    pub unfinished: &'a mut Unfinished,
     looked: Option<Looked>,
     asked: Asked,
     /// When the batch began to run, ...
@@ -63,9 +65,9 @@ pub(super) struct Course<'a> {
 }
 
 impl<'a> Course<'a> {
-    pub fn new(batch: &'a Batch, ring: &'a Ring) -> Self {
+    pub fn new(batch: &'a Batch, unfinished: &'a mut Unfinished, ring: &'a Ring) -> Self {
         let now = clock::ticks();
-        Self { batch, ring, looked: None, asked: batch.asked, begun: now, ended: now }
+        Self { batch, ring, unfinished, looked: None, asked: batch.asked, begun: now, ended: now }
     }
 
     /// Asks for the memory of the commands that follow this position closely.
@@ -145,9 +147,7 @@ impl LaneState {
         // A replica's gate is closed, but it may answer reads.
         let checks = LaneChecks::of(self);
         let has_closed_gate = checks.has_closed_gate && self.gate.role().other_primary().is_none();
-        if (LaneChecks { has_closed_gate, ..checks }).any()
-            || !self.cuts.is_empty() && self.is_cut(command)
-        {
+        if (LaneChecks { has_closed_gate, ..checks }).any() || course.unfinished.is_cut(command) {
             return None;
         }
         if self.pubsub.has_run() {
@@ -253,14 +253,14 @@ impl LaneState {
         store.set_traces(Traces::default());
         connection.session.commands += (next - from) as u64;
         if let Some(interrupted) = interrupted {
-            self.go_on_behind(course, &interrupted);
+            self.apply_side_effects(course, &interrupted);
         }
         next - from
     }
 
     /// Handles the side effects of a command: changed keys, the slow log and the batch's time budget.
     #[cold]
-    fn go_on_behind(&mut self, course: &Course<'_>, interrupted: &Interrupted<'_>) {
+    fn apply_side_effects(&mut self, course: &mut Course<'_>, interrupted: &Interrupted<'_>) {
         let Interrupted { command, spec, slow_ticks } = *interrupted;
         self.end_access();
         if let Some(ticks) = slow_ticks {
@@ -269,7 +269,7 @@ impl LaneState {
             self.look_at(command.connection, spec, ticks, slices);
         }
         if course.taken() > self.batch_ticks || self.must_pause(command.connection) {
-            self.cut_for_time(command);
+            course.unfinished.cut_for_time(command, &mut self.stats);
         }
     }
 }

@@ -4,23 +4,22 @@
 use bytes::Bytes;
 use ringlane_base::{KeyHash, Slot};
 use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, RoutedKey, Run, table};
-use ringlane_resp::{Arg, Limits, Parser, Step, write_command};
+use ringlane_resp::{Arg, Limits, Parser, Step};
 use ringlane_store::{Asked, ClassUses, Trace, follow};
 use smallvec::SmallVec;
 
-use crate::clients::connection::{Lists, Phase};
+use crate::clients::connection::{Connections, Lists, Phase};
 use crate::clients::parked::Reason;
 use crate::execute::batch::{
-    Action, ArgumentRoom, BATCH_COMMANDS_MAX, Batch, Cut, InputBytes, Named, Naming, Planned, Room,
-    Source, is_full,
+    Action, BATCH_COMMANDS_MAX, Batch, InputBytes, Named, Naming, Planned, Room, Source, is_full,
 };
 use crate::execute::call::Target;
 use crate::execute::openings::Known;
+use crate::execute::unfinished::{Cut, Unfinished};
 use crate::io::ring::{ConnectionId, Ring};
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
 use crate::multi::bulk_commands::{KEYS_AT_ONCE_MAX, is_long};
-use crate::rule::{self, Rule};
 
 /// Longer fields and members are not fetched ahead: hashing them takes longer than waiting for
 /// their memory.
@@ -320,71 +319,6 @@ impl LaneState {
         (member.len() <= MEMBER_FETCHED_BYTES_MAX).then(|| self.store.trace(slot, hash, member))?
     }
 
-    /// Cuts the batch behind a command that its connection must wait for, though later ones were
-    /// planned.
-    #[cold]
-    pub fn cut_behind(&mut self, command: &Planned) {
-        self.cuts.push(Cut { source: command.source, from: None, again: Vec::new() });
-    }
-
-    /// Cuts the batch before a command: it is planned again once its connection may go on.
-    #[cold]
-    pub fn cut_before(&mut self, command: &Planned, batch: &Batch, ring: &Ring) {
-        let mut room = ArgumentRoom::new();
-        let (words, blobs) = batch.arguments(command, ring, &mut room);
-        // Long arguments were taken from the input as they came.
-        let is_in_input = blobs.is_empty() || !rule::holds(Rule::EncodePostponedCommand);
-        let (from, mut again) = (is_in_input.then_some(command.start), Vec::new());
-        if from.is_none() {
-            write_command(&mut again, words);
-        }
-        self.cuts.push(Cut { source: command.source, from, again });
-    }
-
-    /// Cuts the batch behind a command because it has taken long enough: the rest of this
-    /// connection's commands waits.
-    #[cold]
-    pub fn cut_for_time(&mut self, command: &Planned) {
-        if self.cuts.iter().all(|cut| cut.source != command.source) {
-            self.stats.batches_cut += u64::from(self.cuts.is_empty());
-            self.cut_behind(command);
-        }
-    }
-
-    /// Whether a command is behind a cut, so that it is not executed now.
-    #[cold]
-    pub fn is_cut(&mut self, command: &Planned) -> bool {
-        let Some(cut) = self.cuts.iter_mut().find(|cut| cut.source == command.source) else {
-            return false;
-        };
-        cut.from.get_or_insert(command.start);
-        true
-    }
-
-    /// Returns the input behind each cut to its connection, as if it had not been parsed.
-    fn take_back_cuts(&mut self, batch: &mut Batch, ring: &mut Ring) {
-        for cut in self.cuts.drain(..) {
-            let source = &mut batch.sources[cut.source as usize];
-            if !cut.again.is_empty() {
-                let bytes = [&cut.again, &source.bytes.of(ring)[source.from..]].concat();
-                let before = std::mem::replace(&mut source.bytes, InputBytes::Kept(bytes));
-                if let InputBytes::Received { buffer, .. } = before {
-                    ring.recycle(buffer);
-                }
-                source.from = 0;
-                continue;
-            }
-            let Some(from) = cut.from else { continue };
-            source.from = from as usize;
-            source.starved = false;
-            if let Some(connection) = self.connections.get(source.connection) {
-                // The parser may hold the beginning of a command that is among the bytes taken
-                // back.
-                connection.input.parser = Parser::new();
-            }
-        }
-    }
-
     /// Whether later commands of the connection must wait until this one has been answered.
     #[inline]
     fn holds_up(&mut self, id: ConnectionId, action: &Action, is_long: bool) -> bool {
@@ -423,11 +357,16 @@ impl LaneState {
 
     /// Returns input that was not parsed or not executed to the connections, and readies them for
     /// more.
-    pub fn finish_batch(&mut self, batch: &mut Batch, ring: &mut Ring) {
-        for (index, begun) in self.bulk_commands.take_of_batch() {
+    pub fn finish_batch(
+        &mut self,
+        batch: &mut Batch,
+        unfinished: &mut Unfinished,
+        ring: &mut Ring,
+    ) {
+        for (index, begun) in unfinished.bulk_calls.drain(..) {
             self.start_bulk(begun, batch.take_command(index, ring));
         }
-        self.take_back_cuts(batch, ring);
+        take_back_cuts(&mut unfinished.cuts, &mut self.connections, batch, ring);
         for source in batch.sources.drain(..) {
             let connection = self.connections.get(source.connection);
             match source.bytes {
@@ -467,4 +406,33 @@ impl LaneState {
 
 fn is_store(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::Store(_))
+}
+
+/// Returns the input behind each cut to its connection, as if it had not been parsed.
+fn take_back_cuts(
+    cuts: &mut Vec<Cut>,
+    connections: &mut Connections,
+    batch: &mut Batch,
+    ring: &mut Ring,
+) {
+    for cut in cuts.drain(..) {
+        let source = &mut batch.sources[cut.source as usize];
+        if !cut.again.is_empty() {
+            let bytes = [&cut.again, &source.bytes.of(ring)[source.from..]].concat();
+            let before = std::mem::replace(&mut source.bytes, InputBytes::Kept(bytes));
+            if let InputBytes::Received { buffer, .. } = before {
+                ring.recycle(buffer);
+            }
+            source.from = 0;
+            continue;
+        }
+        let Some(from) = cut.from else { continue };
+        source.from = from as usize;
+        source.starved = false;
+        if let Some(connection) = connections.get(source.connection) {
+            // The parser may hold the beginning of a command that is among the bytes taken
+            // back.
+            connection.input.parser = Parser::new();
+        }
+    }
 }

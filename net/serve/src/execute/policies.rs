@@ -44,7 +44,7 @@ pub(super) fn apply_policies(
         admit(&mut state.store, reach, call, options.database)?;
     }
     let Some(nodes) = &state.nodes else { return Ok(()) };
-    let connection = state.connections.get(id).expect("looked up by the caller");
+    let connection = state.connections.running(id);
     let mut least = class_level(state.store.classes(), spec, args);
     if let Some(transaction) = &mut connection.transaction {
         least = least.max(transaction.level);

@@ -64,7 +64,7 @@ impl LaneState {
     /// its connection instead.
     #[cold]
     pub fn refuse_unresolved(&mut self, id: ConnectionId, args: Args<'_>) {
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let arranged = self.shared.cluster_state.as_ref().and_then(|_| arranged(args));
         let named = args.get(0).and_then(table::lookup);
         let may_ask = connection.session.authenticated
@@ -125,7 +125,7 @@ impl LaneState {
     ) -> Option<CommandError> {
         let mut slots =
             spec.keys_of(args).map(|index| Slot::of(args.get(index).unwrap_or_default()));
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let at_lane_port = connection.session.port_kind == PortKind::Lane;
         let in_transaction = connection.transaction.is_some();
         if self.is_spread {

@@ -13,7 +13,7 @@ use crate::clients::gate::Gate;
 use crate::clients::parked::{Reason, Wait};
 use crate::execute::call::{Call, Target};
 use crate::execute::checks::ClientChecks;
-use crate::execute::dispatch::has_several_slots;
+use crate::execute::overtaking::has_several_slots;
 use crate::io::ring::ConnectionId;
 use crate::io::session::{PortKind, Session};
 use crate::lane::state::LaneState;

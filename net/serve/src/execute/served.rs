@@ -3,6 +3,7 @@
 
 use ringlane_command::{Args, CommandError, Reply};
 
+use crate::execute::call::Dispatched;
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
 use crate::io::session::Session;
@@ -13,6 +14,8 @@ use crate::message::ask::{Answer, Answers, Finish, Question};
 pub enum Step {
     /// The reply is written.
     Done,
+    /// The command has dispatched another one in its place.
+    Wrapped(Dispatched),
     /// The lanes are asked; `finish` writes the reply.
     Ask(Question, Finish<LaneState>),
 }
@@ -25,7 +28,7 @@ pub type Subcommand = (&'static str, fn(&mut LaneState, ConnectionId, Args<'_>) 
 
 /// The session of the connection whose command is running.
 pub fn session(state: &mut LaneState, id: ConnectionId) -> &mut Session {
-    &mut state.connections.get(id).expect("its command is running").session
+    &mut state.connections.running(id).session
 }
 
 /// Writes the reply of a command that needed no other lane.

@@ -16,7 +16,7 @@ use crate::access::check;
 use crate::caching::policy::class_level;
 use crate::clients::gate::closes_when_down;
 use crate::clients::parked::Reason;
-use crate::execute::call::{Call, Target};
+use crate::execute::call::{Admission, Call, Stop, Target};
 use crate::execute::scope::Scope;
 use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
@@ -28,17 +28,6 @@ use crate::nodes::reads::outage::{Stage, may_be_stale};
 
 /// The most keys of a command whose replicas are checked before it begins.
 const KEYS_CHECKED_MAX: usize = 256;
-
-/// What happens to a command at a node without a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judgement {
-    /// It is treated as it would be without the setting.
-    Usual,
-    /// It passes the gate, and runs there. `replica_reads::finish` must follow its dispatch.
-    Run(Target),
-    /// It has been answered with an error.
-    Refused,
-}
 
 /// Why a command cannot run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +56,13 @@ pub fn end_turn(state: &mut LaneState) {
     }
 }
 
+/// Returns the target of a stale read, or None for a command that is treated as it would be without the setting.
+/// `replica_reads::finish` must follow the dispatch of a stale read.
 #[inline]
-pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Judgement {
+pub(super) fn judge(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     match state.replica_reads.outage().stage() {
-        Stage::Normal => Judgement::Usual,
-        Stage::Lapsed if !state.gate.is_overdue(call.connection) => Judgement::Usual,
+        Stage::Normal => Ok(None),
+        Stage::Lapsed if !state.gate.is_overdue(call.connection) => Ok(None),
         Stage::Lapsed | Stage::Down => judge_without_lease(state, call),
     }
 }
@@ -129,12 +120,12 @@ fn close_spoiled(state: &mut LaneState) {
 }
 
 #[inline(never)]
-fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Judgement {
+fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Admission<Option<Target>> {
     let Call { connection: id, spec, .. } = *call;
-    let Some(connection) = state.connections.get(id) else { return Judgement::Usual };
+    let Some(connection) = state.connections.get(id) else { return Ok(None) };
     // A refusal must not overtake the commands that CLIENT PAUSE holds back. This one is judged again after them.
     if connection.parked.has(Reason::Pause) {
-        return Judgement::Usual;
+        return Ok(None);
     }
     let closes = closes_when_down(connection, &state.live, state.nodes.as_deref());
     let (session, is_owed) = (&mut connection.session, connection.replies.places_waiting() > 0);
@@ -144,22 +135,22 @@ fn judge_without_lease(state: &mut LaneState, call: &Call<'_>) -> Judgement {
         || session.is_relayed
         || (closes && state.replica_reads.complete_shards() == 0)
     {
-        return Judgement::Usual;
+        return Ok(None);
     }
     session.reader.note_owed(is_owed);
     let accepts_stale = session.reader.accepts_stale();
     match check_command(state, call) {
-        Ok(Use::Primary) if state.gate.is_open() => Judgement::Usual,
+        Ok(Use::Primary) if state.gate.is_open() => Ok(None),
         Ok(Use::Primary) => refuse(state, call, Refusal::NeedsPrimary, closes),
         // Its replica may still be fresh enough. Otherwise it fails for lack of a primary.
-        Ok(Use::Replicas) if !accepts_stale => Judgement::Usual,
+        Ok(Use::Replicas) if !accepts_stale => Ok(None),
         Ok(used @ (Use::Node | Use::Replicas)) => {
             let session = &mut state.connections.get(id).expect("looked up above").session;
             session.at_replica = Some(FloorAge::STALE);
             // A relay would give the connection another id.
             session.uses_primary |=
                 !state.is_spread && matches!(spec.run, Run::Serve(ServeCommand::Client));
-            Judgement::Run(if used == Use::Node { call.target } else { begin_read(state, call) })
+            Ok(Some(if used == Use::Node { call.target } else { begin_read(state, call) }))
         }
         Err(refusal) => refuse(state, call, refusal, closes),
     }
@@ -178,7 +169,7 @@ enum Use {
 fn check_command(state: &mut LaneState, call: &Call<'_>) -> Result<Use, Refusal> {
     use ServeCommand as On;
     let Call { connection: id, spec, args, .. } = *call;
-    let connection = state.connections.get(id).expect("looked up by the caller");
+    let connection = state.connections.running(id);
     let level = connection.session.level;
     let may_walk =
         connection.transaction.is_none() && connection.session.port_kind == PortKind::Main;
@@ -239,7 +230,7 @@ fn may_reach_any_key(state: &LaneState, script: &[u8]) -> bool {
 }
 
 fn check_transaction(state: &mut LaneState, id: ConnectionId) -> Result<(), Refusal> {
-    let connection = state.connections.get(id).expect("looked up by the caller");
+    let connection = state.connections.running(id);
     if !connection.session.watched.is_empty() {
         return Err(Refusal::NeedsPrimary);
     }
@@ -281,7 +272,12 @@ fn begin_read(state: &mut LaneState, call: &Call<'_>) -> Target {
 
 /// A connection that `closes` when the node is down stays open, because a client that shares it would send the command
 /// again and never get to its reads. It gets the errors of a Redis replica, since its client knows no others.
-fn refuse(state: &mut LaneState, call: &Call<'_>, refusal: Refusal, closes: bool) -> Judgement {
+fn refuse(
+    state: &mut LaneState,
+    call: &Call<'_>,
+    refusal: Refusal,
+    closes: bool,
+) -> Admission<Option<Target>> {
     let Call { connection: id, spec, args, .. } = *call;
     let code = match refusal {
         _ if !closes => "CLUSTERDOWN",
@@ -301,7 +297,7 @@ fn refuse(state: &mut LaneState, call: &Call<'_>, refusal: Refusal, closes: bool
         ))
     });
     state.mute(id);
-    state.turn_down(id, spec, error);
+    state.reject_command(id, spec, error);
     state.unmute(id);
-    Judgement::Refused
+    Err(Stop::Refused)
 }

@@ -51,7 +51,7 @@ impl LaneState {
         let visit = Visit { from: self.lane, spec, args, options, counted: Counted::Error };
         self.enter(&visit);
         let user = carried_user(self, self.lane, options.user);
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let out = connection.replies.reply_target();
         let from = out.mark();
         let ran = run_here(

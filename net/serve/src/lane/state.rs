@@ -199,8 +199,6 @@ pub(crate) struct LaneState {
     /// Commands that `CLIENT PAUSE` holds back, while the pause lasts.
     pub pause: Option<crate::execute::held::Pause>,
     pub unpaused: crate::execute::held::Unpaused,
-    /// Cuts in the batch that is being executed.
-    pub cuts: Vec<crate::execute::batch::Cut>,
     pub caching: Caching,
     pub regions: LaneRegions,
     pub pubsub: PubSub,
@@ -360,7 +358,6 @@ impl LaneState {
             own_lookahead: crate::execute::lookahead::Lookahead::default(),
             pause: None,
             unpaused: crate::execute::held::Unpaused::default(),
-            cuts: Vec::new(),
             caching: Caching::default(),
             regions: LaneRegions::new(lane, &shared),
             pubsub,

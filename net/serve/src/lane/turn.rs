@@ -58,6 +58,7 @@ use crate::clients::replies::SendState;
 use crate::clients::role_port;
 use crate::disk::waits::HeldSend;
 use crate::execute::batch::Batch;
+use crate::execute::unfinished::Unfinished;
 use crate::io::clock::{self, WorkClock};
 use crate::io::listeners::{Listener, Listeners};
 use crate::io::ring::{Completion, ConnectionId, Ring, Token};
@@ -122,6 +123,7 @@ pub struct Lane {
     /// Input that waits until its connection has received all earlier pushes.
     push_barrier: PushBarrier,
     batch: Batch,
+    unfinished: Unfinished,
     tried: Tried,
     tls: TlsWork,
     relays: Relays,
@@ -185,6 +187,7 @@ impl Lane {
             deferred: VecDeque::new(),
             push_barrier: PushBarrier::default(),
             batch: Batch::default(),
+            unfinished: Unfinished::default(),
             tried: Tried::default(),
             tls: TlsWork::default(),
             relays: Relays::default(),

@@ -10,23 +10,21 @@ use ringlane_base::{LaneId, Slot};
 use ringlane_cluster_copies::stream::Ticket;
 use ringlane_command::caching::{check_write_across_lanes, may_refuse};
 use ringlane_command::slow::FIRST_ARGS;
-use ringlane_command::{Access, Args, CommandError, CommandSpec, Flags, Merge, RoutedKey};
+use ringlane_command::{Access, Args, CommandError, Flags, Merge, RoutedKey};
 use ringlane_store::KEY_BYTES_MAX;
 
 use crate::access::check;
 use crate::caching::policy::is_scattered;
-use crate::clients::parked::Reason;
 use crate::cold::replies::slice_keys_max;
 use crate::execute::batch::OwnedCommand;
+use crate::execute::call::BulkCall;
 use crate::execute::call::Target;
 use crate::execute::refusals::CROSS_SLOT;
 use crate::io::clock;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
-use crate::io::ring::ConnectionId;
 use crate::io::session::PortKind;
 use crate::lane::state::LaneState;
-use crate::message::exec_options::ExecOptions;
 use crate::message::lane_message::{LaneMessage, RemoteTransaction};
 use crate::message::merge::Merged;
 use crate::message::parcel::{Parcel, Request, ReturnTo};
@@ -34,7 +32,7 @@ use crate::message::shared::full_classes;
 use crate::message::slots::keys::KeyList;
 use crate::message::slots::{Answer, Holder, LockRequest, Release, SlotSet};
 use crate::multi::bulk_check::BulkCheck;
-use crate::multi::bulk_commands::{Begun, BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
+use crate::multi::bulk_commands::{BulkCommand, SLICE_BYTES_MAX, Stage, Survey, step_of};
 use crate::multi::bulk_replies::has_piece;
 use crate::multi::coordinator::coordinators::Coordinator;
 use crate::multi::locks::WIDE_SLOTS_MIN;
@@ -55,31 +53,9 @@ const SURVEY_KEYS: Threshold = Threshold::new(2048, 3);
 const RELEASE_SLOTS: Threshold = Threshold::new(1024, 2);
 
 impl LaneState {
-    /// Begins a bulk command. Its connection waits.
-    #[cold]
-    pub fn begin_bulk(
-        &mut self,
-        id: ConnectionId,
-        spec: &'static CommandSpec,
-        options: ExecOptions,
-    ) {
-        let connection = self.connections.get(id).expect("looked up by the caller");
-        connection.parked.add(Reason::Command);
-        let sequence = connection.replies.reserve_place();
-        self.bulk_commands.begun = Some(Begun { connection: id, sequence, spec, options });
-    }
-
-    /// Gives the bulk command that has just begun, if one has, bytes of its own, copied from
-    /// `args`.
-    pub fn own_begun_bulk(&mut self, args: Args<'_>) {
-        if let Some(begun) = self.bulk_commands.begun.take() {
-            self.start_bulk(begun, OwnedCommand::copy_of(args));
-        }
-    }
-
     /// Readies a bulk command that has its bytes: its first slice is due.
-    pub fn start_bulk(&mut self, begun: Begun, command: OwnedCommand) {
-        let Begun { connection, sequence, spec, options } = begun;
+    pub fn start_bulk(&mut self, begun: BulkCall, command: OwnedCommand) {
+        let BulkCall { connection, sequence, spec, options } = begun;
         let session = self.connections.get(connection).map(|it| &it.session);
         let port_kind = session.map_or(PortKind::Main, |it| it.port_kind);
         let user = session.and_then(|it| it.restricted_user()).cloned();

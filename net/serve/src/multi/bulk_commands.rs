@@ -154,15 +154,6 @@ impl BulkCommand {
     }
 }
 
-/// A bulk command that has just begun; its bytes are still those of its batch.
-#[derive(Clone, Copy)]
-pub struct Begun {
-    pub(super) connection: ConnectionId,
-    pub(super) sequence: u32,
-    pub(super) spec: &'static CommandSpec,
-    pub(super) options: ExecOptions,
-}
-
 /// The bulk commands of a lane.
 #[derive(Default)]
 pub struct BulkCommands {
@@ -171,18 +162,9 @@ pub struct BulkCommands {
     pub(super) due: VecDeque<u32>,
     /// Commands that wait until their clients have read the beginning of the answer.
     pub(super) paused: Vec<(u32, ConnectionId)>,
-    /// Set by the command that is being executed, if it is a bulk command.
-    pub(super) begun: Option<Begun>,
-    /// Bulk commands that the present batch has begun, with their positions in it.
-    of_batch: Vec<(usize, Begun)>,
 }
 
 impl BulkCommands {
-    /// Takes the bulk commands that the present batch has begun, with their positions in it.
-    pub fn take_of_batch(&mut self) -> Vec<(usize, Begun)> {
-        std::mem::take(&mut self.of_batch)
-    }
-
     pub fn is_due(&self) -> bool {
         !self.due.is_empty()
     }
@@ -219,15 +201,6 @@ impl BulkCommands {
     /// How many bulk commands are under way.
     pub fn len(&self) -> usize {
         self.under_way.len()
-    }
-
-    /// Keeps the bulk command, if any, that the command at `index` of the batch has begun, for
-    /// `LaneState::finish_batch`.
-    #[inline]
-    pub fn note_begun(&mut self, index: usize) {
-        if let Some(begun) = self.begun.take() {
-            self.of_batch.push((index, begun));
-        }
     }
 }
 

@@ -24,7 +24,7 @@ use self::scratch::Segment;
 use crate::access::waiting;
 use crate::clients::parked::Reason;
 use crate::cold::loans::Loan;
-use crate::execute::call::{Call, Target};
+use crate::execute::call::{Call, Dispatched, Target};
 use crate::execute::run::run_here;
 use crate::execute::visit::Visit;
 use crate::io::clock;
@@ -50,9 +50,14 @@ const CLAIMED_KEYS_MAX: Threshold = Threshold::new(255, 12);
 
 impl LaneState {
     /// Starts a single command whose keys live on several lanes, or that changes whole databases.
-    pub fn begin_coordinator(&mut self, call: &Call<'_>, options: ExecOptions, lane_alone: bool) {
+    pub fn begin_coordinator(
+        &mut self,
+        call: &Call<'_>,
+        options: ExecOptions,
+        lane_alone: bool,
+    ) -> Dispatched {
         let id = call.connection;
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         connection.parked.add(Reason::Command);
         let sequence = connection.replies.reserve_place();
         let return_to = ReturnTo::Place { connection: id, sequence };
@@ -73,8 +78,9 @@ impl LaneState {
         if self.allows_undeclared_keys(call.spec, call.args) {
             coordinator.allow_undeclared_keys();
         }
-        self.coordinators.counts_later = !coordinator.may_wait();
+        let may_wait = coordinator.may_wait();
         self.lock_and_run(coordinator, &[], lane_alone);
+        if may_wait { Dispatched::Done } else { Dispatched::CountedLater }
     }
 
     /// Locks all keys of the commands, and the `watched` ones; then runs the commands.

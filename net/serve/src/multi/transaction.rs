@@ -55,7 +55,7 @@ impl LaneState {
             return self.refuse(id, &error);
         }
         let databases = self.handler_limits.databases;
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         let port_kind = connection.session.port_kind;
         let transaction = connection.transaction.as_mut().expect("asked by the caller");
         if !transaction.spoiled {
@@ -104,7 +104,7 @@ impl LaneState {
         spec: Option<&CommandSpec>,
         error: CommandError,
     ) -> CommandError {
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         if let Some(transaction) = &mut connection.transaction {
             transaction.spoil();
         }

@@ -252,8 +252,6 @@ pub struct Offloads {
     /// Commands that a pause had held back, and that now wait behind an offloaded one of their
     /// connection: of each connection no more than a batch has.
     pub(super) held_back: VecDeque<Held>,
-    /// The command that is being executed has been offloaded.
-    begun: bool,
 }
 
 impl Offloads {
@@ -265,7 +263,6 @@ impl Offloads {
             helpers,
             waiting: VecDeque::new(),
             held_back: VecDeque::new(),
-            begun: false,
         }
     }
 
@@ -280,16 +277,6 @@ impl Offloads {
     /// How many commands and transactions are under way.
     pub fn len(&self) -> usize {
         self.under_way.len()
-    }
-
-    /// Whether the command that was just executed has been offloaded. Resets the answer.
-    #[inline]
-    pub fn take_begun(&mut self) -> bool {
-        std::mem::take(&mut self.begun)
-    }
-
-    pub fn note_begun(&mut self) {
-        self.begun = true;
     }
 
     /// Lets a command go on whose cold values have arrived.

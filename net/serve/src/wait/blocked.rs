@@ -54,7 +54,7 @@ impl LaneState {
     /// Notes the lane where a command that may wait will stand, and holds back later commands of
     /// its connection.
     pub fn expect_to_wait(&mut self, id: ConnectionId, lane: LaneId) {
-        let connection = self.connections.get(id).expect("looked up by the caller");
+        let connection = self.connections.running(id);
         connection.parked.add(Reason::Command);
         connection.blocked = Some((connection.replies.next_place(), lane));
         self.blocked.clients.insert(connection.session.id, id);

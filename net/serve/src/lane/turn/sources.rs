@@ -109,12 +109,12 @@ impl Lane {
         let any = !batch.sources.is_empty();
         self.state.prefetch(&mut batch, &self.ring);
         let allocated = self.state.credit.is_closed().then(thread_taken);
-        let taken = self.state.execute_batch(&batch, &self.ring);
+        let taken = self.state.execute_batch(&batch, &mut self.unfinished, &self.ring);
         if let Some(before) = allocated {
             self.state.credit.note_short_commands(thread_taken().wrapping_sub(before));
         }
         batch.fit(taken, self.state.batch_ticks);
-        self.state.finish_batch(&mut batch, &mut self.ring);
+        self.state.finish_batch(&mut batch, &mut self.unfinished, &mut self.ring);
         self.batch = batch;
         any
     }

@@ -298,8 +298,6 @@ pub struct Coordinators {
     pub(super) granted_keys: Vec<(Slot, KeyHash)>,
     /// The granted keys that the next releases are likely to overwrite.
     pub(super) overwritten_keys: Vec<(Slot, KeyHash)>,
-    /// The command that is being executed is coordinated or waits for the disk, and is counted once it has run.
-    pub(super) counts_later: bool,
 }
 
 impl Coordinators {
@@ -312,16 +310,6 @@ impl Coordinators {
         if let Some(store) = &mut self.store {
             store.return_all_memory();
         }
-    }
-
-    /// Whether the command that was just executed is counted here once it has run. Resets the answer.
-    #[inline]
-    pub fn take_counts_later(&mut self) -> bool {
-        std::mem::take(&mut self.counts_later)
-    }
-
-    pub fn note_counts_later(&mut self) {
-        self.counts_later = true;
     }
 
     pub fn is_due(&self) -> bool {

@@ -1,0 +1,81 @@
+//! This file keeps the order of a connection's commands, where they take different ways to their keys.
+
+use ringlane_base::Slot;
+use ringlane_command::{Args, CommandSpec, Flags, FormedKeys, Keys, Merge, Run, ServeCommand};
+
+use crate::caching::policy::overtakes_read;
+use crate::execute::call::{Admission, Call, Stop, Target};
+use crate::execute::cold;
+use crate::lane::state::LaneState;
+use crate::rule::{self, Rule};
+
+/// Parks the connection if its command could overtake an earlier one that has not been answered.
+#[inline]
+pub(super) fn keep_order(state: &mut LaneState, call: &Call<'_>) -> Admission {
+    let Call { connection: id, spec, target, args, .. } = *call;
+    let connection = state.connections.running(id);
+    let is_owed = connection.replies.places_waiting() > 0;
+    if overtakes_read(state.store.classes(), spec, args, (&mut connection.late_reads, is_owed))
+        || is_owed && may_overtake(state, spec, target, args)
+    {
+        state.connections.running(id).await_replies();
+        return Err(Stop::Parked);
+    }
+    Ok(())
+}
+
+/// True if a command locks slots, or goes through keys, by another way than earlier ones of its connection that
+/// other lanes have still to run: it could come first. Also if it ends what these bring besides their answers, such
+/// as messages, or changes the user against which they may be checked again.
+fn may_overtake(state: &LaneState, spec: &CommandSpec, target: Target, args: Args<'_>) -> bool {
+    match target {
+        Target::Several => {
+            !matches!(spec.merge, Merge::Ordered | Merge::Sum)
+                && rule::holds(Rule::AwaitEarlierReplies)
+        }
+        Target::Slices => true,
+        Target::Here | Target::Lane(_) => {
+            spec.flags.contains(Flags::RUNS_QUEUED)
+                || matches!(
+                    spec.run,
+                    Run::Serve(
+                        ServeCommand::Auth
+                            | ServeCommand::Hello
+                            | ServeCommand::Quit
+                            | ServeCommand::Reset
+                            | ServeCommand::Save
+                            | ServeCommand::BgSave
+                            | ServeCommand::Sync
+                            | ServeCommand::WaitAof
+                    )
+                )
+                || cold::may_overtake_fetch(state, spec)
+                || state.allows_undeclared_keys(spec, args)
+                || spec.formed_keys(args.len(), |at| args.from(at)[0]) == FormedKeys::Any
+        }
+    }
+}
+
+/// True if a command that has been sent elsewhere, or runs `later`, may wait for one slot while later commands of
+/// its connection would find another of its slots free.
+pub(super) fn may_be_overtaken(
+    state: &LaneState,
+    spec: &CommandSpec,
+    (target, later): (Target, bool),
+    args: Args<'_>,
+) -> bool {
+    let in_parts = matches!(spec.merge, Merge::Ordered | Merge::Sum);
+    (later || !in_parts && matches!(target, Target::Lane(_)))
+        && (has_several_slots(spec, args) || state.allows_undeclared_keys(spec, args))
+}
+
+/// True if the command's keys are of several slots.
+#[inline]
+pub(super) fn has_several_slots(spec: &CommandSpec, args: Args<'_>) -> bool {
+    if matches!(spec.keys, Keys::First) {
+        return false;
+    }
+    let mut slots = spec.keys_of(args).map(|index| Slot::of(&args[index]));
+    let first = slots.next();
+    slots.any(|slot| Some(slot) != first)
+}

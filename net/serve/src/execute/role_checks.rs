@@ -1,0 +1,77 @@
+//! This module applies the verdicts of the gate (`clients/gate.rs`) to the commands of a cluster node.
+
+use ringlane_base::Slot;
+use ringlane_command::CommandError;
+
+use crate::access::check;
+use crate::clients::gate::{Verdict, closes_when_down};
+use crate::clients::parked::Reason;
+use crate::execute::call::{Admission, Call, Stop};
+use crate::io::clock;
+use crate::lane::state::LaneState;
+use crate::message::starting::Missing;
+use crate::nodes::outputs::Failure;
+
+const USERS_BEHIND: CommandError =
+    CommandError::Fixed("CLUSTERDOWN The primary has not received the current users in time");
+
+/// Decides whether a command begins now. `was_paused` is true if it does not come from its connection's input.
+#[inline(never)]
+pub(super) fn check_role(state: &mut LaneState, call: &Call<'_>, was_paused: bool) -> Admission {
+    let Call { connection: id, spec, args, .. } = *call;
+    let Some(connection) = state.connections.get(id) else { return Err(Stop::Refused) };
+    if connection.session.at_replica.is_some() {
+        return Ok(());
+    }
+    let knows_users = state.logins.may_authenticate();
+    let missing = Missing::for_command(spec, &connection.session, &state.shared, knows_users)
+        .filter(|_| !state.gate.is_overdue(id))
+        // The role port has no map of slots.
+        .filter(|it| *it != Missing::SlotMap || connection.session.port_role.is_none());
+    let verdict =
+        if missing.is_some() { Verdict::Wait } else { state.gate.judge(connection, call) };
+    let is_owed = connection.replies.places_waiting() > 0;
+    let is_busy = is_owed || connection.parked.has(Reason::Command);
+    let error = match verdict {
+        Verdict::Run => return Ok(()),
+        // Earlier commands finish first, so that their replies precede those of a relay.
+        _ if is_busy && !was_paused => {
+            connection.await_replies();
+            return Err(Stop::Parked);
+        }
+        Verdict::Wait => {
+            if was_paused {
+                connection.parked.add(Reason::Pause);
+            }
+            let wait = state.gate.begin_wait(was_paused, missing, clock::since_boot());
+            state.parked.park(connection, wait);
+            return Err(Stop::Parked);
+        }
+        Verdict::Close => {
+            if connection.session.awaited_users() > 0
+                && !closes_when_down(connection, &state.live, state.nodes.as_deref())
+            {
+                state.refuse(id, &USERS_BEHIND);
+            }
+            state.drain(id);
+            return Err(Stop::Refused);
+        }
+        Verdict::Redirect => {
+            let key = spec.keys_of(args).next().and_then(|index| args.get(index));
+            let denial = check::command(state, id, spec, args.from(0)).err();
+            denial.or_else(|| state.moved(id, Slot::of(key.unwrap_or_default())))
+        }
+        Verdict::Refuse => {
+            state.gate.note_refusal();
+            if closes_when_down(connection, &state.live, state.nodes.as_deref()) {
+                state.drain(id);
+                return Err(Stop::Refused);
+            }
+            None
+        }
+    };
+    state.mute(id);
+    state.reject_command(id, spec, error.unwrap_or_else(|| Failure::Down.error()));
+    state.unmute(id);
+    Err(Stop::Refused)
+}
