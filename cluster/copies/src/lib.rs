@@ -59,7 +59,7 @@ use links::{LINK_BYTES_MAX, Links};
 use losses::Losses;
 use memory::{Evictor, MemoryLinks, OneLane};
 use outgoing::{OutgoingSyncs, SyncJob};
-use shadow::ShadowCopies;
+use shadow::ShadowReplicas;
 
 /// The replicas that one lane keeps in its store.
 pub struct Replicas {
@@ -70,7 +70,7 @@ pub struct Replicas {
     ending: Vec<Shard>,
     links: Links,
     outgoing: OutgoingSyncs,
-    shadow: ShadowCopies,
+    shadow: ShadowReplicas,
     memory: MemoryLinks,
     losses: Losses,
     rounds: Rounds,
@@ -114,7 +114,7 @@ pub struct Stats {
     pub appended: u64,
     /// The groups that could not be applied to a complete replica, which then needs a full sync.
     pub misfits: u64,
-    /// The shadow copies that have replaced a replica's old data.
+    /// The shadow replicas that have replaced a replica's old data.
     pub replaced: u64,
 }
 
@@ -140,7 +140,7 @@ impl Replicas {
             ending: Vec::new(),
             links: Links::default(),
             outgoing: OutgoingSyncs::default(),
-            shadow: ShadowCopies::default(),
+            shadow: ShadowReplicas::default(),
             memory: MemoryLinks::default(),
             losses: Losses::default(),
             rounds: Rounds::new(me.lane),
@@ -178,7 +178,7 @@ impl Replicas {
         self.lane.log_bytes() + self.links.part_bytes()
     }
 
-    /// The memory of full syncs: the slices on their way, and the shadow copies.
+    /// The memory of full syncs: the slices on their way, and the shadow replicas.
     pub fn sync_bytes(&self) -> usize {
         self.shadow.bytes() + self.replicas().map(|(_, it)| it.slice_bytes()).sum::<usize>()
     }
@@ -434,7 +434,7 @@ impl Replicas {
         self.lane.replicas()
     }
 
-    /// Whether a shadow copy of the shard is still moving into the main store.
+    /// Whether a shadow replica of the shard is still moving into the main store.
     pub fn is_moving(&self, shard: Shard) -> bool {
         self.shadow.is_moving(shard)
     }
@@ -481,7 +481,7 @@ impl Replicas {
         });
     }
 
-    /// Asks for new copies of the replicas that have lost a cold value. In `single`, the stream does that.
+    /// Asks for full syncs of the replicas that have lost a cold value. In `single`, the stream does that.
     #[inline]
     fn report_losses(&mut self, store: &mut Store, now: Millis) {
         if self.for_stream.is_none()

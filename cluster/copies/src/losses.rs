@@ -1,4 +1,4 @@
-//! Decides what follows when replicas lose cold values. Each loss needs a full sync. If the new copies lose values too,
+//! Decides what follows when replicas lose cold values. Each loss needs a full sync. If the synced replicas lose values too,
 //! the disk is not used for replicas for a while, so that it cannot cause one full sync after another.
 
 use ringlane_base::{Millis, Shard, ShardSet};
@@ -13,7 +13,7 @@ const FORGET_MS: u64 = 3_600_000;
 
 #[derive(Default)]
 pub struct Losses {
-    /// The rows that have lost a value and still have that copy, and those that have got a new one since.
+    /// The rows that have lost a value and still have that data, and those that have had a full sync since.
     damaged: ShardSet,
     replaced: ShardSet,
     /// The time of the last loss or the end of the suspension, whichever is later.
@@ -37,7 +37,7 @@ impl Losses {
         (!rows.is_empty()).then_some(rows)
     }
 
-    /// Notes that a row's data has been dropped for a new copy.
+    /// Notes that a row's data has been dropped for a full sync.
     pub fn note_replaced(&mut self, row: Shard) {
         if self.damaged.has(row) {
             self.damaged.remove(row);
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suspensions_grow_while_new_copies_lose_values_and_are_forgotten_later() {
+    fn suspensions_grow_while_synced_replicas_lose_values_and_are_forgotten_later() {
         let mut losses = Losses::default();
         let minutes = [0, 0, 0, 0, 0, 0, 0, 0, 0, FORGET_MS, 0].map(|quiet_ms| {
             losses.is_suspended = false;

@@ -105,7 +105,7 @@ pub struct MemoryLinks {
     gone: Vec<HolderId>,
     has_new_supply: bool,
     /// Something has happened since the last exchange, which went by this demand.
-    has_news: bool,
+    is_exchange_due: bool,
     exchanged: Option<(Demand, Millis)>,
     /// When all supplies were last compared with their reports. They can change without any message from a holder.
     reviewed_at: Millis,
@@ -159,7 +159,7 @@ impl MemoryLinks {
             self.holders.insert(member, Holder { shards, is_new, wants_report, ..holder });
         }
         self.gone.extend(before.values().map(|holder| holder.id));
-        (self.has_new_supply, self.has_news) = (true, true);
+        (self.has_new_supply, self.is_exchange_due) = (true, true);
     }
 
     /// A batch has come from a lane. `has_changes` means that it has messages about shards.
@@ -176,7 +176,7 @@ impl MemoryLinks {
     /// A primary has sent a ping. The demand is repeated then, and the primary answers it with its supply.
     pub fn note_probe(&mut self, from: Member) {
         if let Some(primary) = self.primaries.get_mut(&from) {
-            (primary.wants_demand, self.has_news) = (true, true);
+            (primary.wants_demand, self.is_exchange_due) = (true, true);
         }
     }
 
@@ -184,9 +184,9 @@ impl MemoryLinks {
     pub fn is_calm(&self) -> bool {
         let is_answered =
             |it: &Primary| it.sent.is_none() || (it.supply.is_some() && !it.has_unmet_demand());
-        // In the layout `single`, only the first lane has links, and the others never take their news.
+        // In the layout `single`, only the first lane has links, and the others never take their changes.
         let has_links = !self.primaries.is_empty() || !self.holders.is_empty();
-        (!self.has_news || !has_links)
+        (!self.is_exchange_due || !has_links)
             && !self.has_pending_delivery
             && self.primaries.values().all(is_answered)
             && self.holders.values().all(|it| it.demand.is_none() || !it.wants_report)
@@ -207,7 +207,7 @@ impl MemoryLinks {
                 (holder.demand, holder.is_new, holder.wants_report) = (Some(demand), true, true);
             }
         }
-        self.has_news = true;
+        self.is_exchange_due = true;
         reader.end()
     }
 
@@ -220,7 +220,7 @@ impl MemoryLinks {
         if let Some(primary) = self.primaries.get_mut(&member) {
             *primary = Primary::default();
         }
-        (self.has_new_supply, self.has_news) = (true, true);
+        (self.has_new_supply, self.is_exchange_due) = (true, true);
     }
 
     /// Whether a lane has the memory for the next part of a replica.
@@ -246,7 +246,7 @@ impl MemoryLinks {
 
     /// Gives the pacer the demands that have arrived.
     pub fn tell_pacer(&mut self, evictor: &mut impl Evictor, lane: &Lane<Group>) {
-        if !self.has_news {
+        if !self.is_exchange_due {
             return;
         }
         for id in self.gone.drain(..) {
@@ -271,7 +271,7 @@ impl MemoryLinks {
 
     /// The hands have moved, so there may be something to report.
     pub fn note_eviction(&mut self) {
-        self.has_news = true;
+        self.is_exchange_due = true;
     }
 
     /// The messages that are due, and whether more will be with the next turn.
@@ -286,12 +286,12 @@ impl MemoryLinks {
         demand.refuses_syncs |= refuses_syncs;
         let is_same =
             self.exchanged.is_some_and(|(it, at)| it == demand && now.since(at) < AGAIN_MS);
-        if is_same && !self.has_news && !self.has_pending_delivery {
+        if is_same && !self.is_exchange_due && !self.has_pending_delivery {
             return (Vec::new(), false);
         }
         // The demand does not account for a supply that has just arrived, so a refusal is looked at again.
         let is_settled = !evictor.pacer().must_update_account();
-        (self.exchanged, self.has_news) =
+        (self.exchanged, self.is_exchange_due) =
             (Some((demand, now)), demand.refuses_writes && !is_settled);
         self.has_pending_delivery = false;
         let mut messages = Vec::new();
@@ -322,7 +322,7 @@ impl MemoryLinks {
             if (holder.demand.is_some_and(|it| it.is_nearly_full) || delivery.is_pending())
                 && delivery.check_lag(shards, unsent(lane, *member), now)
             {
-                (holder.is_new, self.has_news) = (true, true);
+                (holder.is_new, self.is_exchange_due) = (true, true);
             }
             let done = delivery.reportable(done, shards, unsent(lane, *member));
             self.has_pending_delivery |= delivery.is_pending();
@@ -340,8 +340,8 @@ impl MemoryLinks {
                 messages.push((*member, write_supply(supply)));
             }
         }
-        self.has_news |= !self.gone.is_empty();
-        (messages, self.has_news)
+        self.is_exchange_due |= !self.gone.is_empty();
+        (messages, self.is_exchange_due)
     }
 }
 

@@ -56,12 +56,12 @@ impl Default for OutgoingSyncs {
 }
 
 impl OutgoingSyncs {
-    /// Queues the next slice of a sync. `discards` means that it is the first, and does not go into a shadow copy.
+    /// Queues the next slice of a sync. `discards` means that it is the first, and does not go into a shadow replica.
     pub fn want(&mut self, job: SyncJob, discards: bool) {
         if discards {
             self.wanted.push_back(Wanted { job, discards });
         } else {
-            // Replies wait for a shadow copy, so it must not queue behind all the syncs to a new node.
+            // Replies wait for a shadow replica, so it must not queue behind all the syncs to a new node.
             self.wanted.push_front(Wanted { job, discards });
         }
     }
@@ -95,7 +95,7 @@ impl OutgoingSyncs {
         let can_read = |job: &SyncJob| {
             self.id(*job).map_or_else(|| begins(job), |id| !store.is_sync_fetching(id))
         };
-        // An empty shard needs no room, and its shadow copy replaces data that eviction cannot reach either.
+        // An empty shard needs no room, and its shadow replica replaces data that eviction cannot reach either.
         let fits =
             |job: &SyncJob| memory.accepts_syncs(job.to) || store.shard_counts(job.shard).keys == 0;
         self.wanted.iter().position(|wanted @ Wanted { job, .. }| {

@@ -1,5 +1,5 @@
-//! Receives full syncs into shadow copies in a second store, while the old data stays in sync. This is rare: it happens
-//! when an in-sync replica has diverged from a new primary and the shard has no third replica. A complete shadow copy
+//! Receives full syncs into shadow replicas in a second store, while the old data stays in sync. This is rare: it happens
+//! when an in-sync replica has diverged from a new primary and the shard has no third replica. A complete shadow replica
 //! moves into the main store slice by slice, and outputs for the shard wait until it has arrived.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -15,12 +15,12 @@ use crate::outgoing::SLICE_BYTES;
 /// The budget for freeing memory in one turn.
 const FREED_PER_TURN: Budget = Budget { units: 200 };
 
-/// Full syncs to a lane pause while this many complete copies wait to move. The second store has no cold file, so
+/// Full syncs to a lane pause while this many complete shadow replicas wait to move. The second store has no cold file, so
 /// together they could take many times the memory.
 const MOVES_MAX: usize = 2;
 
 #[derive(Default)]
-pub struct ShadowCopies {
+pub struct ShadowReplicas {
     /// Created on first use.
     store: Option<Store>,
     /// The shards in that store.
@@ -35,7 +35,7 @@ struct Move {
     waits: VecDeque<Output<Group>>,
 }
 
-impl ShadowCopies {
+impl ShadowReplicas {
     /// Whether there is work to do in each turn.
     pub fn is_needed(&self) -> bool {
         self.store.is_some()
@@ -45,7 +45,7 @@ impl ShadowCopies {
         self.store.as_ref().map_or(0, |store| store.memory().total())
     }
 
-    /// Whether a shadow copy is moving into the main store.
+    /// Whether a shadow replica is moving into the main store.
     pub fn moves(&self) -> bool {
         !self.moves.is_empty()
     }
@@ -79,7 +79,7 @@ impl ShadowCopies {
         store.follow(shard, &group.bytes, group.made_at)
     }
 
-    /// Starts replacing the shard's old data with its shadow copy.
+    /// Starts replacing the shard's old data with its shadow replica.
     pub fn adopt(&mut self, shard: Shard, main: &mut Store) {
         let store = self.store.as_mut().expect("it holds the copy");
         main.empty_shard(shard);

@@ -141,7 +141,7 @@ impl Planner {
         // A node that is shutting down may have told only the previous Raft leader.
         let all_known =
             self.hosts.iter().all(|(host, _)| grants.may_be_primary(host.node).is_some());
-        // A replica that has no primary to copy from does not sync, so it is neither added nor counted.
+        // A replica that has no primary to sync from does not sync, so it is neither added nor counted.
         let has_source = |row: &Row| {
             row.primary.is_some_and(|it| !table.is_gone(it) && grants.dead_ms(it.node).is_none())
                 || !holds(Rule::SyncNeedsPrimary)
@@ -414,7 +414,7 @@ impl Placing<'_> {
         self.finish_move(primary, grants, is_reached)
     }
 
-    /// With one copy, a shard does not wait for a node that stays down.
+    /// With `copies 1`, a shard does not wait for a node that stays down.
     fn is_abandoned(&self, grants: &Grants) -> bool {
         let Self { row, table, .. } = self;
         let is_replaced = |member: Member| is_replaced(member.node, grants);
@@ -424,11 +424,11 @@ impl Placing<'_> {
             && row.in_sync().all(|member| is_replaced(member) || table.is_gone(member))
     }
 
-    /// Writes need not wait for a pinned replica if no running node could take its place.
+    /// Writes need not wait for a zone guard if no running node could take its place.
     fn release_from_lost_zone(&self) -> Option<Step> {
         let (Self { row, table, .. }, zone) = (self, self.lost_zone?);
         let mut lost = row.in_sync().filter(|it| table.zone_of(it.node) == Some(zone));
-        lost.find(|it| zones::is_pinned(table, row, *it)).map(Step::Leave)
+        lost.find(|it| zones::is_zone_guard(table, row, *it)).map(Step::Leave)
     }
 
     /// A leaving replica that is wanted again could not become the primary, and might never be dropped.
@@ -511,7 +511,7 @@ impl Placing<'_> {
         let all_stay =
             || row.assignments.iter().all(|it| !it.leaves || !wanted.contains(&it.member));
         let may_leave =
-            |member| !zones::is_pinned(table, row, member) || (all_stay() && is_certain());
+            |member| !zones::is_zone_guard(table, row, member) || (all_stay() && is_certain());
         let surplus = |assignment: &&Assignment| {
             !assignment.leaves
                 && !wanted.contains(&assignment.member)
@@ -688,8 +688,8 @@ mod tests {
         let change =
             |(shard, row): (Shard, &Row), step| RowChange { shard, version: row.version, step };
         let led = table.rows().filter(|(_, row)| row.primary == Some(gone));
-        let heir = |row: &Row| row.in_sync().filter(|it| *it != gone).min().unwrap();
-        let promotions = led.map(|it| change(it, Step::Promote(heir(it.1)))).collect();
+        let successor = |row: &Row| row.in_sync().filter(|it| *it != gone).min().unwrap();
+        let promotions = led.map(|it| change(it, Step::Promote(successor(it.1)))).collect();
         assert_eq!(table.apply(&Entry::Rows(promotions)), []);
         let held = table.rows().filter(|(_, row)| row.assignment(gone).is_some());
         let drops = held.map(|it| change(it, Step::Drop(gone))).collect();

@@ -627,7 +627,7 @@ impl Control {
 
     fn tick(&mut self, voters: &BTreeSet<NodeId>, now: Millis, out: &mut Vec<ControlOutput>) {
         self.announce(now, out);
-        if self.inventories.has_news() {
+        if self.inventories.has_changed() {
             self.send_inventory(now, out);
         }
         if let Some(change) = self.first_classes.clone() {

@@ -78,7 +78,7 @@ pub struct LayoutState {
     inherited: Vec<InheritedLanes>,
     /// The `since` of the previous layout, and the nodes that kept their data from it.
     previous_since: Version,
-    heirs: Vec<Identity>,
+    in_sync_at_change: Vec<Identity>,
 }
 
 /// The lane of each shard on one start of a node.
@@ -94,7 +94,8 @@ type LanesOf<'a> = &'a dyn Fn(Member) -> Option<u16>;
 
 impl LayoutState {
     pub(crate) fn new(shards: usize) -> Self {
-        let (current, next, version, since, inherited, previous_since, heirs) = Default::default();
+        let (current, next, version, since, inherited, previous_since, in_sync_at_change) =
+            Default::default();
         Self {
             current,
             next,
@@ -103,7 +104,7 @@ impl LayoutState {
             shards: shards as u16,
             inherited,
             previous_since,
-            heirs,
+            in_sync_at_change,
         }
     }
 
@@ -139,8 +140,8 @@ impl LayoutState {
     }
 
     /// Whether this start of a node was in sync for all shards when the current layout began.
-    pub(crate) fn is_heir(&self, node: Identity) -> bool {
-        self.heirs.contains(&node)
+    pub(crate) fn was_in_sync_at_change(&self, node: Identity) -> bool {
+        self.in_sync_at_change.contains(&node)
     }
 
     /// In `single`, the lane that holds a shard on the member's node, which has this many lanes.
@@ -222,7 +223,7 @@ impl LayoutState {
                 (Vec::new(), Shard::all().take(self.shards.into()).map(shard_row).collect())
             }
         };
-        self.heirs = members.into_iter().map(Member::identity).collect();
+        self.in_sync_at_change = members.into_iter().map(Member::identity).collect();
         self.previous_since = self.since;
         (self.current, self.next, self.since) = (layout, None, since);
     }
@@ -275,7 +276,7 @@ impl Wire<'_> for LayoutState {
         self.shards.write(out);
         write_list(&self.inherited, out);
         self.previous_since.write(out);
-        write_list(&self.heirs, out);
+        write_list(&self.in_sync_at_change, out);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -287,7 +288,7 @@ impl Wire<'_> for LayoutState {
             shards: Wire::read(from)?,
             inherited: from.list(ASSIGNMENTS_MAX)?,
             previous_since: Wire::read(from)?,
-            heirs: from.list(ASSIGNMENTS_MAX)?,
+            in_sync_at_change: from.list(ASSIGNMENTS_MAX)?,
         })
     }
 }

@@ -48,8 +48,8 @@ pub struct Row {
 pub struct RowContext {
     /// The members that are certainly dead.
     pub gone: Vec<Member>,
-    /// See `zones::is_pinned`.
-    pub pinned: Vec<Member>,
+    /// See `zones::is_zone_guard`.
+    pub zone_guards: Vec<Member>,
     pub copies: Copies,
 }
 
@@ -319,7 +319,8 @@ impl Row {
         if others == 0 {
             return Err(Refusal::TooFewLeft);
         }
-        let is_spare = others >= context.copies.in_sync_min() && !context.pinned.contains(&primary);
+        let is_spare =
+            others >= context.copies.in_sync_min() && !context.zone_guards.contains(&primary);
         if is_spare || gone(primary) {
             self.assignment_mut(primary)?.in_sync = false;
         }

@@ -62,7 +62,7 @@ ringlane_base::planted_rules! {
         StoppingNodesHoldNothing,
         /// Nodes that shut down or are long dead lose their votes.
         StoppingNodesLoseVotes,
-        /// Replicas without a primary to copy from do not count against the limit of those that sync.
+        /// Replicas without a primary to sync from do not count against the limit of those that sync.
         SyncNeedsPrimary,
         /// A cluster is not reported as settled while a voter is missing.
         SettleWithAllVoters,
@@ -72,7 +72,7 @@ ringlane_base::planted_rules! {
         KeepPlacement,
         /// A full node has the primaries of its replicas evict.
         EvictForReplicas,
-        /// A replica is placed and copied only where it fits.
+        /// A replica is placed and synced only where it fits.
         PlaceWhereItFits,
     ];
 
@@ -133,9 +133,9 @@ ringlane_base::planted_rules! {
         /// A node syncs its journal before it offers a replica for a recovery.
         SyncBeforeTelling,
         /// A shard begins empty if no node that was in sync has a replica, whatever others have.
-        InSyncNodeVouches,
+        RequireInSyncNode,
         /// A revived replica contains the newest replica of the nodes that were in sync.
-        ContainFloor,
+        ContainBaseline,
         /// A revived shard begins a new epoch.
         ReviveInNewEpoch,
         /// A node that stops writing its journal removes it before it acknowledges more.
@@ -143,7 +143,7 @@ ringlane_base::planted_rules! {
         /// A row is sealed for a change of the layout only once all in-sync members have synced it.
         SyncBeforeSeal,
         /// A journal of the previous layout counts only on the nodes that were in sync at the change.
-        OnlyHeirsInherit,
+        OnlyInSyncNodesInherit,
     ];
 
     /// The rules of the stream in the layout `single`, which have a simulation of their own.

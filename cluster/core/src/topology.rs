@@ -310,7 +310,10 @@ impl Topology {
         let members = row.assignments.iter().map(|assignment| assignment.member);
         RowContext {
             gone: members.filter(|member| self.is_gone(*member)).collect(),
-            pinned: row.in_sync().filter(|member| zones::is_pinned(self, row, *member)).collect(),
+            zone_guards: row
+                .in_sync()
+                .filter(|member| zones::is_zone_guard(self, row, *member))
+                .collect(),
             copies: self.copies(),
         }
     }
@@ -342,12 +345,12 @@ impl Topology {
             let elsewhere = others.clone().count();
             let is_waited_for =
                 elsewhere >= in_sync_min && row.in_sync().any(|member| member.node == node);
-            let is_relieved = row.primary.is_some_and(|primary| primary.node != node)
+            let is_dispensable = row.primary.is_some_and(|primary| primary.node != node)
                 && elsewhere >= replicas
                 && !is_waited_for;
             // A replica that is leaving cannot become the primary.
             let has_successor = others.clone().any(|assignment| !assignment.leaves);
-            is_relieved || (replicas == 0 && !has_successor)
+            is_dispensable || (replicas == 0 && !has_successor)
         };
         let holds =
             |row: &Row| row.assignments.iter().any(|assignment| assignment.member.node == node);

@@ -100,9 +100,9 @@ fn zones_of_confined_rows(
     })
 }
 
-/// Whether a member is *pinned*: it has to stay in sync, because the other in-sync members share a zone and it is in
+/// Whether a member is a *zone guard*: it has to stay in sync, because the other in-sync members share a zone and it is in
 /// another. Members that are leaving do not count, so the Raft leader releases one with `Step::Leave`.
-pub fn is_pinned(table: &Topology, row: &Row, member: Member) -> bool {
+pub fn is_zone_guard(table: &Topology, row: &Row, member: Member) -> bool {
     let Some(own) = table.zone_of(member.node) else { return false };
     let staying = row.assignments.iter().filter(|it| it.in_sync && !it.leaves);
     let mut staying = staying.map(|it| it.member).filter(|it| !table.is_gone(*it));

@@ -49,7 +49,7 @@ impl World {
     }
 
     /// A new primary may learn of its promotion so late that it has already been replaced.
-    pub(crate) fn delay_news(&mut self, entry: &Entry) {
+    pub(crate) fn delay_entry(&mut self, entry: &Entry) {
         let Entry::Rows(changes) = entry else { return };
         for change in changes {
             let Step::Promote(member) = change.step else { continue };

@@ -17,7 +17,7 @@ pub struct Phase {
     pub served_ms: u64,
     pub settled_ms: u64,
     pub log_entries: u64,
-    pub replicas_copied: usize,
+    pub replicas_synced: usize,
     /// The messages between control planes, not counting those of Raft.
     pub messages_per_second: u64,
 }
@@ -68,7 +68,7 @@ impl World {
             served_ms: (served_at - began) / MS,
             settled_ms: (changed_at - began) / MS,
             log_entries: self.log.last().0 - entries,
-            replicas_copied: self.checks.replicas_added() - copied,
+            replicas_synced: self.checks.replicas_added() - copied,
             messages_per_second: (self.control_messages - messages) * SECOND / (self.at - began),
         })
     }

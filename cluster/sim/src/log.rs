@@ -28,7 +28,7 @@ pub struct Log {
 
 /// What a step of the log has for the nodes.
 #[derive(Default)]
-pub struct News {
+pub struct LogOutputs {
     pub confirmed: Vec<(NodeId, Round, Option<LogIndex>)>,
     /// Entries that have just been committed.
     pub entries: Vec<Entry>,
@@ -124,7 +124,7 @@ impl Log {
         at: u64,
         is_silent: bool,
         hears: &dyn Fn(NodeId, NodeId) -> bool,
-    ) -> Result<News, String> {
+    ) -> Result<LogOutputs, String> {
         let has = |voter: &NodeId| self.disks.get(voter).map_or(0, Vec::len);
         let forgot = |voter: &&NodeId| {
             hears(**voter, **voter)
@@ -133,14 +133,14 @@ impl Log {
         if let Some(voter) = self.voters.iter().find(forgot) {
             return Err(format!("the voter {voter:?} has lost entries that it acknowledged"));
         }
-        let mut news = News::default();
+        let mut log_outputs = LogOutputs::default();
         let speaks = self.leader.filter(|leader| hears(*leader, *leader) && !is_silent);
         let group = speaks.map(|leader| self.heard_by(leader, hears)).unwrap_or_default();
         if let Some(leader) = speaks.filter(|_| self.is_majority(&group)) {
             for (_, entry) in self.proposed.extract_if(.., |(by, _)| *by == leader) {
                 self.disks.entry(leader).or_default().push((self.term, Some(entry)));
             }
-            news.entries = self.replicate(leader, &group)?;
+            log_outputs.entries = self.replicate(leader, &group)?;
         }
         // A deposed leader that has not noticed gets no answer or a refusal.
         self.proposed.clear();
@@ -151,11 +151,11 @@ impl Log {
             let confirmed = leader == Some(*by) && 2 * group.len() > voters;
             let over = at > asked_at + if confirmed { 0 } else { SECOND / 2 };
             if over {
-                news.confirmed.push((*by, *round, confirmed.then_some(last)));
+                log_outputs.confirmed.push((*by, *round, confirmed.then_some(last)));
             }
             !over
         });
-        Ok(news)
+        Ok(log_outputs)
     }
 
     /// Whether this node and those who hear it are a majority of the voters.

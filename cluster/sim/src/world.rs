@@ -302,14 +302,14 @@ impl World {
             let upgrade = SettingsChange::Upgrade { protocol: PROTOCOL_NEWEST, hash_seed: 0 };
             self.log.propose(leader, Entry::Settings(upgrade));
         }
-        let news = self.log.step(self.at, is_silent, &hears)?;
-        for entry in &news.entries {
+        let log_outputs = self.log.step(self.at, is_silent, &hears)?;
+        for entry in &log_outputs.entries {
             self.checks.entry(entry);
             self.trace_event(|| format!("log: {entry:?}"));
-            self.delay_news(entry);
+            self.delay_entry(entry);
         }
         self.checks.table(self.log.table(), &self.nodes, self.at)?;
-        for (by, round, last) in news.confirmed {
+        for (by, round, last) in log_outputs.confirmed {
             if let Some(at) = self.find(by).filter(|at| self.runs(*at)) {
                 let now = self.nodes[at].clock.now(self.at);
                 let mut outputs = Vec::new();

@@ -77,7 +77,7 @@ pub fn run(scenario: Scenario, seed: u64, without: Option<Rule>) -> Result<usize
         let answered = world.finish(0)?.answered;
         world.check_placement()?;
         if scenario == Scenario::OneCopy {
-            world.lose_only_copy()?;
+            world.lose_only_replica()?;
         }
         Ok(answered)
     });
@@ -227,7 +227,7 @@ impl World {
         if self.writes_within(8 * SECOND)? == 0 {
             return Err("one copy does not meet the level strong".to_owned());
         }
-        self.check_second_copy_is_awaited()?;
+        self.check_second_replica_is_awaited()?;
         self.settle_with_one_copy()?;
         // No node reaches another for a long time, and one is late to come back.
         let all = 0..self.nodes.len();
@@ -240,7 +240,7 @@ impl World {
     }
 
     /// Raises `copies` from 1 while a primary cannot replicate, which must then refuse `strong`.
-    fn check_second_copy_is_awaited(&mut self) -> Result<(), String> {
+    fn check_second_replica_is_awaited(&mut self) -> Result<(), String> {
         let at = self.first_primary()?;
         self.replication_cut = vec![at];
         self.draw_copies(REDUNDANT);
@@ -262,7 +262,7 @@ impl World {
         primary.ok_or("no shard has a primary".to_owned())
     }
 
-    fn lose_only_copy(&mut self) -> Result<(), String> {
+    fn lose_only_replica(&mut self) -> Result<(), String> {
         let at = self.first_primary()?;
         (self.nodes[at].up, self.checks) = (false, Checks::default());
         for should_serve in [false, true] {

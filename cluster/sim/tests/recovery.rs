@@ -44,7 +44,7 @@ fn restarts_and_shutdowns_end_as_documented() {
 #[test]
 fn each_rule_of_recovery_that_is_left_out_is_missed() {
     let is_missed = |rule| {
-        let scenario = if rule == Rule::ContainFloor {
+        let scenario = if rule == Rule::ContainBaseline {
             Scenario::AbandonedEpoch
         } else if rule == Rule::SyncBeforeTelling {
             Scenario::UnsyncedSurvivor

@@ -109,7 +109,7 @@ fn many_nodes_survive_the_loss_of_a_zone() {
     println!("{phases:#?}");
     let [_, join, idle, node, zone, _] = phases;
     assert_eq!(
-        (join.replicas_copied, join.served_ms, idle.log_entries),
+        (join.replicas_synced, join.served_ms, idle.log_entries),
         (1024 / nodes.div_ceil(3), 0, 0)
     );
     assert!(node.served_ms < 8000 && zone.served_ms < 8000);

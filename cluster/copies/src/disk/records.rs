@@ -18,7 +18,7 @@ pub(crate) struct Records {
     /// The shards that the records concern, and those that they empty.
     shards: ShardSet,
     emptied: ShardSet,
-    /// The shards whose states are withheld until their shadow copies have moved into the store.
+    /// The shards whose states are withheld until their shadow replicas have moved into the store.
     moving: ShardSet,
 }
 

@@ -1,5 +1,5 @@
 //! Connects the replica of the only row to all lanes of its node. On the primary it turns their ordered pieces into
-//! groups. On another node it deals each group to the lanes that hold its keys.
+//! groups. On another node it distributes each group to the lanes that hold its keys.
 
 use std::ops::Range;
 
@@ -33,7 +33,7 @@ pub(super) struct Hub {
     /// Each with its deadline.
     confirmations: Vec<(Confirmation, Option<PendingAck>, Millis)>,
     ack_ms_max: u64,
-    /// No lane changes its keys, other than by the groups that it is dealt.
+    /// No lane changes its keys, other than by the groups that it receives.
     is_passive: bool,
 }
 
@@ -123,7 +123,7 @@ impl Hub {
                 }
                 Output::Rest => self.roles.demote(outbox),
                 Output::Apply { payload, may_lack, shadow: false } => {
-                    self.deal(&payload, may_lack, outbox);
+                    self.distribute(&payload, may_lack, outbox);
                 }
                 Output::Empty { shadow: false } | Output::Forget => {
                     outbox.send_to_all(&ToLane::Empty);
@@ -131,7 +131,7 @@ impl Hub {
                 Output::Read { to, sync, from } => {
                     self.want_slice(SyncJob { shard: STREAM_ROW, to, sync }, from, context);
                 }
-                // No primary sends a shadow copy in this layout.
+                // No primary sends a shadow replica in this layout.
                 Output::Adopt => context.report_misfit(),
                 Output::Apply { shadow: true, .. }
                 | Output::Empty { shadow: true }
@@ -150,20 +150,20 @@ impl Hub {
         }
     }
 
-    fn deal(&self, group: &Group, may_lack: bool, outbox: &mut Outbox) {
+    fn distribute(&self, group: &Group, may_lack: bool, outbox: &mut Outbox) {
         let effects = group.bytes.get(GROUP_HEAD_BYTES..).unwrap_or_default();
         let mut lanes: Vec<Vec<Range<usize>>> = vec![Vec::new(); outbox.lanes.into()];
         if let [only] = &mut lanes[..] {
             only.push(0..effects.len());
         } else {
-            let dealt = visit_effects(effects, |scope, position| match scope {
+            let distributed = visit_effects(effects, |scope, position| match scope {
                 Scope::Slot(slot) => lanes[self.owners.lane_of(slot).index()].push(position),
                 Scope::Shard(shard) => {
                     lanes[self.owners.lane_of_shard(shard).index()].push(position);
                 }
                 Scope::Databases => lanes.iter_mut().for_each(|lane| lane.push(position.clone())),
             });
-            if dealt.is_err() {
+            if distributed.is_err() {
                 return outbox.send_to_hub(ToHub::Misfit);
             }
         }

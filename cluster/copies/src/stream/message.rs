@@ -87,7 +87,7 @@ pub(super) enum ToLane {
         round: u64,
         step: RoleStep,
     },
-    /// What was dealt before this message makes the lane fresh as of this moment.
+    /// What was distributed before this message makes the lane fresh as of this moment.
     Fresh(Moment),
     ReadSlice(SyncJob),
     EndSync(SyncJob),

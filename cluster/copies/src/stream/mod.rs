@@ -444,13 +444,15 @@ impl Stream {
                 (Body::ToHub(message), Some(hub)) if is_current => {
                     hub.receive(message, context, &mut self.outbox);
                 }
-                (Body::ToLane(message), _) if is_current => self.obey(message, context),
+                (Body::ToLane(message), _) if is_current => {
+                    self.handle_lane_message(message, context)
+                }
                 (Body::ToHub(_) | Body::ToLane(_), _) => {}
             }
         }
     }
 
-    fn obey(&mut self, message: ToLane, context: &mut Context<'_>) {
+    fn handle_lane_message(&mut self, message: ToLane, context: &mut Context<'_>) {
         let Context { store, pacer, outputs, replicas, .. } = context;
         match message {
             ToLane::Apply { group, positions, may_lack } => {

@@ -1,6 +1,6 @@
 //! Takes all lanes of a node through a promotion or a demotion, in rounds.
 //!
-//! A promoted node serves only when every lane has applied what it was dealt. A demoted node first finishes its
+//! A promoted node serves only when every lane has applied what it has received. A demoted node first finishes its
 //! commands, which may still be on their way between lanes. It has finished when all lanes were idle in two rounds, and
 //! none has received a message in between.
 

@@ -2,7 +2,7 @@
 //!
 //! A slice has to stand exactly behind the changes that its lane has made. So on a standalone server and on the primary
 //! of `single` it is a piece of the stream, and in `spread` it follows the lane's records. On a replica of `single`, the
-//! first lane draws its number, and asks for it behind the groups that it has dealt.
+//! first lane draws its number, and asks for it behind the groups that it has distributed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

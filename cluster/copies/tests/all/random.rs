@@ -234,7 +234,7 @@ impl Run {
         store.unpin(Slot::of(TAGS[tag].as_bytes()));
     }
 
-    /// Ends all faults and lets all replicas catch up. Returns how many shadow copies were adopted.
+    /// Ends all faults and lets all replicas catch up. Returns how many shadow replicas were adopted.
     fn heal(mut self) -> u64 {
         self.give_back();
         self.world.lost = 0;
@@ -316,7 +316,7 @@ fn a_replica_that_has_caught_up_equals_its_primary() {
     check(0..6, 3);
 }
 
-/// Without a third replica, the second one stays in sync until its shadow copy is complete.
+/// Without a third replica, the second one stays in sync until its shadow replica is complete.
 #[test]
 fn two_nodes_hold_the_same() {
     check(100..106, 2);

@@ -122,14 +122,14 @@ impl Shape {
         let need = need(left);
         let mut shares = self.utilisation(left, need);
         if self.step() > 1 {
-            // A zone that loses one node still has to hold a whole copy.
+            // A zone that loses one node still has to hold a replica of each shard.
             let data = largest_share(1, (nodes / self.zones).saturating_sub(1));
             shares.memory = shares.memory.max(need.memory * data / self.node.memory);
         }
         shares
     }
 
-    /// If every zone holds a copy, the smallest zone limits the cluster, so all zones grow together.
+    /// If every zone holds a replica of each shard, the smallest zone limits the cluster, so all zones grow together.
     fn step(&self) -> usize {
         if self.layout == Layout::Spread && self.zones <= self.copies { self.zones } else { 1 }
     }

@@ -56,12 +56,12 @@ fn write_map<'a>(map: &BTreeMap<Shard, impl Wire<'a>>, out: &mut Vec<u8>) {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LaneInventories {
     lanes: BTreeMap<LaneId, Inventory>,
-    has_news: bool,
+    has_changed: bool,
 }
 
 impl LaneInventories {
     pub fn note(&mut self, lane: LaneId, inventory: Inventory) {
-        self.has_news |= self.lanes.get(&lane) != Some(&inventory);
+        self.has_changed |= self.lanes.get(&lane) != Some(&inventory);
         self.lanes.insert(lane, inventory);
     }
 
@@ -70,13 +70,13 @@ impl LaneInventories {
     }
 
     /// Whether an inventory has changed since the last merge.
-    pub fn has_news(&self) -> bool {
-        self.has_news
+    pub fn has_changed(&self) -> bool {
+        self.has_changed
     }
 
     /// The inventory of the first lanes together, once all of them have reported.
     pub fn merge(&mut self, lanes: u16) -> Option<Inventory> {
-        self.has_news = false;
+        self.has_changed = false;
         let mut all = self.lanes.get(&LaneId(0))?.clone();
         for lane in 1..lanes {
             let next = self.lanes.get(&LaneId(lane))?;

@@ -112,14 +112,15 @@ pub fn found_for(
 ) -> Vec<(Shard, ReplicaState)> {
     let (layout, since) = (table.layout(), table.layout().since());
     // The members that a change of the layout kept had synced the final data of all old rows.
-    let heir = |shard| {
+    let in_sync_holder = |shard| {
         let holder = states.get(&(layout.previous_since(), shard))?.as_ref()?.holder;
-        (layout.is_heir(holder) || !holds(Rule::OnlyHeirsInherit)).then_some(holder)
+        (layout.was_in_sync_at_change(holder) || !holds(Rule::OnlyInSyncNodesInherit))
+            .then_some(holder)
     };
     let old_rows = if table.is_single() { layout.shards() } else { 1 };
     let has_all = layout.previous_since() != since
-        && Shard::all().take(old_rows).all(|shard| heir(shard).is_some());
-    let inherited = heir(STREAM_ROW).filter(|_| has_all).map(|holder| ReplicaState {
+        && Shard::all().take(old_rows).all(|shard| in_sync_holder(shard).is_some());
+    let inherited = in_sync_holder(STREAM_ROW).filter(|_| has_all).map(|holder| ReplicaState {
         holder,
         born: since,
         history: History::default(),

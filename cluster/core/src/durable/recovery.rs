@@ -76,7 +76,7 @@ impl Recovery {
         }
     }
 
-    /// Takes the report of a node's current start, which has no inventory while it loads. Returns whether it is news.
+    /// Takes the report of a node's current start, which has no inventory while it loads. Returns whether it has changed.
     pub(crate) fn note(
         &mut self,
         node: NodeId,
@@ -162,33 +162,34 @@ impl Recovery {
     /// Decides about a row without a live in-sync member. Of equal replicas, the first in `wanted` is preferred.
     pub(crate) fn verdict(&self, (shard, row): (Shard, &Row), wanted: &[Place]) -> Verdict {
         // Only the journal of a node that was in sync is certain to have every durable write.
-        let vouches = |node: NodeId| {
+        let was_in_sync = |node: NodeId| {
             row.in_sync().any(|it| it.node == node) && !self.nodes[&node].lacks_journal()
         };
         let silent = self.nodes.iter().filter(|(_, it)| it.answer((shard, row)).is_none());
         let silent = silent.map(|(node, _)| *node);
         let runs = |node: NodeId| !self.nodes[&node].is_dead;
-        let is_required = |it: &NodeId| vouches(*it) && (runs(*it) || holds(Rule::AwaitAllInSync));
+        let is_required =
+            |it: &NodeId| was_in_sync(*it) && (runs(*it) || holds(Rule::AwaitAllInSync));
         let required: Vec<NodeId> = silent.clone().filter(is_required).collect();
         if !required.is_empty() {
             return Verdict::WaitFor(required);
         }
         let is_asked = |it| runs(it) && !self.is_overdue(it) && holds(Rule::AskOtherNodes);
         let offers =
-            self.offers((shard, row)).filter(|(it, _)| vouches(it.node) || is_asked(it.node));
-        let certain = offers.clone().filter(|(it, _)| vouches(it.node));
-        let floor = certain.map(|(_, history)| history.last()).max().or_else(|| {
-            offers.clone().find(|_| !holds(Rule::InSyncNodeVouches)).map(|(_, it)| it.last())
+            self.offers((shard, row)).filter(|(it, _)| was_in_sync(it.node) || is_asked(it.node));
+        let certain = offers.clone().filter(|(it, _)| was_in_sync(it.node));
+        let baseline = certain.map(|(_, history)| history.last()).max().or_else(|| {
+            offers.clone().find(|_| !holds(Rule::RequireInSyncNode)).map(|(_, it)| it.last())
         });
-        let Some(floor) = floor.filter(|_| holds(Rule::ReviveFromJournals)) else {
+        let Some(baseline) = baseline.filter(|_| holds(Rule::ReviveFromJournals)) else {
             return Verdict::BeginEmpty;
         };
         let asked: Vec<NodeId> = silent.filter(|node| is_asked(*node)).collect();
         if !asked.is_empty() {
             return Verdict::WaitFor(asked);
         }
-        // A replica of an abandoned epoch may sort after the floor and still lack its writes.
-        let fitting = offers.filter(|(_, it)| it.has(floor) || !holds(Rule::ContainFloor));
+        // A replica of an abandoned epoch may sort after the baseline and still lack its writes.
+        let fitting = offers.filter(|(_, it)| it.has(baseline) || !holds(Rule::ContainBaseline));
         let best = fitting.max_by_key(|(Member { node, .. }, history)| {
             let rank = wanted.iter().position(|it| it.0 == *node).map(Reverse);
             (history.last(), runs(*node), !self.nodes[node].lacks_journal(), rank)

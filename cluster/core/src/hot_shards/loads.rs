@@ -1,4 +1,4 @@
-//! Chooses the handovers that relieve overloaded nodes. Each one leaves both of its nodes with less load for each lane
+//! Chooses the handovers that take load off overloaded nodes. Each one leaves both of its nodes with less load for each lane
 //! than the giver had, so a steady load never sends a shard back.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,14 +9,14 @@ use crate::ids::{NodeId, Shard};
 /// An imbalance is lasting if it is there in each of this many windows.
 pub const LASTING_WINDOWS: usize = 6;
 
-/// A node is relieved if it has more than the first multiple of its fair share, until it has the second.
+/// A node sheds load if it has more than the first multiple of its fair share, until it has the second.
 const OVERLOADED: f64 = 1.2;
-const RELIEVED: f64 = 1.05;
+const SHED_TARGET: f64 = 1.05;
 
 /// Handovers are made only if they lower the peak to this part of the giver's load, in every window.
 const PEAK_MAX: f64 = 0.95;
 
-/// A node with fewer nanoseconds of load in a second is never relieved. That is about 100 simple requests.
+/// A node with fewer nanoseconds of load in a second never sheds any. That is about 100 simple requests.
 const NODE_LOAD_MIN: f64 = 200_000.0;
 
 /// A shard with less than this part of its node's fair share is not worth a handover.
@@ -108,7 +108,7 @@ impl Loads {
         Some(Self { hosts, movable, fair })
     }
 
-    /// Returns the handovers, each with its giver and its taker. The busiest host is relieved first.
+    /// Returns the handovers, each with its giver and its taker. The busiest host sheds load first.
     pub fn even_out(mut self) -> Vec<(Shard, NodeId, NodeId)> {
         let level = |host: &usize| self.hosts[*host].level_with(0.0);
         let mut givers: Vec<usize> = (0..self.hosts.len()).collect();
@@ -116,7 +116,7 @@ impl Loads {
         let mut handovers = Vec::new();
         for giver in givers {
             if self.is_overloaded(&self.hosts[giver]) {
-                let given = self.relieve(giver).into_iter();
+                let given = self.shed_load(giver).into_iter();
                 let node = |host: usize| self.hosts[host].node;
                 handovers.extend(given.map(|(shard, taker)| (shard, node(giver), node(taker))));
             }
@@ -131,12 +131,12 @@ impl Loads {
     }
 
     /// Gives away primaries of a host, unless that helps too little. Returns them with their takers.
-    fn relieve(&mut self, giver: usize) -> Vec<(Shard, usize)> {
+    fn shed_load(&mut self, giver: usize) -> Vec<(Shard, usize)> {
         let (before, fair) = (self.hosts.clone(), mean(&self.fair));
         let mut open = std::mem::take(&mut self.movable[giver]);
         open.retain(|it| mean(&it.load) >= SHARD_LOAD_MIN * fair * before[giver].lanes);
         let mut handovers = Vec::new();
-        while self.hosts[giver].level_with(0.0) > RELIEVED * fair
+        while self.hosts[giver].level_with(0.0) > SHED_TARGET * fair
             && let Some((at, taker)) = self.best_handover(giver, &open)
         {
             let Movable { shard, load, .. } = open.swap_remove(at);
@@ -167,9 +167,9 @@ impl Loads {
             let left = giver.level_with(-load);
             for &taker in &movable.takers {
                 let taken = self.hosts[taker].level_with(load);
-                let rank = (taken > RELIEVED * fair, taken.max(left), taken);
+                let rank = (taken > SHED_TARGET * fair, taken.max(left), taken);
                 // The margin keeps a shard from changing places with its like.
-                let helps = taken <= RELIEVED * fair || taken <= PEAK_MAX * level;
+                let helps = taken <= SHED_TARGET * fair || taken <= PEAK_MAX * level;
                 if helps && best.is_none_or(|(best, _)| rank < best) {
                     best = Some((rank, (at, taker)));
                 }

@@ -175,7 +175,7 @@ impl<P: Payload> Lane<P> {
         // Without a record, a later start would take the shard for inherited from the previous layout.
         if is_first
             && me.lane == STREAM_LANE
-            && table.layout().is_heir(me.identity())
+            && table.layout().was_in_sync_at_change(me.identity())
             && row.assignments.iter().all(|it| it.member.identity() != me.identity())
         {
             journal.note_removal(shard);

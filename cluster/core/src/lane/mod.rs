@@ -140,7 +140,7 @@ pub struct Lane<P> {
     /// The replicas that may have to resend something.
     waits: ShardSet,
     /// Something has happened since the logs were trimmed.
-    has_news: bool,
+    has_changes: bool,
     /// The replicas with data that flow control has held back.
     held_up: ShardSet,
     /// The shard at which the next turn starts, so that none is always last.
@@ -232,7 +232,7 @@ impl<P: Payload> Lane<P> {
             touched: ShardSet::default(),
             has_more: false,
             waits: ShardSet::default(),
-            has_news: false,
+            has_changes: false,
             held_up: ShardSet::default(),
             next: Shard::all().next().expect("there are shards"),
             swept_at: None,
@@ -285,7 +285,7 @@ impl<P: Payload> Lane<P> {
 
     /// Whether nothing waits for a time or a reply, so that a turn every `CALM_TURN_MS_MAX` is enough.
     pub fn is_calm(&self) -> bool {
-        !self.has_news
+        !self.has_changes
             && !self.is_backed_up()
             && (self.touched | self.waits | self.appended | self.unpruned).is_empty()
             && !self.has_new_inventory()
@@ -363,14 +363,14 @@ impl<P: Payload> Lane<P> {
             None => return false,
         }
         self.journal.note_change(shard);
-        self.has_news = true;
+        self.has_changes = true;
         true
     }
 
     /// See `Replica::take_append`. A lane takes none before its table has settings.
     #[inline]
     pub fn take_append(&mut self, append: &Append<'_>) -> bool {
-        self.has_news = true;
+        self.has_changes = true;
         self.journal.note_change(append.position.shard);
         let replica = self.replicas.get_mut(append.position.shard).filter(|_| self.may_append);
         replica.is_some_and(|replica| replica.take_append(append, &mut self.backlog))
@@ -563,8 +563,8 @@ impl<P: Payload> Lane<P> {
             self.touched.append(&mut self.appended);
             self.look_after_links(now, out);
             self.report_inventory(now, out);
-            let has_news = std::mem::take(&mut self.has_news);
-            if has_news || !self.unpruned.is_empty() || self.is_backed_up() {
+            let has_changes = std::mem::take(&mut self.has_changes);
+            if has_changes || !self.unpruned.is_empty() || self.is_backed_up() {
                 self.trim(now);
             }
         }
@@ -585,7 +585,7 @@ impl<P: Payload> Lane<P> {
 
     /// Lets the changed replicas send what is due, within the limits of flow control.
     fn send(&mut self, now: Millis, out: &mut LaneOutputs<P>) {
-        self.has_news = true;
+        self.has_changes = true;
         let Self { replicas, links, held_up, waits, log_sizes, backlog, patience, .. } = self;
         let is_full = |(to, link): (&Member, &Link)| (link.room == 0).then_some(*to);
         let mut full: Vec<Member> = links.iter().filter_map(is_full).collect();

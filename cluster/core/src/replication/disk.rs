@@ -40,7 +40,7 @@ pub(super) struct OwnDisk {
     /// The data was deleted or replaced, and the journal has not been told.
     is_replaced: bool,
     /// The primary has not been told of the last sync.
-    has_news: bool,
+    is_unreported: bool,
 }
 
 impl OwnDisk {
@@ -138,12 +138,12 @@ impl<P: Payload> Replica<P> {
     pub(crate) fn set_durability(&mut self, durability: Durability) {
         let synced = self.disk.state.synced.filter(|_| durability != Durability::Memory);
         self.disk.state = Disk { durability, synced };
-        self.disk.has_news = synced.is_some();
+        self.disk.is_unreported = synced.is_some();
     }
 
     pub(crate) fn note_synced(&mut self, number: u64) {
         if !self.disk.is_replaced {
-            (self.disk.state.synced, self.disk.has_news) = (Some(number), true);
+            (self.disk.state.synced, self.disk.is_unreported) = (Some(number), true);
         }
     }
 
@@ -201,7 +201,7 @@ impl<P: Payload> Replica<P> {
 
     /// Tells the primary if the journal has been synced further.
     pub(super) fn report_sync(&mut self, now: Millis, out: &mut Outputs<P>) {
-        if std::mem::take(&mut self.disk.has_news)
+        if std::mem::take(&mut self.disk.is_unreported)
             && self.is_complete()
             && self.seen == self.row.epoch
             && let Some(primary) = self.row.primary

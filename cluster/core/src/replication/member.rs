@@ -16,7 +16,7 @@ pub(super) struct Building<P> {
     epoch: Epoch,
     sync: SyncNumber,
     slices: u32,
-    /// The sync goes into a shadow copy, and the old data stays valid until it is complete.
+    /// The sync goes into a shadow replica, and the old data stays valid until it is complete.
     pub(super) shadow: bool,
     pub(super) log: Log<P>,
 }
@@ -79,7 +79,7 @@ impl<P: Payload> Replica<P> {
             && slice.sync > newest.unwrap_or_default()
             && (slice.shadow || may_change)
         {
-            // Discard any unfinished sync, and the old data too unless this sync goes into a shadow copy.
+            // Discard any unfinished sync, and the old data too unless this sync goes into a shadow replica.
             self.stop_building(out);
             if !slice.shadow {
                 (self.held, self.has_diverged, self.is_partial) = (None, false, false);

@@ -75,7 +75,7 @@ pub struct Slice<P> {
     pub after: GroupId,
     /// The primary's history up to `after`, in the first slice only.
     pub history: Option<History>,
-    /// The sync goes into a shadow copy, and the replica stays in sync with its old data until that is complete.
+    /// The sync goes into a shadow replica, and the replica stays in sync with its old data until that is complete.
     pub shadow: bool,
     pub is_last: bool,
     pub payload: P,

@@ -110,20 +110,20 @@ pub enum Output<P> {
         to: Member,
         message: Message<P>,
     },
-    /// Apply the group, to the shadow copy if `shadow` is set.
+    /// Apply the group, to the shadow replica if `shadow` is set.
     Apply {
         payload: P,
         shadow: bool,
         /// The group may refer to keys that the full sync has not delivered yet.
         may_lack: bool,
     },
-    /// A full sync begins: empty the shard, or create an empty shadow copy.
+    /// A full sync begins: empty the shard, or create an empty shadow replica.
     Empty {
         shadow: bool,
     },
-    /// The shadow copy is complete, and replaces the old data.
+    /// The shadow replica is complete, and replaces the old data.
     Adopt,
-    /// The shadow copy is no longer needed.
+    /// The shadow replica is no longer needed.
     Discard,
     /// Read the slice of the shard that starts at this cursor. 0 is the beginning.
     Read {
@@ -478,7 +478,8 @@ impl<P: Payload> Replica<P> {
             self.handed_over = Some(row.epoch);
         }
         if let Some(primary) = &self.primary {
-            self.has_given_up = primary.epoch() == self.served && primary.is_relieved_by(row);
+            self.has_given_up =
+                primary.epoch() == self.served && primary.is_handover_granted_by(row);
         }
         self.row = row.clone();
         let Some(assignment) = row.assignment(self.me) else {

@@ -342,7 +342,7 @@ impl<P: Payload> Primary<P> {
     }
 
     /// Whether the next row grants this primary's own request for a handover.
-    pub fn is_relieved_by(&self, next: &Row) -> bool {
+    pub fn is_handover_granted_by(&self, next: &Row) -> bool {
         self.request.is_some_and(|(change, _)| {
             next.version == change.version.next()
                 && next.primary.map(Step::Promote) == Some(change.step)
@@ -694,7 +694,9 @@ impl<P: Payload> Primary<P> {
         let must_discard = |it: &Other<P>| {
             shard.layout == Layout::Single && it.works && matches!(it.progress, Progress::NeedsSync)
         };
-        if shard.context.pinned.contains(&member) && !self.other(member).is_some_and(must_discard) {
+        if shard.context.zone_guards.contains(&member)
+            && !self.other(member).is_some_and(must_discard)
+        {
             return false;
         }
         !holds(Rule::DropAfterMajority) || self.majority(stay, shard) >= self.acknowledged
@@ -786,7 +788,7 @@ impl<P: Payload> Primary<P> {
             {
                 continue;
             }
-            // An in-sync replica that cannot be dropped keeps its old data, and syncs into a shadow copy.
+            // An in-sync replica that cannot be dropped keeps its old data, and syncs into a shadow replica.
             self.last_sync.0 += 1;
             self.others[at].sync_again(self.last_sync, counts);
         }

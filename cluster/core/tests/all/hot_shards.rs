@@ -199,7 +199,7 @@ fn three_nodes() -> Cluster {
 }
 
 proptest! {
-    // The cases are fixed, because a node that rests exactly at the threshold may rightly be relieved much later.
+    // The cases are fixed, because a node that rests exactly at the threshold may rightly shed load much later.
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(24) })]
 
     #[test]

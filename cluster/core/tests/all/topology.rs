@@ -238,20 +238,20 @@ fn any_text_makes_a_zone_that_can_be_read_back() {
 }
 
 #[test]
-fn the_last_replica_outside_a_zone_is_pinned_until_it_leaves() {
+fn the_last_replica_outside_a_zone_is_a_zone_guard_until_it_leaves() {
     let mut table = three();
     table.apply(&UPGRADE);
     for (node, zone) in [(1, "a"), (2, "b"), (3, "b")] {
         table.apply(&in_zone(&table, node, zone));
     }
     let first = member(1, 1);
-    for (next, is_pinned) in
+    for (next, is_zone_guard) in
         [(Step::Fence, true), (Step::Leave(first), false), (Step::Stay(first), true)]
     {
         assert_eq!(step(&mut table, next), Ok(()));
         assert_eq!(
-            table.context_of(row(&table)).pinned,
-            Vec::from_iter(is_pinned.then_some(first))
+            table.context_of(row(&table)).zone_guards,
+            Vec::from_iter(is_zone_guard.then_some(first))
         );
     }
 }

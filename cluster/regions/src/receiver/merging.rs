@@ -114,8 +114,8 @@ impl Merging {
             }
             // A value that a forgotten or folded tombstone may have deleted counts as received and evicted. Any merge can
             // make the store forget or fold more.
-            let forgotten = source.value_floor(shard, turn.store);
-            let floor = forgotten.max(source.summary_floor(shard, &state, turn.store));
+            let forgotten = source.newest_forgotten(shard, turn.store);
+            let floor = forgotten.max(source.newest_folded(shard, &state, turn.store));
             if matches!(state.content, Content::Value(_)) && floor >= Some(state.dot.stamp) {
                 state.content = Content::Tombstone;
                 // The sender drops what matches a summary, so asking for it again would be in vain.

@@ -95,13 +95,13 @@ impl Source {
 
     /// The newest version of a tombstone that was forgotten here before the sender had it. The sender's values up to
     /// this version may have been deleted.
-    pub fn value_floor(&self, shard: Shard, store: &Store) -> Option<Stamp> {
+    pub fn newest_forgotten(&self, shard: Shard, store: &Store) -> Option<Stamp> {
         let missed = unknown(store.forgotten(shard), &self.seen, &self.forgotten);
         missed.map(|dot| dot.stamp).max().filter(|_| holds(Rule::RefuseOldValues))
     }
 
-    /// The same as `value_floor`, for one key and the tombstones that were folded here.
-    pub fn summary_floor(&self, shard: Shard, state: &State<'_>, store: &Store) -> Option<Stamp> {
+    /// The same as `newest_forgotten`, for one key and the tombstones that were folded here.
+    pub fn newest_folded(&self, shard: Shard, state: &State<'_>, store: &Store) -> Option<Stamp> {
         let is_known = |dot| self.seen.covers(dot) || self.forgotten.covers(dot);
         let floor = store.summaries(shard).horizon(state.subject, state.key, is_known);
         floor.filter(|_| holds(Rule::RefuseSummarizedValues))

@@ -328,7 +328,7 @@ impl Subscriptions {
         if turn.now >= source.routine_scan_at {
             self.needs_routine_scan.insert(shard);
         }
-        if progress.refused.has(shard) && source.value_floor(shard, turn.store).is_none() {
+        if progress.refused.has(shard) && source.newest_forgotten(shard, turn.store).is_none() {
             progress.refused.remove(shard);
             progress.unfilled.insert(shard);
         }

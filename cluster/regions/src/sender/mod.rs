@@ -1,7 +1,7 @@
 //! This module keeps the sessions of the regions that pull from a lane, and tells them which shards have changed.
 
-mod feed;
 mod session;
+mod shard_sender;
 
 use std::collections::VecDeque;
 
@@ -13,15 +13,15 @@ use crate::forgetting::Report;
 use crate::format::{Ending, REQUEST_BYTES_MAX, RequestHead, decode};
 use crate::output::Outputs;
 use crate::turn::Turn;
-use feed::Buffers;
 use session::{Session, refuse};
+use shard_sender::Buffers;
 
 /// Writes are collected for this long, unless they are the first after a pause.
 const BATCH_MS: u64 = 10;
 /// The most sessions of a lane, and the most shards in all of them. Beyond that, the session that has been silent
 /// longest ends.
 pub const SESSIONS_MAX: usize = 1024;
-pub const FEEDS_MAX: usize = 16 * SHARD_COUNT;
+pub const SHARD_SENDERS_MAX: usize = 16 * SHARD_COUNT;
 
 pub struct Sender<T> {
     /// The number by which receivers recognize this lane.
@@ -161,7 +161,7 @@ impl<T> Sender<T> {
 
     fn is_over_limit(&self) -> bool {
         self.sessions.len() > SESSIONS_MAX
-            || self.sessions.iter().map(|it| it.shard_count()).sum::<usize>() > FEEDS_MAX
+            || self.sessions.iter().map(|it| it.shard_count()).sum::<usize>() > SHARD_SENDERS_MAX
     }
 
     fn end_if(&mut self, test: impl Fn(&Session<T>) -> bool, ending: Ending, out: &mut Outputs<T>) {

@@ -9,7 +9,7 @@ use ringlane_codec::BlockWriter;
 use ringlane_store::check_name;
 use ringlane_store::regions::{Sent, VersionVector};
 
-use super::feed::{Buffers, Feed, ScanJob};
+use super::shard_sender::{Buffers, ScanJob, ShardSender};
 use crate::compression::Compressing;
 use crate::format::{
     Answer, AnswerHead, COMPRESSED_VERSION, CREDIT_MAX, CREDIT_MIN, Ending, HEARTBEAT_MS_MAX,
@@ -40,7 +40,7 @@ pub struct Session<T> {
     answers: u64,
     answered_at: Millis,
     heartbeat_ms: u32,
-    feeds: ShardMap<Feed>,
+    shard_senders: ShardMap<ShardSender>,
     scans: VecDeque<ScanJob>,
     /// The shards that may have writes to send, and since when there have been any.
     changed: ShardSet,
@@ -88,7 +88,7 @@ impl<T> Session<T> {
             answers: 0,
             answered_at: now,
             heartbeat_ms: HEARTBEAT_MS_MIN,
-            feeds: ShardMap::default(),
+            shard_senders: ShardMap::default(),
             scans: VecDeque::new(),
             changed: ShardSet::default(),
             changed_since: None,
@@ -136,7 +136,7 @@ impl<T> Session<T> {
 
     pub fn change_shards(&mut self, lost: &ShardSet) {
         self.notices.get_or_insert_default().have_primaries_changed = true;
-        (self.feeds.keys() & *lost).iter().for_each(|shard| self.drop_shard(shard));
+        (self.shard_senders.keys() & *lost).iter().for_each(|shard| self.drop_shard(shard));
     }
 
     pub fn announce_uncovered(&mut self, shards: &ShardSet) {
@@ -144,7 +144,7 @@ impl<T> Session<T> {
     }
 
     pub fn note_changes(&mut self, shards: &ShardSet, now: Millis) {
-        self.changed = self.changed | (*shards & self.feeds.keys());
+        self.changed = self.changed | (*shards & self.shard_senders.keys());
         if !self.changed.is_empty() {
             self.changed_since.get_or_insert(now);
         }
@@ -169,11 +169,11 @@ impl<T> Session<T> {
     }
 
     pub fn shard_count(&self) -> usize {
-        self.feeds.keys().len()
+        self.shard_senders.keys().len()
     }
 
     pub fn report(&self, shard: Shard) -> Option<&VersionVector> {
-        self.feeds.get(shard).map(|feed| &feed.receiver_seen)
+        self.shard_senders.get(shard).map(|shard_sender| &shard_sender.receiver_seen)
     }
 
     pub fn due(&self, now: Millis) -> Millis {
@@ -241,19 +241,20 @@ impl<T> Session<T> {
         match instruction {
             Instruction::Open { .. } => return Err(Ending::Malformed),
             Instruction::Subscribe { shard, seen } if primaries.has(shard) => {
-                let feed = self.feeds.get_or_default(shard);
-                (feed.receiver_seen, feed.may_list) = (seen, self.version >= LISTING_VERSION);
+                let shard_sender = self.shard_senders.get_or_default(shard);
+                (shard_sender.receiver_seen, shard_sender.may_list) =
+                    (seen, self.version >= LISTING_VERSION);
                 self.changed.insert(shard);
             }
             Instruction::Unsubscribe { shard }
             | Instruction::Seen { shard, .. }
             | Instruction::Scan { shard, .. }
-                if self.feeds.get(shard).is_none() => {}
+                if self.shard_senders.get(shard).is_none() => {}
             Instruction::Subscribe { shard, .. } | Instruction::Unsubscribe { shard } => {
                 self.drop_shard(shard);
             }
             Instruction::Seen { shard, seen } => {
-                self.feeds.get_or_default(shard).receiver_seen.join(&seen);
+                self.shard_senders.get_or_default(shard).receiver_seen.join(&seen);
             }
             Instruction::Scan { .. } if self.scans.len() == SCANS_MAX => {
                 return Err(Ending::Malformed);
@@ -268,7 +269,7 @@ impl<T> Session<T> {
     }
 
     fn drop_shard(&mut self, shard: Shard) {
-        if self.feeds.remove(shard).is_some() {
+        if self.shard_senders.remove(shard).is_some() {
             self.scans.retain(|job| job.shard != shard);
         }
         self.changed.remove(shard);
@@ -306,7 +307,7 @@ impl<T> Session<T> {
             Item::Shards { shards: *primaries }.write(items);
         }
         notices.dropped.iter().for_each(|shard| Item::Dropped { shard }.write(items));
-        (notices.uncovered & self.feeds.keys())
+        (notices.uncovered & self.shard_senders.keys())
             .iter()
             .for_each(|shard| Item::Uncovered { shard }.write(items));
     }
@@ -320,7 +321,7 @@ impl<T> Session<T> {
                 return;
             }
             self.unreported.remove(shard);
-            self.feeds.get_or_default(shard).send_vectors(shard, turn, items);
+            self.shard_senders.get_or_default(shard).send_vectors(shard, turn, items);
             turn.charge(shard);
         }
         self.report_at = turn.now.plus(REPORT_INTERVAL_MS);
@@ -339,8 +340,8 @@ impl<T> Session<T> {
                 break;
             }
             self.last_served = shard;
-            let feed = self.feeds.get_or_default(shard);
-            match feed.send_writes(shard, turn, buffers) {
+            let shard_sender = self.shard_senders.get_or_default(shard);
+            match shard_sender.send_writes(shard, turn, buffers) {
                 Sent::All => self.changed.remove(shard),
                 Sent::More => {}
                 Sent::Waits => {
@@ -348,7 +349,7 @@ impl<T> Session<T> {
                     continue;
                 }
             }
-            if !feed.has_reported(turn.store.seen(shard)) {
+            if !shard_sender.has_reported(turn.store.seen(shard)) {
                 self.unreported.insert(shard);
             }
             turn.charge(shard);
@@ -365,7 +366,7 @@ impl<T> Session<T> {
             && let Some(job) = self.scans.get_mut(index)
         {
             let shard = job.shard;
-            match self.feeds.get_or_default(shard).send_scan(job, turn, buffers) {
+            match self.shard_senders.get_or_default(shard).send_scan(job, turn, buffers) {
                 Sent::All => {
                     self.scans.remove(index);
                     turn.charge(shard);

@@ -10,7 +10,7 @@ use crate::format::{
     Answer, AnswerHead, CREDIT_MAX, CREDIT_MIN, Ending, Instruction, RequestHead, SCANS_MAX,
     ScanKind, decode, encode,
 };
-use crate::sender::{FEEDS_MAX, SESSIONS_MAX};
+use crate::sender::{SESSIONS_MAX, SHARD_SENDERS_MAX};
 use crate::{ANSWER_BYTES_MAX, Output, PULLS_MAX, REQUEST_BYTES_MAX, SessionId};
 
 /// Sends a request, and returns the first session that ends at once.
@@ -51,7 +51,7 @@ fn a_session_that_asks_for_too_much_ends() {
 
 #[test]
 fn the_oldest_session_makes_room_for_a_new_one() {
-    for (sessions, shards) in [(SESSIONS_MAX, 0), (FEEDS_MAX / SHARD_COUNT, SHARD_COUNT)] {
+    for (sessions, shards) in [(SESSIONS_MAX, 0), (SHARD_SENDERS_MAX / SHARD_COUNT, SHARD_COUNT)] {
         let mut lane = Lane::new("eu", 1, 1);
         lane.regions.set_shards(&ShardSet::ALL, lane.now);
         let instructions: Vec<_> = Shard::all().take(shards).map(subscribe).collect();

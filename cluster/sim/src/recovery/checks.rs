@@ -151,7 +151,7 @@ impl World {
             // A Raft leader without a journal takes the cluster for one that has none.
             let is_unaware = matches!(change.step, Step::Abandon(_))
                 && self.machines.iter().any(|it| it.durability == Durability::Memory);
-            if !is_unaware && self.vouched(row, before).next().is_some() {
+            if !is_unaware && self.in_sync_data(row, before).next().is_some() {
                 return Err(format!("cold at {now}: {row:?} begins empty"));
             }
             for shard in shards {
@@ -175,7 +175,7 @@ impl World {
                 shards.clone().all(|it| other[it].starts_with(&data[it]))
                     && other[shards.clone()] != data[shards.clone()]
             };
-            if self.vouched(row, before).chain(others.map(Process::data)).any(is_longer) {
+            if self.in_sync_data(row, before).chain(others.map(Process::data)).any(is_longer) {
                 return Err(format!(
                     "older at {now}: another node has more of {row:?} than {member:?}"
                 ));
@@ -185,7 +185,11 @@ impl World {
     }
 
     /// The replicas that the nodes which were in sync have found, or will find.
-    fn vouched<'a>(&'a self, row: Shard, table: &'a Topology) -> impl Iterator<Item = &'a Data> {
+    fn in_sync_data<'a>(
+        &'a self,
+        row: Shard,
+        table: &'a Topology,
+    ) -> impl Iterator<Item = &'a Data> {
         let members = table.row(row).into_iter().flat_map(ringlane_cluster_core::Row::in_sync);
         members.filter_map(move |member| {
             table.node(member.node).filter(|it| it.standing != Standing::Removed)?;

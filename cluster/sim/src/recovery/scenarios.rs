@@ -62,7 +62,7 @@ impl Scenario {
         match self {
             Self::RandomFaults => world.inject_faults(durability, FAULTS),
             Self::Reconfiguration => world.reconfigure(durability),
-            Self::OneCopy => world.miss_only_copy(),
+            Self::OneCopy => world.miss_only_replica(),
             Self::Restart => world.restart_one(),
             Self::Shutdown => world.shut_down(),
             Self::MissingNode => world.miss_node(),
@@ -135,7 +135,7 @@ impl World {
         })
     }
 
-    fn miss_only_copy(&mut self) -> Result<(), String> {
+    fn miss_only_replica(&mut self) -> Result<(), String> {
         self.set_copies(Copies::ONE)?;
         self.quiesce()?;
         let holders = self.holders();

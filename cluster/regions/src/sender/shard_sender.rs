@@ -31,7 +31,7 @@ impl Buffers {
 }
 
 #[derive(Default)]
-pub struct Feed {
+pub struct ShardSender {
     pub receiver_seen: VersionVector,
     /// The receiver can read listings.
     pub may_list: bool,
@@ -84,7 +84,7 @@ impl ScanJob {
     }
 }
 
-impl Feed {
+impl ShardSender {
     /// Whether the receiver knows this `seen`.
     pub fn has_reported(&self, seen: &VersionVector) -> bool {
         self.seen == *seen
