@@ -25,7 +25,7 @@
 
 mod caching;
 mod cold;
-mod compare;
+
 mod compression;
 mod curve;
 mod databases;
@@ -47,7 +47,7 @@ mod store;
 mod table;
 #[cfg(test)]
 mod tests;
-pub mod types;
+
 mod value;
 
 pub use caching::adapter::invalidation::{Invalidated, PatternWalk};
@@ -84,12 +84,7 @@ pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
 pub use loading::shedding::{LoadPressure, Shedding};
 pub use loading::spilling::Spilling;
-pub use memory::account::{
-    CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
-};
 pub use memory::arena::Arena;
-pub use memory::relocation::{DefragHooks, set_defrag};
-pub use memory::{prefetch, prefetch_for_writing, prefetch_value};
 pub use metadata::{
     Annotations, Attributes, CLASS_TAG_PREFIX, Intent, Marks, Metadata, Stamp, TAG_BYTES_MAX,
     TAGS_MAX, is_valid_tag,
@@ -113,15 +108,21 @@ pub use replication::plain_strings::PlainStrings;
 pub use replication::shards::{Role, ShardCounts};
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
+pub use ringlane_values::memory::account::{
+    CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
+};
+pub use ringlane_values::memory::relocation::{DefragHooks, set_defrag};
+pub use ringlane_values::memory::{prefetch, prefetch_for_writing, prefetch_value};
+pub use ringlane_values::types;
+pub use ringlane_values::types::{
+    Body, BodyView, Collection, CollectionType, Edit, End, PACKED_BYTES_MAX, PackLimits,
+};
+pub use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
 pub use stats::{Reads, Stats};
 pub use store::Store;
 pub use table::entry::{cold_entry_bytes, compressed_entry_bytes, string_entry_bytes};
 pub use table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX};
-pub use types::{
-    Body, BodyView, Collection, CollectionType, Edit, End, PACKED_BYTES_MAX, PackLimits,
-};
 pub use value::{
-    BLOB_BYTES_MIN, CollectionView, EditError, Expiry, Exported, KEY_BYTES_MAX, Key, Misfit,
-    NewValue, ObjectInfo, OutOfMemory, OwnedCollection, OwnedKey, OwnedValue, Removal, Shape,
-    TypeName, Value, WrongType, integer_text_len,
+    BLOB_BYTES_MIN, EditError, Expiry, Exported, KEY_BYTES_MAX, Key, Misfit, NewValue, ObjectInfo,
+    OutOfMemory, OwnedKey, OwnedValue, Removal, Shape, Value, WrongType,
 };

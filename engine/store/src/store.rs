@@ -34,11 +34,11 @@ use crate::table::segment::TableMemory;
 use crate::table::slot_table::{Piece, Rehash, SlotTable};
 use crate::table::stored::PlainBuffer;
 use crate::table::trailer::Trailer;
-use crate::types::PackLimits;
 use crate::{
     Effect, Expiry, Exported, KEY_BYTES_MAX, Key, Limits, Name, NewValue, Options, OutOfMemory,
     Reads, Removal, Stats, Traces, TypeName, Value,
 };
+use ringlane_values::types::PackLimits;
 
 /// One lane's keyspace. Every time is `now`, set once a turn by `begin_turn`.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]

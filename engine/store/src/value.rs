@@ -6,10 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_base::wire::Malformed;
 use ringlane_base::{Database, Due, KeyHash, Slot};
+use ringlane_values::types::{Body, BodyView, Collection, Hash};
+use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
 
+use crate::Invalidated;
 use crate::compression::owned::OwnedCompressed;
 use crate::metadata::Metadata;
-use crate::types::{Body, BodyView, Collection};
+use crate::table::stored::Compressed;
 
 /// The longest key that can be stored; a longer one is refused by `Store::set` as out of memory, so
 /// command handlers refuse it first, by name.
@@ -58,67 +61,6 @@ pub enum Value<'a> {
     /// A hash, list, set, sorted set or stream.
     Collection(CollectionView<'a>),
 }
-
-/// A collection, borrowed from the store: `types` reads it.
-#[derive(Clone, Copy, Debug)]
-pub struct CollectionView<'a> {
-    pub type_name: TypeName,
-    pub body: BodyView<'a>,
-    /// The body's structure, if it is one, to take a share of.
-    pub large: Option<&'a Arc<Collection>>,
-}
-
-impl CollectionView<'_> {
-    /// The same, to travel: a structure is shared, a block copied.
-    pub fn to_owned(self) -> OwnedCollection {
-        let body = match (self.body, self.large) {
-            (BodyView::Packed(block), _) => Body::Packed(block.to_vec()),
-            (BodyView::Large(_), Some(large)) => Body::Large(Arc::clone(large)),
-            (BodyView::Large(large), None) => Body::Large(Arc::new(large.clone())),
-        };
-        OwnedCollection { type_name: self.type_name, body }
-    }
-}
-
-/// Equal if they are the same block or structure; what they hold is compared through the views of
-/// `types`.
-impl PartialEq for CollectionView<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        self.type_name == other.type_name
-            && match (self.body, other.body) {
-                (BodyView::Packed(a), BodyView::Packed(b)) => a == b,
-                (BodyView::Large(a), BodyView::Large(b)) => std::ptr::eq(a, b),
-                (BodyView::Packed(_) | BodyView::Large(_), _) => false,
-            }
-    }
-}
-
-impl Eq for CollectionView<'_> {}
-
-/// A collection that travels. A structure is shared with the lane it comes from.
-#[derive(Clone, Debug)]
-pub struct OwnedCollection {
-    pub type_name: TypeName,
-    pub body: Body,
-}
-
-impl OwnedCollection {
-    pub fn view(&self) -> CollectionView<'_> {
-        let (body, large) = match &self.body {
-            Body::Packed(block) => (BodyView::Packed(block), None),
-            Body::Large(large) => (BodyView::Large(large), Some(large)),
-        };
-        CollectionView { type_name: self.type_name, body, large }
-    }
-}
-
-impl PartialEq for OwnedCollection {
-    fn eq(&self, other: &Self) -> bool {
-        self.view() == other.view()
-    }
-}
-
-impl Eq for OwnedCollection {}
 
 /// A value to store. `Text` that is the canonical spelling of a 64-bit integer is stored as one;
 /// `Blob` is stored without copying, by taking a share of it.
@@ -225,13 +167,6 @@ impl Value<'_> {
     }
 }
 
-/// How many characters the integer has as text.
-#[inline]
-pub fn integer_text_len(integer: i64) -> usize {
-    let digits = integer.unsigned_abs().checked_ilog10().map_or(1, |log| log as usize + 1);
-    digits + usize::from(integer < 0)
-}
-
 /// What a write does to the key's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
@@ -330,45 +265,6 @@ pub enum EditError {
 impl From<OutOfMemory> for EditError {
     fn from(_: OutOfMemory) -> Self {
         Self::OutOfMemory
-    }
-}
-
-/// The data types, with the names that TYPE and SCAN use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum TypeName {
-    String = 0,
-    List = 1,
-    Set = 2,
-    SortedSet = 3,
-    Hash = 4,
-    Stream = 5,
-}
-
-impl TypeName {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Hash => "hash",
-            Self::Stream => "stream",
-        }
-    }
-
-    /// The type with this number, which must be valid.
-    #[inline]
-    pub(crate) fn from_number(number: u8) -> Self {
-        match number {
-            0 => Self::String,
-            1 => Self::List,
-            2 => Self::Set,
-            3 => Self::SortedSet,
-            4 => Self::Hash,
-            5 => Self::Stream,
-            other => unreachable!("no type has the number {other}"),
-        }
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bitflags::bitflags;
 use ringlane_base::Database;
 use ringlane_base::wire::{Malformed, Reader, Wire};
+use ringlane_values::compare::same_bytes;
 
 use super::class::{Class, Consistency, RegionMode, WriteMode};
-use crate::compare::same_bytes;
 
 pub const CLASSES_MAX: usize = 64;
 /// The names of outboxes begin with this. They belong to no class.

@@ -9,8 +9,8 @@ use ringlane_base::{ClientId, Database, Millis, SHARD_COUNT, Shard};
 
 use super::rule::{Rule, holds};
 use crate::metadata::Stamp;
-use crate::types::member_hash;
 use crate::value::{Key, OwnedKey};
+use ringlane_values::types::member_hash;
 
 /// Beyond either limit, the oldest lease is dropped.
 pub const LEASES_MAX: usize = 65_536;

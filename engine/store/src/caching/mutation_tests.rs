@@ -8,8 +8,8 @@ use ringlane_base::{Database, Slot};
 use super::classes::CLASSES_MAX;
 use super::outbox::{Undelivered, outbox_name};
 use super::simulation::{TERMS, node};
-use crate::types::Hash;
 use crate::{Class, Classes, Expiry, NewValue, Removal, Role, Stamp};
+use ringlane_values::types::Hash;
 
 const SEEDS: u64 = 20_000;
 

@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlane_base::{SHARD_COUNT, Shard, ShardSet};
+use ringlane_values::memory::account::size_class;
+use ringlane_values::types::{Segmented, member_hash};
 use smallvec::SmallVec;
 
 use super::classes::{CLASSES_MAX, ClassIndex, Classes};
 use crate::compression::ratio::CompressedSizes;
-use crate::memory::account::size_class;
 use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
 use crate::table::entry::Entry;
 use crate::table::trailer::{Extras, RecordId};
-use crate::types::{Segmented, member_hash};
 
 /// Records are allocated in chunks of this many, so that their memory can be returned.
 const CHUNK_RECORDS: usize = u128::BITS as usize;

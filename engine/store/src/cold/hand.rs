@@ -1,7 +1,8 @@
 //! This module implements the spill hand, which finds spillable values among any number of other entries. It visits
 //! only marked slots. A slot is marked when it gets such a value, and unmarked when the hand finds none in it.
 
-use crate::memory::prefetch;
+use ringlane_values::memory::prefetch;
+
 use crate::memory::slab::Slab;
 use crate::table::entry::Entry;
 use crate::table::found::Found;

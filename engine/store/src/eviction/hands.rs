@@ -1,8 +1,8 @@
 //! This module implements the CLOCK hands, which walk over all entries in hash-table order.
 
 use ringlane_base::Millis;
+use ringlane_values::memory::prefetch;
 
-use crate::memory::prefetch;
 use crate::memory::slab::Slab;
 use crate::table::entry::Entry;
 use crate::table::found::Found;

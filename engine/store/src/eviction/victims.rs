@@ -1,6 +1,7 @@
 //! This module chooses the entries to evict and makes room for a write.
 
 use ringlane_base::{Clock, Due, Shard};
+use ringlane_values::memory::prefetch;
 
 use crate::cold::status::{Relief, Spill};
 use crate::eviction::ghosts::Origin;
@@ -8,7 +9,6 @@ use crate::eviction::{Entries, Eviction, LEVEL, MAIN, Queues, USES, queue_bits, 
 use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::memory::classes::PAGE_BYTES;
-use crate::memory::prefetch;
 use crate::memory::slab::RELEASE_UNITS;
 use crate::store::Store;
 use crate::table::entry::{self, Entry};

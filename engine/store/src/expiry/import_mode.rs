@@ -53,8 +53,8 @@ mod tests {
 
     use super::*;
     use crate::tests::small_store;
-    use crate::types::Hash;
     use crate::{Budget, Expiry, Limits, NewValue, Traces, Value};
+    use ringlane_values::types::Hash;
 
     const IMPORTER: Traces = Traces { used: true, updated: false, imports: true };
 

@@ -14,8 +14,8 @@ pub mod wheels;
 use ringlane_base::{Now, Soonest};
 
 use crate::table::entry::Entry;
-use crate::types::{CollectionType, Hash};
 use crate::{TypeName, types};
+use ringlane_values::types::{CollectionType, Hash};
 
 /// When the first fields of the hash are due, if it is a hash that has such fields.
 #[inline]

@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use ringlane_values::memory::relocation::Defragging;
+use ringlane_values::types::DefragCursor;
+
 use crate::maintenance::state::Defrag;
-use crate::memory::relocation::Defragging;
 use crate::store::Store;
 use crate::table::entry;
 use crate::table::found::{Found, handle_at};
 use crate::table::slot_table::Position;
-use crate::types::DefragCursor;
 
 /// A walk that has moved less than this part of what it saw rests before the next: at least so many
 /// milliseconds, and so many times as long as it took.

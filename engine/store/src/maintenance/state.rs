@@ -11,8 +11,8 @@ use crate::maintenance::tidy::Tidy;
 use crate::memory::slab::LeavingPage;
 use crate::table::segment::Segment;
 use crate::table::slot_table::{Position, SlotTable};
-use crate::types::Collection;
-use crate::types::DefragCursor;
+use ringlane_values::types::Collection;
+use ringlane_values::types::DefragCursor;
 
 /// Larger collections are freed in slices.
 const LARGE_BYTES_MIN: usize = 64 << 10;

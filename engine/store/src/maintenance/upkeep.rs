@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ringlane_base::Clock;
+use ringlane_values::memory::prefetch;
 
 use crate::cold::status::Relief;
 use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
@@ -12,7 +13,6 @@ use crate::expiry::soonest;
 use crate::expiry::wheel::Item;
 use crate::maintenance::tidy::Parts;
 use crate::memory::classes::PAGE_BYTES;
-use crate::memory::prefetch;
 use crate::memory::slab::{CellPlace, RELEASE_UNITS};
 use crate::store::Store;
 use crate::table::entry::{self, Entry};

@@ -1,55 +1,13 @@
-//! This module allocates and counts the memory of a store. It knows nothing about keys or values.
+//! This module allocates the memory of a store. It knows nothing about keys or values.
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `account.rs` | the memory figures of a store, and the allocator that counts bytes per thread |
 //! | `arena.rs` | the address range that a lane's slab reserves |
 //! | `scarce.rs` | how an arena is mapped where the system limits mappings |
 //! | `classes.rs` | the cell sizes of the slab |
 //! | `slab.rs` | the allocator for entries and small tables |
-//! | `relocation.rs` | how allocations of the global allocator are moved out of sparse pages |
-//! | `table_layout.rs` | where hashbrown puts the parts of a table, for prefetching |
 
-pub mod account;
 pub mod arena;
 pub mod classes;
-pub mod relocation;
 mod scarce;
 pub mod slab;
-pub mod table_layout;
-
-/// The capacity that a reusable buffer keeps when it is empty.
-pub(crate) const ROOM_BYTES_MAX: usize = 64 << 10;
-
-/// Asks the processor to load all cache lines of a value.
-#[inline]
-pub fn prefetch_value<T>(value: &T) {
-    for offset in (0..size_of::<T>()).step_by(64) {
-        prefetch(std::ptr::from_ref(value).cast::<u8>().wrapping_add(offset));
-    }
-}
-
-/// Asks the processor to load a cache line and to take it away from other cores.
-#[inline]
-pub fn prefetch_for_writing(address: *const u8) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    // SAFETY: a hint; any address is allowed, and a processor without the instruction ignores it.
-    unsafe {
-        std::arch::asm!("prefetchw [{}]", in(reg) address, options(nostack, preserves_flags, readonly));
-    }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = address;
-}
-
-/// Asks the processor to load a cache line.
-#[inline]
-pub fn prefetch(address: *const u8) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: a hint; any address is allowed.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(address.cast());
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = address;
-}

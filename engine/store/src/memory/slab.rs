@@ -19,7 +19,8 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use crate::memory::account::size_class;
+use ringlane_values::memory::account::size_class;
+
 use crate::memory::arena::{Arena, system_page_bytes};
 use crate::memory::classes::{CLASS_COUNT, Class, PAGE_BYTES};
 

@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use ringlane_values::types::{Body, Collection};
+
 use crate::expiry::is_fielded;
 use crate::metadata::Intent;
 use crate::store::{Room, Store};
 use crate::table::entry::{self, Draft, Payload};
 use crate::table::found::{Found, handle_at};
 use crate::table::stored::{PlainBuffer, Stored};
-use crate::types::{Body, Collection};
 use crate::{Exported, Key, OwnedValue, Removal, Value};
 
 impl Store {
@@ -188,8 +189,8 @@ mod tests {
 
     use super::*;
     use crate::tests::small_store as store;
-    use crate::types::{Hash, List, Set, SortedSet};
     use crate::{Budget, Detail, Effect, Effects, End, Expiry, Listener, NewValue};
+    use ringlane_values::types::{Hash, List, Set, SortedSet};
 
     /// A large collection of each type, and a long string.
     fn fill(store: &mut Store) -> Vec<&'static [u8]> {

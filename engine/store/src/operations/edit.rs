@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use ringlane_base::{Clock, Now, Soonest};
+use ringlane_values::types::{
+    Body, BodyView, Changes, Collection, CollectionType, Edit, Hash, HashTable, PackLimits,
+    Structure,
+};
 
 use crate::expiry::wheel::Item;
 use crate::expiry::{next_field_expiry, soonest};
 use crate::store::{Room, Store, Written};
 use crate::table::entry::{self, Entry, Payload};
 use crate::table::found::{Found, handle_at};
-use crate::types::{
-    Body, BodyView, Changes, Collection, CollectionType, Edit, Hash, HashTable, PackLimits,
-    Structure,
-};
 use crate::{EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, WrongType};
 
 /// Fields of a hash that go in one step of upkeep when their time has come.
@@ -335,8 +335,8 @@ mod tests {
 
     use super::*;
     use crate::tests::small_store as store;
-    use crate::types::{Changes, End, List, ListChange};
     use crate::{Budget, Detail, Effect, Listener, NewValue, Value};
+    use ringlane_values::types::{Changes, End, List, ListChange};
 
     fn elements(store: &mut Store, name: &[u8]) -> Vec<Vec<u8>> {
         let key = store.key(Database(0), name);

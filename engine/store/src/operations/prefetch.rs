@@ -4,13 +4,13 @@
 
 use arrayvec::ArrayVec;
 use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_values::memory::prefetch;
+use ringlane_values::types::{Collection, member_hash, sorted};
 
-use crate::memory::prefetch;
 use crate::table::entry::Entry;
 use crate::table::hashing::Hashing;
 use crate::table::segment::Segment;
 use crate::table::slot_table::{SlotTable, WayStep};
-use crate::types::{Collection, member_hash, sorted};
 use crate::{Key, Store};
 
 /// Where a command will look for a field or member of a large collection.
@@ -238,8 +238,8 @@ impl Store {
 mod tests {
     use super::*;
     use crate::tests::small_store as store;
-    use crate::types::{Hash, Set, SortedSet};
     use crate::{Expiry, Key, NewValue};
+    use ringlane_values::types::{Hash, Set, SortedSet};
 
     const MEMBERS: u32 = 1000;
 

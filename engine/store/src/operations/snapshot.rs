@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use ringlane_base::{Database, Due, Now, Shard};
+use ringlane_values::memory::prefetch;
 
 use crate::eviction::MAIN;
-use crate::memory::prefetch;
 use crate::read_ahead::ReadAhead;
 use crate::store::Store;
 use crate::table::entry::Entry;

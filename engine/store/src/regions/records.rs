@@ -12,7 +12,7 @@ use super::rooms::{Room, Sizes};
 use super::vector::{Dot, Incarnation};
 use crate::Name;
 use crate::metadata::Stamp;
-use crate::types::{Segmented, heap_bytes};
+use ringlane_values::types::{Segmented, heap_bytes};
 
 /// What a tombstone counts for against the limit, besides its name: its place in a table that is half full. The real
 /// size of the table would not do, because it falls only after most tombstones have gone.

@@ -8,8 +8,8 @@ use super::summaries::Place;
 use super::vector::Dot;
 use crate::TypeName;
 use crate::table::slot_table::Position;
-use crate::types::rebuild::Progress;
-use crate::types::{
+use ringlane_values::types::rebuild::Progress;
+use ringlane_values::types::{
     Body, Changes, CollectionType, Edit, Hash, List, PackLimits, Set, SortedSet, Stream,
 };
 

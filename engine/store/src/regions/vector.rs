@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 pub use crate::metadata::Incarnation;
 use crate::metadata::Stamp;
-use crate::types::heap_bytes;
+use ringlane_values::types::heap_bytes;
 
 /// The most entries of a vector. A full vector drops its oldest entry for a new one, and covers all that is older than
 /// its entries.

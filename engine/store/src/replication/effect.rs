@@ -8,15 +8,17 @@ use std::fmt;
 
 use ringlane_base::wire::{Malformed, Reader, Wire, choices, read_whole};
 use ringlane_base::{Database, Due, Millis, Shard};
+use ringlane_values::memory::ROOM_BYTES_MAX;
+use ringlane_values::types::rebuild::{self, Progress};
+use ringlane_values::types::{
+    Changes, HashChange, ListChange, SetChange, SortedChange, StreamChange,
+};
 
-use crate::memory::ROOM_BYTES_MAX;
 use crate::metadata::{Attributes, Stamp};
 use crate::regions::format::{Change, Content, State, Step, Subject};
 use crate::regions::summaries::Page;
 use crate::regions::vector::Dot;
 use crate::table::entry::Entry;
-use crate::types::rebuild::{self, Progress};
-use crate::types::{Changes, HashChange, ListChange, SetChange, SortedChange, StreamChange};
 use crate::{Key, Removal, TypeName, Value};
 
 /// A long value is encoded in parts of about this many bytes.
@@ -88,7 +90,6 @@ choices! {
     }
 }
 
-choices! { TypeName { 0 String 1 List 2 Set 3 SortedSet 4 Hash 5 Stream } }
 choices! { Removal { 0 Deleted 1 Expired 2 Evicted 3 Invalidated } }
 
 /// A key without its slot and hash, which the reader computes again.

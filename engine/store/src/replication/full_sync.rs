@@ -19,8 +19,8 @@ use crate::read_ahead::ReadAhead;
 use crate::regions::slices::RecordCursor;
 use crate::replication::effect::PART_BYTES;
 use crate::table::slot_table::Position;
-use crate::types::rebuild::LiveCopy;
 use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
+use ringlane_values::types::rebuild::LiveCopy;
 
 /// The scan pauses while the names of the keys that wait to be sent separately take this many bytes.
 const NAMES_BYTES_CROWDED: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };

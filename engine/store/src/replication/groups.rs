@@ -7,8 +7,8 @@ mod adapter;
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, SHARD_COUNT, Shard, Slot};
+use ringlane_values::memory::ROOM_BYTES_MAX;
 
-use crate::memory::ROOM_BYTES_MAX;
 use crate::regions::withheld::Withheld;
 
 /// The format version of a group. Other versions are refused, so nodes of two releases must use one that both know.

@@ -6,8 +6,8 @@ mod adapter;
 use crate::replication::effect::Changed;
 use crate::replication::full_sync::Syncs;
 use crate::table::entry::Entry;
-use crate::types::Changes;
 use crate::{Effect, Effects, Name, Removal, Value};
+use ringlane_values::types::Changes;
 
 /// A reader of the effect log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use ringlane_base::{Database, Due, Now};
 
 use super::whole::reader_ahead;
 use crate::eviction::FRESH;
-use crate::types::member_hash;
 use crate::{DATABASES_MAX, Effect, KeyState, Name, Value};
+use ringlane_values::types::member_hash;
 
 #[derive(Clone, Copy)]
 enum State<'a> {

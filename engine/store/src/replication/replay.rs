@@ -12,11 +12,11 @@ use crate::operations::strings::Patch;
 use crate::regions::format::{Content, State};
 use crate::replication::log::Detail;
 use crate::table::entry::Payload;
-use crate::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 use crate::{
     BLOB_BYTES_MIN, Effect, Expiry, Key, Misfit, Name, NewValue, NoticeClasses, Removal, Store,
     TypeName,
 };
+use ringlane_values::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 
 /// No string is longer: the most that `proto-max-bulk-len` may be.
 const TEXT_BYTES_MAX: u64 = 512 << 20;

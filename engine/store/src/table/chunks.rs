@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::memory::account::size_class;
+use ringlane_values::memory::account::size_class;
 
 /// Two pages, which the allocator does not share with any other allocation.
 pub const CHUNK_BYTES: usize = 8 << 10;

@@ -1,7 +1,8 @@
 //! This module implements extendible hashing. An index maps the leading bits of a hash's segment field to segments,
 //! which split in two when they are full.
 
-use crate::memory::prefetch;
+use ringlane_values::memory::prefetch;
+
 use crate::memory::slab::Handle;
 use crate::table::segment::{
     FIELD_BITS, FIELD_COUNT, Growth, SEGMENT_ENTRIES_MAX, Segment, TableMemory, field_of,

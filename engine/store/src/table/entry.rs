@@ -20,9 +20,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::{Due, Now, number};
+use ringlane_values::compare::same_bytes;
+use ringlane_values::memory::account::size_class;
+use ringlane_values::types::{Body, BodyView, Collection};
 
-use crate::compare::same_bytes;
-use crate::memory::account::size_class;
 use crate::memory::classes::{Class, PAGE_BYTES};
 use crate::memory::slab::{CellPlace, Handle, Slab};
 use crate::metadata::{Marks, Stamp};
@@ -32,7 +33,6 @@ use crate::table::stored::{
     COMPRESSED_BLOCK_BYTES, Codec, ColdValue, Compressed, Stored, StoredBytes,
 };
 use crate::table::trailer::{Extras, HEAD_BYTES, STAMP_BYTES, Trailer};
-use crate::types::{Body, BodyView, Collection};
 use crate::{BLOB_BYTES_MIN, CollectionView, NewValue, TypeName, Value};
 
 const HEADER_BYTES: usize = 8;

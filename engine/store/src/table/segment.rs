@@ -8,10 +8,10 @@ use std::rc::Rc;
 
 use allocator_api2::alloc::{AllocError, Allocator, Global};
 use hashbrown::HashTable;
+use ringlane_values::memory::prefetch;
+use ringlane_values::memory::table_layout::{self, controls_offset};
 
-use crate::memory::prefetch;
 use crate::memory::slab::{Handle, Slab};
-use crate::memory::table_layout::{self, controls_offset};
 
 /// A segment splits rather than grow beyond this many buckets: so a growth moves at most 1792 entries, and the table
 /// fills a cell of the slab exactly.

@@ -11,8 +11,9 @@
 
 use std::rc::Rc;
 
+use ringlane_values::memory::prefetch;
+
 use crate::memory::arena::discard;
-use crate::memory::prefetch;
 use crate::memory::slab::{Handle, Slab};
 use crate::table::directory::Directory;
 use crate::table::entry::Entry;

@@ -11,8 +11,8 @@ use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
 use crate::metadata::{Marks, Stamp};
 use crate::store::Store;
-use crate::types::{Hash, HashView, Item};
 use crate::{Effect, Expiry, Intent, Key, NewValue, OwnedKey, Removal};
+use ringlane_values::types::{Hash, HashView, Item};
 
 impl Store {
     /// Queues the string that a client has just set, or its deletion of the key, if the key's class writes to an origin.

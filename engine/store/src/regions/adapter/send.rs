@@ -23,8 +23,8 @@ use crate::table::entry::Entry;
 use crate::table::segment::Segment;
 use crate::table::slot_table::Position;
 use crate::table::stored::PlainBuffer;
-use crate::types::{Changes, rebuild};
 use crate::{Asked, Key, Name, OwnedKey, Value};
+use ringlane_values::types::{Changes, rebuild};
 
 /// The records that a scan takes together.
 const RECORDS_STEP: usize = 128;

@@ -11,7 +11,7 @@ use crate::Name;
 use crate::metadata::Stamp;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::vector::{Dot, Incarnation, VersionVector};
-use crate::types::member_hash;
+use ringlane_values::types::member_hash;
 
 /// The most patterns that one value is compared with. If there are more, it is dropped and asked for again later.
 pub const COMPARISONS_MAX: usize = 256;

@@ -4,7 +4,7 @@
 //! so no step depends on the size of the filter. Blocks are in the order of their hashes, so pages of any sizes can be
 //! joined.
 
-use crate::types::heap_bytes;
+use ringlane_values::types::heap_bytes;
 
 pub type Block = [u32; 8];
 

@@ -4,8 +4,8 @@
 use ringlane_base::Database;
 use ringlane_base::wire::{Malformed, Reader, Wire, write_list};
 
-use crate::types::heap_bytes;
 use crate::{CLASSES_MAX, Class, Classes, Name};
+use ringlane_values::types::heap_bytes;
 
 /// Further prefixes apply to all databases.
 const DATABASE_PREFIXES_MAX: usize = 32;

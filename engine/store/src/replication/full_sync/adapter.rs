@@ -13,8 +13,8 @@ use crate::replication::effect::{PART_BYTES, write_entry, write_part};
 use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
 use crate::table::entry::Entry;
 use crate::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
-use crate::types::Changes;
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
+use ringlane_values::types::Changes;
 
 /// How far ahead of the scan the memory of entries is prefetched.
 const BUCKETS_AHEAD: u32 = 16;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use ringlane_base::{Database, HashSeed, Millis, Now, Shard, Slot};
+use ringlane_values::types::rebuild::{Progress, part};
+use ringlane_values::types::{Changes, Delivery, End, Hash, List, Stream, StreamId, Trim, TrimTo};
 
-use super::{Copied, PART_BYTES};
-use crate::types::rebuild::{Progress, part};
-use crate::types::{Changes, Delivery, End, Hash, List, Stream, StreamId, Trim, TrimTo};
+use super::Copied;
+use crate::replication::effect::PART_BYTES;
 use crate::{
     Detail, Expiry, GROUP_HEAD_BYTES, Key, Listener, NewValue, Options, Removal, Role, Store,
     TypeName, Value, visit_effects,

@@ -6,8 +6,8 @@ use crate::store::Written;
 use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::stored::PlainBuffer;
-use crate::types::Changes;
 use crate::{Effect, Effects, Key, Store, TypeName};
+use ringlane_values::types::Changes;
 
 impl Store {
     /// Sets the detail in which this listener receives changes from now on. It must read at least once a turn, because

@@ -1,12 +1,12 @@
 //! This module holds the methods of `Store` that change its role for a shard and keep the counts of its entries.
 
 use ringlane_base::{Database, Due, SLOTS_PER_SHARD, Shard};
+use ringlane_values::memory::prefetch;
 
 use super::{Counted, Role, ShardAccount, ShardCounts};
 use crate::Store;
 use crate::databases::Counts;
 use crate::eviction::Queues;
-use crate::memory::prefetch;
 use crate::table::segment::TableMemory;
 use crate::table::slot_table::SlotTable;
 

@@ -367,11 +367,7 @@ impl HashTable {
     }
 
     /// As `Collection::defrag_some`.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         self.table
             .defrag_some(&mut cursor.0, slice, hash_of, |record, slice| record.0.defrag(slice))
             && self.due.defrag_some(&mut cursor.1, slice)

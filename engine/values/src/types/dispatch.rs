@@ -6,12 +6,12 @@ use super::{BodyView, CollectionType, Hash, List, Set, SortedSet, Stream};
 use crate::TypeName;
 
 /// When the first fields of a hash are due.
-pub(crate) fn next_field_expiry(body: BodyView<'_>) -> Soonest {
+pub fn next_field_expiry(body: BodyView<'_>) -> Soonest {
     Hash::view(body, Now::default()).next_expiry()
 }
 
 /// OBJECT ENCODING's word.
-pub(crate) fn encoding(type_name: TypeName, body: BodyView<'_>) -> &'static str {
+pub fn encoding(type_name: TypeName, body: BodyView<'_>) -> &'static str {
     let start = Now::default();
     match type_name {
         TypeName::String => unreachable!("a string is no collection"),

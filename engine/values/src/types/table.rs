@@ -543,7 +543,7 @@ impl<T> Segmented<T> {
 
     /// As `Collection::defrag_some`, a whole segment at a time; `cursor` is the number of the next.
     /// `defrag_element` may change nothing that an element's hash depends on.
-    pub(crate) fn defrag_some(
+    pub fn defrag_some(
         &mut self,
         cursor: &mut u64,
         slice: &mut Defragging,

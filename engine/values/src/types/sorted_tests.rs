@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use proptest::prelude::*;
 
-use super::super::{Body, Changes, CollectionType, PackLimits};
 use super::*;
+use crate::types::{Body, Changes, CollectionType, PackLimits};
 
 /// A score that can be a key. Never NaN, never minus zero.
 #[derive(Clone, Copy, Debug, PartialEq)]

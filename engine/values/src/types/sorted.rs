@@ -22,7 +22,7 @@ use crate::memory::relocation::Defragging;
 /// Where a member is: half of its hash, and its leaf. Members with equal halves in one leaf have
 /// equal spots, and it does not matter whose is whose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub struct Spot {
     hash: u32,
     leaf: LeafId,
 }
@@ -51,8 +51,13 @@ pub struct SortedTree {
 }
 
 impl SortedTree {
+    /// Whether a member is in the leaf of a spot.
+    pub fn holds(&self, spot: Spot, member: &[u8]) -> bool {
+        run::find(self.tree.run(spot.leaf), Item::of(member)).is_some()
+    }
+
     /// One without members, to stand in for another.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         Self::of_run(&[], 0)
     }
 
@@ -98,25 +103,25 @@ impl SortedTree {
 
     /// What a search for the member of this hash (`hash_bytes`) looks at first.
     #[inline]
-    pub(crate) fn lines_of(&self, hash: u64) -> [*const u8; 4] {
+    pub fn lines_of(&self, hash: u64) -> [*const u8; 4] {
         self.table.lines_of(placed(half(hash)))
     }
 
     /// Where that member is, as a rule.
     #[inline]
-    pub(crate) fn hint(&self, hash: u64) -> Option<&Spot> {
+    pub fn hint(&self, hash: u64) -> Option<&Spot> {
         self.table.hint(placed(half(hash)))
     }
 
     /// Prefetches the pointer to the leaf of a spot.
     #[inline]
-    pub(crate) fn prefetch_leaf(&self, spot: Spot) {
+    pub fn prefetch_leaf(&self, spot: Spot) {
         self.tree.prefetch_leaf(spot.leaf);
     }
 
     /// Begins to load the leaf of a spot.
     #[inline]
-    pub(crate) fn prefetch_run(&self, spot: Spot) {
+    pub fn prefetch_run(&self, spot: Spot) {
         self.tree.prefetch_run(spot.leaf);
     }
 
@@ -152,11 +157,7 @@ impl SortedTree {
     }
 
     /// As `Collection::defrag_some`.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         self.table.defrag_some(&mut cursor.0, slice, |spot| placed(spot.hash), |_, _| ())
             && self.tree.defrag_some(&mut cursor.1, slice)
     }
@@ -564,11 +565,6 @@ impl Edit<'_, SortedSet> {
 
 #[cfg(test)]
 impl SortedTree {
-    /// Whether a member is in the leaf of a spot.
-    pub(crate) fn holds(&self, spot: Spot, member: &[u8]) -> bool {
-        run::find(self.tree.run(spot.leaf), Item::of(member)).is_some()
-    }
-
     fn check(&self) {
         self.tree.check();
         assert_eq!(self.table.len(), self.tree.len());

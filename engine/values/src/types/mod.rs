@@ -15,15 +15,15 @@ mod intset;
 mod list;
 mod pack;
 mod packable;
-pub(crate) mod rebuild;
+pub mod rebuild;
 mod run;
 mod set;
-pub(crate) mod sorted;
+pub mod sorted;
 mod stream;
 mod stream_change;
 mod stream_groups;
 mod table;
-pub(crate) mod thin;
+pub mod thin;
 mod tree;
 
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use ringlane_base::wire::Wire;
 
 pub use self::change::{Changes, HashChange, ListChange, SetChange, SortedChange};
 pub use self::deque::ListDeque;
-pub(crate) use self::dispatch::{encoding, next_field_expiry};
+pub use self::dispatch::{encoding, next_field_expiry};
 pub use self::hash::{Hash, HashField, HashFields, HashView};
 pub use self::hash_table::HashTable;
 pub use self::list::{List, ListIter, ListView};
@@ -56,7 +56,7 @@ pub const PACKED_BYTES_MAX: usize = 16 * 1024 - 1;
 
 /// What the global allocator takes for so many bytes; nothing for none.
 #[inline]
-pub(crate) fn heap_bytes(bytes: usize) -> usize {
+pub fn heap_bytes(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { size_class(bytes) }
 }
 
@@ -102,7 +102,7 @@ pub enum BodyView<'a> {
 /// Where in a collection `Collection::defrag_some` goes on; each type has its own meaning. The
 /// default is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DefragCursor(u64, u64);
+pub struct DefragCursor(u64, u64);
 
 /// The structure of a large collection.
 #[derive(Clone, Debug)]
@@ -117,7 +117,7 @@ pub enum Collection {
 
 impl Collection {
     /// One without elements, to stand in for another; no key may keep it.
-    pub(crate) fn empty(type_name: TypeName) -> Self {
+    pub fn empty(type_name: TypeName) -> Self {
         match type_name {
             TypeName::String => unreachable!("a string is no collection"),
             TypeName::Hash => Self::Hash(HashTable::default()),
@@ -168,11 +168,7 @@ impl Collection {
 
     /// Moves the allocations of the structure and its elements to where they leave fewer holes, from
     /// a cursor on, until no units are left. Each call advances the cursor. True: all have been seen.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         match self {
             Self::Hash(hash) => hash.defrag_some(cursor, slice),
             Self::Set(set) => set.defrag_some(cursor, slice),

@@ -80,7 +80,7 @@ impl<'a> Integers<'a> {
     /// Characters of the longest as text.
     pub fn text_len_max(self) -> usize {
         let ends = [0, self.len.wrapping_sub(1)].into_iter().filter(|&end| end < self.len);
-        ends.map(|end| crate::value::integer_text_len(self.get(end))).max().unwrap_or(0)
+        ends.map(|end| crate::integer_text_len(self.get(end))).max().unwrap_or(0)
     }
 }
 

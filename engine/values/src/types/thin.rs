@@ -132,7 +132,7 @@ impl Thin {
     }
 
     /// Moves what is outside if that leaves fewer holes.
-    pub(crate) fn defrag(&mut self, slice: &mut Defragging) {
+    pub fn defrag(&mut self, slice: &mut Defragging) {
         let place = (self.as_slice().as_ptr(), self.heap_bytes());
         // SAFETY: bytes that take any room on the heap stand in an allocation of that size.
         unsafe { slice.relocate(place, 0, || *self = self.clone()) };

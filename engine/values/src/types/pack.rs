@@ -72,7 +72,7 @@ impl<'a> Item<'a> {
     pub fn len(&self) -> usize {
         match self {
             Item::Text(text) => text.len(),
-            Item::Integer(integer) => crate::value::integer_text_len(*integer),
+            Item::Integer(integer) => crate::integer_text_len(*integer),
         }
     }
 

@@ -603,11 +603,7 @@ impl ListDeque {
     }
 
     /// As `Collection::defrag_some`.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         if cursor.0 == 0 {
             slice.deque(&mut self.groups);
         }

@@ -50,7 +50,7 @@ impl DueIndex {
     }
 
     /// As `Collection::defrag_some`; `cursor` is the number of the next chunk.
-    pub(crate) fn defrag_some(&mut self, cursor: &mut u64, slice: &mut Defragging) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut u64, slice: &mut Defragging) -> bool {
         if *cursor == 0 {
             slice.deque(&mut self.chunks);
         }

@@ -227,7 +227,7 @@ pub struct StreamLog {
 static NOTHING: StreamLog = StreamLog::new();
 
 impl StreamLog {
-    pub(crate) const fn new() -> Self {
+    pub const fn new() -> Self {
         Self {
             blocks: BTreeMap::new(),
             length: 0,
@@ -254,11 +254,7 @@ impl StreamLog {
     }
 
     /// As `Collection::defrag_some`. Groups are seen as far as the first call's units last.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         let from = StreamId { ms: cursor.0, seq: cursor.1 };
         if from == StreamId::MIN {
             slice.map(&mut self.blocks);

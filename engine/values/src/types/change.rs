@@ -81,7 +81,7 @@ impl Changes {
     }
 
     /// Whether other regions need none of them.
-    pub(crate) fn are_quiet(&self) -> bool {
+    pub fn are_quiet(&self) -> bool {
         !self.travels
     }
 

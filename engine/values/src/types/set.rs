@@ -98,11 +98,7 @@ impl SetTable {
     }
 
     /// As `Collection::defrag_some`.
-    pub(crate) fn defrag_some(
-        &mut self,
-        cursor: &mut DefragCursor,
-        slice: &mut Defragging,
-    ) -> bool {
+    pub fn defrag_some(&mut self, cursor: &mut DefragCursor, slice: &mut Defragging) -> bool {
         self.table.defrag_some(&mut cursor.0, slice, hash_of, Thin::defrag)
     }
 
