@@ -27,6 +27,7 @@ mod caching;
 mod cold;
 
 mod compression;
+mod context;
 mod curve;
 mod databases;
 mod eviction;
@@ -78,6 +79,7 @@ pub use compression::owned::OwnedCompressed;
 pub use compression::ratio::{CompressedSizes, compressed_bytes};
 pub use compression::shared::Dictionaries;
 pub use compression::state::CompressionStats;
+pub use context::WriteContext;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use databases::DATABASES_MAX;
 pub use loading::adapter::Unloadable;
@@ -96,7 +98,9 @@ pub use operations::scan::{
 };
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
-pub use options::{Budget, Limits, Options, Policy, Traces, Work};
+pub use options::{Budget, Limits, Options, Policy, Work};
+
+pub use crate::context::Traces;
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 pub use read_ahead::TaskStatus;

@@ -95,23 +95,6 @@ impl Policy {
     }
 }
 
-/// The metadata that a client's commands update on the keys that they access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Traces {
-    /// Reads count as a use for eviction.
-    pub used: bool,
-    /// Written keys store the time of their last write from then on.
-    pub updated: bool,
-    /// The client imports from another server, so it sees and writes keys and hash fields that are due.
-    pub imports: bool,
-}
-
-impl Default for Traces {
-    fn default() -> Self {
-        Self { used: true, updated: false, imports: false }
-    }
-}
-
 /// How much one slice of upkeep may do. A unit is about one entry touched, some 100 ns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {

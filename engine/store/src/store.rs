@@ -4,7 +4,9 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use ringlane_base::{Database, Due, HashSeed, Now, SLOT_COUNT, Slot};
+use ringlane_values::types::PackLimits;
 
+use crate::caching::adapter::writes::Plan;
 use crate::caching::state::Caching;
 use crate::cold::state::Cold;
 use crate::compression::state::Compression;
@@ -21,8 +23,9 @@ use crate::metadata::Intent;
 use crate::notices::{NoticeClasses, Notices};
 use crate::pace::Sharing;
 use crate::pace::state::Dials;
+use crate::regions::Dot;
 use crate::regions::rule::{Rule, holds};
-use crate::regions::state::Regions;
+use crate::regions::state::{Publication, Regions};
 use crate::replication::groups::Groups;
 use crate::replication::log::Log;
 use crate::replication::shards::{Counted, Shards};
@@ -36,9 +39,8 @@ use crate::table::stored::PlainBuffer;
 use crate::table::trailer::Trailer;
 use crate::{
     Effect, Expiry, Exported, KEY_BYTES_MAX, Key, Limits, Name, NewValue, Options, OutOfMemory,
-    Reads, Removal, Stats, Traces, TypeName, Value,
+    Reads, Removal, Stats, Traces, TypeName, Value, WriteContext,
 };
-use ringlane_values::types::PackLimits;
 
 /// One lane's keyspace. Every time is `now`, set once a turn by `begin_turn`.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts about it")]
@@ -55,18 +57,14 @@ pub struct Store {
     pub(crate) dials: Dials,
     /// None while the store keeps to its limit by itself.
     pub(crate) sharing: Option<Sharing>,
-    /// `set_replica_full`.
-    pub(crate) is_replica_full: bool,
+
     pub(crate) sampling: Sampling,
     pub(crate) upkeep: Upkeep,
     pub(crate) defrag: Defrag,
     pub(crate) limits: Limits,
     /// `set_whole_limit`.
     pub(crate) whole_max: Option<usize>,
-    /// What is written now is never refused.
-    pub(crate) passes_limit: bool,
-    /// `set_admitted`.
-    pub(crate) is_admitted: bool,
+    pub(crate) context: WriteContext,
     pub(crate) stats: Stats,
     pub(crate) rng: fastrand::Rng,
     /// A bit for each slot that may have entries of the store's own.
@@ -92,12 +90,10 @@ pub struct Store {
     pub(crate) excerpt: bool,
     /// `set_every_slot`.
     pub(crate) every_slot: bool,
-    /// `set_traces`.
-    pub(crate) traces: Traces,
+
     /// `set_import_mode`.
     pub(crate) import_mode: bool,
-    /// `replaying`.
-    pub(crate) is_replaying: bool,
+
     pub(crate) caching: Caching,
     pub(crate) regions: Regions,
     pub(crate) cold: Cold,
@@ -165,14 +161,13 @@ impl Store {
             hands: Hands::new(options.slots.len()),
             dials: Dials::default(),
             sharing: None,
-            is_replica_full: false,
+
             sampling: Sampling::default(),
             upkeep: Upkeep::default(),
             defrag: Defrag::default(),
             limits: Limits::default(),
             whole_max: None,
-            passes_limit: false,
-            is_admitted: false,
+            context: WriteContext::default(),
             stats: Stats::default(),
             rng,
             occupied: vec![0; options.slots.len().div_ceil(64)],
@@ -190,9 +185,9 @@ impl Store {
             pinned: vec![0; options.slots.len().div_ceil(64)],
             excerpt: false,
             every_slot: options.slots.len() == SLOT_COUNT,
-            traces: Traces::default(),
+
             import_mode: false,
-            is_replaying: false,
+
             caching: Caching::default(),
             cold: Cold::default(),
             regions: Regions::new(&options.slots, options.hash_seed),
@@ -339,8 +334,8 @@ impl Store {
     /// Whether an entry has expired or has been invalidated. Neither holds while effects are replayed.
     #[inline(always)]
     pub(crate) fn is_gone(&self, entry: Entry<'_>) -> bool {
-        (entry.is_due(self.now) && !self.traces.imports)
-            || (self.caching.is_invalidated(entry) && !self.is_replaying)
+        (entry.is_due(self.now) && !self.context.traces.imports)
+            || (self.caching.is_invalidated(entry) && !self.context.is_replaying)
     }
 
     /// Why an entry is gone, if it is.
@@ -365,7 +360,7 @@ impl Store {
     #[inline]
     pub(crate) fn has_emptied_hash(&self, key: &Key<'_>) -> bool {
         !self.shards.is_own(self.slot_index(key.slot))
-            && !self.is_replaying
+            && !self.context.is_replaying
             && self
                 .find_entry(key)
                 .is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
@@ -407,7 +402,9 @@ impl Store {
         };
         self.looked_up(key, true);
         // SAFETY: it has just been found there.
-        Some(unsafe { if self.traces.used { self.mark_at(place) } else { Entry::again(place) } })
+        Some(unsafe {
+            if self.context.traces.used { self.mark_at(place) } else { Entry::again(place) }
+        })
     }
 
     /// Counts a miss, and removes the key's expired entry if there is one.
@@ -434,13 +431,31 @@ impl Store {
     /// use.
     #[inline]
     pub fn set_traces(&mut self, traces: Traces) {
-        self.traces = traces;
+        self.context.traces = traces;
+    }
+
+    /// Runs `command` under this context.
+    #[inline(always)]
+    pub fn with_context<R>(
+        &mut self,
+        context: WriteContext,
+        command: impl FnOnce(&mut Self) -> R,
+    ) -> R {
+        let outer = self.replace_context(context);
+        let result = command(self);
+        self.replace_context(outer);
+        result
+    }
+
+    #[inline(always)]
+    pub(crate) fn replace_context(&mut self, context: WriteContext) -> WriteContext {
+        std::mem::replace(&mut self.context, context)
     }
 
     /// Marks that an entry was used, unless reads leave no trace.
     #[inline]
     pub(crate) fn use_entry(&mut self, found: Found) -> Entry<'_> {
-        if self.traces.used { self.mark(found) } else { self.entry(found) }
+        if self.context.traces.used { self.mark(found) } else { self.entry(found) }
     }
 
     #[inline]
@@ -532,11 +547,11 @@ impl Store {
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
         let is_hash = payload.type_name() == TypeName::Hash;
-        let written = self.write(key, payload, expiry, Room::Asked)?;
+        let (written, follow_up) = self.write(key, payload, expiry, Room::Asked)?;
         if is_hash && written.is_there() {
             self.schedule_fields_of(key);
         }
-        self.record_written(key, written);
+        self.record_written(key, written, follow_up);
         Ok(())
     }
 
@@ -548,7 +563,7 @@ impl Store {
         payload: Payload<'_>,
         expiry: Expiry,
         room: Room,
-    ) -> Result<Written, OutOfMemory> {
+    ) -> Result<(Written, FollowUp), OutOfMemory> {
         let found = self.find_live(key);
         self.write_over(key, found, payload, expiry, room)
     }
@@ -562,16 +577,16 @@ impl Store {
         payload: Payload<'_>,
         expiry: Expiry,
         room: Room,
-    ) -> Result<Written, OutOfMemory> {
+    ) -> Result<(Written, FollowUp), OutOfMemory> {
         if let Some(found) = found
-            && self.write_value_alone(key, found, &payload, expiry)
+            && let Some(follow_up) = self.write_value_alone(key, found, &payload, expiry)
         {
-            return Ok(Written::At(found));
+            return Ok((Written::At(found), follow_up));
         }
         if self.needs_plan(found) {
             return self.write_with(key, found, payload, (expiry, Intent::PLAIN), room);
         }
-        self.write_entry(key, found, payload, (expiry, None), room)
+        Ok((self.write_entry(key, found, payload, (expiry, None), room)?, FollowUp::default()))
     }
 
     /// `write_over` with metadata.
@@ -583,17 +598,36 @@ impl Store {
         payload: Payload<'_>,
         (expiry, intent): (Expiry, Intent<'_>),
         room: Room,
-    ) -> Result<Written, OutOfMemory> {
-        let (expiry, trailer) = self.plan(key, found, expiry, intent);
+    ) -> Result<(Written, FollowUp), OutOfMemory> {
+        let (expiry, trailer, follow_up) = self.plan(key, found, expiry, intent);
         let expiry = expiry.map_or(Expiry::Never, Expiry::At);
-        // A write that fails is not published.
-        let planned = self.regions.planned.take();
-        let written = self.write_entry(key, found, payload, (expiry, Some(&trailer)), room)?;
-        self.regions.planned = planned;
-        Ok(written)
+        Ok((self.write_entry(key, found, payload, (expiry, Some(&trailer)), room)?, follow_up))
     }
 
-    /// Writes a string over another in its cell, if nothing else about the key changes; whether it did.
+    /// Returns the expiry and the trailer of a write. The trailer must be stored before the next one is made.
+    pub(crate) fn plan(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        expiry: Expiry,
+        intent: Intent<'_>,
+    ) -> (Option<Due>, Trailer, FollowUp) {
+        let old = found.map(|found| self.entry(found).trailer()).unwrap_or_default();
+        if let (Intent::RateLimit, Some(found)) = (intent, found) {
+            self.retire_dot(found);
+        }
+        let Plan { expiry, mut trailer, is_new, shared_class } =
+            self.plan_metadata(key, (found, &old), expiry, intent);
+        let mut follow_up = FollowUp { has_new_metadata: is_new, publication: None };
+        if let Some(class) = shared_class {
+            follow_up.publication =
+                self.plan_for_regions(key, class, found.map(|_| &old), &mut trailer);
+            follow_up.has_new_metadata |= trailer != old;
+        }
+        (expiry, trailer, follow_up)
+    }
+
+    /// Writes a string over another in its cell. Returns None instead if anything else about the key has to change.
     #[inline(always)]
     fn write_value_alone(
         &mut self,
@@ -601,25 +635,43 @@ impl Store {
         found: Found,
         payload: &Payload<'_>,
         expiry: Expiry,
-    ) -> bool {
-        let mut handle = handle_at(&mut self.slots, found);
-        let header = Entry::of(&self.slab, handle).header();
-        if header.has_trailer()
+    ) -> Option<FollowUp> {
+        if self.entry(found).header().has_trailer()
             | self.caching.affects_writes()
-            | self.traces.updated
+            | self.context.traces.updated
             | self.compression.is_on()
         {
             if self.compression.is_on() && self.is_compressible(key, payload) {
-                return false;
+                return None;
             }
             if !self.keeps_trailer(key, found) {
-                return self.caching.has_regions()
-                    && self.write_value_and_dot(key, found, payload, expiry);
+                return self
+                    .caching
+                    .has_regions()
+                    .then(|| self.write_value_and_dot(key, found, payload, expiry))?;
             }
-            handle = handle_at(&mut self.slots, found);
         }
+        self.overwrite_string(found, payload, expiry).then(FollowUp::default)
+    }
+
+    /// Writes a string over another, if it fits into the cell and the expiry stays. Returns whether it did.
+    #[inline(always)]
+    pub(crate) fn overwrite_string(
+        &mut self,
+        found: Found,
+        payload: &Payload<'_>,
+        expiry: Expiry,
+    ) -> bool {
+        let handle = handle_at(&mut self.slots, found);
         let used = |clock| self.eviction.used(clock, &mut self.rng);
-        keeps_expiry(header, expiry) && entry::overwrite_string(&self.slab, handle, payload, used)
+        keeps_expiry(Entry::of(&self.slab, handle).header(), expiry)
+            && entry::overwrite_string(&self.slab, handle, payload, used)
+    }
+
+    /// Replaces the dot of an entry that has one.
+    #[inline]
+    pub(crate) fn set_dot(&mut self, found: Found, dot: Dot) {
+        entry::set_dot(&self.slab, handle_at(&mut self.slots, found), dot);
     }
 
     /// The same for a key that travels to other regions.
@@ -630,16 +682,19 @@ impl Store {
         found: Found,
         payload: &Payload<'_>,
         expiry: Expiry,
-    ) -> bool {
-        let Some(class) = self.class_that_keeps_layout(key, found) else { return false };
-        let handle = handle_at(&mut self.slots, found);
-        let used = |clock| self.eviction.used(clock, &mut self.rng);
-        let is_written = keeps_expiry(Entry::of(&self.slab, handle).header(), expiry)
-            && entry::overwrite_string(&self.slab, handle, payload, used);
-        if is_written {
-            self.plan_in_place(key, class, found);
+    ) -> Option<FollowUp> {
+        let class = self.class_that_keeps_layout(key, found)?;
+        if !self.overwrite_string(found, payload, expiry) {
+            return None;
         }
-        is_written
+        let publication = self.plan_publication(key, class, true);
+        if let Some(dot) = publication.dot() {
+            self.set_dot(found, dot);
+        }
+        Some(FollowUp {
+            has_new_metadata: publication.dot().is_some(),
+            publication: Some(publication),
+        })
     }
 
     /// `write_over` of any value with any times.
@@ -670,7 +725,7 @@ impl Store {
         let old = found.map(|found| self.entry(found));
         let old_expiry = old.and_then(Entry::expiry);
         let expiry = expiry.or_kept(old_expiry);
-        if expiry.is_some_and(|at| at.is_due(self.now)) && !self.traces.imports {
+        if expiry.is_some_and(|at| at.is_due(self.now)) && !self.context.traces.imports {
             if let Some(found) = found {
                 self.remove_found(found, Removal::Deleted);
             }
@@ -925,7 +980,7 @@ impl Store {
             match cause {
                 Removal::Deleted => {}
                 Removal::Invalidated => {
-                    self.stats.invalidated += u64::from(!self.is_replaying);
+                    self.stats.invalidated += u64::from(!self.context.is_replaying);
                     self.notices.record(
                         NoticeClasses::EXPIRED,
                         "invalidated",
@@ -934,11 +989,11 @@ impl Store {
                     );
                 }
                 Removal::Expired => {
-                    self.stats.expired += u64::from(!self.is_replaying);
+                    self.stats.expired += u64::from(!self.context.is_replaying);
                     self.notices.record(NoticeClasses::EXPIRED, "expired", entry.key(), database);
                 }
                 Removal::Evicted => {
-                    self.stats.evicted += u64::from(!self.is_replaying);
+                    self.stats.evicted += u64::from(!self.context.is_replaying);
                     self.notices.record(NoticeClasses::EVICTED, "evicted", entry.key(), database);
                 }
             }
@@ -958,13 +1013,13 @@ impl Store {
         let (header, old) = (entry.header(), entry.expiry());
         let physical = header.physical();
         match (old, expiry) {
-            (_, Some(at)) if at.is_due(self.now) && !self.traces.imports => {
+            (_, Some(at)) if at.is_due(self.now) && !self.context.traces.imports => {
                 self.delete_found(key, found, Removal::Deleted);
                 self.note_written(key);
                 return true;
             }
             (None, None) => return true,
-            _ if header.has_extras() && !self.is_replaying => {
+            _ if header.has_extras() && !self.context.is_replaying => {
                 self.set_expiry_with_extras(key, found, expiry);
                 self.publish_expiry(key, (old, expiry));
                 self.sample_write(key);
@@ -1093,4 +1148,14 @@ impl Drop for Store {
             self.free_everything();
         }
     }
+}
+
+/// What a write has left to be done once its own effect has been recorded.
+#[derive(Clone, Copy, Default)]
+#[must_use]
+pub(crate) struct FollowUp {
+    /// The key's metadata has changed, or its expiry in a way that a replica cannot derive.
+    pub has_new_metadata: bool,
+    /// What other regions must be told.
+    pub publication: Option<Publication>,
 }

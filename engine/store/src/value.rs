@@ -6,13 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_base::wire::Malformed;
 use ringlane_base::{Database, Due, KeyHash, Slot};
-use ringlane_values::types::{Body, BodyView, Collection, Hash};
+use ringlane_values::types::{Body, Collection};
 use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
 
-use crate::Invalidated;
 use crate::compression::owned::OwnedCompressed;
 use crate::metadata::Metadata;
-use crate::table::stored::Compressed;
 
 /// The longest key that can be stored; a longer one is refused by `Store::set` as out of memory, so
 /// command handlers refuse it first, by name.

@@ -36,8 +36,7 @@ pub struct WritePolicy {
     pub(super) region_addresses: Option<Arc<[(String, String)]>>,
     /// Every write gets a stamp.
     pub(super) keeps_updated: bool,
-    /// Some replicas may know no metadata but the time of the last write.
-    pub(super) is_legacy: bool,
+
     /// The names and paths of the HTTP origins.
     pub(super) url_paths: Option<Arc<[(String, UrlPath)]>>,
 }
@@ -132,21 +131,16 @@ pub struct Caching {
     /// Some key has had a class, or has been an outbox.
     pub(super) has_had_classes: bool,
     pub(super) has_had_sliding: bool,
-    /// The last write has changed its key's metadata, or its expiry in a way that a replica cannot know.
-    pub(super) is_metadata_new: bool,
+
     /// A read at a replica has found a key whose expiry the primary should extend.
     pub(super) renewals: Vec<OwnedKey>,
-    /// The running command has been counted before.
-    pub(super) is_repeating: bool,
 }
 
 impl Caching {
     /// Whether the keys of some class travel to other regions.
     #[inline(always)]
     pub fn has_regions(&self) -> bool {
-        self.policy.classes.uses(ClassUses::REGIONS)
-            && self.policy.region.is_some()
-            && !self.policy.is_legacy
+        self.policy.classes.uses(ClassUses::REGIONS) && self.policy.region.is_some()
     }
 
     /// Whether a write may need metadata although its key has none.
@@ -201,12 +195,6 @@ impl Caching {
         let epoch = epochs.map_or(0, |it| it[Shard::of(slot).index()]);
         self.policy.clock = self.policy.clock.next(wall, epoch, self.policy.region_number);
         self.policy.clock
-    }
-
-    /// Notes that the last write has changed its key's metadata.
-    #[inline]
-    pub fn note_new_metadata(&mut self) {
-        self.is_metadata_new = true;
     }
 
     pub fn reset_counts(&mut self) {

@@ -126,7 +126,7 @@ impl Store {
         outside: usize,
         entries: usize,
     ) -> Result<(), OutOfMemory> {
-        if self.is_replaying {
+        if self.context.is_replaying {
             // Room was made earlier, or by the store that made the change, which also reports its evictions.
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl Store {
             if self.loading.overflows() {
                 return Ok(());
             }
-            if self.is_admitted {
+            if self.context.is_admitted {
                 self.stats.forced += 1;
                 return Ok(());
             }
@@ -158,7 +158,7 @@ impl Store {
     /// It evicts to find out, and counts no refusal.
     pub fn is_full(&mut self) -> bool {
         let refused = self.stats.refused;
-        let is_full = self.is_replica_full
+        let is_full = self.context.is_replica_full
             || (!self.has_spillable() && self.make_room(PAGE_BYTES, 0, 0).is_err());
         self.stats.refused = refused;
         is_full
@@ -168,17 +168,17 @@ impl Store {
     /// refused as if this store were full.
     #[inline]
     pub fn set_replica_full(&mut self, is_full: bool) {
-        self.is_replica_full = is_full;
+        self.context.is_replica_full = is_full;
     }
 
     /// Whether the store is above its limit and nothing can be evicted, so that every command that may add memory is
     /// refused. It frees flushed data and evicts to find out, and costs next to nothing while eviction can make room.
     #[inline(always)]
     pub fn refuses_writes(&mut self) -> bool {
-        if self.can_evict_enough() || self.passes_limit {
-            return self.is_replica_full && !self.passes_limit;
+        if self.can_evict_enough() || self.context.passes_limit {
+            return self.context.is_replica_full && !self.context.passes_limit;
         }
-        if self.is_replica_full {
+        if self.context.is_replica_full {
             return true;
         }
         let Some(max) = self.limits.bytes_max else { return false };
@@ -239,10 +239,10 @@ impl Store {
             return Ok(());
         }
         let alone_max = self.alone_max(max);
-        if outside + cell > alone_max && !self.passes_limit {
+        if outside + cell > alone_max && !self.context.passes_limit {
             return Err(OutOfMemory);
         }
-        if self.passes_limit
+        if self.context.passes_limit
             && self.used_bytes() + self.needed(cell, outside) <= max + max / GOES_ON_SHARE
         {
             return Ok(());
@@ -299,7 +299,7 @@ impl Store {
                     // Nothing is left but this write, which fits the whole.
                     return Ok(());
                 }
-                if self.passes_limit {
+                if self.context.passes_limit {
                     self.stats.forced += 1;
                     return Ok(());
                 }

@@ -20,22 +20,20 @@ impl Store {
     /// Whether the current command comes from an importer.
     #[inline]
     pub fn serves_importer(&self) -> bool {
-        self.traces.imports
+        self.context.traces.imports
     }
 
     /// The time that decides whether a key or field is due for the current command. Nothing is due for an importer.
     #[inline]
     pub fn expiry_now(&self) -> Now {
-        if self.traces.imports { Now::default() } else { self.now }
+        if self.context.traces.imports { Now::default() } else { self.now }
     }
 
     /// Runs `access` so that it also finds the keys that import mode hides. Values move between stores in this way.
     pub fn with_hidden_keys<R>(&mut self, access: impl FnOnce(&mut Self) -> R) -> R {
-        let imports = self.traces.imports;
-        self.traces.imports |= self.import_mode;
-        let result = access(self);
-        self.traces.imports = imports;
-        result
+        let mut context = self.context;
+        context.traces.imports |= self.import_mode;
+        self.with_context(context, access)
     }
 
     /// Removes the hidden entry of a key that another client creates anew.

@@ -78,25 +78,25 @@ impl Store {
     /// Sets whether writes may exceed the limit when nothing can be evicted, because they belong to a script or
     /// transaction that must run to its end.
     pub fn set_passes_limit(&mut self, passes: bool) {
-        self.passes_limit = passes;
+        self.context.passes_limit = passes;
     }
 
     /// The value last given to `set_passes_limit`.
     pub fn passes_limit(&self) -> bool {
-        self.passes_limit
+        self.context.passes_limit
     }
 
     /// Sets whether the current command has been admitted as a whole, so that neither the limit nor a class may refuse
     /// one of its writes. Unlike `set_passes_limit`, this does not postpone eviction.
     #[inline]
     pub fn set_admitted(&mut self, is_admitted: bool) {
-        self.is_admitted = is_admitted;
+        self.context.is_admitted = is_admitted;
     }
 
     /// The value last given to `set_admitted`.
     #[inline]
     pub fn is_admitted(&self) -> bool {
-        self.is_admitted
+        self.context.is_admitted
     }
 
     /// The overhead in bytes: slot array, directories, slab metadata, tags, tombstones, dictionaries, the buffers of the
@@ -378,7 +378,7 @@ impl Store {
         while used < budget && self.databases.dead() > 0 {
             used += self.sweep_segment();
         }
-        while used < budget && self.caching.is_sweeping() && !self.is_replaying {
+        while used < budget && self.caching.is_sweeping() && !self.context.is_replaying {
             used += self.sweep_invalidated();
         }
         used

@@ -135,7 +135,7 @@ impl Store {
         if let Some(found) = found
             && self.stands_as(found, &value)
         {
-            let (expiry, trailer) = self.plan(key, Some(found), to, intent);
+            let (expiry, trailer, _) = self.plan(key, Some(found), to, intent);
             return self.rewrite(key, found, expiry, &trailer);
         }
         let patched = self.patched_payload(&mut value);
@@ -147,7 +147,7 @@ impl Store {
                 store.write_over(key, found, payload, to, Room::Forced)
             }
         });
-        if written.expect("the system is out of memory for a slab cell").is_there() {
+        if written.expect("the system is out of memory for a slab cell").0.is_there() {
             self.schedule_fields_of(key);
         }
     }

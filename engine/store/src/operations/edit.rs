@@ -11,7 +11,7 @@ use ringlane_values::types::{
 
 use crate::expiry::wheel::Item;
 use crate::expiry::{next_field_expiry, soonest};
-use crate::store::{Room, Store, Written};
+use crate::store::{FollowUp, Room, Store, Written};
 use crate::table::entry::{self, Entry, Payload};
 use crate::table::found::{Found, handle_at};
 use crate::{EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, WrongType};
@@ -50,6 +50,14 @@ struct Before {
     charged: Option<usize>,
     /// When the first fields were due.
     fields: Soonest,
+}
+
+/// What an edit has ended with.
+struct After {
+    /// Where the entry is now, if that is known.
+    found: Option<Found>,
+    may_be_fielded: bool,
+    follow_up: FollowUp,
 }
 
 impl Store {
@@ -147,52 +155,27 @@ impl Store {
             changes: changes.as_mut(),
         };
         let result = edit(&mut editing);
-        let empty = value.is_empty();
+        let is_empty = value.is_empty();
         // An edit that has changed nothing does not travel to other regions.
-        let was_quiet = self.regions.is_quiet;
         let is_quiet = changes.as_ref().is_some_and(Changes::are_quiet);
-        self.regions.is_quiet |= is_quiet;
-        // Where it is now, if that is known.
-        let mut stands = Ok(before.found);
-        let mut may_be_fielded = T::TYPE == TypeName::Hash;
-        match (value.into_body(), before.charged) {
-            (Body::Large(large), Some(charged)) => {
-                may_be_fielded = self.put_back(&before, large, charged);
-                if let Some(found) = before.found {
-                    self.renew_metadata(key, found);
-                }
-            }
-            (body, charged) => {
-                if let (Some(found), Some(charged)) = (before.found, charged) {
-                    // The collection has become small. The structure that was taken out is still charged to the entry.
-                    entry::recharge(&self.slab, handle_at(&mut self.slots, found), charged);
-                }
-                match body {
-                    // What is empty is about to go.
-                    Body::Packed(block) if empty => self.spare_block = block,
-                    Body::Large(_) if empty => {}
-                    body => stands = self.put_new(key, before.found, T::TYPE, body),
-                }
-            }
-        }
-        self.regions.is_quiet = was_quiet;
-        let stands = stands?;
+        let body = value.into_body();
+        let After { found, may_be_fielded, follow_up } = self.quietly_if(is_quiet, |store| {
+            store.put_edited(key, &before, (T::TYPE, body), is_empty)
+        })?;
         if let Some(changes) = changes {
             self.record_edited(key, T::TYPE, changes);
-            if !empty {
-                self.record_new_metadata(key, stands.map_or(Written::Elsewhere, Written::At));
-            }
         }
-        if empty {
-            if let Some(found) = stands {
-                self.regions.planned = None;
+        if is_empty {
+            if let Some(found) = found {
                 self.quietly_if(is_quiet, |store| store.delete_found(key, found, Removal::Deleted));
             }
-        } else if may_be_fielded && let Some(found) = stands.or_else(|| self.find(key)) {
+        } else if may_be_fielded && let Some(found) = found.or_else(|| self.find(key)) {
             self.schedule_fields(key, found, before.fields);
         }
         self.note_written(key);
-        self.publish_planned(key, Written::Elsewhere);
+        if !is_empty {
+            self.follow_up(key, found.map_or(Written::Elsewhere, Written::At), follow_up);
+        }
         Ok(result)
     }
 
@@ -260,30 +243,60 @@ impl Store {
         }
     }
 
-    /// Writes a collection that was packed or absent before. Returns its new position, if that is known.
-    fn put_new(
+    /// Stores the collection that an edit has left. The caller removes an empty one.
+    #[inline]
+    fn put_edited(
         &mut self,
         key: &Key<'_>,
-        found: Option<Found>,
-        type_name: TypeName,
-        body: Body,
-    ) -> Result<Option<Found>, OutOfMemory> {
-        let written = match body {
-            Body::Packed(block) => {
-                let payload = Payload::Packed(type_name, &block);
-                let put = self.write_over(key, found, payload, Expiry::Keep, Room::Forced);
-                self.spare_block = block;
-                put?
+        before: &Before,
+        (type_name, body): (TypeName, Body),
+        is_empty: bool,
+    ) -> Result<After, OutOfMemory> {
+        let (found, may_be_fielded) = (before.found, type_name == TypeName::Hash);
+        if let (Some(at), Some(charged)) = (found, before.charged) {
+            if let Body::Large(large) = body {
+                let may_be_fielded = self.put_back(before, large, charged);
+                return Ok(After {
+                    found,
+                    may_be_fielded,
+                    follow_up: self.renew_metadata(key, at),
+                });
             }
-            Body::Large(large) => {
-                let payload = Payload::large(large);
-                self.write_over(key, found, payload, Expiry::Keep, Room::Forced)?
+            // The collection has become small. The structure that was taken out is still charged to the entry.
+            self.recharge(at, charged);
+        }
+        let mut write = |payload: Payload<'_>| {
+            if is_empty {
+                return Ok(After { found, may_be_fielded, follow_up: FollowUp::default() });
             }
+            let (written, follow_up) =
+                self.write_over(key, found, payload, Expiry::Keep, Room::Forced)?;
+            let found = match written {
+                Written::At(found) => Some(found),
+                Written::Nowhere | Written::Elsewhere => None,
+            };
+            Ok(After { found, may_be_fielded, follow_up })
         };
-        Ok(match written {
-            Written::At(found) => Some(found),
-            Written::Nowhere | Written::Elsewhere => None,
-        })
+        match body {
+            Body::Large(large) => write(Payload::large(large)),
+            Body::Packed(block) => {
+                let after = write(Payload::Packed(type_name, &block));
+                self.recycle_block(block);
+                after
+            }
+        }
+    }
+
+    /// Restores the charge of an entry whose value has been taken out.
+    #[inline]
+    fn recharge(&mut self, found: Found, charged: usize) {
+        entry::recharge(&self.slab, handle_at(&mut self.slots, found), charged);
+    }
+
+    /// Keeps the buffer of a packed collection for the next edit.
+    #[inline]
+    fn recycle_block(&mut self, block: Vec<u8>) {
+        self.spare_block = block;
     }
 
     /// Has the wheels look at the hash when its first fields are due, unless they do so already.
@@ -311,7 +324,7 @@ impl Store {
         let key = self.key(database, &bytes);
         // Each region expires fields by itself.
         let gone = self
-            .quietly(|store| {
+            .quietly_if(true, |store| {
                 store.edit::<Hash, _>(&key, 0, |hash| hash.expire_due(FIELDS_STEP, &mut |_| {}))
             })
             .expect("a hash that does not grow");

@@ -2,7 +2,7 @@
 //! the source key instead of carrying the value, unless the replica may hold that on its disk.
 
 use crate::metadata::Intent;
-use crate::store::{Room, Written};
+use crate::store::{FollowUp, Room, Written};
 use crate::{Effect, Expiry, Exported, Key, OutOfMemory, OwnedValue, Removal, Store, TypeName};
 
 impl Store {
@@ -12,17 +12,16 @@ impl Store {
     /// `OutOfMemory`: nothing changed, except for evictions that did not suffice.
     pub fn rename(&mut self, from: &Key<'_>, to: &Key<'_>) -> Result<bool, OutOfMemory> {
         let Some(exported) = self.export(from) else { return Ok(false) };
-        self.bring(to, &exported)?;
+        let follow_up = self.bring(to, &exported)?;
         let is_readable = !self.is_spilled(from);
         // Making room may have evicted it, which is already recorded.
         let was_there = self.replaying(|store| store.remove(from, Removal::Deleted));
         self.note_written(from);
         if was_there && is_readable && from.slot == to.slot {
             self.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
-            self.record_new_metadata(to, Written::Elsewhere);
-            self.publish_planned(to, Written::Elsewhere);
+            self.follow_up(to, Written::Elsewhere, follow_up);
         } else {
-            self.record_written(to, Written::Elsewhere);
+            self.record_written(to, Written::Elsewhere, follow_up);
             if was_there {
                 self.record(&Effect::Remove { key: (*from).into(), cause: Removal::Deleted });
             }
@@ -39,31 +38,30 @@ impl Store {
         let Some(mut exported) = self.export(from) else { return Ok(false) };
         // Else the first change of either key would copy all of it.
         exported.value.unshare();
-        self.bring(to, &exported)?;
+        let follow_up = self.bring(to, &exported)?;
         if from.slot == to.slot && self.exists(from) && !self.is_spilled(from) {
             self.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
-            self.record_new_metadata(to, Written::Elsewhere);
-            self.publish_planned(to, Written::Elsewhere);
+            self.follow_up(to, Written::Elsewhere, follow_up);
         } else {
-            self.record_written(to, Written::Elsewhere);
+            self.record_written(to, Written::Elsewhere, follow_up);
         }
         Ok(true)
     }
 
     /// Writes the value, expiry and metadata without recording an effect. If either key had a stamp, it is renewed.
-    fn bring(&mut self, to: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
+    fn bring(&mut self, to: &Key<'_>, exported: &Exported) -> Result<FollowUp, OutOfMemory> {
         let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
         let intent = Intent::Carried(exported.metadata.as_deref());
         let is_hash =
             matches!(&exported.value, OwnedValue::Collection(it) if it.type_name == TypeName::Hash);
         let found = self.find_live(to);
-        self.with_payload(&exported.value, |store, payload| {
+        let (_, follow_up) = self.with_payload(&exported.value, |store, payload| {
             store.write_with(to, found, payload, (expiry, intent), Room::Asked)
         })?;
         if is_hash {
             self.schedule_fields_of(to);
         }
         self.note_written(to);
-        Ok(())
+        Ok(follow_up)
     }
 }

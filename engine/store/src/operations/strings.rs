@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-use crate::store::{Room, Store, Written};
+use crate::regions::state::Publication;
+use crate::store::{FollowUp, Room, Store, Written};
 use crate::table::entry::{self, Payload, charge_of};
 use crate::table::found::{Found, handle_at};
 use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, NewValue, OutOfMemory, Value, integer_text_len};
@@ -124,9 +125,10 @@ impl Store {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let payload = Payload::Integer(integer);
-        let written = self.write_over(key, found, payload, Expiry::Keep, Room::Asked)?;
-        self.note_counted();
-        self.record_written(key, written);
+        let (written, mut follow_up) =
+            self.write_over(key, found, payload, Expiry::Keep, Room::Asked)?;
+        follow_up.publication = follow_up.publication.map(Publication::as_increment);
+        self.record_written(key, written, follow_up);
         Ok(Ok(integer))
     }
 
@@ -140,9 +142,9 @@ impl Store {
         number: NewValue<'_>,
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
-        let written = self.write(key, Payload::of(number), expiry, Room::Asked)?;
-        self.note_counted();
-        self.record_written(key, written);
+        let (written, mut follow_up) = self.write(key, Payload::of(number), expiry, Room::Asked)?;
+        follow_up.publication = follow_up.publication.map(Publication::as_increment);
+        self.record_written(key, written, follow_up);
         if expiry != Expiry::Keep && self.is_counter(key.bytes) {
             self.publish_annotation(key);
         }
@@ -184,11 +186,11 @@ impl Store {
             let charged = charge_of(text.capacity());
             Payload::Outside(Bytes::from(text), charged)
         };
-        let written = self.write(key, payload, Expiry::Keep, Room::Beside)?;
+        let (written, follow_up) = self.write(key, payload, Expiry::Keep, Room::Beside)?;
         if is_spilled {
-            self.record_written(key, written);
+            self.record_written(key, written, follow_up);
         } else {
-            self.record_patch(key, patch, written);
+            self.record_patch(key, patch, written, follow_up);
         }
         Ok(len)
     }
@@ -239,17 +241,22 @@ impl Store {
         self.outside_bytes += charged;
         self.outside_bytes -= old_charge;
         self.reweigh(found, weight);
-        self.renew_metadata(key, found);
-        self.record_patch(key, patch, Written::At(found));
+        let follow_up = self.renew_metadata(key, found);
+        self.record_patch(key, patch, Written::At(found), follow_up);
         Ok(len)
     }
 
-    fn record_patch(&mut self, key: &Key<'_>, patch: Patch<'_>, written: Written) {
+    fn record_patch(
+        &mut self,
+        key: &Key<'_>,
+        patch: Patch<'_>,
+        written: Written,
+        follow_up: FollowUp,
+    ) {
         self.note_written(key);
         let Patch { offset, bytes } = patch;
         self.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
-        self.record_new_metadata(key, written);
-        self.publish_planned(key, written);
+        self.follow_up(key, written, follow_up);
     }
 }
 

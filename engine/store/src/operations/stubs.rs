@@ -50,7 +50,7 @@ impl Store {
     pub(super) fn restore_stub(&mut self, key: &Key<'_>, stub: &Exported) {
         let Some(found) = self.find(key) else { return };
         let expiry = stub.expiry.map_or(Expiry::Never, Expiry::At);
-        let (expiry, trailer) =
+        let (expiry, trailer, _) =
             self.plan(key, Some(found), expiry, Intent::Exact(stub.metadata.as_deref()));
         self.rewrite(key, found, expiry, &trailer);
     }

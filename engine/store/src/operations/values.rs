@@ -63,7 +63,7 @@ impl Store {
         // SAFETY: the caller guarantees it.
         let entry = unsafe { Entry::again(place) };
         debug_assert!(
-            self.is_replaying || entry.header().is_cold() || self.is_entry_readable(entry),
+            self.context.is_replaying || entry.header().is_cold() || self.is_entry_readable(entry),
             "a command has not waited for the long value of {}",
             key.bytes.escape_ascii()
         );

@@ -60,7 +60,7 @@ impl RegionStats {
 
 /// A write that is published once its effects have been recorded.
 #[derive(Clone, Copy)]
-pub struct Planned {
+pub struct Publication {
     pub(super) mode: RegionMode,
     pub(super) change: Change,
     /// The dot that is stored with the value.
@@ -121,10 +121,6 @@ pub(super) struct OrphanSearch {
 }
 
 pub struct Regions {
-    /// The write that is being made.
-    pub planned: Option<Planned>,
-    /// What is changed now does not travel.
-    pub is_quiet: bool,
     /// The indexes of the shards for which the store has room.
     range: Range<usize>,
     /// It is empty until one of them changes.
@@ -165,8 +161,6 @@ static BLANK: std::sync::LazyLock<ShardState> = std::sync::LazyLock::new(ShardSt
 impl Regions {
     pub fn new(slots: &Range<u16>, seed: HashSeed) -> Self {
         Self {
-            planned: None,
-            is_quiet: false,
             range: usize::from(slots.start) / SLOTS_PER_SHARD
                 ..usize::from(slots.end).div_ceil(SLOTS_PER_SHARD),
             shards: Vec::new(),
@@ -389,5 +383,20 @@ impl Regions {
         if let Some(reset) = &mut state.reset {
             reset.comparison = Comparison::new(shard).into_reset(reset.horizon);
         }
+    }
+}
+
+impl Publication {
+    /// The same for a write that adds to an integer. One that creates its key still replaces any old cells.
+    #[inline]
+    #[must_use]
+    pub fn as_increment(self) -> Self {
+        let is_counted = self.mode == RegionMode::Sum && self.change == Change::Changed;
+        if is_counted { Self { change: Change::Counted, ..self } } else { self }
+    }
+    /// The dot to store with the value.
+    #[inline]
+    pub fn dot(&self) -> Option<Dot> {
+        self.dot
     }
 }

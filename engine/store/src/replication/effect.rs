@@ -59,7 +59,7 @@ choices! {
         12 End {}
         /// Like `End`, but for the effects on one slot that were recorded while it was pinned.
         13 EndOf { slot: u32 }
-        /// The wall-clock time of the key's last write, or None. Node protocol 2 has this instead of `Metadata`.
+        /// The wall-clock time of the key's last write, or None. It is only read; `Metadata` has replaced it.
         14 Updated { key: Name<'a>, at: Option<Millis> }
         /// The key has this expiry and metadata. The names of the tags are separated by commas.
         15 Metadata { key: Name<'a>, expiry: Option<Due>, stamp: Option<Stamp>, attributes: Attributes, tags: &'a [u8] }

@@ -29,9 +29,9 @@ impl Store {
         let now = std::mem::take(&mut self.now);
         let detail = self.log.replace_detail(Detail::Nothing);
         let mask = self.replace_notices(NoticeClasses::empty());
-        let was_replaying = std::mem::replace(&mut self.is_replaying, true);
+        let was_replaying = std::mem::replace(&mut self.context.is_replaying, true);
         let result = change(self);
-        self.is_replaying = was_replaying;
+        self.context.is_replaying = was_replaying;
         self.replace_notices(mask);
         self.log.replace_detail(detail);
         self.now = now;

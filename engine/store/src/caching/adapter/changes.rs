@@ -12,7 +12,7 @@ use crate::metadata::Marks;
 use crate::store::Store;
 use crate::table::entry::{self, Entry};
 use crate::table::found::{Found, handle_at};
-use crate::{Effect, Effects, Key, OwnedKey, Removal};
+use crate::{Effect, Effects, Key, OwnedKey, Removal, WriteContext};
 
 /// A sliding expiry is set to this fraction more than its span, so that few reads have to change it.
 const SLIDING_SLACK_PART: u64 = 16;
@@ -30,13 +30,13 @@ impl Store {
     pub(crate) unsafe fn note_hit(&mut self, key: &Key<'_>, place: NonNull<u8>) {
         // SAFETY: the caller guarantees it, and the view is not used after the store has changed.
         let entry = unsafe { Entry::again(place) };
-        if let Some(class) = self.caching.class_of(entry).filter(|_| !self.caching.is_repeating) {
+        if let Some(class) = self.caching.class_of(entry).filter(|_| !self.context.is_repeating) {
             let is_stale = entry.header().has_expiry()
                 && self.is_stale(entry, self.classes().all()[class].stale_ms);
             self.caching.counts[class].hits += 1;
             self.caching.counts[class].stale_hits += u64::from(is_stale);
         }
-        if self.traces.used && self.slid_expiry(entry).is_some() {
+        if self.context.traces.used && self.slid_expiry(entry).is_some() {
             self.slide(key);
         }
     }
@@ -44,16 +44,14 @@ impl Store {
     #[inline]
     pub(crate) fn note_miss(&mut self, key: &Key<'_>) {
         if let Some((class, _)) = self.classes().find(key.bytes) {
-            self.caching.counts[class].misses += u64::from(!self.caching.is_repeating);
+            self.caching.counts[class].misses += u64::from(!self.context.is_repeating);
         }
     }
 
     /// Runs a command again whose hits and misses have been counted.
     pub fn repeating<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let reads = self.reads();
-        self.caching.is_repeating = true;
-        let result = run(self);
-        self.caching.is_repeating = false;
+        let result = self.with_context(WriteContext { is_repeating: true, ..self.context }, run);
         self.set_reads(reads);
         result
     }
@@ -128,7 +126,7 @@ impl Store {
         if holds(Rule::RevokeAtWrite) {
             self.caching.lent.revoke(key);
         }
-        if !self.is_replaying && holds(Rule::WriteVoidsLease) {
+        if !self.context.is_replaying && holds(Rule::WriteVoidsLease) {
             self.void_lease(key);
         }
     }
@@ -139,7 +137,7 @@ impl Store {
         if self.is_excerpt() {
             self.log.record_for_owner(&Effect::Absent { key: (*key).into() });
         } else if !self.caching.leases.is_empty()
-            && !self.is_replaying
+            && !self.context.is_replaying
             && holds(Rule::AbsentDeletionVoidsLease)
         {
             self.void_lease(key);
@@ -150,7 +148,7 @@ impl Store {
     #[inline]
     pub(crate) fn note_removal(&mut self, found: Found, cause: Removal) {
         if cause == Removal::Evicted
-            && !self.is_replaying
+            && !self.context.is_replaying
             && let Some(class) = self.caching.class_of(self.entry(found))
         {
             self.caching.counts[class].evictions += 1;
@@ -172,7 +170,7 @@ impl Store {
     pub(crate) fn note_flush(&mut self, database: Option<Database>) {
         self.void_leases_and_copies(None);
         if self.caching.has_had_classes
-            && !self.is_replaying
+            && !self.context.is_replaying
             && !self.is_excerpt()
             && database.is_none_or(|it| it == Database(0))
         {

@@ -169,7 +169,7 @@ impl Store {
         while used < budget
             && let Some(place) = self.caching.marking.next(&self.pinned)
         {
-            let (next, units) = if self.shards.is_own(place.0) && !self.is_legacy() {
+            let (next, units) = if self.shards.is_own(place.0) {
                 self.visit_segment(place, |store, found| {
                     used += usize::from(store.adopt_counter(found)) * ADOPTION_UNITS;
                     used += store.mark_entry(found);

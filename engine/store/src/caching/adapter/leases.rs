@@ -273,7 +273,7 @@ impl Store {
                 if self.region_mode(key.bytes) == RegionMode::Sum {
                     remove(self)
                 } else {
-                    self.quietly(remove)
+                    self.quietly_if(true, remove)
                 };
                 self.note_absent_tags(key, Absences::Some);
                 (State::Absent, ms.max(1))

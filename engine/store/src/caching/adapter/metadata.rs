@@ -6,7 +6,7 @@ use ringlane_base::{Due, Millis, Shard, Slot};
 
 use crate::caching::rule::{Rule, holds};
 use crate::metadata::{Attributes, Marks, Metadata, Stamp, plain_tag, split_tags};
-use crate::store::{Store, Written};
+use crate::store::{FollowUp, Store, Written};
 use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::stored::Stored;
@@ -21,17 +21,6 @@ impl Store {
 
     pub fn keeps_updated(&self) -> bool {
         self.caching.policy.keeps_updated
-    }
-
-    /// Sets whether replicas may use node protocol 2, which has no metadata but the time of the last write. Commands must
-    /// not add any other while they do.
-    pub fn set_legacy(&mut self, is_legacy: bool) {
-        self.caching.policy.is_legacy = is_legacy;
-    }
-
-    #[inline]
-    pub fn is_legacy(&self) -> bool {
-        self.caching.policy.is_legacy
     }
 
     pub fn set_node_name(&mut self, name: &str) {
@@ -187,16 +176,12 @@ impl Store {
         entry: Entry<'_>,
         tags: &'a mut Vec<u8>,
     ) -> Effect<'a> {
-        if self.is_legacy() {
-            return Effect::Updated { key, at: entry.stamp().map(Stamp::time) };
-        }
         let Metadata { stamp, attributes, tags: names } = self.metadata_of(entry);
         *tags = names;
         Effect::Metadata { key, expiry: entry.expiry(), stamp, attributes, tags }
     }
 
     pub(crate) fn record_metadata(&mut self, key: &Key<'_>, found: Found) {
-        self.caching.is_metadata_new = false;
         if self.log.detail() == Detail::Changes {
             let mut tags = Vec::new();
             let effect = self.metadata_effect((*key).into(), self.entry(found), &mut tags);
@@ -204,13 +189,17 @@ impl Store {
         }
     }
 
-    /// Records the metadata of a key that has been changed in place, if that has changed too.
+    /// Ends a write whose own effect has been recorded, and does not carry the key's metadata.
     #[inline]
-    pub(crate) fn record_new_metadata(&mut self, key: &Key<'_>, written: Written) {
-        if self.caching.is_metadata_new
+    pub(crate) fn follow_up(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
+        if follow_up.has_new_metadata
+            && self.log.detail() == Detail::Changes
             && let Some(found) = self.place_of(key, written)
         {
             self.record_metadata(key, found);
+        }
+        if let Some(publication) = follow_up.publication {
+            self.publish_written(key, written, publication);
         }
     }
 }

@@ -18,4 +18,4 @@ pub mod invalidation;
 pub mod leases;
 mod metadata;
 mod outbox;
-mod writes;
+pub(crate) mod writes;

@@ -3,6 +3,7 @@
 
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Due, Shard, Slot};
+use ringlane_values::types::{Hash, HashView, Item};
 
 use super::leases::Lookup;
 use crate::caching::class::WriteMode;
@@ -11,8 +12,7 @@ use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
 use crate::metadata::{Marks, Stamp};
 use crate::store::Store;
-use crate::{Effect, Expiry, Intent, Key, NewValue, OwnedKey, Removal};
-use ringlane_values::types::{Hash, HashView, Item};
+use crate::{Effect, Expiry, Intent, Key, NewValue, OwnedKey, Removal, WriteContext};
 
 impl Store {
     /// Queues the string that a client has just set, or its deletion of the key, if the key's class writes to an origin.
@@ -122,8 +122,7 @@ impl Store {
 
     /// Moves the outboxes back to database 0, after that has been swapped with another.
     pub fn return_outboxes(&mut self, from: Database) {
-        let was_admitted = self.is_admitted();
-        self.set_admitted(true);
+        let admitted = WriteContext { is_admitted: true, ..self.context };
         for index in 0..self.slots.len() {
             if self.databases.outboxes(from) == 0 {
                 break;
@@ -131,12 +130,13 @@ impl Store {
             let slot = Some(self.slot_at(index)).filter(|_| self.slots[index].len() > 0);
             for name in slot.into_iter().flat_map(|it| [outbox_name(it), refused_name(it)]) {
                 let hash = self.key(Database(0), &name);
-                if self.rename(&self.key(from, &name), &hash).is_ok_and(|is_moved| is_moved) {
+                let moved = self
+                    .with_context(admitted, |store| store.rename(&store.key(from, &name), &hash));
+                if moved.is_ok_and(|is_moved| is_moved) {
                     self.mark_internal(&hash);
                 }
             }
         }
-        self.set_admitted(was_admitted);
     }
 
     /// Answers a read from the outbox, which is newer than the origin.

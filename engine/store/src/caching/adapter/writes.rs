@@ -10,11 +10,21 @@ use crate::caching::state::Caching;
 use crate::metadata::{
     Annotations, Attributes, ENTRY_TAGS_MAX, Intent, Marks, Metadata, Stamp, plain_tag,
 };
-use crate::store::{Room, Store};
+use crate::store::{FollowUp, Room, Store};
 use crate::table::entry::Payload;
 use crate::table::found::Found;
 use crate::table::trailer::{RecordId, Trailer};
 use crate::{Effect, Expiry, Key, NewValue, OutOfMemory, TypeName};
+
+/// The expiry and the trailer that a write gives its key.
+pub struct Plan {
+    pub expiry: Option<Due>,
+    pub trailer: Trailer,
+    /// A replica cannot derive them from the effect of the write.
+    pub is_new: bool,
+    /// The key's class, if other regions share it. The trailer then lacks its dot, and has not been compared with the old one.
+    pub shared_class: Option<ClassIndex>,
+}
 
 impl Store {
     /// Does what `set` does, with metadata.
@@ -37,11 +47,12 @@ impl Store {
     ) -> Result<(), OutOfMemory> {
         let found = self.find_live(key);
         let is_hash = payload.type_name() == TypeName::Hash;
-        let written = self.write_with(key, found, payload, (expiry, intent), Room::Asked)?;
+        let (written, follow_up) =
+            self.write_with(key, found, payload, (expiry, intent), Room::Asked)?;
         if is_hash && written.is_there() {
             self.schedule_fields_of(key);
         }
-        self.record_written(key, written);
+        self.record_written(key, written, follow_up);
         Ok(())
     }
 
@@ -96,7 +107,7 @@ impl Store {
     /// Whether a write of this entry, or of a new key, has to be planned.
     #[inline(always)]
     pub(crate) fn needs_plan(&self, found: Option<Found>) -> bool {
-        self.caching.affects_writes() | self.traces.updated
+        self.caching.affects_writes() | self.context.traces.updated
             || found.is_some_and(|it| self.entry(it).header().has_trailer())
     }
 
@@ -104,7 +115,7 @@ impl Store {
     #[inline]
     pub(crate) fn keeps_trailer(&self, key: &Key<'_>, found: Found) -> bool {
         let (entry, policy) = (self.entry(found), &self.caching.policy);
-        if policy.keeps_updated || self.traces.updated || self.is_replaying {
+        if policy.keeps_updated || self.context.traces.updated || self.context.is_replaying {
             return false;
         }
         let Some((index, class)) = policy.classes.find(key.bytes) else {
@@ -137,10 +148,10 @@ impl Store {
             ..Attributes::default()
         };
         let is_special = self.keeps_updated()
-            | self.traces.updated
-            | self.is_replaying
+            | self.context.traces.updated
+            | self.context.is_replaying
             | self.is_excerpt()
-            | self.regions.is_quiet;
+            | self.context.is_quiet;
         (!is_special
             && class.regions != RegionMode::Local
             && class.only_marks()
@@ -153,22 +164,23 @@ impl Store {
 
     /// Renews the metadata of a key whose value has been changed in place.
     #[inline]
-    pub(crate) fn renew_metadata(&mut self, key: &Key<'_>, found: Found) {
-        if self.needs_plan(Some(found)) && !self.is_replaying {
-            let (expiry, trailer) = self.plan(key, Some(found), Expiry::Keep, Intent::PLAIN);
-            self.rewrite(key, found, expiry, &trailer);
+    pub(crate) fn renew_metadata(&mut self, key: &Key<'_>, found: Found) -> FollowUp {
+        if !self.needs_plan(Some(found)) || self.context.is_replaying {
+            return FollowUp::default();
         }
+        let (expiry, trailer, follow_up) = self.plan(key, Some(found), Expiry::Keep, Intent::PLAIN);
+        self.rewrite(key, found, expiry, &trailer);
+        follow_up
     }
 
-    /// Returns the expiry and the trailer of a write. The trailer must be stored before the next one is made.
-    pub(crate) fn plan(
+    /// Decides the expiry and the trailer of a write from its intent and its class. `old` is the trailer of `found`.
+    pub(crate) fn plan_metadata(
         &mut self,
         key: &Key<'_>,
-        found: Option<Found>,
+        (found, old): (Option<Found>, &Trailer),
         expiry: Expiry,
         intent: Intent<'_>,
-    ) -> (Option<Due>, Trailer) {
-        let old = found.map(|found| self.entry(found).trailer()).unwrap_or_default();
+    ) -> Plan {
         let given = expiry.or_kept(found.and_then(|found| self.entry(found).expiry()));
         let is_kept = expiry == Expiry::Keep && found.is_some();
         let marked = |stamp, marks| Trailer {
@@ -176,23 +188,21 @@ impl Store {
             attributes: Attributes { marks, ..Attributes::default() },
             ..Trailer::default()
         };
+        let fixed = |trailer| Plan { expiry: given, trailer, is_new: false, shared_class: None };
         let (mut trailer, annotations) = match intent {
-            Intent::Lock(token) => return (given, marked(Some(token), Marks::INTERNAL)),
+            Intent::Lock(token) => return fixed(marked(Some(token), Marks::INTERNAL)),
             Intent::RateLimit => {
-                if let Some(found) = found {
-                    self.retire_dot(found);
-                }
-                let has_class = self.classes().find(key.bytes).is_some() && !self.is_legacy();
+                let has_class = self.classes().find(key.bytes).is_some();
                 let stamp = old.stamp.map(|_| self.next_stamp(key.slot));
-                return (
-                    given,
-                    marked(stamp, if has_class { Marks::UNCLASSED } else { Marks::empty() }),
-                );
+                return fixed(marked(
+                    stamp,
+                    if has_class { Marks::UNCLASSED } else { Marks::empty() },
+                ));
             }
             Intent::Exact(metadata) => {
                 // A replica keeps the old stamp unless it is told otherwise.
-                self.caching.is_metadata_new = old.stamp.is_some() && !self.is_replaying;
-                return (given, self.trailer_from(key, metadata));
+                let is_new = old.stamp.is_some() && !self.context.is_replaying;
+                return Plan { is_new, ..fixed(self.trailer_from(key, metadata)) };
             }
             Intent::Carried(metadata) => (self.trailer_from(key, metadata), None),
             Intent::Annotated(annotations) if is_kept => (old.clone(), Some(annotations)),
@@ -200,9 +210,9 @@ impl Store {
                 (marked(old.stamp, Marks::empty()), Some(annotations))
             }
         };
-        if self.is_replaying {
+        if self.context.is_replaying {
             // Whatever else the key has follows in a separate effect.
-            return (given, trailer);
+            return fixed(trailer);
         }
         let class_record = old.records.first().filter(|it| self.caching.tags.is_of_class(**it));
         if let Some(annotations) = annotations {
@@ -218,7 +228,7 @@ impl Store {
         let former_class = trailer.records.first().and_then(|it| self.caching.tags.class(*it));
         let class = self.caching.classify(key, &mut trailer);
         let is_versioned = annotations.is_some_and(|it| it.is_versioned);
-        self.renew_version(key, &mut trailer, (class, found.map(|_| &old)), is_versioned);
+        let shared_class = self.renew_version(key, &mut trailer, (class, old), is_versioned);
         let is_settled = is_kept || (annotations.is_none() && class == former_class);
         let expiry = match class {
             None => given,
@@ -234,9 +244,11 @@ impl Store {
             }
         };
         let is_carried = matches!(intent, Intent::Carried(Some(_)));
-        self.caching.is_metadata_new =
-            is_carried || expiry != given || trailer != old || (!is_kept && trailer.has_extras());
-        (expiry, trailer)
+        let is_new = is_carried
+            || expiry != given
+            || (shared_class.is_none() && trailer != *old)
+            || (!is_kept && trailer.has_extras());
+        Plan { expiry, trailer, is_new, shared_class }
     }
 
     fn trailer_from(&mut self, key: &Key<'_>, metadata: Option<&Metadata>) -> Trailer {
@@ -245,22 +257,23 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// Renews the stamp, and the dot if the class is copied between regions. `old` is the key's trailer, if it exists.
+    /// Renews the stamp. Returns the class if it is shared with other regions, which may add a dot.
     #[inline]
     fn renew_version(
         &mut self,
         key: &Key<'_>,
         trailer: &mut Trailer,
-        (class, old): (Option<ClassIndex>, Option<&Trailer>),
+        (class, old): (Option<ClassIndex>, &Trailer),
         is_versioned: bool,
-    ) {
+    ) -> Option<ClassIndex> {
         trailer.attributes.incarnation = None;
-        let is_wanted = is_versioned || old.is_some_and(|it| it.stamp.is_some());
+        let is_wanted = is_versioned || old.stamp.is_some();
         let travels = |it: &ClassIndex| {
             self.caching.has_regions() && self.classes().all()[*it].regions != RegionMode::Local
         };
         let Some(index) = class.filter(travels) else {
-            return self.renew_stamp(key, trailer, class, is_wanted);
+            self.renew_stamp(key, trailer, class, is_wanted);
+            return None;
         };
         let Class { regions, has_versions, .. } = self.classes().all()[index];
         // A key that has a stamp only for its dot spends no bytes on the time of its creation.
@@ -268,11 +281,11 @@ impl Store {
             || has_versions
             || is_versioned
             || self.keeps_updated()
-            || self.traces.updated
+            || self.context.traces.updated
         {
             self.renew_stamp(key, trailer, class, is_wanted);
         }
-        self.plan_for_regions(key, index, old, trailer);
+        Some(index)
     }
 
     pub(crate) fn renew_stamp(
@@ -289,14 +302,13 @@ impl Store {
             || by_class
             || trailer.stamp.is_some()
             || self.keeps_updated()
-            || self.traces.updated
+            || self.context.traces.updated
         {
             let (stamp, created) = (
                 self.next_stamp(key.slot),
                 trailer.attributes.created.or(trailer.stamp.map(Stamp::time)),
             );
-            trailer.attributes.created =
-                created.filter(|it| *it != stamp.time() && !self.is_legacy());
+            trailer.attributes.created = created.filter(|it| *it != stamp.time());
             trailer.stamp = Some(stamp);
         }
     }
@@ -357,7 +369,7 @@ impl Caching {
 
     /// Gives a trailer the tags and the marks of its key's class, and returns that class.
     pub(crate) fn classify(&mut self, key: &Key<'_>, trailer: &mut Trailer) -> Option<ClassIndex> {
-        if trailer.attributes.marks.contains(Marks::UNCLASSED) || self.policy.is_legacy {
+        if trailer.attributes.marks.contains(Marks::UNCLASSED) {
             return None;
         }
         let (tags, classes, shard) = (&mut self.tags, &self.policy.classes, Shard::of(key.slot));

@@ -19,9 +19,7 @@ pub(super) fn units_to_move(bytes: usize) -> usize {
 
 impl Store {
     pub fn spill_room(&self) -> SpillRoom {
-        // The nodes of an older release cannot be told of a spill.
-        let is_allowed = self.cold.is_on() && (!self.is_legacy() || self.loading.is_on());
-        if is_allowed { self.cold.room() } else { SpillRoom::Off }
+        if self.cold.is_on() { self.cold.room() } else { SpillRoom::Off }
     }
 
     /// Whether values can be spilled now or soon.

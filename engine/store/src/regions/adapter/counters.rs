@@ -83,7 +83,7 @@ impl Store {
     fn counter_at(&self, found: Found) -> Option<OwnedKey> {
         if !self.classes().uses(ClassUses::SUMS)
             || !self.caching.has_regions()
-            || self.is_replaying
+            || self.context.is_replaying
             || self.is_excerpt()
         {
             return None;
@@ -251,7 +251,7 @@ impl Store {
     /// Gives the entry the total of a stored counter, and also its properties if they are new.
     fn write_total(&mut self, key: &Key<'_>, counter: &mut Counter, has_new_properties: bool) {
         let Some(total) = counter.total() else {
-            if self.quietly(|store| store.remove(key, Removal::Deleted)) {
+            if self.quietly_if(true, |store| store.remove(key, Removal::Deleted)) {
                 self.notify(NoticeClasses::GENERIC, "del", key);
             }
             return;
@@ -286,7 +286,7 @@ impl Store {
             Room::Forced,
         );
         let written = written.expect("the system is out of memory for a slab cell");
-        self.record_written(key, written);
+        self.record_merged(key, written);
         if written.is_there() {
             return self.notify(NoticeClasses::STRING, "incrby", key);
         }

@@ -107,7 +107,7 @@ impl Store {
         }
         self.raise_clock(state.dot.stamp);
         let evicted = self.stats.evicted;
-        let merged = self.quietly(|store| match state.subject {
+        let merged = self.quietly_if(true, |store| match state.subject {
             Subject::Key => store.merge_key(&key, state, sender_seen, allowance),
             Subject::Counter => {
                 let content = state.content.record_bytes();
@@ -240,7 +240,7 @@ impl Store {
         string: NewValue<'_>,
     ) {
         if let Some(found) = self.write_received(key, dot, value, string) {
-            self.record_written(key, Written::At(found));
+            self.record_merged(key, Written::At(found));
             self.notify(NoticeClasses::STRING, "set", key);
         }
     }

@@ -97,7 +97,7 @@ impl Store {
 
     /// Publishes a flush as a write with a summary in each shard.
     pub(crate) fn publish_flush(&mut self, database: Option<Database>) {
-        if self.is_replaying || self.is_excerpt() || self.loading.is_on() {
+        if self.context.is_replaying || self.is_excerpt() || self.loading.is_on() {
             return;
         }
         if !self.caching.has_regions() {

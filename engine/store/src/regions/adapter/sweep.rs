@@ -94,7 +94,7 @@ impl Store {
     }
 
     fn may_forget(&self) -> bool {
-        !self.is_replaying && !self.loading.is_on()
+        !self.context.is_replaying && !self.loading.is_on()
     }
 
     fn may_relieve(&self, shard: Shard, room: Room) -> bool {

@@ -12,13 +12,13 @@ use crate::regions::format::{Change, Content, State, Step, Subject};
 use crate::regions::records::TOMBSTONE_BYTES;
 use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
-use crate::regions::state::Planned;
+use crate::regions::state::Publication;
 use crate::regions::vector::Dot;
 use crate::store::{Store, Written};
-use crate::table::entry::{self, Entry};
-use crate::table::found::{Found, handle_at};
+use crate::table::entry::Entry;
+use crate::table::found::Found;
 use crate::table::trailer::Trailer;
-use crate::{Effect, KEY_BYTES_MAX, Key, OwnedKey, Removal};
+use crate::{Effect, KEY_BYTES_MAX, Key, OwnedKey, Removal, WriteContext};
 
 impl Store {
     /// The dot of the key's value. This has no side effects.
@@ -46,22 +46,16 @@ impl Store {
         Some(dot)
     }
 
-    /// Makes changes that have their usual effects, but do not travel. Keys keep their dots.
-    pub(crate) fn quietly<R>(&mut self, change: impl FnOnce(&mut Self) -> R) -> R {
-        self.quietly_if(true, change)
-    }
-
     /// Keeps the changes from other regions if `is_quiet` is true. They must then leave copied values and counters equal.
     ///
     /// This suits a write that derives the same value from the old one. An assignment must travel even if it changes
     /// nothing here, because it has to replace the concurrent writes of other regions.
     #[inline]
     pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
-        let was_quiet = self.regions.is_quiet;
-        self.regions.is_quiet |= is_quiet;
-        let result = change(self);
-        self.regions.is_quiet = was_quiet;
-        result
+        self.with_context(
+            WriteContext { is_quiet: is_quiet | self.context.is_quiet, ..self.context },
+            change,
+        )
     }
 
     /// How writes of this name reach other regions. They stay local while the region has no name.
@@ -93,9 +87,14 @@ impl Store {
         if has_class { self.region_mode(entry.key()) } else { RegionMode::Local }
     }
 
-    /// Plans the publication of a write in a class that travels. Returns the dot to store with the value, if any.
+    /// Plans the publication of a write in a class that travels.
     #[inline]
-    fn plan_publication(&mut self, key: &Key<'_>, class: ClassIndex, exists: bool) -> Option<Dot> {
+    pub(crate) fn plan_publication(
+        &mut self,
+        key: &Key<'_>,
+        class: ClassIndex,
+        exists: bool,
+    ) -> Publication {
         let class = &self.classes().all()[class];
         let mode = class.regions;
         // Only a write that goes to an origin is known to be no fill.
@@ -107,8 +106,7 @@ impl Store {
         };
         let change = if is_change { Change::Changed } else { Change::Created };
         let dot = (mode == RegionMode::Copy && !self.is_excerpt()).then(|| self.next_dot(key.slot));
-        self.regions.planned = Some(Planned { mode, change, dot });
-        dot
+        Publication { mode, change, dot }
     }
 
     /// Completes the trailer of a write in a class that travels. `old` is that of the key, if it exists.
@@ -118,7 +116,7 @@ impl Store {
         class: ClassIndex,
         old: Option<&Trailer>,
         trailer: &mut Trailer,
-    ) {
+    ) -> Option<Publication> {
         let is_copied = self.classes().all()[class].regions == RegionMode::Copy;
         if !is_copied
             && old.is_some_and(|it| it.attributes.incarnation.is_some())
@@ -127,51 +125,31 @@ impl Store {
             // The class has just changed, and the value is about to lose the dot by which it is counted only once.
             self.adopt_counter(found);
         }
-        if self.regions.is_quiet {
+        if self.context.is_quiet {
             if let Some(old) = old.filter(|_| is_copied) {
                 (trailer.stamp, trailer.attributes.incarnation) =
                     (old.stamp, old.attributes.incarnation);
             }
-        } else if let Some(dot) = self.plan_publication(key, class, old.is_some()) {
+            return None;
+        }
+        let publication = self.plan_publication(key, class, old.is_some());
+        if let Some(dot) = publication.dot {
             trailer.set_dot(dot);
         } else if is_copied || !holds(Rule::InvalidateWithoutClocks) {
             trailer.stamp = Some(self.next_stamp(key.slot));
         }
+        Some(publication)
     }
 
-    /// Does the same for a string that has been overwritten in its cell, and whose trailer keeps its layout.
-    #[inline]
-    pub(crate) fn plan_in_place(&mut self, key: &Key<'_>, class: ClassIndex, found: Found) {
-        if let Some(dot) = self.plan_publication(key, class, true) {
-            entry::set_dot(&self.slab, handle_at(&mut self.slots, found), dot);
-            self.caching.note_new_metadata();
-        }
-    }
-
-    /// Notes that the planned write adds to an integer. One that creates its key still replaces any old cells.
-    #[inline]
-    pub(crate) fn note_counted(&mut self) {
-        if let Some(planned) = self
-            .regions
-            .planned
-            .as_mut()
-            .filter(|it| it.mode == RegionMode::Sum && it.change == Change::Changed)
-        {
-            planned.change = Change::Counted;
-        }
-    }
-
-    /// Publishes the planned write, if there is one. Its effects must have been recorded.
-    #[inline(always)]
-    pub(crate) fn publish_planned(&mut self, key: &Key<'_>, written: Written) {
-        if self.regions.planned.is_some() {
-            self.publish_written(key, written);
-        }
-    }
-
+    /// Publishes a write whose effects have been recorded.
     #[inline(never)]
-    fn publish_written(&mut self, key: &Key<'_>, written: Written) {
-        let Some(Planned { mode, change, dot }) = self.regions.planned.take() else { return };
+    pub(crate) fn publish_written(
+        &mut self,
+        key: &Key<'_>,
+        written: Written,
+        publication: Publication,
+    ) {
+        let Publication { mode, change, dot } = publication;
         match dot {
             _ if !written.is_there() => self.publish_in(mode, key, Change::Deleted),
             // Making room for the write may have published a later dot.
@@ -184,7 +162,7 @@ impl Store {
 
     #[inline]
     fn publishes(&self) -> bool {
-        self.caching.has_regions() && !self.is_replaying && !self.regions.is_quiet
+        self.caching.has_regions() && !self.context.is_replaying && !self.context.is_quiet
     }
 
     /// Publishes a change of an entry's expiry or tags.
@@ -332,8 +310,8 @@ impl Store {
             self.retire_counter(found);
         }
         if cause != Removal::Deleted
-            || self.regions.is_quiet
-            || (self.region().is_none() && !self.is_replaying)
+            || self.context.is_quiet
+            || (self.region().is_none() && !self.context.is_replaying)
         {
             self.retire_dot(found);
         }
@@ -357,7 +335,7 @@ impl Store {
             return self.regions.stats.count_tombstone(room, bytes);
         }
         let key = OwnedKey::from(self.key(database, entry.key()));
-        if holds(Rule::EvictionKeepsDot) || self.is_replaying {
+        if holds(Rule::EvictionKeepsDot) || self.context.is_replaying {
             self.keep_record(shard, &State::tombstone(Subject::Key, key.as_key().into(), dot));
         } else {
             self.publish(Subject::Key, &key.as_key(), Content::Tombstone);

@@ -60,7 +60,6 @@ impl Store {
         let mut sync = syncs.swap_remove(at);
         if !std::mem::replace(&mut sync.has_clock, true)
             && self.clock().0 > 0
-            && !self.is_legacy()
             && holds(Rule::SyncBringsClock)
         {
             Effect::Clock { shard: sync.shard, stamp: self.clock() }.write(&mut group);
@@ -356,7 +355,7 @@ fn write_usage(store: &Store, entry: Entry<'_>, group: &mut Vec<u8>) {
     let bits = entry.header().clock();
     let is_default = bits == FRESH
         && !matches!(store.limits.policy, AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu);
-    if !is_default && !store.is_legacy() {
+    if !is_default {
         Effect::Usage { bits }.write(group);
     }
 }
@@ -365,7 +364,7 @@ fn write_metadata(store: &Store, key: Name<'_>, entry: Entry<'_>, group: &mut Ve
     if entry.header().has_trailer() {
         store.metadata_effect(key, entry, &mut Vec::new()).write(group);
     }
-    if entry.header().is_spilled() && !store.is_legacy() {
+    if entry.header().is_spilled() {
         Effect::Spill { key }.write(group);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Database, HashSeed, Millis, Now, Shard, Slot};
 use ringlane_values::types::rebuild::{Progress, part};
 use ringlane_values::types::{Changes, Delivery, End, Hash, List, Stream, StreamId, Trim, TrimTo};
@@ -10,8 +11,8 @@ use ringlane_values::types::{Changes, Delivery, End, Hash, List, Stream, StreamI
 use super::Copied;
 use crate::replication::effect::PART_BYTES;
 use crate::{
-    Detail, Expiry, GROUP_HEAD_BYTES, Key, Listener, NewValue, Options, Removal, Role, Store,
-    TypeName, Value, visit_effects,
+    Detail, Effect, Expiry, GROUP_HEAD_BYTES, Key, Listener, NewValue, Options, Removal, Role,
+    Store, TypeName, Value, visit_effects,
 };
 
 const PARTS_MAX: usize = 5000;
@@ -281,19 +282,22 @@ fn a_shard_may_be_dropped_and_filled_again_during_its_copy() {
 }
 
 #[test]
-fn eviction_bits_stay_with_their_keys_and_are_not_sent_to_old_nodes() {
+fn eviction_bits_stay_with_their_keys() {
     let [mut source, mut at_once, mut one_by_one] = [(); 3].map(|()| store());
     let names: Vec<String> = (0..100).map(|it| format!("{{a}}{it}")).collect();
     for (number, name) in names.iter().enumerate() {
         source.set(&key(name), NewValue::Integer(1), Expiry::Never).unwrap();
         source.replay_usage(&key(name), number as u8 % 16);
     }
-    let [legacy, effects] = [true, false].map(|is_legacy| {
-        source.set_legacy(is_legacy);
-        let id = source.begin_sync(shard());
-        source.next_sync_part(id, 1 << 20).1.split_off(GROUP_HEAD_BYTES)
-    });
-    assert_eq!(effects.len() - legacy.len(), 2 * 94, "six keys have the default bits");
+    let id = source.begin_sync(shard());
+    let effects = source.next_sync_part(id, 1 << 20).1.split_off(GROUP_HEAD_BYTES);
+    let mut reader = Reader::new(&effects);
+    let sent = std::iter::from_fn(|| Effect::read(&mut reader).ok());
+    assert_eq!(
+        sent.filter(|it| matches!(it, Effect::Usage { .. })).count(),
+        94,
+        "six keys have the default bits"
+    );
     at_once.replay_encoded(&effects, 0).unwrap();
     visit_effects(&effects, |_, position| {
         one_by_one.replay_encoded(&effects[position], 0).unwrap();

@@ -1,13 +1,14 @@
 //! This module holds the methods of `Store` that record changes in the effect log and pass them to its listeners.
 
+use ringlane_values::types::Changes;
+
 use super::{AWAY, Detail, Listener, Reading};
 use crate::replication::effect::EffectsIter;
-use crate::store::Written;
+use crate::store::{FollowUp, Written};
 use crate::table::entry::Entry;
 use crate::table::found::Found;
 use crate::table::stored::PlainBuffer;
 use crate::{Effect, Effects, Key, Store, TypeName};
-use ringlane_values::types::Changes;
 
 impl Store {
     /// Sets the detail in which this listener receives changes from now on. It must read at least once a turn, because
@@ -117,16 +118,23 @@ impl Store {
 impl Store {
     /// Records the value that has just been written to the key.
     #[inline]
-    pub(crate) fn record_written(&mut self, key: &Key<'_>, written: Written) {
+    pub(crate) fn record_written(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
         self.note_written(key);
         if self.log.is_read() {
-            self.log_written(key, written);
+            self.log_written(key, written, follow_up.has_new_metadata);
         }
-        self.publish_planned(key, written);
+        if let Some(publication) = follow_up.publication {
+            self.publish_written(key, written, publication);
+        }
+    }
+
+    /// Does the same for a value that has come from another region.
+    pub(crate) fn record_merged(&mut self, key: &Key<'_>, written: Written) {
+        self.record_written(key, written, FollowUp::default());
     }
 
     #[inline(never)]
-    pub(crate) fn log_written(&mut self, key: &Key<'_>, written: Written) {
+    pub(crate) fn log_written(&mut self, key: &Key<'_>, written: Written, has_new_metadata: bool) {
         if self.log.detail() == Detail::Keys && !matches!(written, Written::Nowhere) {
             return self.log.record(&Effect::Touch { key: (*key).into() });
         }
@@ -140,10 +148,8 @@ impl Store {
             return self.evict_unreadable(key);
         };
         self.log.record_entry((*key).into(), entry, value);
-        if entry.header().has_trailer() {
+        if entry.header().has_trailer() || has_new_metadata {
             self.record_metadata(key, found);
-        } else {
-            self.record_new_metadata(key, Written::At(found));
         }
     }
 

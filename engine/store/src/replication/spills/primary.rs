@@ -17,7 +17,7 @@ impl Store {
             return;
         }
         self.set_spilled(found, true);
-        if self.shards.is_own(found.slot()) && !self.is_legacy() {
+        if self.shards.is_own(found.slot()) {
             let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
             if let Some(database) = self.databases.logical(entry.header().physical()) {
                 self.log.record(&Effect::Spill { key: Name { database, bytes: entry.key() } });
@@ -115,7 +115,7 @@ impl Store {
             let key = self.key(name.0, &name.1);
             let Some(found) = self.find(&key) else { continue };
             if unknown.contains(&name) && self.log.detail() == Detail::Changes {
-                self.log_written(&key, Written::At(found));
+                self.log_written(&key, Written::At(found), false);
             }
             match self.find(&key) {
                 // The new value equals the old one, so the entry has stayed.

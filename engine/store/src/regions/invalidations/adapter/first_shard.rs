@@ -22,10 +22,7 @@ fn marker(dot: Dot) -> State<'static> {
 impl Store {
     /// The broadcast, if this store is responsible for it.
     pub(super) fn broadcast(&mut self) -> Option<&mut Broadcast> {
-        if self.region().is_none()
-            || self.is_legacy()
-            || self.loading.is_on()
-            || !self.owns_region_state(first_shard())
+        if self.region().is_none() || self.loading.is_on() || !self.owns_region_state(first_shard())
         {
             self.regions.invalidations.broadcast = None;
         } else if self.regions.invalidations.broadcast.is_none() {
