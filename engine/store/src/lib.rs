@@ -27,43 +27,29 @@ mod caching;
 mod cold;
 
 mod compression;
-mod context;
 mod curve;
-mod databases;
-mod eviction;
-mod expiry;
+mod evict;
+mod exported;
+mod forward;
+mod import_mode;
 mod loading;
-mod maintenance;
-mod memory;
-mod metadata;
-mod notices;
+mod marking;
 mod operations;
-mod options;
 mod pace;
 mod read_ahead;
 pub mod regions;
 mod replication;
-mod stats;
 mod store;
-mod table;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
-mod value;
-
-pub use caching::adapter::invalidation::{Invalidated, PatternWalk};
+pub use caching::adapter::invalidation::PatternWalk;
 pub use caching::adapter::leases::{LeaseEnd, LeaseTerms, Lookup};
-pub use caching::class::{
-    CLASS_OPTIONS, Class, Consistency, LEASE_MS_MAX, WriteMode, check_name, check_template,
-    expand_template, parse_duration,
-};
-pub use caching::classes::{CLASSES_MAX, ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX};
 pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
 pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Refused, Undelivered, outbox_name};
-pub use caching::state::{ClassCounts, Event, WritePolicy};
-pub use caching::tags::Usage;
-pub use caching::url_path::UrlPath;
+pub use caching::state::{ClassCounts, Event};
 pub use cold::fetches::{FetchFor, FetchTicket, TicketId};
 pub use cold::in_flight::COLD_JOBS_MAX;
 pub use cold::job::{ColdIo, ColdJob};
@@ -73,45 +59,71 @@ pub use cold::options::{
 };
 pub use cold::record as cold_record;
 pub use cold::state::COPY_STALL_TIMEOUTS_MAX;
-pub use cold::status::{ColdHealth, ColdStats, ColdUsage, Spill, SpillRoom};
+pub use cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
 pub use cold::test_disk::{DiskFaults, TestDisk};
 pub use compression::owned::OwnedCompressed;
-pub use compression::ratio::{CompressedSizes, compressed_bytes};
+pub use compression::ratio::compressed_bytes;
 pub use compression::shared::Dictionaries;
 pub use compression::state::CompressionStats;
-pub use context::WriteContext;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
-pub use databases::DATABASES_MAX;
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
 pub use loading::shedding::{LoadPressure, Shedding};
 pub use loading::spilling::Spilling;
-pub use memory::arena::Arena;
-pub use metadata::{
+pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
+pub use operations::snapshot::{KeyState, SnapshotWalk};
+pub use operations::strings::bytes_to_patch;
+pub use ringlane_entries::ColdStats;
+pub use ringlane_entries::CompressedSizes;
+pub use ringlane_entries::DATABASES_MAX;
+pub use ringlane_entries::WriteContext;
+pub use ringlane_entries::WritePolicy;
+pub use ringlane_entries::classes::class::{
+    CLASS_OPTIONS, Class, Consistency, LEASE_MS_MAX, WriteMode, check_name, check_template,
+    expand_template, parse_duration,
+};
+pub use ringlane_entries::classes::url_path::UrlPath;
+pub use ringlane_entries::classes::{
+    CLASSES_MAX, ClassIndex, ClassSet, ClassUses, Classes, OUTBOX_PREFIX,
+};
+pub use ringlane_entries::memory::arena::Arena;
+pub use ringlane_entries::metadata::{
     Annotations, Attributes, CLASS_TAG_PREFIX, Intent, Marks, Metadata, Stamp, TAG_BYTES_MAX,
     TAGS_MAX, is_valid_tag,
 };
-pub use notices::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
-pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
-pub use operations::scan::{
+pub use ringlane_entries::scan::{
     cursor_at, cursor_end, cursor_slot, cursor_until, cursor_with_replicas,
 };
-pub use operations::snapshot::{KeyState, SnapshotWalk};
-pub use operations::strings::bytes_to_patch;
-pub use options::{Budget, Limits, Options, Policy, Work};
+pub use ringlane_entries::tags::Invalidated;
+pub use ringlane_entries::tags::Usage;
+pub use ringlane_entries::{Budget, Limits, Options, Policy, Work};
+pub use ringlane_entries::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 
-pub use crate::context::Traces;
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 pub use read_ahead::TaskStatus;
-pub use replication::effect::{Changed, Effect, Effects, EffectsIter, Name};
 pub use replication::full_sync::{Copied, SyncId};
-pub use replication::groups::{GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in};
-pub use replication::log::{Detail, Listener};
 pub use replication::plain_strings::PlainStrings;
-pub use replication::shards::{Role, ShardCounts};
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
+pub use ringlane_entries::Traces;
+pub use ringlane_entries::effects::groups::{
+    GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in,
+};
+pub use ringlane_entries::effects::{Changed, EffectsIter};
+pub use ringlane_entries::table::entry::{
+    cold_entry_bytes, compressed_entry_bytes, string_entry_bytes,
+};
+pub use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX};
+pub use ringlane_entries::value::KEY_BYTES_MAX;
+pub use ringlane_entries::{
+    BLOB_BYTES_MIN, EditError, Expiry, Key, Misfit, NewValue, ObjectInfo, OutOfMemory, OwnedKey,
+    Removal, Shape, Value, WrongType,
+};
+pub use ringlane_entries::{Detail, Listener};
+pub use ringlane_entries::{Effect, Effects, Name};
+pub use ringlane_entries::{Reads, Stats};
+pub use ringlane_entries::{Role, ShardCounts};
 pub use ringlane_values::memory::account::{
     CountingAllocator, Memory, UsableSize, set_size_class, thread_bytes, thread_taken,
 };
@@ -122,11 +134,6 @@ pub use ringlane_values::types::{
     Body, BodyView, Collection, CollectionType, Edit, End, PACKED_BYTES_MAX, PackLimits,
 };
 pub use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
-pub use stats::{Reads, Stats};
 pub use store::Store;
-pub use table::entry::{cold_entry_bytes, compressed_entry_bytes, string_entry_bytes};
-pub use table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX};
-pub use value::{
-    BLOB_BYTES_MIN, EditError, Expiry, Exported, KEY_BYTES_MAX, Key, Misfit, NewValue, ObjectInfo,
-    OutOfMemory, OwnedKey, OwnedValue, Removal, Shape, Value, WrongType,
-};
+
+pub use crate::exported::{Exported, OwnedValue};

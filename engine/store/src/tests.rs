@@ -1,11 +1,14 @@
 //! These tests cover several modules together and need access to private items.
 
+mod notices;
+mod tidy;
+
 use std::collections::HashSet;
 
 use ringlane_base::{Clock, Database, Due, HashSeed, KeyHash, Millis, Now};
+use ringlane_entries::table::segment::SEGMENT_ENTRIES_MAX;
 
-use crate::maintenance::upkeep::SPARE_FROM_ENTRIES;
-use crate::table::segment::SEGMENT_ENTRIES_MAX;
+use crate::upkeep::SPARE_FROM_ENTRIES;
 use crate::{
     Budget, Expiry, Key, Limits, NewValue, Options, OutOfMemory, Policy, Removal, Store, TypeName,
     Value,
@@ -43,11 +46,11 @@ fn a_large_store_has_the_slots_ready_that_flushall_needs() {
         }
         let before = store.memory().fixed;
         while store.work(Budget { units: 2000 }).more {}
-        assert_eq!(store.upkeep.spare.len(), 16384, "round {round}");
+        assert_eq!(store.spare_slot_count(), 16384, "round {round}");
         assert!(store.memory().fixed >= before + 16384 * 64, "they count");
         store.flush(None);
-        assert!(store.upkeep.spare.is_empty());
-        assert_eq!(store.databases.entries(), 0);
+        assert_eq!(store.spare_slot_count(), 0);
+        assert_eq!(store.database_table().entries(), 0);
     }
 }
 
@@ -122,7 +125,7 @@ fn colliding(key: &[u8]) -> KeyHash {
 #[test]
 fn a_hundred_thousand_colliding_keys_are_kept_by_another_hash() {
     let mut store = store();
-    store.hashing.forced = Some(colliding);
+    store.entries.force_hash(colliding);
     let evil = |number: u32| format!("{{evil}}{number}").into_bytes();
     for number in 0..100_000 {
         let at = NOW.plus(1000 + u64::from(number % 2) * 1_000_000);
@@ -130,7 +133,7 @@ fn a_hundred_thousand_colliding_keys_are_kept_by_another_hash() {
         set(&mut store, format!("good{number}").as_bytes(), b"value", Expiry::Never);
     }
     let slot = store.slot_index(store.key(Database(0), b"{evil}").slot);
-    let plain = store.slots[slot].plain_len();
+    let plain = store.slots()[slot].plain_len();
     assert!(plain <= SEGMENT_ENTRIES_MAX * 3, "{plain} entries share one chain");
     for number in 0..100_000 {
         assert!(has(&mut store, &evil(number)));
@@ -187,11 +190,12 @@ fn due_keys_go_without_being_asked_for_however_the_clock_jumps() {
         work_all(&mut store);
         let count_due = |store: &Store, now: Now| {
             let mut due = 0;
-            for table in &store.slots {
+            for table in store.entries.slots() {
                 for segment in table.segments() {
                     for handle in &segment.table {
                         due += usize::from(
-                            crate::table::entry::Entry::of(&store.slab, handle).is_due(now),
+                            ringlane_entries::table::entry::Entry::of(store.entries.slab(), handle)
+                                .is_due(now),
                         );
                     }
                 }
@@ -248,7 +252,7 @@ fn an_expiry_set_again_and_again_leaves_a_bounded_wheel() {
         store.work(Budget { units: 500 });
     }
     work_all(&mut store);
-    assert!(store.wheels.len() < 10_000, "{} items for 100 keys", store.wheels.len());
+    assert!(store.wheels().len() < 10_000, "{} items for 100 keys", store.wheels().len());
     store.begin_turn(Now::both(NOW.plus(20_000_000)));
     work_all(&mut store);
     assert_eq!(store.len(Database(0)), 0);
@@ -403,7 +407,7 @@ fn a_hundred_and_fifty_flushes_in_a_row_are_all_at_once() {
     }
     assert_eq!(store.peek(&other), Some(Value::Text(b"v")));
     work_all(&mut store);
-    assert_eq!(store.databases.dead(), 0);
+    assert_eq!(store.database_table().dead(), 0);
     assert_eq!(store.slot_len(other.slot), 1);
 }
 

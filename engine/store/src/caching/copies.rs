@@ -7,9 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use ringlane_base::{Database, Millis, SLOT_COUNT, Slot};
-
-use super::classes::ClassIndex;
-use crate::value::{Key, OwnedKey};
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::{Key, OwnedKey};
 
 /// The most copies that a lane lends or holds, and the bytes of their keys and values.
 pub const COPIES_MAX: usize = 1024;

@@ -6,11 +6,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlane_base::{ClientId, Database, Millis, SHARD_COUNT, Shard};
-
-use super::rule::{Rule, holds};
-use crate::metadata::Stamp;
-use crate::value::{Key, OwnedKey};
+use ringlane_entries::metadata::Stamp;
+use ringlane_entries::{Key, OwnedKey};
 use ringlane_values::types::member_hash;
+
+use ringlane_entries::rule::{Rule, holds};
 
 /// Beyond either limit, the oldest lease is dropped.
 pub const LEASES_MAX: usize = 65_536;

@@ -4,12 +4,12 @@
 use fastrand::Rng;
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Slot};
+use ringlane_entries::classes::CLASSES_MAX;
+use ringlane_values::types::Hash;
 
-use super::classes::CLASSES_MAX;
 use super::outbox::{Undelivered, outbox_name};
 use super::simulation::{TERMS, node};
 use crate::{Class, Classes, Expiry, NewValue, Removal, Role, Stamp};
-use ringlane_values::types::Hash;
 
 const SEEDS: u64 = 20_000;
 

@@ -9,10 +9,9 @@
 use std::sync::LazyLock;
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
-use ringlane_base::{Database, Millis, SLOT_COUNT, Slot};
-
-use super::classes::OUTBOX_PREFIX;
-use crate::metadata::Stamp;
+use ringlane_base::{Millis, SLOT_COUNT, Slot};
+use ringlane_entries::classes::OUTBOX_PREFIX;
+use ringlane_entries::metadata::Stamp;
 
 const FORMAT_VERSION: u8 = 1;
 
@@ -39,12 +38,6 @@ pub fn outbox_name(slot: Slot) -> Vec<u8> {
 /// The key of a slot's refused writes.
 pub(super) fn refused_name(slot: Slot) -> Vec<u8> {
     name(REFUSED, slot)
-}
-
-/// Whether a key is a hash of undelivered or refused writes.
-#[inline]
-pub(crate) fn is_outbox(database: Database, key: &[u8]) -> bool {
-    database == Database(0) && key.starts_with(OUTBOX_PREFIX)
 }
 
 pub(super) fn is_refused_name(key: &[u8]) -> bool {

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOTS_PER_SHARD, Shard, Slot};
 
-use super::rule::{LEFT_OUT, Rule};
 use crate::{
     Annotations, Budget, Class, Classes, Copied, Detail, Expiry, Holder, HotCopy, Intent, Key,
     LeaseTerms, Listener, Lookup, NewValue, Options, Removal, Role, Stamp, Store, Value,
 };
+use ringlane_entries::rule::LEFT_OUT;
+use ringlane_entries::rule::Rule;
 
 const SEEDS: u64 = 300;
 const STEPS: usize = 300;
@@ -177,7 +178,7 @@ impl World {
         if !self.is_locked {
             return require(self.primary.remove(&key, Removal::Deleted), "a lock is lost");
         }
-        let token = self.primary.next_stamp(key.slot);
+        let token = self.primary.entries.next_stamp(key.slot);
         self.primary
             .set_with(&key, NewValue::Integer(token.0 as i64), Expiry::Never, Intent::Lock(token))
             .unwrap();
@@ -270,7 +271,7 @@ fn run(seed: u64) -> Checked {
     (0..STEPS).try_for_each(|_| world.step())?;
     world.primary.flush(None);
     while world.primary.work(Budget { units: 1000 }).more {}
-    require(world.primary.caching.bytes() == 0, "tag records are left")
+    require(world.primary.entries.tags().bytes() == 0, "tag records are left")
 }
 
 #[test]

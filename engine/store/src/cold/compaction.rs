@@ -6,12 +6,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use ringlane_entries::cursor::Cursor;
 use smallvec::SmallVec;
 
 use crate::cold::extents::Extents;
 use crate::cold::fetches::FetchTicket;
 use crate::cold::writer::{BUFFERS_MAX, Writer};
-use crate::table::slot_table::Position;
 
 /// An extent is worth rewriting if that frees this part of it.
 pub const GAIN_PART_MIN: usize = 16;
@@ -42,7 +42,7 @@ pub(super) enum Stage {
     Parsing(Bytes),
     /// The records cannot be read or parsed, so the tables are searched for the entries that point into the extent.
     Searching {
-        place: (usize, Position),
+        place: (usize, Cursor),
         ticket: Option<FetchTicket>,
     },
 }

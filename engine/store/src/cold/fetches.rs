@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ringlane_entries::table::stored::{Codec, ColdValue};
 use smallvec::SmallVec;
 
 use crate::cold::record::Record;
-use crate::table::stored::{Codec, ColdValue};
 
 type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 

@@ -1,15 +1,8 @@
 //! This module implements the spill hand, which finds spillable values among any number of other entries. It visits
 //! only marked slots. A slot is marked when it gets such a value, and unmarked when the hand finds none in it.
 
-use ringlane_values::memory::prefetch;
-
-use crate::memory::slab::Slab;
-use crate::table::entry::Entry;
-use crate::table::found::Found;
-use crate::table::slot_table::{Position, SlotTable};
-
-/// How many buckets ahead of itself the hand begins to load entries.
-const LOOKAHEAD: usize = 8;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::{Entries, Entry, Found};
 
 /// Where the hand has stopped.
 pub enum Stop {
@@ -24,9 +17,7 @@ pub struct SpillHand {
     marks: Vec<u64>,
     marked: usize,
     slot: usize,
-    position: Position,
-    /// That of the segment, when the hand last stopped in it.
-    generation: u16,
+    cursor: Cursor,
     /// Whether the current slot stays marked.
     keeps_mark: bool,
 }
@@ -53,31 +44,24 @@ impl SpillHand {
     /// Moves to the next entry of the current segment that is wanted, and adds the entries that it passes to `passed`.
     pub fn step(
         &mut self,
-        (slots, slab): (&[SlotTable], &Slab),
+        entries: &Entries,
         passed: &mut usize,
         is_wanted: impl Fn(Entry<'_>) -> bool,
     ) -> Stop {
-        let table = &slots[self.slot];
-        let Some(piece) = table.at(self.position).filter(|_| self.is_marked(self.slot)) else {
+        if !self.is_marked(self.slot) {
+            return self.leave_slot(false);
+        }
+        while let Some(found) = entries.pass_entry(self.slot, &mut self.cursor) {
+            *passed += 1;
+            if is_wanted(entries.entry(found)) {
+                self.keeps_mark = true;
+                return Stop::At(found);
+            }
+        }
+        let Some(next) = entries.next_segment(self.slot, self.cursor) else {
             return self.leave_slot(false);
         };
-        let segment = table.segment(piece);
-        if std::mem::replace(&mut self.generation, segment.generation) != segment.generation {
-            self.position.bucket = 0;
-        }
-        for bucket in self.position.bucket as usize..segment.table.num_buckets() {
-            if let Some(ahead) = segment.table.get_bucket(bucket + LOOKAHEAD) {
-                prefetch(slab.pointer(ahead).as_ptr());
-            }
-            let Some(handle) = segment.table.get_bucket(bucket) else { continue };
-            *passed += 1;
-            if is_wanted(Entry::of(slab, handle)) {
-                (self.position.bucket, self.keeps_mark) = (bucket as u32 + 1, true);
-                return Stop::At(Found::new(self.slot, piece, bucket));
-            }
-        }
-        let Some(next) = table.after(piece) else { return self.leave_slot(false) };
-        self.position = next;
+        self.cursor = next;
         Stop::Between
     }
 
@@ -92,7 +76,7 @@ impl SpillHand {
             .chain(self.marks[word + 1..].iter().copied());
         let next = rest.zip(word..).find(|(bits, _)| *bits != 0);
         self.slot = next.map_or(0, |(bits, word)| word * 64 + bits.trailing_zeros() as usize);
-        self.position = Position::default();
+        self.cursor = Cursor::default();
         next.map_or(Stop::EndOfLap, |_| Stop::Between)
     }
 

@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use ringlane_base::{Millis, ShardSet};
+use ringlane_entries::Entry;
+use ringlane_entries::table::stored::{Codec, ColdValue, Stored, StoredBytes};
 
 use crate::Value;
 use crate::cold::compaction::Compactor;
@@ -20,8 +22,6 @@ use crate::cold::promotion::Promotions;
 use crate::cold::record::Record;
 use crate::cold::status::{ColdHealth, SpillRoom};
 use crate::cold::writer::Writer;
-use crate::table::entry::Entry;
-use crate::table::stored::{Codec, ColdValue, Stored, StoredBytes};
 
 const _: () = assert!(COLD_FILE_BYTES_MAX <= 1 << ColdValue::OFFSET_BITS);
 const _: () = assert!(COLD_VALUE_BYTES_MAX < 1 << (64 - ColdValue::OFFSET_BITS));
@@ -109,8 +109,8 @@ pub(crate) struct Cold {
     pub(super) options: ColdOptions,
     /// The number of cold entries, including those of replicas and flushed ones that are not freed yet.
     pub(super) keys: usize,
-    /// The number of cold entries in the table of each slot.
-    slot_counts: Vec<u32>,
+    /// The memory of `Entries::cold_counts`.
+    counts_bytes: usize,
     memory_bytes: usize,
     pub(super) extents: Extents,
     pub(super) writer: Writer,
@@ -142,7 +142,7 @@ impl Cold {
         );
         let mut cold = Self {
             options: ColdOptions { read_timeout_ms: options.read_timeout_ms.max(1), ..options },
-            slot_counts: vec![0; slots],
+            counts_bytes: slots * size_of::<u32>(),
             extents: Extents::new(options.file_bytes),
             hand: SpillHand::new(slots),
             ..Self::default()
@@ -156,9 +156,8 @@ impl Cold {
         self.promotions = Promotions::new(bytes);
         self.overdraft.set_memory(bytes);
         self.writer.free_spare_buffers();
-        let tables = size_of_val(self.slot_counts.as_slice())
-            + self.extents.memory_bytes()
-            + self.promotions.memory_bytes();
+        let tables =
+            self.counts_bytes + self.extents.memory_bytes() + self.promotions.memory_bytes();
         self.memory_bytes = self.buffer_bytes_max() + tables;
     }
 
@@ -208,43 +207,14 @@ impl Cold {
         &mut self.fetches
     }
 
-    /// The numbers of cold entries in these slots. The slice is empty if the store has none at all.
-    #[inline]
-    pub fn slot_counts(&self, slots: Range<usize>) -> &[u32] {
-        if self.keys == 0 { &[] } else { &self.slot_counts[slots] }
-    }
-
     /// Notes that an entry has been put into the table of a slot, or has changed there.
-    #[inline]
-    pub fn entry_came(&mut self, slot: usize, entry: Entry<'_>) {
-        if self.is_on() {
-            self.index(slot, entry);
-        }
-    }
-
-    #[inline(never)]
-    fn index(&mut self, slot: usize, entry: Entry<'_>) {
+    pub fn note_entry(&mut self, slot: usize, entry: Entry<'_>) {
         if entry.header().is_cold() {
-            self.slot_counts[slot] += 1;
             return;
         }
         self.has_new_data = true;
         if self.eligibility().value_of(entry).is_some() {
             self.hand.mark(slot);
-        }
-    }
-
-    #[inline]
-    pub fn entry_went(&mut self, slot: usize, entry: Entry<'_>) {
-        if entry.header().is_cold() {
-            self.slot_counts[slot] -= 1;
-        }
-    }
-
-    /// Notes that the tables of these slots have been replaced by empty ones.
-    pub fn slots_emptied(&mut self, slots: Range<usize>) {
-        if self.keys > 0 {
-            self.slot_counts[slots].fill(0);
         }
     }
 

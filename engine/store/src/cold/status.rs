@@ -51,34 +51,6 @@ pub enum ColdHealth {
     Stalled,
 }
 
-/// The counters of a cold file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ColdStats {
-    /// The hits whose values came from the file.
-    pub hits: u64,
-    pub spills: u64,
-    pub promotions: u64,
-    /// Successful jobs, including those of compaction.
-    pub reads: u64,
-    pub read_bytes: u64,
-    pub writes: u64,
-    pub written_bytes: u64,
-    /// Extents that compaction has emptied, and the bytes of the values that it wrote again.
-    pub compactions: u64,
-    pub rewritten_bytes: u64,
-    pub read_errors: u64,
-    pub write_errors: u64,
-    pub checksum_failures: u64,
-    /// Reads that were given up.
-    pub timeouts: u64,
-    /// Keys that were evicted because the file had reached its size, or cold keys took too much memory.
-    pub evicted_for_space: u64,
-    /// Keys that were evicted instead of spilled, because the disk lagged, failed or was full.
-    pub evicted_unspilled: u64,
-    /// Keys that were removed because their values could not be read.
-    pub lost: u64,
-}
-
 /// What a cold file holds now, including the values of replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ColdUsage {

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use ringlane_entries::table::stored::ColdValue;
+
 use crate::cold::extents::{Extents, Source};
 use crate::cold::job::{AlignedBuffer, ColdJob};
 use crate::cold::options::{BLOCK_BYTES_MAX, ColdOptions};
 use crate::cold::record::Record;
-use crate::table::stored::ColdValue;
 
 /// The number of write buffers at most, whatever their sizes.
 pub const BUFFERS_MAX: usize = 16;

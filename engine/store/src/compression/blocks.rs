@@ -1,8 +1,9 @@
 //! This module reads a compressed value one block at a time. Each block refers only to the dictionary, so no context of
 //! zstd has to outlast a slice. `table/stored.rs` has the layout.
 
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Compressed};
+
 use super::dictionary::Dictionary;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Compressed};
 
 /// The length in front of each block but the last.
 pub const LENGTH_BYTES: usize = 3;

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::table::stored::COMPRESSED_BLOCK_BYTES;
+use ringlane_entries::table::stored::COMPRESSED_BLOCK_BYTES;
+
 use crate::{Key, OwnedKey};
 
 /// The memory of the queue.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_entries::table::chunks::{ChunkWriter, Chunks};
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Stored};
 
 use super::blocks::{BlockReader, LENGTH_BYTES};
 use super::dictionary::Dictionary;
 use super::owned::OwnedCompressed;
 use super::ratio::stored_bytes;
 use crate::Value;
-use crate::table::chunks::{ChunkWriter, Chunks};
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Stored};
 
 /// What a long value is compressed from.
 pub enum Source {

@@ -3,9 +3,10 @@
 use std::num::NonZeroU8;
 use std::sync::Arc;
 
+use ringlane_entries::CompressedSizes;
+use ringlane_entries::table::stored::Codec;
+
 use super::dictionary::Dictionary;
-use super::ratio::CompressedSizes;
-use crate::table::stored::Codec;
 
 pub struct Numbered {
     pub dictionary: Arc<Dictionary>,

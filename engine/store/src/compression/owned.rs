@@ -5,11 +5,11 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use ringlane_entries::table::chunks::Chunks;
+use ringlane_entries::table::stored::{Codec, Compressed, StoredBytes};
 
 use super::blocks::decompress;
 use super::dictionary::Dictionary;
-use crate::table::chunks::Chunks;
-use crate::table::stored::{Codec, Compressed, StoredBytes};
 
 /// A string that is decompressed when it is first read.
 #[derive(Clone)]

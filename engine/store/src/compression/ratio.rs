@@ -2,7 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use crate::table::stored::{COMPRESSED_VALUE_BYTES_MAX, Codec};
+use ringlane_entries::CompressedSizes;
+use ringlane_entries::table::stored::{COMPRESSED_VALUE_BYTES_MAX, Codec};
 
 /// The lengths of the strings that are compressed.
 pub const VALUE_BYTES: RangeInclusive<usize> = 64..=COMPRESSED_VALUE_BYTES_MAX;
@@ -29,49 +30,6 @@ pub(super) fn stored_bytes(plain_bytes: usize, block_bytes: usize) -> Option<usi
 pub fn compressed_bytes(plain_bytes: usize, ratio: f64) -> Option<usize> {
     let block_bytes = ((plain_bytes as f64 / ratio).ceil() as usize).saturating_sub(Codec::BYTES);
     VALUE_BYTES.contains(&plain_bytes).then(|| stored_bytes(plain_bytes, block_bytes))?
-}
-
-/// The number of some values, and their lengths before and after compression.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CompressedSizes {
-    pub keys: u64,
-    pub plain_bytes: u64,
-    pub stored_bytes: u64,
-}
-
-impl CompressedSizes {
-    /// The ratio of no values is 1.
-    pub fn ratio(self) -> f64 {
-        self.plain_bytes.max(1) as f64 / self.stored_bytes.max(1) as f64
-    }
-
-    /// Adds (1) or removes (-1) a compressed value.
-    #[inline]
-    pub(crate) fn count(&mut self, codec: Codec, block_bytes: usize, change: isize) {
-        let add = |sum: &mut u64, one: usize| {
-            *sum = sum.wrapping_add_signed((one as isize * change) as i64);
-        };
-        add(&mut self.keys, 1);
-        add(&mut self.plain_bytes, codec.plain_len());
-        add(&mut self.stored_bytes, Codec::BYTES + block_bytes);
-    }
-
-    /// Adds a value that may have stayed plain.
-    pub(super) fn add(&mut self, plain_bytes: usize, stored_bytes: Option<usize>) {
-        self.keys += 1;
-        self.plain_bytes += plain_bytes as u64;
-        self.stored_bytes += stored_bytes.unwrap_or(plain_bytes) as u64;
-    }
-}
-
-impl std::iter::Sum for CompressedSizes {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |a, b| Self {
-            keys: a.keys + b.keys,
-            plain_bytes: a.plain_bytes + b.plain_bytes,
-            stored_bytes: a.stored_bytes + b.stored_bytes,
-        })
-    }
 }
 
 /// How well one lane's writes to a class have compressed since its last training.

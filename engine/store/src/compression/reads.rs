@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_entries::table::chunks::Chunks;
+use ringlane_entries::table::stored::{Codec, Compressed, StoredBytes};
 
 use super::blocks::BlockReader;
 use super::dictionary::Dictionary;
 use crate::cold::fetches::{FetchId, Fetches, TicketId};
-use crate::table::chunks::Chunks;
-use crate::table::stored::{Codec, Compressed, StoredBytes};
 
 /// Identifies a compressed value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

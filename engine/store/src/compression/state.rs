@@ -5,6 +5,11 @@ use std::num::NonZeroU8;
 use std::sync::{Arc, Weak};
 
 use ringlane_base::Millis;
+use ringlane_entries::classes::{ClassIndex, Classes};
+use ringlane_entries::cursor::Walk;
+use ringlane_entries::table::stored::{
+    COMPRESSED_BLOCK_BYTES, Codec, Compressed, PlainBuffer, Stored, StoredBytes,
+};
 
 use super::blocks::decompress;
 use super::deferred::{Cause, Deferred, Queue};
@@ -15,11 +20,8 @@ use super::ratio::Monitor;
 use super::reads::Reads;
 use super::shared::{Dictionaries, FIRST_SAMPLE_BYTES, Phase};
 use super::training::Sample;
-use crate::caching::classes::{ClassIndex, Classes};
-use crate::caching::walk::Walk;
-use crate::table::stored::{
-    COMPRESSED_BLOCK_BYTES, Codec, Compressed, PlainBuffer, Stored, StoredBytes,
-};
+use crate::cold::fetches::Fetches;
+use crate::compression::reads::ValueId;
 use crate::{BLOB_BYTES_MIN, Key, Value};
 
 /// The samples that a store collects between two exchanges.
@@ -119,8 +121,7 @@ pub struct Compression {
     pub(super) reads: Reads,
     /// Samples and compresses the values that exist.
     pub(super) walk: Walk,
-    /// The generation of the segment in which the walk has stopped.
-    pub(super) generation: u16,
+
     /// The walk has to begin again when it ends.
     pub(super) repeats_walk: bool,
     /// The walk takes turns with long values, of which there may always be some.
@@ -172,12 +173,18 @@ impl Compression {
         drop_contexts();
     }
 
-    /// Adds (1) or removes (-1) an entry's reference to its dictionary.
+    /// Adds (1) or removes (-1) a value's reference to its dictionary. The read of a removed value ends.
     #[inline]
-    pub fn count(&mut self, codec: Codec, block_bytes: usize, change: isize) {
+    pub fn count(&mut self, stored: Stored<'_>, change: isize, fetches: &mut Fetches) {
+        let Some((codec, block_bytes)) = stored.compression() else { return };
         self.numbers.count(codec, block_bytes, change);
         if codec.is_long() {
             self.long_values = self.long_values.wrapping_add_signed(change);
+        }
+        if let Stored::Compressed(Compressed { blocks: StoredBytes::Chunked(chunks), .. }) = stored
+            && change < 0
+        {
+            self.reads.forget(ValueId::InMemory(chunks.address()), fetches);
         }
     }
 

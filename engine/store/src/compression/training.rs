@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use ringlane_entries::CompressedSizes;
+
 use super::dictionary::Dictionary;
-use super::ratio::{CompressedSizes, stored_bytes};
+use super::ratio::stored_bytes;
 
 /// This fraction of the samples is used only for judging.
 const JUDGED_PART: usize = 8;

@@ -1,10 +1,11 @@
 //! This module holds the methods of `Store` that sample key accesses and report the estimated hit ratios.
 
+use ringlane_entries::eviction::weight_of;
+
 use super::model::Model;
 use super::{
     Act, Curve, MEMORY_FACTORS, PARTLY_FILLED_BYTES, SEEN_MAX, SampledReads, Sampling, Seen,
 };
-use crate::eviction::weight_of;
 use crate::{Key, Memory, Reads, Store};
 
 impl Store {
@@ -29,7 +30,7 @@ impl Store {
     #[cold]
     #[inline(never)]
     fn note_sampled(&mut self, key: &Key<'_>, act: Act) {
-        if !self.shards.is_own(self.slot_index(key.slot)) {
+        if !self.is_own(self.slot_index(key.slot)) {
             return;
         }
         if self.sampling.seen.len() >= SEEN_MAX {
@@ -45,7 +46,7 @@ impl Store {
         };
         self.sampling.seen.push(Seen {
             hash: key.hash.0,
-            physical: self.databases.physical(key.database),
+            physical: self.database_table().physical(key.database),
             act,
             weight: u32::try_from(weight).unwrap_or(u32::MAX),
             due,
@@ -64,10 +65,10 @@ impl Store {
         }
         self.sampling = Sampling { stores: self.sampling.stores, ..Sampling::default() };
         if on {
-            let model = Model::new(self.rng.u64(..), self.sampling.stores);
+            let model = Model::new(self.entries.rng().u64(..), self.sampling.stores);
             self.sampling.bound = model.bound();
             self.sampling.model = Some(Box::new(model));
-            self.sampling.counted.seen = self.stats.reads;
+            self.sampling.counted.seen = self.stats().reads;
         }
     }
 
@@ -90,13 +91,13 @@ impl Store {
         self.survey_values();
         let cold = self.usable_cold_bytes(rooms[MEMORY_FACTORS.len() / 2]) as f64;
         model.set_limits(
-            self.limits.policy,
+            self.limits().policy,
             std::array::from_fn(|at| self.key_room(rooms[at]) + cold * MEMORY_FACTORS[at]),
         );
         let most = most.min(self.sampling.seen.len());
         for seen in self.sampling.seen.drain(..most) {
             if seen.hash < model.bound() {
-                model.see(&seen, self.now);
+                model.see(&seen, self.entries.now());
             }
         }
         if std::mem::take(&mut self.sampling.lost) > 0 {
@@ -110,10 +111,10 @@ impl Store {
     /// with the keys.
     fn key_room(&self, bytes: usize) -> f64 {
         let Memory { fixed, slab_ahead, .. } = self.memory();
-        let constant = fixed + slab_ahead + self.slab.pool_bytes();
-        let scattered = self.slab.scattered_bytes();
+        let constant = fixed + slab_ahead + self.slab().pool_bytes();
+        let scattered = self.slab().scattered_bytes();
         let used = self.used_bytes();
-        let keys = self.eviction.bytes();
+        let keys = self.eviction().bytes();
         let growing = used.saturating_sub(constant + scattered).max(keys).max(1);
         // A smaller store has as many pages that are partly filled: one of each size of cells.
         let size = bytes as f64 / used.max(1) as f64;
@@ -134,21 +135,21 @@ impl Store {
         let Sampling { model, counted, .. } = &mut self.sampling;
         if let Some(model) = model {
             model.begin_period();
-            counted.look(self.stats.reads);
+            counted.look(self.entries.reads());
             counted.periods = [Reads::default(), counted.periods[0]];
         }
     }
 
     /// The store is about to count its reads from zero.
     pub(crate) fn restart_counted(&mut self) {
-        self.sampling.counted.look(self.stats.reads);
+        self.sampling.counted.look(self.entries.reads());
         self.sampling.counted.seen = Reads::default();
     }
 
     /// What is known of other sizes of memory; None while nothing is sampled.
     pub fn curve(&mut self) -> Option<Curve> {
         let Sampling { model, counted, .. } = &mut self.sampling;
-        counted.look(self.stats.reads);
+        counted.look(self.entries.reads());
         let [now, before] = counted.periods;
         let reads = Reads { hits: now.hits + before.hits, misses: now.misses + before.misses };
         model.as_ref().map(|model| model.curve(reads))

@@ -5,8 +5,9 @@
 //! clocks: | 0 0 0 held 1 eviction bits 4 | …      a byte for each place
 //! ```
 
-use crate::eviction::ghosts::Origin;
-use crate::eviction::{Eviction, LEVEL, MAIN, USES};
+use ringlane_entries::eviction::ghosts::Origin;
+use ringlane_entries::eviction::{Eviction, LEVEL, MAIN, USES};
+
 use crate::{Policy, Stats};
 
 /// The key of this place is held.

@@ -7,11 +7,11 @@ mod adapter;
 mod cache;
 mod model;
 
+use model::Model;
 use ringlane_base::Due;
+use ringlane_entries::memory::classes::{CLASS_COUNT, PAGE_BYTES};
 
 use crate::Reads;
-use crate::memory::classes::{CLASS_COUNT, PAGE_BYTES};
-use model::Model;
 
 /// The sizes of memory that are simulated, as multiples of what the store may take.
 pub const MEMORY_FACTORS: [f64; 5] = [0.25, 0.5, 1.0, 2.0, 4.0];
@@ -101,7 +101,7 @@ pub struct SampledReads {
 
 /// The reads that a store has counted while it samples, in this period and in the one before.
 #[derive(Default)]
-struct Counted {
+pub(crate) struct Counted {
     periods: [Reads; 2],
     /// The store's own count when it was last looked at.
     seen: Reads,

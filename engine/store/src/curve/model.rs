@@ -3,10 +3,10 @@
 
 use hashbrown::HashTable;
 use ringlane_base::{Clock, Due, Now};
+use ringlane_entries::table::hashing::Hashing;
 
 use super::cache::{Cache, Keys};
 use super::{Act, Curve, MEMORY_FACTORS, PRESENT, SampledReads, Seen};
-use crate::table::hashing::Hashing;
 use crate::{Policy, Reads};
 
 /// Places for keys: one in four stays free, so that a free one is always near. That bounds the sample

@@ -3,12 +3,12 @@
 use arrayvec::ArrayVec;
 use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Database, SLOT_COUNT, ShardSet};
+use ringlane_entries::metadata::{Marks, Metadata};
+use ringlane_entries::table::segment::SEGMENT_ENTRIES_MAX;
 
 use super::Loading;
 use super::skipped::is_kept_by_name;
-use crate::metadata::{Marks, Metadata};
 use crate::replication::whole::{EFFECTS_TOGETHER, reader_ahead};
-use crate::table::segment::SEGMENT_ENTRIES_MAX;
 use crate::{Effect, Key, Misfit, Removal, Store, TaskStatus};
 
 /// The bytes of a string, and of the changes of a collection, that count as one unit of work.
@@ -31,7 +31,8 @@ impl Store {
     /// that the file is a journal.
     pub fn begin_loading(&mut self, has_edits: bool) {
         std::mem::take(&mut self.loading.ahead).release_all(self);
-        self.loading = Loading { is_on: true, has_edits, ..Loading::default() };
+        self.loading = Loading { has_edits, ..Loading::default() };
+        self.entries.set_loading(true);
         self.next_usage = None;
     }
 
@@ -40,9 +41,10 @@ impl Store {
     /// loading.
     pub fn end_loading(&mut self) {
         let loading = std::mem::take(&mut self.loading);
-        if loading.is_on {
+        if self.is_loading() {
+            self.entries.set_loading(false);
             loading.ahead.release_all(self);
-            self.upkeep.stuck = false;
+            self.entries.set_eviction_stuck(false);
             self.note_role(None, true);
         }
     }
@@ -71,7 +73,7 @@ impl Store {
         let fits = |max| self.used_bytes().saturating_mul(factor) <= max;
         ((3..=GROWTH_FACTOR_MAX).contains(&factor)
             && len > 0
-            && self.limits.bytes_max.is_none_or(fits))
+            && self.limits().bytes_max.is_none_or(fits))
         .then_some(self.loading.slot_keys)
     }
 
@@ -86,7 +88,7 @@ impl Store {
             if store.exists(key) {
                 build(store)?;
                 if let Some(bits) = eviction_bits {
-                    store.replay_usage(key, bits);
+                    store.entries.replay_usage(key, bits);
                 }
             }
             Ok(())
@@ -96,12 +98,6 @@ impl Store {
     /// Whether a key was left out that must not be evicted, as the journal may reveal only later.
     pub fn lacks_protected_key(&self) -> bool {
         self.loading.lacks_protected_key
-    }
-
-    /// Whether neither timers nor the eviction policy may remove keys.
-    #[inline]
-    pub(crate) fn holds_keys(&self) -> bool {
-        self.import_mode || self.loading.is_on
     }
 
     /// Applies the first of these encoded effects until `units` are used up, and returns their length in bytes. Adding
@@ -170,7 +166,7 @@ impl Store {
             Err(Misfit::Differs) => {
                 // The key may have been left out, but clients have seen its version.
                 if let Effect::Metadata { key, stamp: Some(stamp), attributes, .. } = *effect {
-                    self.raise_clock(stamp);
+                    self.entries.raise_clock(stamp);
                     let metadata = Metadata { stamp: Some(stamp), attributes, tags: Vec::new() };
                     if let Some(tombstone) =
                         metadata.tombstone(key).filter(|_| self.loading.skipped.is_some())
@@ -242,7 +238,7 @@ impl Store {
             Effect::Expire { expiry: None, .. } | Effect::Metadata { expiry: None, .. }
         );
         let is_kept = matches!(effect, Effect::Metadata { attributes, .. } if attributes.marks.contains(Marks::KEPT));
-        if (is_kept || (is_lasting && self.limits.policy.is_volatile())) && self.is_skipped(key) {
+        if (is_kept || (is_lasting && self.limits().policy.is_volatile())) && self.is_skipped(key) {
             self.loading.lacks_protected_key = true;
         }
         matches!(effect, Effect::Edit { .. } | Effect::Patch { .. }) && self.is_skipped(key)

@@ -2,8 +2,8 @@
 //! copies.
 
 use ringlane_base::wire::{Reader, Wire};
+use ringlane_entries::Found;
 
-use crate::table::found::Found;
 use crate::{Effect, Key, OwnedKey, Policy, Store, TaskStatus};
 
 /// The most effects that are searched for values to fetch.
@@ -41,11 +41,11 @@ impl Store {
     /// Notes that an entry is about to be removed because its value cannot be read. A load counts it as left out.
     pub(crate) fn note_lost_in_load(&mut self, found: Found) {
         let entry = self.entry(found);
-        let database = self.databases.logical(entry.header().physical());
-        let Some(database) = database.filter(|_| self.loading.is_on) else { return };
+        let database = self.database_of(entry);
+        let Some(database) = database.filter(|_| self.is_loading()) else { return };
         let key = OwnedKey::from(self.key(database, entry.key()));
         self.loading.lacks_protected_key |=
-            self.limits.policy == Policy::NoEviction || self.heat_of(found, self.now).is_none();
+            self.limits().policy == Policy::NoEviction || self.heat_of(found, self.now()).is_none();
         self.loading.skipped_keys += 1;
         self.remember_skipped(&key.as_key());
     }

@@ -19,18 +19,18 @@ pub mod shedding;
 mod skipped;
 pub mod spilling;
 
-use crate::eviction::LEVEL;
-use crate::read_ahead::ReadAhead;
-use crate::table::slot_table::Position;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::eviction::LEVEL;
 use skipped::Skipped;
+
+use crate::read_ahead::ReadAhead;
 
 /// The heat of a key says how much it deserves to stay in memory.
 const HEAT_MAX: u8 = 1 + LEVEL;
 
 #[derive(Default)]
-#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
+
 pub(crate) struct Loading {
-    is_on: bool,
     /// No write is refused for lack of memory.
     overflows: bool,
     /// The file may change a key after it has created it.
@@ -44,7 +44,7 @@ pub(crate) struct Loading {
     /// All evictable keys of less than this heat have been removed.
     lowest_heat: u8,
     /// The place of the search for keys of that heat.
-    hand: (usize, Position),
+    hand: (usize, Cursor),
     /// It is set while memory is short.
     ceiling: Option<Ceiling>,
     search: SpillSearch,
@@ -56,7 +56,7 @@ pub(crate) struct Loading {
 struct SpillSearch {
     /// For each heat, the bytes that may be left to spill. They include values that have been replaced or removed.
     bytes: [usize; HEAT_MAX as usize + 1],
-    hand: (usize, Position),
+    hand: (usize, Cursor),
     /// The hand has passed this many slots without a value of at most `heat`.
     fruitless_slots: usize,
     heat: u8,
@@ -69,9 +69,9 @@ impl SpillSearch {
     }
 
     /// Moves the hand. Returns false once it has passed all slots in vain.
-    fn advance(&mut self, to: (usize, Position), slots: usize) -> bool {
+    fn advance(&mut self, to: (usize, Cursor), slots: usize) -> bool {
         self.hand = to;
-        self.fruitless_slots += usize::from(to.1 == Position::default());
+        self.fruitless_slots += usize::from(to.1.is_at_start());
         if self.fruitless_slots > slots {
             self.bytes[..=usize::from(self.heat)].fill(0);
         }
@@ -87,11 +87,6 @@ struct Ceiling {
 }
 
 impl Loading {
-    #[inline]
-    pub fn is_on(&self) -> bool {
-        self.is_on
-    }
-
     pub fn overflows(&self) -> bool {
         self.overflows
     }

@@ -3,9 +3,9 @@
 //! failing, and the loader evicts between them.
 
 use ringlane_base::Database;
+use ringlane_entries::Found;
 
 use crate::cold::status::Relief;
-use crate::table::found::Found;
 use crate::{Policy, Store, TaskStatus};
 
 /// The units of work that spilling or evicting a key counts for.
@@ -46,21 +46,21 @@ impl Store {
             Relief::Waits => return false,
             Relief::Stays => {}
         }
-        let victim = self.unpinned_victim(self.limits.policy).or_else(|| self.cold_victim());
+        let victim = self.unpinned_victim(self.limits().policy).or_else(|| self.cold_victim());
         let Some(victim) = victim else { return false };
         let entry = self.entry(victim);
-        let database = self.databases.logical(entry.header().physical());
+        let database = self.database_of(entry);
         evicted.extend(database.map(|it| (it, entry.key().to_vec())));
         self.evict(victim);
         true
     }
 
     fn cold_victim(&mut self) -> Option<Found> {
-        if self.limits.policy == Policy::NoEviction || !self.has_cold_values() {
+        if self.limits().policy == Policy::NoEviction || !self.has_cold_values() {
             return None;
         }
         (0..COLD_TRIES_MAX).find_map(|_| {
-            self.random_entry_or_cold().filter(|it| !self.is_protected(self.entry(*it)))
+            self.entries.random_entry_or_cold().filter(|it| !self.is_protected(self.entry(*it)))
         })
     }
 }

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard, ShardSet};
+use ringlane_entries::Entry;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::memory::slab::Handle;
+use ringlane_entries::table::entry;
 
 use super::adapter::Unloadable;
-use crate::memory::slab::Handle;
-use crate::table::entry::{self, Entry};
-use crate::table::slot_table::Position;
 use crate::{Effect, Key, Removal, Store};
 
 /// The units of work that swapping the two entries of a name counts for.
@@ -35,7 +36,7 @@ pub struct ShardWalk {
     /// The shards that have not been begun.
     shards: ShardSet,
     has_begun: bool,
-    place: Option<(usize, Position)>,
+    place: Option<(usize, Cursor)>,
     /// The keys of one slot that are to be swapped. They move once the whole slot has been seen.
     names: BTreeSet<Box<[u8]>>,
 }
@@ -61,7 +62,7 @@ impl Store {
         Ok(self.replaying(|store| {
             let mut used = 0;
             while used < units && store.is_changed_by(walk.change) {
-                let is_between_slots = walk.place.is_none_or(|it| it.1 == Position::default());
+                let is_between_slots = walk.place.is_none_or(|it| it.1.is_at_start());
                 if let DatabaseChange::Swap(a, b) = walk.change
                     && is_between_slots
                     && let Some(name) = walk.names.pop_first()
@@ -92,19 +93,19 @@ impl Store {
     fn begin_shard(&mut self, walk: &mut ShardWalk, shard: Shard) {
         walk.shards.remove(shard);
         // The account of a shard can be subtracted only from the first database.
-        let has_account =
-            self.first_shard().is_some() && self.len(Database(0)) == self.databases.entries();
+        let has_account = self.first_shard().is_some()
+            && self.len(Database(0)) == self.database_table().entries();
         if has_account && matches!(walk.change, DatabaseChange::Flush(_)) {
             self.remove_keys_of(shard);
         } else {
-            walk.place = shard.slots().next().map(|it| (self.slot_index(it), Position::default()));
+            walk.place = shard.slots().next().map(|it| (self.slot_index(it), Cursor::default()));
         }
     }
 
-    fn change_segment(&mut self, walk: &mut ShardWalk, place: (usize, Position)) -> usize {
+    fn change_segment(&mut self, walk: &mut ShardWalk, place: (usize, Cursor)) -> usize {
         let (next, units) = self.visit_segment(place, |store, found| {
             let entry = store.entry(found);
-            let Some(own) = store.databases.logical(entry.header().physical()) else { return };
+            let Some(own) = store.database_of(entry) else { return };
             match walk.change {
                 DatabaseChange::Flush(database) if database.is_none_or(|it| it == own) => {
                     store.take_found(found, Removal::Deleted);
@@ -124,15 +125,15 @@ impl Store {
     fn swap_entries(&mut self, [a, b]: [Key<'_>; 2]) {
         for (handle, key) in [(self.detach(&a), b), (self.detach(&b), a)] {
             let Some(mut handle) = handle else { continue };
-            let header = Entry::of(&self.slab, &handle).header();
+            let header = Entry::of(self.entries.slab(), &handle).header();
             entry::set_header(
-                &self.slab,
+                self.entries.slab(),
                 &mut handle,
-                header.with_physical(self.databases.physical(key.database)),
+                header.with_physical(self.database_table().physical(key.database)),
             );
             self.add(&key, handle);
             let found = self.find(&key).expect("it has just been added");
-            self.schedule_found(found);
+            self.entries.schedule_found(found);
             if header.is_spilled() {
                 self.count_marked(found, true);
             }
@@ -141,8 +142,7 @@ impl Store {
 
     fn detach(&mut self, key: &Key<'_>) -> Option<Handle> {
         let found = self.find(key)?;
-        self.forget(found);
-        let table = &mut self.slots[found.slot()].segment_mut(found.piece()).table;
-        table.get_bucket_entry(found.bucket()).ok().map(|occupied| occupied.remove().0)
+        self.before_change(found);
+        Some(self.entries.detach(found))
     }
 }

@@ -4,15 +4,14 @@
 //! the file has preserved.
 
 use ringlane_base::{Now, SLOT_COUNT};
+use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES};
+use ringlane_entries::memory::classes::PAGE_BYTES;
+use ringlane_entries::memory::slab::RELEASE_UNITS;
+use ringlane_entries::{Entry, Found};
 
 use super::skipped::{Skipped, is_kept_by_name};
 use super::spilling::headroom;
 use super::{Ceiling, HEAT_MAX};
-use crate::eviction::{FRESH, LEVEL, MAIN, USES};
-use crate::memory::classes::PAGE_BYTES;
-use crate::memory::slab::RELEASE_UNITS;
-use crate::table::entry::Entry;
-use crate::table::found::Found;
 use crate::{Key, Policy, Removal, Store};
 
 /// A store sheds this fraction of its memory at a time.
@@ -64,10 +63,11 @@ impl Store {
 
     /// Returns None if the store has no limit.
     pub fn load_pressure(&self) -> Option<LoadPressure> {
-        let (max, may_evict) = (self.limits.bytes_max?, self.limits.policy != Policy::NoEviction);
+        let (max, may_evict) =
+            (self.limits().bytes_max?, self.limits().policy != Policy::NoEviction);
         let excess = self.used_bytes() as i64 - i64::try_from(max).ok()?;
         // The excess of a store that shares its memory is that of the whole node.
-        let memory = if self.sharing.is_some() { self.whole_limit() } else { max };
+        let memory = if self.shared_limit().is_some() { self.whole_limit() } else { max };
         Some(LoadPressure {
             excess,
             slack: (memory / SLACK_PART) as i64,
@@ -78,7 +78,7 @@ impl Store {
     }
 
     fn whole_limit(&self) -> usize {
-        self.whole_max.or(self.limits.bytes_max).unwrap_or(0)
+        self.whole_max().or(self.limits().bytes_max).unwrap_or(0)
     }
 
     /// Does about `units` of the work of freeing some memory, and returns whether there is more to do. In the end the store
@@ -98,36 +98,37 @@ impl Store {
         }
         // If that took no key, the memory was only held by flushed data.
         if self.loading.lowest_heat > 0 {
-            self.loading.ceiling = Some(Ceiling { heat, bytes: self.eviction.bytes() });
+            self.loading.ceiling = Some(Ceiling { heat, bytes: self.eviction().bytes() });
         }
         false
     }
 
     /// Frees memory that no key needs, and returns the units used.
     pub(super) fn reclaim(&mut self, units: usize) -> usize {
-        if self.slab.pool_pages() > 0 {
-            self.slab.release(0, units.div_ceil(RELEASE_UNITS)) * RELEASE_UNITS
+        if self.slab().pool_pages() > 0 {
+            self.slab().release(0, units.div_ceil(RELEASE_UNITS)) * RELEASE_UNITS
         } else if self.has_flushed() {
             self.drain(units)
-        } else if self.slab.gatherable_bytes() >= PAGE_BYTES {
-            self.compact(units)
+        } else if self.slab().gatherable_bytes() >= PAGE_BYTES {
+            self.entries.compact(units)
         } else {
             0
         }
     }
 
     fn shed_segment(&mut self, heat: u8) -> usize {
-        let (now, hand, mut skipped) = (self.now, self.loading.hand, 0);
+        let (now, hand, mut skipped) = (self.now(), self.loading.hand, 0);
         // The values of one segment may take much more memory than is needed.
-        let enough = self.eviction.bytes().saturating_sub(self.used_bytes() / SHED_PART);
+        let enough = self.eviction().bytes().saturating_sub(self.used_bytes() / SHED_PART);
         let (next, units) = self.replaying(|store| {
             store.visit_segment(hand, |store, found| {
                 skipped += usize::from(
-                    store.eviction.bytes() >= enough && store.skip_unless_hotter(found, heat, now),
+                    store.eviction().bytes() >= enough
+                        && store.skip_unless_hotter(found, heat, now),
                 );
             })
         });
-        if self.eviction.bytes() >= enough {
+        if self.eviction().bytes() >= enough {
             self.loading.hand = next.unwrap_or_default();
             self.loading.lowest_heat += u8::from(next.is_none());
         }
@@ -147,21 +148,21 @@ impl Store {
 
     fn keep_below(&mut self, ceiling: Ceiling, keys: &[Key<'_>]) {
         let relaxed = self.used_bytes() + self.whole_limit() / RELAXED_PART;
-        if self.limits.policy == Policy::NoEviction
-            || self.limits.bytes_max.is_none_or(|max| relaxed < max)
+        if self.limits().policy == Policy::NoEviction
+            || self.limits().bytes_max.is_none_or(|max| relaxed < max)
         {
             (self.loading.ceiling, self.loading.lowest_heat, self.loading.hand) =
                 Default::default();
             return;
         }
-        let now = self.now;
+        let now = self.now();
         self.replaying(|store| {
             for key in keys {
-                if store.eviction.bytes() > ceiling.bytes
+                if store.eviction().bytes() > ceiling.bytes
                     && let Some(found) = store.find(key)
                     && store.skip_unless_hotter(found, ceiling.heat, now)
                 {
-                    store.tidy(found.slot(), found.piece());
+                    store.entries.tidy(found.slot(), found.piece());
                 }
             }
         });
@@ -170,14 +171,14 @@ impl Store {
     /// How much an entry deserves to stay. Returns None if it must stay.
     pub(super) fn heat_of(&self, found: Found, now: Now) -> Option<u8> {
         use Policy::{AllkeysFifo, AllkeysLfu, VolatileFifo, VolatileLfu};
-        let (entry, policy) = (self.entry(found), self.limits.policy);
+        let (entry, policy) = (self.entry(found), self.limits().policy);
         let bits = entry.header().clock();
         if entry.is_kept()
             || is_kept_by_name(self.classes(), entry.key())
             || (policy.is_volatile() && entry.expiry().is_none())
         {
             None
-        } else if entry.is_due(now) || self.caching.is_invalidated(entry) {
+        } else if entry.is_due(now) || self.is_invalidated(entry) {
             Some(0)
         } else if matches!(policy, AllkeysLfu | AllkeysFifo | VolatileLfu | VolatileFifo) {
             Some(1 + (bits & LEVEL))
@@ -191,7 +192,7 @@ impl Store {
     /// Removes an entry of at most this heat without changing the layout of its table, and returns whether it did.
     fn skip_unless_hotter(&mut self, found: Found, heat: u8, now: Now) -> bool {
         let entry = self.entry(found);
-        let Some(database) = self.databases.logical(entry.header().physical()) else {
+        let Some(database) = self.database_of(entry) else {
             return false;
         };
         if self.stays_for_disk(entry) || self.heat_of(found, now).is_none_or(|it| it > heat) {
@@ -209,14 +210,16 @@ impl Store {
     /// Whether an entry is or can become cold, so that its removal would free next to no memory.
     fn stays_for_disk(&self, entry: Entry<'_>) -> bool {
         (entry.header().is_cold() || (self.expects_to_spill() && self.is_spillable(entry)))
-            && self.eviction.queues().cold().bytes <= self.eviction.bytes() / COLD_KEYS_PART
+            && self.eviction().queues().cold().bytes <= self.eviction().bytes() / COLD_KEYS_PART
     }
 
     pub(super) fn remember_skipped(&mut self, key: &Key<'_>) {
         let mut skipped = self.loading.skipped.take().unwrap_or_else(|| {
-            Box::new(Skipped::new(self.whole_limit() / FILTER_PART / SLOT_COUNT * self.slots.len()))
+            Box::new(Skipped::new(
+                self.whole_limit() / FILTER_PART / SLOT_COUNT * self.slot_count(),
+            ))
         });
-        skipped.insert(key, self.classes(), self.limits.policy.is_volatile());
+        skipped.insert(key, self.classes(), self.limits().policy.is_volatile());
         self.loading.skipped = Some(skipped);
     }
 }

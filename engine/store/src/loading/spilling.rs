@@ -1,8 +1,9 @@
 //! This module spills the least used values while a file is loaded, and waits for the disk instead of leaving keys out.
 //! Like shedding, it goes by the heat of keys, and leaves their eviction bits as the file had them.
 
+use ringlane_entries::Found;
+
 use super::HEAT_MAX;
-use crate::table::found::Found;
 use crate::{COPY_STALL_TIMEOUTS_MAX, Key, Spill, Store, TaskStatus};
 
 /// A load keeps this fraction of the limit free by spilling, so that the first commands need not evict.
@@ -43,7 +44,7 @@ impl Store {
     /// Spills without waiting for the other lanes once half of the headroom is gone, because a few bytes of a file may
     /// stand for a large value.
     pub(super) fn spill_if_crowded(&mut self, units: usize) -> TaskStatus {
-        let Some(max) = self.limits.bytes_max else { return TaskStatus::Done };
+        let Some(max) = self.limits().bytes_max else { return TaskStatus::Done };
         self.spill_down_to(max - headroom(max) / 2, HEAT_MAX, units)
     }
 
@@ -80,7 +81,7 @@ impl Store {
     fn heat_if_spillable(&self, found: Found) -> Option<u8> {
         let entry = Some(self.entry(found)).filter(|it| self.is_spillable(*it))?;
         // In a cluster, the values that were cold before go first, because the other nodes expect them to be cold.
-        if entry.header().is_spilled() { Some(0) } else { self.heat_of(found, self.now) }
+        if entry.header().is_spilled() { Some(0) } else { self.heat_of(found, self.now()) }
     }
 
     fn spill_down_to(&mut self, target_bytes: usize, heat_max: u8, units: usize) -> TaskStatus {
@@ -133,7 +134,7 @@ impl Store {
             used += cost;
             if !is_interrupted
                 && !must_wait
-                && !self.loading.search.advance(next.unwrap_or_default(), self.slots.len())
+                && !self.loading.search.advance(next.unwrap_or_default(), self.slot_count())
             {
                 break;
             }

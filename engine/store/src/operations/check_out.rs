@@ -4,14 +4,13 @@
 
 use std::sync::Arc;
 
-use ringlane_values::types::{Body, Collection};
+use ringlane_entries::metadata::Intent;
+use ringlane_entries::table::entry::Draft;
+use ringlane_entries::table::stored::{PlainBuffer, Stored};
+use ringlane_entries::{Found, IfFull, Payload};
+use ringlane_values::types::Body;
 
-use crate::expiry::is_fielded;
-use crate::metadata::Intent;
-use crate::store::{Room, Store};
-use crate::table::entry::{self, Draft, Payload};
-use crate::table::found::{Found, handle_at};
-use crate::table::stored::{PlainBuffer, Stored};
+use crate::store::Store;
 use crate::{Exported, Key, OwnedValue, Removal, Value};
 
 impl Store {
@@ -32,23 +31,11 @@ impl Store {
                     // The placeholder keeps the mark, but has no bytes.
                     self.count_marked(found, false);
                 }
-                let handle = handle_at(&mut self.slots, found);
-                // An encoded string has been copied.
-                if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {
-                    entry::recharge(&self.slab, handle, charged);
-                }
+                self.entries.release_blob(found);
             }
             OwnedValue::Collection(collection) => match collection.body {
                 Body::Packed(_) => {}
-                Body::Large(_) => {
-                    let entry = self.entry(found);
-                    let (physical, fielded) = (entry.header().physical(), is_fielded(entry));
-                    self.fields_changed(found.slot(), physical, (fielded, false));
-                    let handle = handle_at(&mut self.slots, found);
-                    let (_, charged) = entry::take_large(&self.slab, handle).expect("it is large");
-                    let stand_in = Arc::new(Collection::empty(collection.type_name));
-                    entry::put_large(&self.slab, handle, stand_in, charged);
-                }
+                Body::Large(_) => self.entries.release_large(found, collection.type_name),
             },
         }
         Some(exported)
@@ -74,8 +61,7 @@ impl Store {
         let was_spilled = self.is_spilled(key);
         let was_invalidated = self.replaying(|store| {
             let found = store.find(key);
-            let was_invalidated =
-                found.is_some_and(|it| store.caching.is_invalidated(store.entry(it)));
+            let was_invalidated = found.is_some_and(|it| store.is_invalidated(store.entry(it)));
             store.restore(key, found, state);
             was_invalidated
         });
@@ -84,8 +70,8 @@ impl Store {
         }
         self.note_given_back(key, was_invalidated);
         self.sample_write(key);
-        let passes = self.limits.bytes_max.is_some_and(|max| self.used_bytes() > max);
-        self.stats.forced += u64::from(passes);
+        let passes = self.limits().bytes_max.is_some_and(|max| self.used_bytes() > max);
+        self.entries.stats_mut().forced += u64::from(passes);
     }
 
     /// Whether a value that needs a ticket has come back unchanged, and so needs no room.
@@ -106,7 +92,7 @@ impl Store {
             Payload::of(state.value.as_new())
         };
         let draft = Draft {
-            physical: self.databases.physical(key.database),
+            physical: self.database_table().physical(key.database),
             key: key.bytes,
             payload,
             expiry: state.expiry,
@@ -142,13 +128,13 @@ impl Store {
         let written = self.with_payload(&value, |store, payload| {
             let payload = patched.unwrap_or(payload);
             if metadata.is_some() || store.needs_plan(found) {
-                store.write_with(key, found, payload, (to, intent), Room::Forced)
+                store.write_with(key, found, payload, (to, intent), IfFull::Forced)
             } else {
-                store.write_over(key, found, payload, to, Room::Forced)
+                store.write_over(key, found, payload, to, IfFull::Forced)
             }
         });
         if written.expect("the system is out of memory for a slab cell").0.is_there() {
-            self.schedule_fields_of(key);
+            self.entries.schedule_fields_of(key);
         }
     }
 
@@ -186,6 +172,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use ringlane_base::{Database, Due, Millis, Now};
+    use ringlane_values::types::Collection;
 
     use super::*;
     use crate::tests::small_store as store;

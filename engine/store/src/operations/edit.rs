@@ -3,17 +3,14 @@
 
 use std::sync::Arc;
 
-use ringlane_base::{Clock, Now, Soonest};
-use ringlane_values::types::{
-    Body, BodyView, Changes, Collection, CollectionType, Edit, Hash, HashTable, PackLimits,
-    Structure,
-};
+use ringlane_base::{Clock, Soonest};
+use ringlane_entries::expiry::soonest;
+use ringlane_entries::expiry::wheel::Item;
+use ringlane_entries::large::{Before, view_of};
+use ringlane_entries::{Found, IfFull, Payload, Written};
+use ringlane_values::types::{Body, Changes, Collection, CollectionType, Edit, Hash};
 
-use crate::expiry::wheel::Item;
-use crate::expiry::{next_field_expiry, soonest};
-use crate::store::{FollowUp, Room, Store, Written};
-use crate::table::entry::{self, Entry, Payload};
-use crate::table::found::{Found, handle_at};
+use crate::store::{FollowUp, Store};
 use crate::{EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, WrongType};
 
 /// Fields of a hash that go in one step of upkeep when their time has come.
@@ -21,36 +18,6 @@ const FIELDS_STEP: usize = 64;
 
 /// Units that such a field counts for: it is looked up, taken out of two structures and freed.
 const FIELD_UNITS: usize = 4;
-
-/// Like `next_field_expiry`, but for a large collection.
-#[inline]
-fn next_field_expiry_in(large: &Collection) -> Soonest {
-    HashTable::of(large).map_or_else(Soonest::default, HashTable::next_expiry)
-}
-
-#[inline]
-fn view_of<T: CollectionType>(
-    entry: Option<Entry<'_>>,
-    now: Now,
-) -> Result<Option<T::View<'_>>, WrongType> {
-    match entry {
-        None => Ok(None),
-        Some(entry) if entry.header().type_name() == T::TYPE => {
-            Ok(Some(T::view(entry.collection().body, now)))
-        }
-        Some(_) => Err(WrongType),
-    }
-}
-
-/// What an edit began with.
-#[derive(Clone, Copy)]
-struct Before {
-    found: Option<Found>,
-    /// What it was charged, if it is large.
-    charged: Option<usize>,
-    /// When the first fields were due.
-    fields: Soonest,
-}
 
 /// What an edit has ended with.
 struct After {
@@ -61,20 +28,6 @@ struct After {
 }
 
 impl Store {
-    /// When small collections become large ones.
-    pub fn set_pack_limits(&mut self, limits: PackLimits) {
-        self.pack_limits = limits;
-    }
-
-    pub fn pack_limits(&self) -> &PackLimits {
-        &self.pack_limits
-    }
-
-    /// A separate random generator for a command that chooses at random.
-    pub fn fork_rng(&mut self) -> fastrand::Rng {
-        self.rng.fork()
-    }
-
     /// The collection to read, None if there is no such key; a use, counted as a hit or a miss.
     ///
     /// # Errors
@@ -97,27 +50,7 @@ impl Store {
         key: &Key<'_>,
     ) -> Result<Option<T::View<'_>>, WrongType> {
         let now = self.expiry_now();
-        view_of::<T>(self.find_live(key).map(|found| self.use_entry(found)), now)
-    }
-
-    /// The collection, or None if the key does not exist or has expired. This counts no use, hit or miss and removes
-    /// nothing, so several collections can be read at once.
-    ///
-    /// # Errors
-    /// The key holds another type.
-    pub fn glance<T: CollectionType>(
-        &self,
-        key: &Key<'_>,
-    ) -> Result<Option<T::View<'_>>, WrongType> {
-        let entry = self.find_entry(key).map(|(_, entry)| entry);
-        view_of::<T>(entry.filter(|it| !self.is_gone(*it)), self.expiry_now())
-    }
-
-    /// Takes what an edit has cut off a collection, to be freed in slices (`work`).
-    pub fn free_in_slices(&mut self, garbage: Option<Collection>) {
-        if let Some(garbage) = garbage {
-            self.upkeep.bury_large(Arc::new(garbage));
-        }
+        view_of::<T>(self.find_live(key).map(|found| self.entries.use_entry(found)), now)
     }
 
     /// Changes a collection. A missing key starts as an empty collection, and a collection that ends up empty is
@@ -144,14 +77,14 @@ impl Store {
             // Making room may have evicted this very key.
             found = found.and_then(|_| self.find(key));
         }
-        let (mut value, before) = self.take_out::<T>(found);
+        let (mut value, before) = self.entries.take_out::<T>(found);
         let mut changes =
-            self.log.changes().or_else(|| self.caching.has_regions().then(Changes::brief));
+            self.entries.log_mut().changes().or_else(|| self.has_regions().then(Changes::brief));
         let mut editing = Edit {
             value: &mut value,
-            limits: &self.pack_limits,
+            limits: self.entries.pack_limits(),
             // A hash compares the time with its fields' expiries, whereas a stream stores it.
-            now: if T::TYPE == TypeName::Hash { self.expiry_now() } else { self.now },
+            now: if T::TYPE == TypeName::Hash { self.expiry_now() } else { self.now() },
             changes: changes.as_mut(),
         };
         let result = edit(&mut editing);
@@ -163,14 +96,14 @@ impl Store {
             store.put_edited(key, &before, (T::TYPE, body), is_empty)
         })?;
         if let Some(changes) = changes {
-            self.record_edited(key, T::TYPE, changes);
+            self.entries.record_edited(key, T::TYPE, changes);
         }
         if is_empty {
             if let Some(found) = found {
                 self.quietly_if(is_quiet, |store| store.delete_found(key, found, Removal::Deleted));
             }
         } else if may_be_fielded && let Some(found) = found.or_else(|| self.find(key)) {
-            self.schedule_fields(key, found, before.fields);
+            self.entries.schedule_fields(key, found, before.fields);
         }
         self.note_written(key);
         if !is_empty {
@@ -179,67 +112,27 @@ impl Store {
         Ok(result)
     }
 
-    /// The value to change, and what it was.
-    #[inline(always)]
-    fn take_out<T: CollectionType>(&mut self, found: Option<Found>) -> (T, Before) {
-        if let Some(at) = found
-            && let Some((large, charged)) =
-                entry::take_large(&self.slab, handle_at(&mut self.slots, at))
-        {
-            let fields = next_field_expiry_in(&large);
-            return (T::from_large(large), Before { found, charged: Some(charged), fields });
-        }
-        let (block, fields) = self.copy_block(found);
-        (T::from_packed(block), Before { found, charged: None, fields })
-    }
-
-    /// The packed block of an entry, or an empty one, in the spare buffer; and when its first fields are due.
-    fn copy_block(&mut self, found: Option<Found>) -> (Vec<u8>, Soonest) {
-        let mut bytes = std::mem::take(&mut self.spare_block);
-        bytes.clear();
-        let Some(entry) = found.map(|at| self.entry(at)) else {
-            return (bytes, Soonest::default());
-        };
-        let BodyView::Packed(block) = entry.collection().body else {
-            unreachable!("a structure is taken out")
-        };
-        bytes.extend_from_slice(block);
-        (bytes, next_field_expiry(entry))
-    }
-
     /// Puts a structure back into its entry. Returns whether some field of it has an expiry.
-    fn put_back(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
-        let found = before.found.expect("it was taken out of an entry");
-        let (new_charge, fielded) = (large.bytes(), !next_field_expiry_in(&large).is_none());
-        let handle = handle_at(&mut self.slots, found);
-        entry::put_large(&self.slab, handle, large, charged);
-        let entry = Entry::of(&self.slab, handle);
-        let header = entry.header();
-        // A change is a use.
-        let clock = self.eviction.used(header.clock(), &mut self.rng);
-        entry.set_clock(clock);
-        if new_charge != charged {
-            let weight = self.weight(found);
-            entry::recharge(&self.slab, handle_at(&mut self.slots, found), new_charge);
-            self.outside_bytes += new_charge;
-            self.outside_bytes -= charged;
-            self.reweigh(found, weight);
+    #[inline]
+    fn put_large(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
+        let is_resized = self.cold.is_on() && large.bytes() != charged;
+        let is_fielded = self.entries.put_back(before, large, charged);
+        if let Some(found) = before.found.filter(|_| is_resized) {
+            self.note_new_value(found);
         }
-        self.fields_changed(found.slot(), header.physical(), (!before.fields.is_none(), fielded));
-
-        fielded
+        is_fielded
     }
 
     /// Puts a structure into an entry that holds a stand-in of its type.
     pub(crate) fn put_whole(&mut self, found: Found, large: Arc<Collection>) {
         let entry = self.entry(found);
         let (charged, key) = (entry.charged(), entry.key().to_vec());
-        let database = self.databases.logical(entry.header().physical());
+        let database = self.database_of(entry);
         let fields = Soonest::default();
-        self.put_back(&Before { found: Some(found), charged: None, fields }, large, charged);
+        self.put_large(&Before { found: Some(found), charged: None, fields }, large, charged);
         if let Some(database) = database {
             let key = self.key(database, &key);
-            self.schedule_fields(&key, found, Soonest::default());
+            self.entries.schedule_fields(&key, found, Soonest::default());
         }
     }
 
@@ -255,7 +148,7 @@ impl Store {
         let (found, may_be_fielded) = (before.found, type_name == TypeName::Hash);
         if let (Some(at), Some(charged)) = (found, before.charged) {
             if let Body::Large(large) = body {
-                let may_be_fielded = self.put_back(before, large, charged);
+                let may_be_fielded = self.put_large(before, large, charged);
                 return Ok(After {
                     found,
                     may_be_fielded,
@@ -263,14 +156,14 @@ impl Store {
                 });
             }
             // The collection has become small. The structure that was taken out is still charged to the entry.
-            self.recharge(at, charged);
+            self.entries.recharge(at, charged);
         }
         let mut write = |payload: Payload<'_>| {
             if is_empty {
                 return Ok(After { found, may_be_fielded, follow_up: FollowUp::default() });
             }
             let (written, follow_up) =
-                self.write_over(key, found, payload, Expiry::Keep, Room::Forced)?;
+                self.write_over(key, found, payload, Expiry::Keep, IfFull::Forced)?;
             let found = match written {
                 Written::At(found) => Some(found),
                 Written::Nowhere | Written::Elsewhere => None,
@@ -281,37 +174,9 @@ impl Store {
             Body::Large(large) => write(Payload::large(large)),
             Body::Packed(block) => {
                 let after = write(Payload::Packed(type_name, &block));
-                self.recycle_block(block);
+                self.entries.recycle_block(block);
                 after
             }
-        }
-    }
-
-    /// Restores the charge of an entry whose value has been taken out.
-    #[inline]
-    fn recharge(&mut self, found: Found, charged: usize) {
-        entry::recharge(&self.slab, handle_at(&mut self.slots, found), charged);
-    }
-
-    /// Keeps the buffer of a packed collection for the next edit.
-    #[inline]
-    fn recycle_block(&mut self, block: Vec<u8>) {
-        self.spare_block = block;
-    }
-
-    /// Has the wheels look at the hash when its first fields are due, unless they do so already.
-    fn schedule_fields(&mut self, key: &Key<'_>, found: Found, before: Soonest) {
-        for at in next_field_expiry(self.entry(found)).each() {
-            if !before.on(at.clock()).is_some_and(|before| before.precedes(at)) {
-                self.schedule(key, at);
-            }
-        }
-    }
-
-    /// The same after a whole value was written.
-    pub(crate) fn schedule_fields_of(&mut self, key: &Key<'_>) {
-        if let Some(found) = self.find(key) {
-            self.schedule_fields(key, found, Soonest::default());
         }
     }
 
@@ -319,7 +184,7 @@ impl Store {
     /// wheel, is scheduled again while other fields expire on that clock, within the same upkeep if they are due too.
     pub(crate) fn expire_fields(&mut self, found: Found, clock: Clock, item: Item) -> usize {
         let entry = self.entry(found);
-        let Some(database) = self.databases.logical(entry.header().physical()) else { return 1 };
+        let Some(database) = self.database_of(entry) else { return 1 };
         let bytes = entry.key().to_vec();
         let key = self.key(database, &bytes);
         // Each region expires fields by itself.
@@ -329,13 +194,13 @@ impl Store {
             })
             .expect("a hash that does not grow");
         if gone > 0 {
-            self.stats.expired_fields += gone as u64;
-            self.notify(NoticeClasses::HASH, "hexpired", &key);
+            self.entries.stats_mut().expired_fields += gone as u64;
+            self.entries.notify(NoticeClasses::HASH, "hexpired", &key);
         }
         match self.find(&key).map(|found| soonest(self.entry(found)).on(clock)) {
-            Some(Some(at)) if at.is_due(self.now) => self.upkeep.due_fields.push((clock, item)),
-            Some(Some(at)) => self.wheels.schedule(at, item),
-            None if gone > 0 => self.notify(NoticeClasses::GENERIC, "del", &key),
+            Some(Some(at)) if at.is_due(self.now()) => self.entries.push_due_fields(clock, item),
+            Some(Some(at)) => self.entries.reschedule(at, item),
+            None if gone > 0 => self.entries.notify(NoticeClasses::GENERIC, "del", &key),
             Some(None) | None => {}
         }
         gone * FIELD_UNITS + 1

@@ -8,7 +8,6 @@
 //! | `strings.rs` | APPEND, SETRANGE and counters |
 //! | `rename.rs` | RENAME, MOVE and COPY |
 //! | `keyspace.rs` | counting, flushing and swapping databases, random keys and OBJECT |
-//! | `scan.rs` | SCAN and its cursor |
 //! | `check_out.rs` | handing a value to another thread and taking it back |
 //! | `stubs.rs` | doing so with a cold entry, without its value |
 //! | `snapshot.rs` | visiting all keys for a snapshot, and restoring them |
@@ -19,8 +18,7 @@ mod edit;
 mod keyspace;
 pub mod prefetch;
 mod rename;
-pub mod scan;
 pub mod snapshot;
 pub mod strings;
 mod stubs;
-mod values;
+pub(crate) mod values;

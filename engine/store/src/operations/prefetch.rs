@@ -2,15 +2,14 @@
 //! entry) for several keys at once, so that their cache misses overlap. It changes nothing, its lookups are only
 //! guesses, and it assumes database 0.
 
-use arrayvec::ArrayVec;
 use ringlane_base::{Database, KeyHash, Slot};
+use ringlane_entries::Entry;
+use ringlane_entries::memory::{KEYS_TOGETHER, TRACES_TOGETHER, ask_together};
+use ringlane_entries::table::hashing::Hashing;
+use ringlane_entries::table::slot_table::{SlotTable, WayStep};
 use ringlane_values::memory::prefetch;
 use ringlane_values::types::{Collection, member_hash, sorted};
 
-use crate::table::entry::Entry;
-use crate::table::hashing::Hashing;
-use crate::table::segment::Segment;
-use crate::table::slot_table::{SlotTable, WayStep};
 use crate::{Key, Store};
 
 /// Where a command will look for a field or member of a large collection.
@@ -21,9 +20,6 @@ pub struct Trace<'s> {
     /// The member's place in a sorted set, once it has been looked up in the table.
     spot: Option<sorted::Spot>,
 }
-
-/// Traces that go a step together. No command runs meanwhile, so they are more than keys are.
-const TRACES_TOGETHER: usize = 2 * KEYS_TOGETHER;
 
 /// Begins to load the fields and members at the end of the traces: for a few at a time, while those before them are a
 /// step further on.
@@ -74,10 +70,6 @@ impl Trace<'_> {
 const FIELD_BYTES_LIKELY: usize = 48;
 const MEMBER_BYTES_LIKELY: usize = 16;
 
-/// Keys of which one step asks for each part. A key has five or six lines in all, and a processor drops requests beyond
-/// two dozen or so.
-const KEYS_TOGETHER: usize = 4;
-
 /// How many keys ahead an entry is prefetched. If that happens any earlier, the key's three pages have left the
 /// first-level TLB again when its command runs.
 pub const KEYS_AHEAD: usize = 8;
@@ -89,28 +81,6 @@ pub struct Asked {
     ways: [usize; 3],
     tables: usize,
     entries: usize,
-}
-
-/// Prefetches the cache lines of at most `TRACES_TOGETHER` items, computing all addresses first. A prefetch stalls
-/// later instructions while its address is translated, but adjacent prefetches are translated in parallel.
-#[inline(always)]
-fn ask_together<T, const N: usize>(
-    items: impl IntoIterator<Item = T>,
-    lines_of: impl Fn(T) -> Option<[*const u8; N]>,
-) {
-    let mut asked = ArrayVec::<_, TRACES_TOGETHER>::new();
-    for item in items {
-        if let Some(lines) = lines_of(item) {
-            asked.push(lines);
-        }
-    }
-    // One line of each page first: an item's other lines are, as a rule, on the same.
-    for lines in &asked {
-        prefetch(lines[0]);
-    }
-    for lines in &asked {
-        lines[1..].iter().copied().for_each(prefetch);
-    }
 }
 
 impl Store {
@@ -157,10 +127,10 @@ impl Store {
     /// Asks for each part of the next few keys whose part before it was asked for by an earlier step.
     #[inline(never)]
     fn fetch_step<K>(&self, asked: &mut Asked, keys: &[K], place: impl Fn(&K) -> (Slot, KeyHash)) {
-        let physical = self.databases.physical(Database(0));
+        let physical = self.database_table().physical(Database(0));
         let place_of = |key: &K| {
             let (slot, hash) = place(key);
-            (&self.slots[self.slot_index(slot)], Hashing::placed(hash, physical))
+            (&self.slots()[self.slot_index(slot)], Hashing::placed(hash, physical))
         };
         let mut ready = keys.len();
         let mut next = |asked: &mut usize| {
@@ -172,7 +142,7 @@ impl Store {
             prefetch(std::ptr::from_ref(table).cast());
         }
         // Some slot is large enough to have a directory, which must be loaded too.
-        if self.wide_bytes > 0 {
+        if self.wide_bytes() > 0 {
             let steps = [WayStep::Directory, WayStep::Index, WayStep::Segment];
             for (asked, step) in asked.ways.iter_mut().zip(steps) {
                 next(asked).for_each(|(table, hash)| table.prefetch_way(hash, step));
@@ -195,33 +165,23 @@ impl Store {
 
     /// Prefetches the places in the tables for keys that are probably new, and so have no entries.
     pub fn fetch_places(&self, keys: &[Key<'_>]) {
-        let table_of = |key: &Key<'_>| &self.slots[self.slot_index(key.slot)];
+        let table_of = |key: &Key<'_>| &self.slots()[self.slot_index(key.slot)];
         for key in keys {
             prefetch(std::ptr::from_ref(table_of(key)).cast());
         }
         for some in keys.chunks(TRACES_TOGETHER) {
             ask_together(some, |key| {
-                let hash = Hashing::placed(key.hash, self.databases.physical(key.database));
+                let hash = Hashing::placed(key.hash, self.database_table().physical(key.database));
                 Some(table_of(key).plain(hash).1.lines_of(hash))
             });
         }
     }
 
-    /// Prefetches the next few entries from this bucket on, and returns the bucket behind them.
-    pub(crate) fn fetch_buckets(&self, segment: &Segment, first: u32) -> u32 {
-        let mut buckets = first..first + 4 * TRACES_TOGETHER as u32;
-        let handles = buckets.by_ref().filter_map(|it| segment.table.get_bucket(it as usize));
-        ask_together(handles.take(TRACES_TOGETHER), |handle| {
-            Some(Entry::of(&self.slab, handle).lines())
-        });
-        buckets.start
-    }
-
     /// The way to a field or member, if the key holds a large collection. Its entry has been asked for.
     #[inline]
     pub fn trace(&self, slot: Slot, hash: KeyHash, member: &[u8]) -> Option<Trace<'_>> {
-        let hash = Hashing::placed(hash, self.databases.physical(Database(0)));
-        let collection = self.likely_entry(&self.slots[self.slot_index(slot)], hash)?.large()?;
+        let hash = Hashing::placed(hash, self.database_table().physical(Database(0)));
+        let collection = self.likely_entry(&self.slots()[self.slot_index(slot)], hash)?.large()?;
         prefetch(std::ptr::from_ref(collection).cast());
         Some(Trace { collection, hash: member_hash(member), spot: None })
     }
@@ -230,7 +190,7 @@ impl Store {
     #[inline(always)]
     fn likely_entry<'s>(&'s self, table: &'s SlotTable, hash: u64) -> Option<Entry<'s>> {
         let (_, handle) = table.plain(hash).1.likely(hash)?;
-        Some(Entry::of(&self.slab, handle))
+        Some(Entry::of(self.entries.slab(), handle))
     }
 }
 
@@ -282,7 +242,7 @@ mod tests {
             for key in &keys {
                 store.set(key, NewValue::Text(b"text"), Expiry::Never).expect("it fits");
             }
-            assert_eq!(store.wide_bytes > 0, stored > 10);
+            assert_eq!(store.wide_bytes() > 0, stored > 10);
             for count in 0..stored.min(70) {
                 let (mut asked, place) = (Asked::default(), |key: &Key<'_>| (key.slot, key.hash));
                 store.fetch_first(&mut asked, &keys[..count / 2], place);

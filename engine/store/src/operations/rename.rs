@@ -1,9 +1,12 @@
 //! This module implements RENAME, MOVE and COPY. If both keys are in one slot, a replica has both, so the effect names
 //! the source key instead of carrying the value, unless the replica may hold that on its disk.
 
-use crate::metadata::Intent;
-use crate::store::{FollowUp, Room, Written};
+use ringlane_entries::Written;
+use ringlane_entries::metadata::Intent;
+
+use crate::store::FollowUp;
 use crate::{Effect, Expiry, Exported, Key, OutOfMemory, OwnedValue, Removal, Store, TypeName};
+use ringlane_entries::IfFull;
 
 impl Store {
     /// Moves the value and expiry of `from` to `to`, replacing what `to` held. Returns false if `from` does not exist.
@@ -18,12 +21,13 @@ impl Store {
         let was_there = self.replaying(|store| store.remove(from, Removal::Deleted));
         self.note_written(from);
         if was_there && is_readable && from.slot == to.slot {
-            self.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
+            self.entries.record(&Effect::Rename { from: (*from).into(), key: (*to).into() });
             self.follow_up(to, Written::Elsewhere, follow_up);
         } else {
             self.record_written(to, Written::Elsewhere, follow_up);
             if was_there {
-                self.record(&Effect::Remove { key: (*from).into(), cause: Removal::Deleted });
+                self.entries
+                    .record(&Effect::Remove { key: (*from).into(), cause: Removal::Deleted });
             }
         }
         self.publish_deletion(from);
@@ -40,7 +44,7 @@ impl Store {
         exported.value.unshare();
         let follow_up = self.bring(to, &exported)?;
         if from.slot == to.slot && self.exists(from) && !self.is_spilled(from) {
-            self.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
+            self.entries.record(&Effect::Copy { from: (*from).into(), key: (*to).into() });
             self.follow_up(to, Written::Elsewhere, follow_up);
         } else {
             self.record_written(to, Written::Elsewhere, follow_up);
@@ -56,10 +60,10 @@ impl Store {
             matches!(&exported.value, OwnedValue::Collection(it) if it.type_name == TypeName::Hash);
         let found = self.find_live(to);
         let (_, follow_up) = self.with_payload(&exported.value, |store, payload| {
-            store.write_with(to, found, payload, (expiry, intent), Room::Asked)
+            store.write_with(to, found, payload, (expiry, intent), IfFull::Asked)
         })?;
         if is_hash {
-            self.schedule_fields_of(to);
+            self.entries.schedule_fields_of(to);
         }
         self.note_written(to);
         Ok(follow_up)

@@ -3,14 +3,14 @@
 use std::ops::Range;
 
 use ringlane_base::{Database, Due, Now, Shard};
+use ringlane_entries::Entry;
+use ringlane_entries::eviction::MAIN;
+use ringlane_entries::table::slot_table::Position;
+use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_values::memory::prefetch;
 
-use crate::eviction::MAIN;
 use crate::read_ahead::ReadAhead;
 use crate::store::Store;
-use crate::table::entry::Entry;
-use crate::table::slot_table::Position;
-use crate::table::stored::PlainBuffer;
 use crate::{
     Expiry, Intent, Key, Metadata, Misfit, NewValue, OwnedKey, Removal, Role, TaskStatus, Value,
 };
@@ -53,7 +53,7 @@ impl Store {
     ) -> Result<(), E> {
         debug_assert!(!self.has_cold_values(), "cold values need `visit_fetched`");
         let mut buffer = PlainBuffer::default();
-        self.visit_entries(0..self.slots.len(), now, |database, entry| {
+        self.visit_entries(0..self.slot_count(), now, |database, entry| {
             self.show(database, entry, &mut buffer, &mut visit)
         })
     }
@@ -68,12 +68,12 @@ impl Store {
     ) -> Result<TaskStatus, E> {
         let (SnapshotWalk { next_slot, waiting, ahead }, mut buffer) =
             (walk, PlainBuffer::default());
-        self.pinned.fill(u64::MAX);
+        self.entries.pinned_mut().fill(u64::MAX);
         loop {
             let has_room = ahead.is_empty() || ahead.has_room(self);
             if has_room && let Some(key) = waiting.pop() {
                 ahead.push(self, key);
-            } else if has_room && *next_slot < self.slots.len() {
+            } else if has_room && *next_slot < self.slot_count() {
                 *next_slot += 1;
                 self.visit_entries(*next_slot - 1..*next_slot, now, |database, entry| {
                     if self.is_entry_readable(entry) {
@@ -99,7 +99,7 @@ impl Store {
     /// Ends a walk that is complete or has failed.
     pub fn end_snapshot(&mut self, walk: SnapshotWalk) {
         walk.ahead.release_all(self);
-        self.pinned.fill(0);
+        self.entries.pinned_mut().fill(0);
     }
 
     #[inline]
@@ -127,17 +127,17 @@ impl Store {
         mut visit: impl FnMut(Database, Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut show = |entry: Entry<'_>| {
-            let is_alive = !entry.is_due(now) && !self.caching.is_invalidated(entry);
-            let database = self.databases.logical(entry.header().physical());
+            let is_alive = !entry.is_due(now) && !self.is_invalidated(entry);
+            let database = self.database_of(entry);
             database.filter(|_| is_alive).map_or(Ok(()), |database| visit(database, entry))
         };
         let (mut ahead, mut count) = ([None; ENTRIES_AHEAD], 0);
-        for (index, table) in slots.clone().zip(&self.slots[slots]) {
+        for (index, table) in slots.clone().zip(&self.slots()[slots]) {
             let is_own = self.role(Shard::of(self.slot_at(index))) == Role::Own;
             let mut position = is_own.then(Position::default);
             while let Some(piece) = position.and_then(|position| table.at(position)) {
                 for handle in &table.segment(piece).table {
-                    let entry = Entry::of(&self.slab, handle);
+                    let entry = Entry::of(self.entries.slab(), handle);
                     entry.lines().into_iter().for_each(prefetch);
                     if let Some(loaded) = ahead[count % ENTRIES_AHEAD].replace(entry) {
                         show(loaded)?;
@@ -187,8 +187,9 @@ impl Store {
             }
             if let Some(found) = store.find(key) {
                 let metadata = state.metadata.as_ref();
-                let trailer = metadata
-                    .map(|it| store.trailer_of(key.slot, it.stamp, it.attributes, &it.tags));
+                let trailer = metadata.map(|it| {
+                    store.entries.trailer_of(key.slot, it.stamp, it.attributes, &it.tags)
+                });
                 store.rewrite(key, found, state.expiry, &trailer.unwrap_or_default());
             }
             store.restore_bits_of(key, state);
@@ -198,7 +199,7 @@ impl Store {
 
     fn restore_bits_of(&mut self, key: &Key<'_>, state: &KeyState) {
         if let Some(bits) = state.eviction_bits {
-            self.replay_usage(key, bits);
+            self.entries.replay_usage(key, bits);
         }
     }
 }

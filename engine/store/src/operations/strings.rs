@@ -2,11 +2,11 @@
 //! proportional to the part that changes.
 
 use bytes::Bytes;
+use ringlane_entries::table::entry::charge_of;
+use ringlane_entries::{Found, IfFull, Payload, Written};
 
 use crate::regions::state::Publication;
-use crate::store::{FollowUp, Room, Store, Written};
-use crate::table::entry::{self, Payload, charge_of};
-use crate::table::found::{Found, handle_at};
+use crate::store::{FollowUp, Store};
 use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, NewValue, OutOfMemory, Value, integer_text_len};
 
 /// Text of an integer: 19 digits and a sign.
@@ -126,7 +126,7 @@ impl Store {
         };
         let payload = Payload::Integer(integer);
         let (written, mut follow_up) =
-            self.write_over(key, found, payload, Expiry::Keep, Room::Asked)?;
+            self.write_over(key, found, payload, Expiry::Keep, IfFull::Asked)?;
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         Ok(Ok(integer))
@@ -142,7 +142,8 @@ impl Store {
         number: NewValue<'_>,
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
-        let (written, mut follow_up) = self.write(key, Payload::of(number), expiry, Room::Asked)?;
+        let (written, mut follow_up) =
+            self.write(key, Payload::of(number), expiry, IfFull::Asked)?;
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         if expiry != Expiry::Keep && self.is_counter(key.bytes) {
@@ -186,7 +187,7 @@ impl Store {
             let charged = charge_of(text.capacity());
             Payload::Outside(Bytes::from(text), charged)
         };
-        let (written, follow_up) = self.write(key, payload, Expiry::Keep, Room::Beside)?;
+        let (written, follow_up) = self.write(key, payload, Expiry::Keep, IfFull::Beside)?;
         if is_spilled {
             self.record_written(key, written, follow_up);
         } else {
@@ -212,35 +213,29 @@ impl Store {
             found = self.find(key).expect("nothing of its slot was evicted");
         }
 
-        let weight = self.weight(found);
-        let handle = handle_at(&mut self.slots, found);
-        let (bytes, old_charge) = entry::take_outside(&self.slab, handle).expect("it is outside");
-        let mut charged = old_charge;
-        let gap = patch.offset.saturating_sub(bytes.len());
-        let text = if moves(&bytes, gap) {
-            let text = patch.onto(&bytes);
-            charged = charge_of(text.capacity());
-            text
-        } else {
-            let mut text = Vec::from(bytes);
-            let capacity = text.capacity();
-            if capacity < patch.end() {
-                // By the allocator's own means, which may spare the copy.
-                text.reserve_exact(patch.end() - text.len() + spare(patch.end()));
-            }
-            text.resize(text.len() + gap, 0);
-            patch.write(&mut text);
-            if text.capacity() != capacity {
+        let len = self.entries.change_blob(found, |bytes, mut charged| {
+            let gap = patch.offset.saturating_sub(bytes.len());
+            let text = if moves(&bytes, gap) {
+                let text = patch.onto(&bytes);
                 charged = charge_of(text.capacity());
-            }
-            text
-        };
-        let len = text.len();
-        let handle = handle_at(&mut self.slots, found);
-        entry::put_outside(&self.slab, handle, Bytes::from(text), charged);
-        self.outside_bytes += charged;
-        self.outside_bytes -= old_charge;
-        self.reweigh(found, weight);
+                text
+            } else {
+                let mut text = Vec::from(bytes);
+                let capacity = text.capacity();
+                if capacity < patch.end() {
+                    // By the allocator's own means, which may spare the copy.
+                    text.reserve_exact(patch.end() - text.len() + spare(patch.end()));
+                }
+                text.resize(text.len() + gap, 0);
+                patch.write(&mut text);
+                if text.capacity() != capacity {
+                    charged = charge_of(text.capacity());
+                }
+                text
+            };
+            (text, charged)
+        });
+        self.note_new_value(found);
         let follow_up = self.renew_metadata(key, found);
         self.record_patch(key, patch, Written::At(found), follow_up);
         Ok(len)
@@ -255,7 +250,7 @@ impl Store {
     ) {
         self.note_written(key);
         let Patch { offset, bytes } = patch;
-        self.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
+        self.entries.record(&Effect::Patch { key: (*key).into(), offset: offset as u64, bytes });
         self.follow_up(key, written, follow_up);
     }
 }

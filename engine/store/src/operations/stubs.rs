@@ -2,8 +2,8 @@
 //! the value, or uses the metadata. A *stub* takes the place of the value there, and is recognised by its address.
 
 use bytes::Bytes;
+use ringlane_entries::metadata::Intent;
 
-use crate::metadata::Intent;
 use crate::store::Store;
 use crate::{BLOB_BYTES_MIN, Expiry, Exported, Key, OwnedValue, Value};
 

@@ -2,11 +2,14 @@
 
 use std::ptr::NonNull;
 
-use crate::memory::slab::Handle;
+use ringlane_entries::memory::slab::Handle;
+use ringlane_entries::table::entry;
+use ringlane_entries::table::stored::{PlainBuffer, Stored};
+use ringlane_entries::{Entry, Found, Payload};
+
+use crate::cold::state::Cold;
+use crate::compression::state::Compression;
 use crate::store::Store;
-use crate::table::entry::{self, Entry, Payload};
-use crate::table::found::{Found, handle_at};
-use crate::table::stored::{Compressed, PlainBuffer, Stored, StoredBytes};
 use crate::{Key, OutOfMemory, Shape, Value};
 
 impl Store {
@@ -63,7 +66,9 @@ impl Store {
         // SAFETY: the caller guarantees it.
         let entry = unsafe { Entry::again(place) };
         debug_assert!(
-            self.context.is_replaying || entry.header().is_cold() || self.is_entry_readable(entry),
+            self.context().is_replaying
+                || entry.header().is_cold()
+                || self.is_entry_readable(entry),
             "a command has not waited for the long value of {}",
             key.bytes.escape_ascii()
         );
@@ -87,7 +92,7 @@ impl Store {
     ) -> Option<Value<'_>> {
         // SAFETY: the caller guarantees it.
         unsafe {
-            self.stats.cold.hits +=
+            self.entries.stats_mut().cold.hits +=
                 u64::from(Entry::again(place).cold().is_some_and(|it| self.cold.is_on_disk(it)));
             self.read_encoded(key, place)
         }
@@ -99,7 +104,7 @@ impl Store {
         debug_assert!(false, "the value of {} is not readable", key.bytes.escape_ascii());
         if let Some(found) = self.find(key) {
             self.lose_cold(found);
-            self.tidy(found.slot(), found.piece());
+            self.entries.tidy(found.slot(), found.piece());
         }
     }
 
@@ -125,8 +130,8 @@ impl Store {
         found: Found,
         payload: Payload<'_>,
     ) -> Result<(), OutOfMemory> {
-        let handle =
-            entry::with_value(&self.slab, self.entry(found), payload).ok_or(OutOfMemory)?;
+        let handle = entry::with_value(self.entries.slab(), self.entry(found), payload)
+            .ok_or(OutOfMemory)?;
         self.count_encoded(&handle, 1);
         self.replace_entry(found, handle);
         Ok(())
@@ -135,44 +140,25 @@ impl Store {
     /// Puts a new entry in the place of another with the same key.
     #[inline]
     pub(crate) fn replace_entry(&mut self, found: Found, handle: Handle) {
-        self.forget(found);
-        let old = std::mem::replace(handle_at(&mut self.slots, found), handle);
+        self.before_change(found);
+        let old = self.entries.exchange(found, handle);
         self.free_entry(old);
-        self.remember(found);
+        self.after_change(found);
     }
 
     /// Frees an entry that is in no table. Every entry ends here.
     #[inline(always)]
     pub(crate) fn free_entry(&mut self, handle: Handle) {
         self.count_encoded(&handle, -1);
-        if let Some(large) = entry::free(&self.slab, handle) {
-            self.upkeep.bury_large(large);
-        }
+        self.entries.free(handle);
     }
 
     /// Counts what an entry refers to, when it has been made (1) or is about to be freed (-1).
     #[inline(always)]
     pub(crate) fn count_encoded(&mut self, handle: &Handle, change: isize) {
-        if Entry::of(&self.slab, handle).header().is_encoded() {
-            self.count_references(handle, change);
-        }
-    }
-
-    #[inline(never)]
-    fn count_references(&mut self, handle: &Handle, change: isize) {
-        let entry = Entry::of(&self.slab, handle);
-        if let Some(value) = entry.cold() {
-            self.cold.count(entry, value, change > 0);
-        }
-
-        if let Some((codec, block_bytes)) = entry.stored().compression() {
-            self.compression.count(codec, block_bytes, change);
-        }
-        if let Stored::Compressed(Compressed { blocks: StoredBytes::Chunked(chunks), .. }) =
-            entry.stored()
-            && change < 0
-        {
-            self.forget_decompressed(chunks.address());
+        let entry = Entry::of(self.entries.slab(), handle);
+        if entry.header().is_encoded() {
+            count_references(&mut self.cold, &mut self.compression, entry, change);
         }
     }
 }
@@ -180,4 +166,18 @@ impl Store {
 #[inline]
 fn shape_of(entry: Entry<'_>) -> Shape {
     Shape { type_name: entry.header().type_name(), text_len: entry.stored().text_len() }
+}
+
+/// Counts the record in the cold file and the dictionary to which an encoded entry refers.
+#[inline(never)]
+pub(crate) fn count_references(
+    cold: &mut Cold,
+    compression: &mut Compression,
+    entry: Entry<'_>,
+    change: isize,
+) {
+    if let Some(value) = entry.cold() {
+        cold.count(entry, value, change > 0);
+    }
+    compression.count(entry.stored(), change, cold.fetches_mut());
 }

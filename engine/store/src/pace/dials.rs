@@ -3,15 +3,16 @@
 //! remainders are carried over.
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
+use ringlane_entries::Found;
+use ringlane_entries::eviction::victims::LOOKS_MAX;
+use ringlane_entries::eviction::{Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
 
 use super::ledger::scale;
 use super::state::{Dial, Yield};
 use super::{COLD, LAP, Laps, MAIN, PROBATION, SpillState, Supply};
 use crate::cold::status::Relief;
-use crate::eviction::victims::LOOKS_MAX;
-use crate::eviction::{self, Entries, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
-use crate::table::found::Found;
 use crate::{Policy, Role, Store};
+use ringlane_entries::eviction;
 
 /// How far a hand may run ahead of the pace.
 pub(super) const LEAD_MAX: u64 = LAP / 8;
@@ -46,12 +47,11 @@ enum Method {
 impl Store {
     fn method(&self) -> Option<Method> {
         // Import mode removes no key, but values may move to the cold file.
-        if self.is_passive() || self.loading.is_on() || (self.import_mode && !self.has_spillable())
-        {
+        if self.is_passive() || self.is_loading() || (self.import_mode() && !self.has_spillable()) {
             return None;
         }
         let counter = |mask, is_volatile| Method::Counter { mask, is_volatile };
-        Some(match self.limits.policy {
+        Some(match self.limits().policy {
             Policy::NoEviction if !self.has_spillable() => return None,
             Policy::Adaptive | Policy::NoEviction => Method::Queues,
             Policy::AllkeysLru => counter(USES, false),
@@ -75,7 +75,7 @@ impl Store {
             return Default::default();
         }
         let Some(shards) = shards else {
-            return (self.eviction.queues(), self.volatile_entries());
+            return (self.eviction().queues(), self.volatile_entries());
         };
         let (mut all, mut expiring) = (Queues::default(), 0);
         for (queues, count) in shards.iter().filter_map(|shard| self.own_account(shard)) {
@@ -129,7 +129,7 @@ impl Store {
     }
 
     fn evictable_cold(&self, queues: &Queues) -> Queue {
-        if self.limits.policy.is_volatile() { queues.cold_expiring } else { queues.cold() }
+        if self.limits().policy.is_volatile() { queues.cold_expiring } else { queues.cold() }
     }
 
     fn supply_in_memory(&self, method: Method, queues: &Queues, expiring: usize) -> Supply {
@@ -145,11 +145,11 @@ impl Store {
                 lap_bytes_max: [probation, main, 0],
                 evictable_bytes: bytes,
                 probation_bytes: probation,
-                probation_share_bytes: self.eviction.probation_share_of(bytes),
+                probation_share_bytes: self.eviction().probation_share_of(bytes),
                 ..Supply::default()
             };
         }
-        let evictable_bytes = if self.limits.policy.is_volatile() {
+        let evictable_bytes = if self.limits().policy.is_volatile() {
             // One large key without an expiry distorts the mean of all keys.
             let Yield { entries, bytes: seen, .. } = yields[PROBATION];
             let by_all = scale(bytes, expiring as u64, queues.evictable().entries as u64);
@@ -172,7 +172,7 @@ impl Store {
     }
 
     pub(super) fn dial_count(&self) -> usize {
-        if self.first_shard().is_some() { self.slots.len() / SLOTS_PER_SHARD } else { 1 }
+        if self.first_shard().is_some() { self.slot_count() / SLOTS_PER_SHARD } else { 1 }
     }
 
     fn shard_of_dial(&self, dial: usize) -> Option<Shard> {
@@ -187,7 +187,7 @@ impl Store {
         }
         self.dials.all[dial].get_or_insert_with(|| {
             // Each starts at another fraction, or all shards with one entry would pass it at the same time.
-            let (probation, main) = (self.rng.u64(..LAP), self.rng.u64(..LAP));
+            let (probation, main) = (self.entries.rng().u64(..LAP), self.entries.rng().u64(..LAP));
             Box::new(Dial {
                 hands: Hands::new(SLOTS_PER_SHARD),
                 due: [probation, main, main],
@@ -226,7 +226,7 @@ impl Store {
         let Some(method) = self.method() else { return false };
         let hand = if spilling == SpillState::Full {
             COLD
-        } else if method == Method::Queues && !self.eviction.probation_is_over() {
+        } else if method == Method::Queues && !self.eviction().probation_is_over() {
             MAIN
         } else {
             PROBATION
@@ -280,12 +280,12 @@ impl Store {
 
     /// Passes entries that are due. Returns the units used.
     pub(super) fn move_hands(&mut self, budget: usize, urgency: Urgency) -> usize {
-        let (mut used, enough) = (0, self.eviction.bytes().saturating_sub(urgency.overdue_bytes));
+        let (mut used, enough) = (0, self.eviction().bytes().saturating_sub(urgency.overdue_bytes));
         self.take_spill_units();
         while used < budget
             && let Some(&(dial, hand)) = self.dials.pending.last()
         {
-            let overdue_bytes = self.eviction.bytes().saturating_sub(enough);
+            let overdue_bytes = self.eviction().bytes().saturating_sub(enough);
             if overdue_bytes == 0 && self.do_hands_wait() {
                 break;
             }
@@ -320,11 +320,11 @@ impl Store {
         urgency: Urgency,
     ) -> Option<usize> {
         let found = match method {
-            Method::Wheel => self.volatile_victim(self.limits.policy)?,
+            Method::Wheel => self.volatile_victim(self.limits().policy)?,
             Method::Random => self.next_of_dial(dial, MAIN, true)?,
             Method::Queues | Method::Counter { .. } => self.next_of_dial(dial, hand, false)?,
         };
-        let is_spared = method != Method::Wheel && self.is_spared(found);
+        let is_spared = method != Method::Wheel && self.entries.is_spared(found);
         let entry = self.entry(found);
         let (header, weight) = (entry.header(), weight_of(entry) as u64);
         let clock = header.clock();
@@ -354,7 +354,7 @@ impl Store {
         if goes {
             self.dials.spared = (0, LEVEL);
             if self.removes_from(dial) {
-                self.stats.cold.evicted_unspilled +=
+                self.entries.stats_mut().cold.evicted_unspilled +=
                     u64::from(self.is_spillable(self.entry(found)));
                 self.evict(found);
             } else if self.relieve(found, urgency.overdue_bytes > 0) != Relief::Freed {
@@ -363,9 +363,11 @@ impl Store {
             return Some(EVICTION_UNITS);
         }
         match spared {
-            Some((next, _)) => self.set_clock(found, next),
+            Some((next, _)) => self.entries.set_clock(found, next),
             // Drawing it has taken it out of the wheel.
-            None if method == Method::Wheel && !self.has_cold_file() => self.schedule_found(found),
+            None if method == Method::Wheel && !self.has_cold_file() => {
+                self.entries.schedule_found(found)
+            }
             None => {}
         }
         Some(1)
@@ -379,36 +381,26 @@ impl Store {
         is_urgent
             && *count > LOOKS_MAX
             && level <= *least
-            && self.eviction.entries() > 8 * LOOKS_MAX
+            && self.eviction().entries() > 8 * LOOKS_MAX
     }
 
     /// The next entry of a hand, after a jump to a random place if `jumps`.
     fn next_of_dial(&mut self, dial: usize, hand: usize, jumps: bool) -> Option<Found> {
         if self.first_shard().is_none() {
-            return if jumps { self.random_entry() } else { self.step(hand == MAIN) };
+            return if jumps {
+                self.entries.random_entry()
+            } else {
+                self.entries.step(hand == MAIN)
+            };
         }
-        let first = dial * SLOTS_PER_SHARD;
-        let slots = &self.slots[first..first + SLOTS_PER_SHARD];
-        let occupied = [self.occupied[first / 64] >> (first % 64) & ((1 << SLOTS_PER_SHARD) - 1)];
         let hands = &mut self.dials.all[dial].as_mut().expect("a hand of it is due").hands;
         let hand = if hand == MAIN { &mut hands.main } else { &mut hands.probation };
-        if jumps {
-            hand.jump_to_entry(slots, &mut self.rng);
-        }
-        let entries = Entries {
-            slots,
-            occupied: &occupied,
-            cold: self.cold.slot_counts(first..first + SLOTS_PER_SHARD),
-            slab: &self.slab,
-            now: self.now.steady,
-        };
-        hand.next(entries)
-            .map(|found| Found::new(first + found.slot(), found.piece(), found.bucket()))
+        self.entries.step_in_shard(dial * SLOTS_PER_SHARD, hand, jumps)
     }
 
     /// The hands that pass the entries of a slot.
     pub(crate) fn hands_of(&self, slot: usize) -> &Hands {
         let dial = self.dials.all.get(slot / SLOTS_PER_SHARD).filter(|_| self.dials.all.len() > 1);
-        dial.and_then(Option::as_deref).map_or(&self.hands, |dial| &dial.hands)
+        dial.and_then(Option::as_deref).map_or(self.entries.hands(), |dial| &dial.hands)
     }
 }

@@ -1,10 +1,12 @@
 //! This module tracks the memory of one node. It adds up the accounts of the node's lanes and converts the bytes above
 //! the limit into a fraction of a lap. It neither evicts nor sends messages.
 
+use ringlane_entries::Sharing;
+use ringlane_entries::classes::ClassSet;
+use ringlane_entries::memory::classes::PAGE_BYTES;
+
 use super::files::{FileAccount, KEYS_PART, usable_bytes};
-use super::{Account, COLD, Demand, LAP, MAIN, PROBATION, Sharing, SpillState, Supply};
-use crate::caching::classes::ClassSet;
-use crate::memory::classes::PAGE_BYTES;
+use super::{Account, COLD, Demand, LAP, MAIN, PROBATION, SpillState, Supply};
 
 /// This part of the pool may arrive beyond it while a demand is on its way.
 const GAP_PART: usize = 64;

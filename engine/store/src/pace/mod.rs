@@ -26,7 +26,7 @@ mod survey;
 
 pub use ledger::{Ledger, Outlook};
 
-use crate::caching::classes::ClassSet;
+use ringlane_entries::classes::ClassSet;
 
 /// One lap of a hand.
 pub const LAP: u64 = 1 << 24;
@@ -114,21 +114,6 @@ struct Account {
     primary_bytes: u64,
     /// Of its own keys, and of each primary that it has replicas of.
     supplies: Vec<Supply>,
-}
-
-/// How a store behaves while it shares a limit with others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sharing {
-    /// By how much a write may pass the store's limit if it has nothing to evict, because others have.
-    pub overdraft: usize,
-    /// The free bytes that the store may keep resident.
-    pub free_bytes_max: usize,
-    /// The bytes that the node has left.
-    pub room: usize,
-    /// Half of the node's headroom is used up.
-    pub is_short: bool,
-    /// A node that holds keys of the store has no room until values have been spilled.
-    pub waits_for_disk: bool,
 }
 
 #[cfg(test)]

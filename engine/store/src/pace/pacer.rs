@@ -3,12 +3,12 @@
 //! than a holder has room for, it evicts ahead of the pace while its requests wait.
 
 use ringlane_base::{Millis, ShardSet};
+use ringlane_entries::classes::ClassSet;
 
 use super::dials::{LEAD_MAX, Urgency};
 use super::ledger::scale;
 use super::{Account, COLD, Demand, HANDS, LAP, Laps, Ledger, Outlook, SpillState, Supply};
-use crate::caching::classes::ClassSet;
-use crate::eviction::victims::{RESERVE_BYTES_MAX, RESERVE_SHARE};
+use crate::evict::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::{Budget, Store};
 
 /// The lane settles its account when that has changed by this part of the pool, within these bounds.
@@ -159,7 +159,7 @@ impl Pacer {
         supplies.extend(primaries);
         store.survey_values();
         let file = store.file_account();
-        let replica_bytes = (kept_bytes(store).saturating_sub(store.slab.table_bytes()) as u64
+        let replica_bytes = (kept_bytes(store).saturating_sub(store.slab().table_bytes()) as u64
             + file.live)
             .saturating_sub(own_bytes);
         let primary_bytes =
@@ -167,7 +167,7 @@ impl Pacer {
 
         let (flushed, fixed) = (store.flushed_bytes(), store.memory().fixed);
         let reclaimable = store.reclaimable_bytes() + flushed;
-        let returning = store.upkeep.large_bytes + flushed;
+        let returning = store.buried_bytes() + flushed;
         let handed_over = account.handed_over.min(buffers);
         let is_compressing = store.is_compression_lagging();
         self.is_compressing = is_compressing;
@@ -196,7 +196,7 @@ impl Pacer {
         let mut sharing = self.outlook.sharing;
         sharing.waits_for_disk |=
             self.holders.iter().any(|it| it.demand.spilling == SpillState::Lags);
-        store.sharing = Some(sharing);
+        store.entries.set_shared_limit(Some(sharing));
         self.settled_bytes = kept_bytes(store) + buffers;
         self.settled_total = total;
         self.settled_at = store.now().steady;
@@ -216,7 +216,7 @@ impl Pacer {
 
     /// The store keeps to its own limit again.
     pub fn stop(&mut self, store: &mut Store) {
-        if store.sharing.take().is_some() {
+        if store.shared_limit().take().is_some() {
             *self = Self::default();
         }
     }
@@ -361,14 +361,14 @@ impl Pacer {
     /// Compares the lane's keys with the room of their holders. Cheap if little has changed.
     #[inline]
     pub fn look(&mut self, store: &Store) {
-        if self.is_over() || store.eviction.bytes().abs_diff(self.looked_bytes) >= LOOK_BYTES {
+        if self.is_over() || store.eviction().bytes().abs_diff(self.looked_bytes) >= LOOK_BYTES {
             self.look_closely(store);
         }
     }
 
     fn look_closely(&mut self, store: &Store) {
         let now = store.now().steady;
-        self.looked_bytes = store.eviction.bytes();
+        self.looked_bytes = store.eviction().bytes();
         self.admit_imports(store);
         // Reads wait too, so after a while the lane goes on until it has added something again.
         let has_waited = self.over_since.is_some_and(|since| now.since(since) >= WAIT_MS_MAX);

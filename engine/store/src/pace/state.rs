@@ -1,9 +1,9 @@
 //! This module holds a store's dials: the position of their hands, and what those have freed lately.
 
 use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_entries::eviction::Hands;
 
 use super::Laps;
-use crate::eviction::Hands;
 
 /// What a lap frees is measured over about so many entries.
 const YIELD_ENTRIES: u64 = 2048;

@@ -1,13 +1,14 @@
 //! This module draws up the account of a store's cold file. How much of the file can be used depends on the data,
 //! because keys, short strings and collections stay in memory, so it samples the entries.
 
+use ringlane_entries::Entry;
+use ringlane_entries::eviction::weight_of;
+use ringlane_entries::table::segment::FIELD_COUNT;
+use ringlane_entries::table::slot_table::Position;
+
 use super::SpillState;
 use super::files::{FileAccount, usable_bytes};
 use super::ledger::scale;
-use crate::eviction::weight_of;
-use crate::table::entry::Entry;
-use crate::table::segment::FIELD_COUNT;
-use crate::table::slot_table::Position;
 use crate::{SpillRoom, Store};
 
 /// One survey passes at most this many slots and draws at most this many entries, and the next follows after this time.
@@ -44,12 +45,15 @@ impl Store {
         let (all, survey) = (self.queues_of_all_roles(), self.dials.survey);
         let spillable =
             survey.spillable_bytes / survey.entries.max(1.0) * all.resident_entries() as f64;
-        let tables =
-            scale(self.slab.table_bytes() as u64, all.cold().entries as u64, all.entries() as u64);
+        let tables = scale(
+            self.slab().table_bytes() as u64,
+            all.cold().entries as u64,
+            all.entries() as u64,
+        );
         FileAccount {
             live: usage.live_bytes,
             capacity: usage.capacity_bytes,
-            policy: self.limits.policy,
+            policy: self.limits().policy,
             backlog,
             in_memory: all.bytes() as u64,
             unspillable: (all.bytes() - all.evictable().bytes.min(spillable as usize)) as u64,
@@ -64,17 +68,17 @@ impl Store {
     /// Samples some more entries, if it is time.
     pub(crate) fn survey_values(&mut self) {
         let mut survey = self.dials.survey;
-        if !self.has_cold_file() || self.now.steady.since(survey.at) < INTERVAL_MS {
+        if !self.has_cold_file() || self.now().steady.since(survey.at) < INTERVAL_MS {
             return;
         }
-        let (mut rng, mut draws) = (self.rng.fork(), 0);
+        let (mut rng, mut draws) = (self.entries.rng().fork(), 0);
         for _ in 0..SLOTS_MAX {
-            survey.slot = (survey.slot + 1) % self.slots.len();
+            survey.slot = (survey.slot + 1) % self.slot_count();
             let Some(entry) = self.draw_entry(survey.slot, &mut rng) else { continue };
             if !entry.header().is_cold() {
                 let may_spill = self.is_spillable(entry) && !self.is_protected(entry);
                 let bytes = if may_spill { weight_of(entry) - entry.key().len() } else { 0 };
-                let entries = self.slots[survey.slot].len() as f64;
+                let entries = self.slots()[survey.slot].len() as f64;
                 survey.entries = survey.entries * DECAY + entries;
                 survey.spillable_bytes = survey.spillable_bytes * DECAY + entries * bytes as f64;
             }
@@ -83,18 +87,18 @@ impl Store {
                 break;
             }
         }
-        survey.at = self.now.steady;
+        survey.at = self.now().steady;
         self.dials.survey = survey;
     }
 
     fn draw_entry(&self, slot: usize, rng: &mut fastrand::Rng) -> Option<Entry<'_>> {
-        let slot = &self.slots[slot];
+        let slot = &self.slots()[slot];
         let table = &slot
             .segment(slot.at(Position { field: rng.u32(..FIELD_COUNT), ..Position::default() })?)
             .table;
         let start = rng.usize(..table.num_buckets());
         let handle =
             (start..table.num_buckets()).chain(0..start).find_map(|it| table.get_bucket(it))?;
-        Some(Entry::of(&self.slab, handle))
+        Some(Entry::of(self.entries.slab(), handle))
     }
 }

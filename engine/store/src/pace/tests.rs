@@ -250,7 +250,7 @@ fn lanes_with_cold_files_keep_every_key_under_each_policy() {
         for key in 0..5000 {
             assert!(node.set(key % 2, &format!("key:{key}"), true), "{policy:?}");
         }
-        assert_eq!(node.sum(Store::total_len), 5000, "{policy:?}");
+        assert_eq!(node.sum(|store| store.total_len()), 5000, "{policy:?}");
         assert!(node.peak < POOL * 105 / 100, "{policy:?}: {}", node.peak);
     }
 }
@@ -261,7 +261,7 @@ fn cold_keys_take_at_most_half_of_the_memory_of_a_node() {
     for key in 0..12_000 {
         assert!(node.set(key % 2, &format!("{key:1000}"), false));
     }
-    let cold = node.sum(|store| store.eviction.queues().cold().bytes);
+    let cold = node.sum(|store| store.eviction().queues().cold().bytes);
     let memory = POOL - node.sum(|store| store.memory().fixed);
     assert!((memory * 45 / 100..memory * 51 / 100).contains(&cold), "{cold} of {memory}");
 }
@@ -308,7 +308,7 @@ fn writes_are_refused_when_they_have_outrun_a_lagging_disk_for_too_long() {
     node.disks.clear();
     let stored =
         (0..5000).take_while(|key| node.set(key % 2, &format!("key:{key}"), false)).count();
-    assert_eq!(node.sum(Store::total_len), stored);
+    assert_eq!(node.sum(|store| store.total_len()), stored);
     assert!((POOL..POOL * 115 / 100).contains(&node.peak), "{}", node.peak);
 }
 

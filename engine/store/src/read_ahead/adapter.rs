@@ -23,7 +23,7 @@ impl ReadAhead {
 
     /// Adds a key, and fetches its value if that is cold.
     pub fn push(&mut self, store: &mut Store, key: OwnedKey) {
-        let (ticket, asked_at) = (store.open_ticket(FetchFor::Copy), store.now.steady);
+        let (ticket, asked_at) = (store.open_ticket(FetchFor::Copy), store.now().steady);
         if let Some(found) = store.find(&key.as_key()) {
             store.fetch_found(&ticket, found);
         }
@@ -34,7 +34,7 @@ impl ReadAhead {
     pub fn require(&mut self, store: &mut Store, key: &Key<'_>) {
         if let Some(at) = self.position((*key).into()) {
             let read = &mut self.reads[at];
-            (read.asked_at, read.is_needed) = (store.now.steady, true);
+            (read.asked_at, read.is_needed) = (store.now().steady, true);
             // The key may have another value by now.
             if let Some(found) = store.find(key) {
                 store.fetch_found(&read.ticket, found);

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 
 use ringlane_base::Shard;
+use ringlane_entries::metadata::{Dot, Stamp};
 
 use super::slices::Scan;
 use super::summaries::Summaries;
-use super::vector::Dot;
-use crate::metadata::Stamp;
 
 pub struct Comparison {
     pub(super) scan: Scan,

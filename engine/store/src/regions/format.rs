@@ -1,12 +1,15 @@
 //! This module defines the state of a key as it travels between regions, and the contents of the effects that replicate
 //! a shard's vectors. `docs/cluster-formats.md` describes their encoding.
 
-use ringlane_base::wire::{Malformed, Reader, Wire, choices};
-use ringlane_base::{Database, Due, Shard, Slot};
+use ringlane_base::wire::{Malformed, Reader, Wire, choices, read_whole};
+use ringlane_base::{Due, Shard, Slot};
+use ringlane_entries::Effect;
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{CLASS_TAG_PREFIX, Dot, ENTRY_TAGS_MAX, is_valid_tag};
 
 use super::counters::{Counter, changes_of};
-use super::vector::{Dot, Incarnation, VersionVector};
-use crate::metadata::{CLASS_TAG_PREFIX, ENTRY_TAGS_MAX, Stamp, is_valid_tag};
+use super::vector::VersionVector;
+use crate::regions::summaries::Page;
 use crate::{KEY_BYTES_MAX, Name, TypeName};
 
 /// A larger value travels as a tombstone.
@@ -14,31 +17,6 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 pub const COUNTER_BYTES_MAX: usize = 128 << 10;
 /// No encoded state is longer. Its tags take less than its value may.
 pub const STATE_BYTES_MAX: usize = KEY_BYTES_MAX + 1 + 2 * VALUE_BYTES_MAX;
-
-/// What a state is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Subject {
-    /// A key of a class with `regions copy`.
-    Key,
-    /// A key of a class with `regions invalidate`.
-    Invalidation,
-    /// An invalidated tag, class or pattern.
-    Target,
-    /// The latest of an incarnation's targets. It is never forgotten.
-    Marker,
-    /// A key of a class with `regions sum`.
-    Counter,
-}
-
-impl Subject {
-    /// Whether tombstones of different incarnations stay side by side, because what they remove has no dot to compare.
-    pub(super) fn is_per_incarnation(self) -> bool {
-        match self {
-            Self::Invalidation | Self::Target | Self::Marker => true,
-            Self::Key | Self::Counter => false,
-        }
-    }
-}
 
 /// What a region knows of a subject. It may be merged twice, late, or by way of a third region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,53 +121,6 @@ impl Data<'_> {
     }
 }
 
-/// What a command has done to a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Change {
-    Created,
-    Changed,
-    /// It has added to a key of a class with `regions sum`.
-    Counted,
-    /// It has changed the expiry or the tags.
-    Annotated,
-    /// It has deleted the key, which need not have existed.
-    Deleted,
-}
-
-/// A change of what a shard has besides its keys and records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    Seen(Dot),
-    Forgotten(Dot),
-    /// The primary writes in this incarnation, which its successor may continue after a handover.
-    Incarnation(Option<Incarnation>),
-    /// A reset has begun. Its id is a stamp of the primary.
-    Reset {
-        id: Stamp,
-        horizon: Stamp,
-    },
-    ResetEnded {
-        id: Stamp,
-    },
-    /// The counters up to this stamp are gone, in one database or in all.
-    Flushed {
-        database: Option<Database>,
-        stamp: Stamp,
-    },
-    /// The shard has lost its vectors, records and summaries.
-    Cleared,
-    /// The next primary must write with greater stamps, which are above those of all invalidations so far.
-    ClockFloor(Stamp),
-}
-
-choices! {
-    Subject { 0 Key 1 Invalidation 2 Target 3 Marker 4 Counter }
-    Change { 0 Created 1 Changed 2 Counted 3 Annotated 4 Deleted }
-    Step {
-        0 Seen(dot) 1 Forgotten(dot) 2 Incarnation(incarnation) 3 Reset { id, horizon } 4 ResetEnded { id }
-        5 Flushed { database, stamp } 6 Cleared 7 ClockFloor(stamp)
-    }
-}
 choices! { @implement [] Content<'a> { 0 Tombstone 1 Value(value) 2 Counter(bytes) } }
 choices! { @implement [] Data<'a> { 0 Text(text) 1 Integer(integer) 2 Collection(type_name, changes) } }
 
@@ -240,4 +171,16 @@ pub(super) fn are_valid_tags(tags: &[u8]) -> bool {
                 && is_valid_tag(tag)
                 && !tag.starts_with(CLASS_TAG_PREFIX.as_bytes())
         })
+}
+
+/// Checks that the summary, the counter or the changes in an effect can be decoded, which reading the effect does not do.
+pub fn check_effect(effect: &Effect<'_>) -> Result<(), Malformed> {
+    if let Effect::Summary { page, .. } = *effect {
+        return read_whole::<Page>(page).map(drop);
+    }
+    if let Effect::Record { key, subject, dot, content } = *effect {
+        let state = State { subject, key, dot, content: Content::of_record(content) };
+        return if state.is_valid() { Ok(()) } else { Err(Malformed::Meaningless) };
+    }
+    effect.check_changes()
 }

@@ -3,10 +3,11 @@
 
 use ringlane_base::Shard;
 use ringlane_base::wire::{Wire, choices};
+use ringlane_entries::metadata::Dot;
 
 use super::slices::{Allowance, Scan, Sent};
 use super::summaries::{Page, Place};
-use super::vector::{Dot, VersionVector};
+use super::vector::VersionVector;
 use crate::Name;
 use crate::store::Store;
 

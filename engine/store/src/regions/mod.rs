@@ -14,7 +14,6 @@
 //! | `counters/` | the cells of a counter, and how two copies of it are joined |
 //! | `recent.rs` | the list of recent writes |
 //! | `slices.rs` | cursors, and large collections that are encoded or built in slices |
-//! | `withheld.rs` | changes of vectors that wait for the effects on locked slots |
 //! | `invalidations/` | invalidations of tags, classes and patterns |
 //! | `state.rs` | all of these as one part of the store |
 //! | `adapter/` | the methods of `Store` |
@@ -24,28 +23,26 @@
 
 mod adapter;
 mod comparison;
-mod counters;
+pub(crate) mod counters;
 pub(crate) mod format;
 mod invalidations;
 mod listing;
 mod recent;
 mod records;
-mod rooms;
+pub(crate) mod rooms;
 pub(crate) mod rule;
 pub(crate) mod slices;
 pub(crate) mod state;
 pub(crate) mod summaries;
 mod sweep;
 pub(crate) mod vector;
-pub(crate) mod withheld;
 
-pub use crate::caching::class::RegionMode;
 pub use adapter::comparison::compare;
 pub use adapter::merge::{CLOCK_AHEAD_MS_MAX, Merged, Refusal};
 pub use comparison::Comparison;
 pub use format::{
-    COUNTER_BYTES_MAX, Change, Content, CopiedValue, Data, STATE_BYTES_MAX, State, Step, Subject,
-    VALUE_BYTES_MAX,
+    COUNTER_BYTES_MAX, Content, CopiedValue, Data, STATE_BYTES_MAX, State, VALUE_BYTES_MAX,
+    check_effect,
 };
 pub use invalidations::{
     Announcement, JobProgress, PATTERN_BYTES_MAX, Pattern, Round, RoundId, RoundJob, RoundReply,
@@ -53,11 +50,14 @@ pub use invalidations::{
 };
 pub use listing::Listing;
 pub use recent::RecentCursor;
+pub use ringlane_entries::classes::class::RegionMode;
+pub use ringlane_entries::effects::regions::{Change, Step, Subject};
+pub use ringlane_entries::effects::withheld::Withheld;
+pub use ringlane_entries::metadata::{Dot, Incarnation};
 pub use rule::{Rule, holds};
 #[cfg(any(test, feature = "planted"))]
 pub use rule::{leave_out, left_out};
 pub use slices::{Allowance, Scan, Sent};
 pub use state::RegionStats;
 pub use summaries::Summaries;
-pub use vector::{Dot, INCARNATIONS_MAX, Incarnation, VersionVector};
-pub use withheld::Withheld;
+pub use vector::{INCARNATIONS_MAX, VersionVector};

@@ -4,11 +4,10 @@
 use std::collections::VecDeque;
 
 use ringlane_base::{Database, KeyHash, SHARD_COUNT, Shard, Slot};
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{Dot, Stamp};
 
-use super::format::Subject;
-use super::vector::Dot;
 use crate::Key;
-use crate::metadata::Stamp;
 
 /// Writes are dropped a chunk at a time.
 const CHUNK_WRITES: usize = 128;

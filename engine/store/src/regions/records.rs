@@ -5,14 +5,14 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::FixedState;
 use ringlane_base::{Database, HashSeed};
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
+use ringlane_values::types::{Segmented, heap_bytes};
 
 use super::counters::Status;
-use super::format::{Content, State, Subject};
+use super::format::{Content, State};
 use super::rooms::{Room, Sizes};
-use super::vector::{Dot, Incarnation};
 use crate::Name;
-use crate::metadata::Stamp;
-use ringlane_values::types::{Segmented, heap_bytes};
 
 /// What a tombstone counts for against the limit, besides its name: its place in a table that is half full. The real
 /// size of the table would not do, because it falls only after most tombstones have gone.

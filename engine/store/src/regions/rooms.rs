@@ -4,8 +4,9 @@
 use std::ops::{AddAssign, Index, IndexMut, SubAssign};
 
 use ringlane_base::wire::choices;
+use ringlane_entries::effects::regions::Subject;
 
-use super::format::{State, Subject};
+use super::format::State;
 use super::invalidations::Target;
 use super::rule::{Rule, holds};
 use super::summaries::{BLOCK_BYTES, SUMMARY_BYTES};

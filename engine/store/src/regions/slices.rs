@@ -3,15 +3,15 @@
 
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, Now, Shard, Slot};
-
-use super::summaries::Place;
-use super::vector::Dot;
-use crate::TypeName;
-use crate::table::slot_table::Position;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::metadata::Dot;
 use ringlane_values::types::rebuild::Progress;
 use ringlane_values::types::{
     Body, Changes, CollectionType, Edit, Hash, List, PackLimits, Set, SortedSet, Stream,
 };
+
+use super::summaries::Place;
+use crate::TypeName;
 
 /// The most collections that are being encoded, and that are being built. Further ones are not sliced.
 pub(super) const UNFINISHED_MAX: usize = 8;
@@ -65,21 +65,20 @@ pub enum Sent {
 pub struct Scan {
     pub(super) shard: Shard,
     /// None once all keys have been visited.
-    pub(super) keys: Option<(Slot, Position)>,
-    /// The generation of the segment at that position when it was last visited.
-    pub(super) generation: u16,
+    pub(super) keys: Option<(Slot, Cursor)>,
+
     /// None once all records have been visited.
     pub(super) records: Option<u64>,
 }
 
 impl Scan {
     pub fn new(shard: Shard) -> Self {
-        let keys = shard.slots().next().map(|slot| (slot, Position::default()));
-        Self { shard, keys, generation: 0, records: Some(0) }
+        let keys = shard.slots().next().map(|slot| (slot, Cursor::default()));
+        Self { shard, keys, records: Some(0) }
     }
 
     /// Moves to this position of the present slot, or else to the next slot.
-    pub(super) fn advance(&mut self, next: Option<Position>) {
+    pub(super) fn advance(&mut self, next: Option<Cursor>) {
         self.keys = self.keys.and_then(|(slot, _)| {
             let slot = Slot::new(slot.number() + u16::from(next.is_none()))?;
             (Shard::of(slot) == self.shard).then(|| (slot, next.unwrap_or_default()))

@@ -3,10 +3,13 @@
 use std::ops::Range;
 
 use ringlane_base::{HashSeed, Millis, SLOTS_PER_SHARD, Shard, ShardSet};
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::{Change, Step, Subject};
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
 
 use super::comparison::Comparison;
 use super::counters::Status;
-use super::format::{Change, State, Step, Subject};
+use super::format::State;
 use super::invalidations::state::Invalidations;
 use super::recent::Recent;
 use super::records::Records;
@@ -14,9 +17,7 @@ use super::rooms::{ByRoom, Room, Sizes};
 use super::slices::{Building, Encoding, Unfinished};
 use super::summaries::Summaries;
 use super::sweep::Sweep;
-use super::vector::{Dot, Incarnation, VersionVector};
-use crate::caching::class::RegionMode;
-use crate::metadata::Stamp;
+use super::vector::VersionVector;
 use crate::read_ahead::ReadAhead;
 
 /// The numbers of one store. The sizes include the shards of which it is a replica.

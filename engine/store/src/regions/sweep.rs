@@ -1,10 +1,10 @@
 //! This module holds what the sweep of tombstones keeps between two steps.
 
 use ringlane_base::{Shard, ShardSet};
+use ringlane_entries::metadata::Stamp;
 
 use super::rooms::{ByRoom, Room};
 use super::slices::RecordCursor;
-use crate::metadata::Stamp;
 
 /// The progress of freeing tombstones.
 #[derive(Default)]

@@ -1,24 +1,13 @@
 //! This module defines dots and version vectors.
 
-use ringlane_base::wire::{Malformed, Reader, Wire, fields, write_list};
-use smallvec::SmallVec;
-
-pub use crate::metadata::Incarnation;
-use crate::metadata::Stamp;
+use ringlane_base::wire::{Malformed, Reader, Wire, write_list};
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
 use ringlane_values::types::heap_bytes;
+use smallvec::SmallVec;
 
 /// The most entries of a vector. A full vector drops its oldest entry for a new one, and covers all that is older than
 /// its entries.
 pub const INCARNATIONS_MAX: usize = 1024;
-
-/// Identifies one write in a shard. Of two writes of a key, the one with the greater dot wins.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Dot {
-    pub stamp: Stamp,
-    pub incarnation: Incarnation,
-}
-
-fields! { Dot { stamp, incarnation } }
 
 /// A stamp for each incarnation. The entries are sorted by incarnation, and none has the stamp 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

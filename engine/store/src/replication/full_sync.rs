@@ -14,13 +14,14 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::{Database, Shard, Slot};
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::effects::PART_BYTES;
+use ringlane_entries::effects::log::Observer;
+use ringlane_values::types::rebuild::LiveCopy;
 
 use crate::read_ahead::ReadAhead;
 use crate::regions::slices::RecordCursor;
-use crate::replication::effect::PART_BYTES;
-use crate::table::slot_table::Position;
 use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
-use ringlane_values::types::rebuild::LiveCopy;
 
 /// The scan pauses while the names of the keys that wait to be sent separately take this many bytes.
 const NAMES_BYTES_CROWDED: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
@@ -69,9 +70,7 @@ struct FullSync {
 
 struct Walk {
     slot: Slot,
-    position: Position,
-    /// The generation of the segment at `position` when it was last scanned.
-    generation: u16,
+    cursor: Cursor,
 }
 
 /// A value that is being sent in parts.
@@ -85,46 +84,29 @@ struct Long {
     is_replaced: bool,
 }
 
-/// All full syncs in progress.
-#[derive(Default)]
-pub(crate) struct Syncs {
-    syncs: Vec<FullSync>,
-    last: u64,
-}
-
-impl Syncs {
-    #[inline]
-    pub fn any(&self) -> bool {
-        !self.syncs.is_empty()
-    }
-
-    /// Checks whether an effect changes a value that is being sent, or creates one from a key that the replica may
-    /// lack. It must see each effect exactly once.
-    #[cold]
-    pub fn observe(&mut self, effect: &Effect<'_>) {
-        for sync in &mut self.syncs {
-            if let Some(long) = &mut sync.long {
-                long.observe(effect);
-            }
-            if let Effect::Rename { from, key } | Effect::Copy { from, key } = *effect {
-                sync.observe_transfer(from, key, matches!(effect, Effect::Rename { .. }));
-            } else if let Effect::Swap { a, b } = *effect {
-                sync.swap(a, b);
-            }
+impl Observer for FullSync {
+    /// Checks whether an effect changes a value that is being sent, or creates one from a key that the replica may lack.
+    fn observe(&mut self, effect: &Effect<'_>) {
+        if let Some(long) = &mut self.long {
+            long.observe(effect);
+        }
+        if let Effect::Rename { from, key } | Effect::Copy { from, key } = *effect {
+            self.observe_transfer(from, key, matches!(effect, Effect::Rename { .. }));
+        } else if let Effect::Swap { a, b } = *effect {
+            self.swap(a, b);
         }
     }
 
-    /// Notes that a shard, or every shard, has been emptied without an effect.
-    pub fn observe_emptied(&mut self, shard: Option<Shard>) {
-        for sync in self.syncs.iter_mut().filter(|it| shard.is_none_or(|shard| it.shard == shard)) {
-            sync.scan_anew();
+    fn observe_emptied(&mut self, shard: Option<Shard>) {
+        if shard.is_none_or(|it| it == self.shard) {
+            self.scan_anew();
         }
     }
 }
 
 impl FullSync {
     fn scan_anew(&mut self) {
-        let walk = |slot| Walk { slot, position: Position::default(), generation: 0 };
+        let walk = |slot| Walk { slot, cursor: Cursor::default() };
         self.walks = self.shard.slots().map(walk).collect();
         (self.keys, self.names_bytes, self.long) = Default::default();
         (self.has_vectors, self.records) = (false, Some(RecordCursor::FIRST));
@@ -139,8 +121,7 @@ impl FullSync {
         let source = (from.database, from.bytes.into());
         let mut is_incomplete =
             if is_rename { self.remove_key(&source) } else { self.keys.contains_key(&source) };
-        is_incomplete |=
-            self.walks.iter().any(|it| it.slot == slot && it.position != Position::default());
+        is_incomplete |= self.walks.iter().any(|it| it.slot == slot && !it.cursor.is_at_start());
         match self.long.as_mut().filter(|long| long.is(from)) {
             Some(long) if is_rename => long.rename(to),
             Some(_) => is_incomplete = true,

@@ -5,11 +5,11 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Database, Due, Now};
+use ringlane_entries::eviction::FRESH;
+use ringlane_values::types::member_hash;
 
 use super::whole::reader_ahead;
-use crate::eviction::FRESH;
 use crate::{DATABASES_MAX, Effect, KeyState, Name, Value};
-use ringlane_values::types::member_hash;
 
 #[derive(Clone, Copy)]
 enum State<'a> {

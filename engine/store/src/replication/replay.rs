@@ -5,18 +5,15 @@ use std::ops::Range;
 
 use ringlane_base::wire::Reader;
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
+use ringlane_entries::Payload;
+use ringlane_entries::metadata::{Attributes, Stamp};
+use ringlane_values::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 
-use crate::eviction::{LEVEL, MAIN};
-use crate::metadata::{Attributes, Stamp};
 use crate::operations::strings::Patch;
 use crate::regions::format::{Content, State};
-use crate::replication::log::Detail;
-use crate::table::entry::Payload;
 use crate::{
-    BLOB_BYTES_MIN, Effect, Expiry, Key, Misfit, Name, NewValue, NoticeClasses, Removal, Store,
-    TypeName,
+    BLOB_BYTES_MIN, Effect, Expiry, Key, Misfit, Name, NewValue, Removal, Store, TypeName,
 };
-use ringlane_values::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 
 /// No string is longer: the most that `proto-max-bulk-len` may be.
 const TEXT_BYTES_MAX: u64 = 512 << 20;
@@ -26,15 +23,9 @@ impl Store {
     /// slightly ahead would otherwise remove a key that is still being changed. It evicts nothing, and causes no
     /// effects, notices or statistics.
     pub(crate) fn replaying<R>(&mut self, change: impl FnOnce(&mut Self) -> R) -> R {
-        let now = std::mem::take(&mut self.now);
-        let detail = self.log.replace_detail(Detail::Nothing);
-        let mask = self.replace_notices(NoticeClasses::empty());
-        let was_replaying = std::mem::replace(&mut self.context.is_replaying, true);
+        let suspended = self.entries.begin_replay();
         let result = change(self);
-        self.context.is_replaying = was_replaying;
-        self.replace_notices(mask);
-        self.log.replace_detail(detail);
-        self.now = now;
+        self.entries.end_replay(suspended);
         result
     }
 
@@ -44,12 +35,6 @@ impl Store {
     /// The effect does not match this store's data. Any part that does match has been applied.
     pub fn apply(&mut self, effect: &Effect<'_>) -> Result<(), Misfit> {
         self.replaying(|store| store.replay(effect, None, store.slot_range()))
-    }
-
-    /// The slots for which the store has room.
-    pub(crate) fn slot_range(&self) -> Range<usize> {
-        let first = usize::from(self.first_slot);
-        first..first + self.slots.len()
     }
 
     /// Applies an effect to one shard. An effect on whole databases changes only the keys of that shard.
@@ -85,26 +70,14 @@ impl Store {
             return Ok(());
         }
         let usage = self.next_usage.take();
-        if self.log.syncs().any() {
-            self.log.syncs().observe(effect);
-        }
+        self.entries.log_mut().observe(effect);
         self.replay_change(effect, hashed, slots.clone())?;
         if let Some(bits) = usage
             && let Some(name) = effect.first_key()
         {
-            self.replay_usage(&self.checked(name, hashed, &slots)?, bits);
+            self.entries.replay_usage(&self.checked(name, hashed, &slots)?, bits);
         }
         Ok(())
-    }
-
-    /// Gives a key the eviction bits that it had in another store.
-    pub(crate) fn replay_usage(&mut self, key: &Key<'_>, bits: u8) {
-        let Some(found) = self.find(key) else { return };
-        // A replica has all its keys in the main queue; see `Eviction::replica_bits`.
-        let queue = if self.shards.is_own(found.slot()) { 0 } else { MAIN };
-        if !self.entry(found).is_kept() {
-            self.set_clock(found, (bits & (MAIN | LEVEL)) | queue);
-        }
     }
 
     fn replay_change<'k>(
@@ -161,7 +134,7 @@ impl Store {
             | Effect::Summary { .. }
             | Effect::Record { .. } => self.replay_on_shard(effect, &slots)?,
             Effect::Spill { key } => self.replay_spill(&key_of(self, key)?),
-            Effect::Clock { stamp, .. } => self.raise_clock(stamp),
+            Effect::Clock { stamp, .. } => self.entries.raise_clock(stamp),
             // It may have gone by itself where both are asked for their keys.
             Effect::Remove { key, cause } => {
                 self.remove(&key_of(self, key)?, cause);
@@ -213,11 +186,11 @@ impl Store {
         let found = self.find(key).ok_or(Misfit::Differs)?;
         let (expiry, trailer) = match *effect {
             Effect::Metadata { expiry, stamp, attributes, tags, .. } => {
-                (expiry, self.trailer_of(key.slot, stamp, attributes, tags))
+                (expiry, self.entries.trailer_of(key.slot, stamp, attributes, tags))
             }
             Effect::Updated { at, .. } => (
                 self.entry(found).expiry(),
-                self.trailer_of(key.slot, at.map(Stamp::at), Attributes::default(), b""),
+                self.entries.trailer_of(key.slot, at.map(Stamp::at), Attributes::default(), b""),
             ),
             Effect::Slide { expiry, .. } => (Some(expiry), self.entry(found).trailer()),
             _ => return Err(Misfit::Differs),

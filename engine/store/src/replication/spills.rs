@@ -13,8 +13,7 @@ mod tests;
 use std::collections::{BTreeSet, VecDeque};
 
 use ringlane_base::{Database, SLOTS_PER_SHARD};
-
-use crate::table::slot_table::Position;
+use ringlane_entries::cursor::Cursor;
 
 /// The memory for the names of values that wait for the disk. Further values are found by a scan.
 const QUEUE_BYTES_MAX: usize = if cfg!(test) { 4 << 10 } else { 512 << 10 };
@@ -38,7 +37,7 @@ pub(crate) struct Spills {
     queue: VecDeque<OwnedName>,
     queue_bytes: usize,
     /// Where the scan for other such values continues.
-    scan: (usize, Position),
+    scan: (usize, Cursor),
     /// False if it is known that no value of a replica waits for the disk.
     may_have_backlog: bool,
     /// See `Store::suspend_replica_spills`.

@@ -6,9 +6,9 @@ use std::ops::Range;
 use arrayvec::ArrayVec;
 use ringlane_base::wire::{Malformed, Reader, Wire};
 use ringlane_base::{Millis, Shard, Slot};
+use ringlane_entries::effects::groups::open_group;
 
-use crate::replication::groups::open_group;
-use crate::{Asked, Effect, Key, Misfit, Name, Store};
+use crate::{Asked, Effect, Key, Misfit, Store};
 
 /// The number of effects whose memory is prefetched together.
 pub(crate) const EFFECTS_TOGETHER: usize = 32;
@@ -21,26 +21,6 @@ pub enum Scope {
     Shard(Shard),
     /// Whole databases, in every slot.
     Databases,
-}
-
-impl<'a> Effect<'a> {
-    /// A key that the effect changes. If it changes two, they are in one slot.
-    #[inline]
-    pub fn first_key(&self) -> Option<Name<'a>> {
-        if let Self::Updated { key, .. }
-        | Self::Metadata { key, .. }
-        | Self::Slide { key, .. }
-        | Self::Spill { key }
-        | Self::Absent { key }
-        | Self::Record { key, .. }
-        | Self::Published { key, .. }
-        | Self::Queue { key, .. } = *self
-        {
-            Some(key)
-        } else {
-            self.keys().next()
-        }
-    }
 }
 
 /// Calls `visit` with the scope and the position of each of these encoded effects that changes something. The

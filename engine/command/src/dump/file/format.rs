@@ -69,7 +69,7 @@ pub fn check_region_effects(encoded: &[u8]) -> Result<(), Malformed> {
         ) {
             return Err(Malformed::Meaningless);
         }
-        effect.check_changes()?;
+        ringlane_store::regions::check_effect(&effect)?;
     }
     Ok(())
 }

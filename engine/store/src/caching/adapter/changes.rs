@@ -4,15 +4,14 @@
 use std::ptr::NonNull;
 
 use ringlane_base::{Database, Due, Shard};
+use ringlane_entries::classes::ClassUses;
+use ringlane_entries::metadata::Marks;
+use ringlane_entries::rule::{Rule, holds};
+use ringlane_entries::{Entry, Found};
 
-use crate::caching::classes::ClassUses;
-use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
-use crate::metadata::Marks;
 use crate::store::Store;
-use crate::table::entry::{self, Entry};
-use crate::table::found::{Found, handle_at};
-use crate::{Effect, Effects, Key, OwnedKey, Removal, WriteContext};
+use crate::{Effect, Key, OwnedKey, Removal, WriteContext};
 
 /// A sliding expiry is set to this fraction more than its span, so that few reads have to change it.
 const SLIDING_SLACK_PART: u64 = 16;
@@ -30,13 +29,13 @@ impl Store {
     pub(crate) unsafe fn note_hit(&mut self, key: &Key<'_>, place: NonNull<u8>) {
         // SAFETY: the caller guarantees it, and the view is not used after the store has changed.
         let entry = unsafe { Entry::again(place) };
-        if let Some(class) = self.caching.class_of(entry).filter(|_| !self.context.is_repeating) {
+        if let Some(class) = self.class_of(entry).filter(|_| !self.context().is_repeating) {
             let is_stale = entry.header().has_expiry()
                 && self.is_stale(entry, self.classes().all()[class].stale_ms);
             self.caching.counts[class].hits += 1;
             self.caching.counts[class].stale_hits += u64::from(is_stale);
         }
-        if self.context.traces.used && self.slid_expiry(entry).is_some() {
+        if self.context().traces.used && self.slid_expiry(entry).is_some() {
             self.slide(key);
         }
     }
@@ -44,21 +43,21 @@ impl Store {
     #[inline]
     pub(crate) fn note_miss(&mut self, key: &Key<'_>) {
         if let Some((class, _)) = self.classes().find(key.bytes) {
-            self.caching.counts[class].misses += u64::from(!self.context.is_repeating);
+            self.caching.counts[class].misses += u64::from(!self.context().is_repeating);
         }
     }
 
     /// Runs a command again whose hits and misses have been counted.
     pub fn repeating<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let reads = self.reads();
-        let result = self.with_context(WriteContext { is_repeating: true, ..self.context }, run);
-        self.set_reads(reads);
+        let result = self.with_context(WriteContext { is_repeating: true, ..self.context() }, run);
+        self.entries.set_reads(reads);
         result
     }
 
     #[inline]
     pub(super) fn is_stale(&self, entry: Entry<'_>, stale_ms: u64) -> bool {
-        entry.expiry().is_some_and(|at| at.left_ms(self.now) <= stale_ms)
+        entry.expiry().is_some_and(|at| at.left_ms(self.now()) <= stale_ms)
             || entry.extras().marks().contains(Marks::STALE)
     }
 
@@ -66,8 +65,8 @@ impl Store {
     #[inline]
     fn slid_expiry(&self, entry: Entry<'_>) -> Option<Due> {
         let span = u64::from(entry.extras().sliding_ms()?);
-        (entry.expiry()?.left_ms(self.now) < span)
-            .then(|| Due::after(span + span / SLIDING_SLACK_PART, self.now))
+        (entry.expiry()?.left_ms(self.now()) < span)
+            .then(|| Due::after(span + span / SLIDING_SLACK_PART, self.now()))
     }
 
     /// Extends the expiry of a key that slides.
@@ -75,10 +74,10 @@ impl Store {
     pub fn slide(&mut self, key: &Key<'_>) {
         let Some(found) = self.find(key) else { return };
         let entry = self.entry(found);
-        let (Some(before), Some(expiry)) = (entry.expiry(), self.slid_expiry(entry)) else {
+        let Some(expiry) = self.slid_expiry(entry) else {
             return;
         };
-        if !self.shards.is_own(found.slot()) {
+        if !self.is_own(found.slot()) {
             let renewals = &mut self.caching.renewals;
             if renewals.len() < RENEWALS_MAX
                 && renewals.last().is_none_or(|last| last.as_key() != *key)
@@ -87,16 +86,12 @@ impl Store {
             }
             return;
         }
-        self.expiry_changed(found.slot(), entry.header().physical(), (Some(before), Some(expiry)));
-        entry::set_expiry(&self.slab, handle_at(&mut self.slots, found), expiry);
-        if !before.precedes(expiry) {
-            self.schedule(key, expiry);
-        }
+        self.entries.move_expiry(key, found, expiry);
         let effect = Effect::Slide { key: (*key).into(), expiry };
         if self.is_excerpt() {
-            self.log.record_for_owner(&effect);
+            self.entries.log_mut().record_for_owner(&effect);
         } else {
-            self.record(&effect);
+            self.entries.record(&effect);
         }
         if self.is_counter(key.bytes)
             && self.classes().find(key.bytes).is_some_and(|it| self.foreign_home(it.1).is_none())
@@ -126,7 +121,7 @@ impl Store {
         if holds(Rule::RevokeAtWrite) {
             self.caching.lent.revoke(key);
         }
-        if !self.context.is_replaying && holds(Rule::WriteVoidsLease) {
+        if !self.context().is_replaying && holds(Rule::WriteVoidsLease) {
             self.void_lease(key);
         }
     }
@@ -135,9 +130,9 @@ impl Store {
     #[inline]
     pub(crate) fn note_absent(&mut self, key: &Key<'_>) {
         if self.is_excerpt() {
-            self.log.record_for_owner(&Effect::Absent { key: (*key).into() });
+            self.entries.log_mut().record_for_owner(&Effect::Absent { key: (*key).into() });
         } else if !self.caching.leases.is_empty()
-            && !self.context.is_replaying
+            && !self.context().is_replaying
             && holds(Rule::AbsentDeletionVoidsLease)
         {
             self.void_lease(key);
@@ -148,8 +143,8 @@ impl Store {
     #[inline]
     pub(crate) fn note_removal(&mut self, found: Found, cause: Removal) {
         if cause == Removal::Evicted
-            && !self.context.is_replaying
-            && let Some(class) = self.caching.class_of(self.entry(found))
+            && !self.context().is_replaying
+            && let Some(class) = self.class_of(self.entry(found))
         {
             self.caching.counts[class].evictions += 1;
         }
@@ -159,7 +154,7 @@ impl Store {
         {
             let mut lent = std::mem::take(&mut self.caching.lent);
             let entry = self.entry(found);
-            if let Some(database) = self.databases.logical(entry.header().physical()) {
+            if let Some(database) = self.database_of(entry) {
                 lent.revoke(&self.key(database, entry.key()));
             }
             self.caching.lent = lent;
@@ -169,8 +164,8 @@ impl Store {
     /// Notes that a database, or all of them, is flushed.
     pub(crate) fn note_flush(&mut self, database: Option<Database>) {
         self.void_leases_and_copies(None);
-        if self.caching.has_had_classes
-            && !self.context.is_replaying
+        if self.has_had_classes()
+            && !self.context().is_replaying
             && !self.is_excerpt()
             && database.is_none_or(|it| it == Database(0))
         {
@@ -182,14 +177,14 @@ impl Store {
     pub(crate) fn note_role(&mut self, shard: Option<Shard>, is_primary: bool) {
         self.regions.note_role(shard);
         if is_primary {
-            self.caching.may_need_sweep |= self.caching.tags.may_have_invalid();
+            self.caching.may_need_sweep |= self.entries.tags().may_have_invalid();
             self.begin_marking(shard);
             return;
         }
         if holds(Rule::DemotionVoidsLeases) {
             self.void_leases_and_copies(shard);
         }
-        if self.caching.has_had_classes && self.caching.events.back() != Some(&Event::Demoted) {
+        if self.has_had_classes() && self.caching.events.back() != Some(&Event::Demoted) {
             self.caching.events.push_back(Event::Demoted);
         }
     }
@@ -203,10 +198,10 @@ impl Store {
     pub(crate) fn take_over_effect(&mut self, effect: &Effect<'_>) {
         let is_for_owner = matches!(effect, Effect::Absent { .. } | Effect::Queue { .. });
         if self.is_excerpt() && (is_for_owner || matches!(effect, Effect::Slide { .. })) {
-            return self.log.record_for_owner(effect);
+            return self.entries.log_mut().record_for_owner(effect);
         }
         if !is_for_owner {
-            self.record(effect);
+            self.entries.record(effect);
         }
         if let Effect::Absent { key } = *effect {
             self.note_absent(&self.key(key.database, key.bytes));
@@ -221,39 +216,18 @@ impl Store {
         }
     }
 
-    /// Notes that a checked-out key has come back. `was_invalidated` says what happened to its placeholder meanwhile.
-    pub(crate) fn note_given_back(&mut self, key: &Key<'_>, was_invalidated: bool) {
-        if self.is_excerpt() || !(was_invalidated || self.classes().uses(ClassUses::ANY)) {
-            return;
-        }
-        let Some(found) = self.find(key) else { return };
-        if was_invalidated {
-            // The key has new tag records now, and so must its replicas.
-            self.record_metadata(key, found);
-        }
-        if self.needs_marking(self.entry(found)) {
-            self.caching.marking.add(found.slot());
-        }
-        self.caching.expects_reports |= self.has_wrong_dot(self.entry(found));
-    }
-
-    /// Has upkeep give dots to the changed values that a scratch store has not reported. It may have run on a node that
-    /// did not know yet that their class is copied.
-    pub(crate) fn mark_unreported(&mut self, effects: &Effects) {
-        if std::mem::take(&mut self.caching.expects_reports) {
-            for key in effects.iter().flat_map(|effect| effect.keys()) {
-                if let Some((found, entry)) = self.find_entry(&self.key(key.database, key.bytes))
-                    && self.has_wrong_dot(entry)
-                {
-                    self.caching.marking.add(found.slot());
-                }
-            }
-        }
-    }
-
     #[inline]
     pub fn has_events(&self) -> bool {
         !self.caching.events.is_empty()
+    }
+
+    /// Whether the store has to learn what commands on scratch stores do to its keys.
+    #[inline]
+    pub(crate) fn needs_effects(&self) -> bool {
+        self.has_had_sliding()
+            || self.has_regions()
+            || !self.caching.leases.is_empty()
+            || self.entries.classes().uses(ClassUses::ORIGIN_WRITES)
     }
 
     pub fn take_event(&mut self) -> Option<Event> {
@@ -269,9 +243,8 @@ impl Store {
         let caching = &self.caching;
         caching.may_need_sweep
             || caching.is_sweeping()
-            || caching.tags.has_unused()
-            || caching.leases.has_run_out(self.now.steady)
-            || caching.marking.next(&self.pinned).is_some()
+            || self.entries.tags().has_unused()
+            || caching.leases.has_run_out(self.now().steady)
     }
 
     /// Does one slice of upkeep, and returns the units used.
@@ -281,12 +254,12 @@ impl Store {
         if std::mem::take(&mut self.caching.may_need_sweep) {
             self.begin_sweep_if_worthwhile();
         }
-        let mut used = UNITS * self.caching.tags.free_unused(budget.div_ceil(UNITS));
+        let mut used = UNITS * self.entries.tags_mut().free_unused(budget.div_ceil(UNITS));
         used += UNITS
             * self
                 .caching
                 .leases
-                .drop_run_out(self.now.steady, budget.saturating_sub(used) / UNITS);
-        used + self.mark_some(budget.saturating_sub(used))
+                .drop_run_out(self.now().steady, budget.saturating_sub(used) / UNITS);
+        used
     }
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use ringlane_base::Slot;
+use ringlane_entries::table::stored::PlainBuffer;
 
 use crate::caching::copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
-use crate::caching::rule::{Rule, holds};
 use crate::store::Store;
-use crate::table::stored::PlainBuffer;
 use crate::{Key, Value};
+use ringlane_entries::rule::{Rule, holds};
 
 /// A copy ends this long before its value is stale or expires, because the lanes read their clocks at different times.
 const MARGIN_MS: u64 = 20;
@@ -18,18 +18,18 @@ const MARGIN_MS: u64 = 20;
 impl Store {
     /// Returns a copy of a short string that does not slide. The key's slot must not be locked.
     pub fn lend(&mut self, key: &Key<'_>) -> Option<Arc<HotCopy>> {
-        let now = self.now;
+        let now = self.now();
         let found = self
             .find_live(key)
-            .filter(|it| self.shards.is_own(it.slot()) && !self.is_pinned(it.slot()))?;
-        self.mark(found);
+            .filter(|it| self.is_own(it.slot()) && !self.is_pinned(it.slot()))?;
+        self.entries.mark(found);
         if let Some(copy) =
             self.caching.lent.get(key).filter(|it| it.is_valid(now.steady.plus(MARGIN_MS)))
         {
             return Some(Arc::clone(copy));
         }
         let entry = self.entry(found);
-        let class = self.caching.class_of(entry);
+        let class = self.class_of(entry);
         let margin_ms = MARGIN_MS + class.map_or(0, |it| self.classes().all()[it].stale_ms);
         if entry.extras().sliding_ms().is_some() || self.is_stale(entry, margin_ms) {
             return None;
@@ -60,7 +60,7 @@ impl Store {
     /// Counts a hit on a copy that another lane has lent to this one.
     #[inline]
     pub fn count_copy_hit(&mut self, copy: &HotCopy) {
-        self.stats.reads.hits += 1;
+        self.entries.stats_mut().reads.hits += 1;
         if let Some(counts) = copy.class.and_then(|class| self.caching.counts.get_mut(class)) {
             counts.hits += 1;
         }
@@ -84,6 +84,6 @@ impl Store {
     }
 
     pub fn forget_ended_copies(&mut self) {
-        self.caching.lent.revoke_if(|copy| !copy.is_valid(self.now.steady));
+        self.caching.lent.revoke_if(|copy| !copy.is_valid(self.entries.now().steady));
     }
 }

@@ -1,34 +1,18 @@
 //! This module invalidates tags, keys and patterns, and removes invalidated entries in the background.
 
 use ringlane_base::{Database, Shard};
+use ringlane_entries::classes::ClassUses;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
+use ringlane_entries::rule::{Rule, holds};
+use ringlane_entries::tags::{Invalidated, Usage};
 
-use crate::caching::class::RegionMode;
-use crate::caching::classes::ClassUses;
 use crate::caching::leases::Absences;
-use crate::caching::rule::{Rule, holds};
-use crate::caching::tags::Usage;
-use crate::metadata::{CLASS_TAG_PREFIX, Marks, Stamp, UNVERSIONED_PREFIX};
 use crate::store::Store;
-use crate::{Effect, Key, OwnedKey, Removal, Role};
+use crate::{Effect, Key, OwnedKey, Removal};
 
 /// Invalidated entries are removed once they are this fraction of the keys or of their bytes.
 const SWEEP_PART: usize = 16;
-
-/// What the invalidation of a tag has met.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Invalidated {
-    /// The number of shards that had the tag. All keys that were known to be absent count as one.
-    pub shards: usize,
-    /// A client that uses client-side caching has read one of the keys.
-    pub was_tracked: bool,
-}
-
-impl std::ops::AddAssign for Invalidated {
-    fn add_assign(&mut self, other: Self) {
-        self.shards += other.shards;
-        self.was_tracked |= other.was_tracked;
-    }
-}
 
 impl From<Absences> for Invalidated {
     fn from(absences: Absences) -> Self {
@@ -49,10 +33,6 @@ pub struct PatternWalk {
 }
 
 impl Store {
-    pub fn is_primary_of(&self, shard: Shard) -> bool {
-        self.role(shard) == Role::Own && !self.is_passive()
-    }
-
     /// Invalidates a tag in all shards of which the store is the primary. The caller must call `invalidate_again` for each
     /// slot that is locked now, when it is released.
     pub fn invalidate(&mut self, tag: &[u8]) -> Invalidated {
@@ -64,7 +44,7 @@ impl Store {
 
     fn kill_both_kinds(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
         let mut met = self.kill_records(tag, released);
-        if self.caching.tags.has_had_unversioned() || self.classes().uses(ClassUses::REGIONS) {
+        if self.entries.tags().has_had_unversioned() || self.classes().uses(ClassUses::REGIONS) {
             met += self.kill_records(&[UNVERSIONED_PREFIX, tag].concat(), released);
         }
         met
@@ -73,15 +53,13 @@ impl Store {
     /// Kills the records of this name in all the primary's shards, or in the one where a slot has been released.
     fn kill_records(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
         if let Some(shard) = released {
-            self.record(&Effect::Invalidate { shard, tag });
+            self.entries.record(&Effect::Invalidate { shard, tag });
             return self.invalidate_in(tag, shard);
         }
-        let (shards, first) = (&self.shards, usize::from(self.first_slot));
-        let met = self.caching.tags.invalidate(tag, |shard| {
-            shard.slots().take(1).all(|it| shards.is_own(it.index().saturating_sub(first)))
-        });
+
+        let met = self.entries.kill_own_records(tag);
         for &(shard, _) in met.iter().filter(|_| holds(Rule::ReplicateInvalidation)) {
-            self.record(&Effect::Invalidate { shard, tag });
+            self.entries.record(&Effect::Invalidate { shard, tag });
         }
         self.finish_invalidation(Invalidated {
             shards: met.len(),
@@ -129,15 +107,13 @@ impl Store {
             return Invalidated::default();
         }
         if let Some(shard) = released {
-            self.record(&Effect::Cutoff { shard, tag, below });
+            self.entries.record(&Effect::Cutoff { shard, tag, below });
             return self.invalidate_older_in(tag, below, shard);
         }
-        let (shards, first) = (&self.shards, usize::from(self.first_slot));
-        let met = self.caching.tags.cut_off(tag, below, |shard| {
-            shard.slots().take(1).all(|it| shards.is_own(it.index().saturating_sub(first)))
-        });
+
+        let met = self.entries.cut_off_own_records(tag, below);
         for &(shard, _) in &met {
-            self.record(&Effect::Cutoff { shard, tag, below });
+            self.entries.record(&Effect::Cutoff { shard, tag, below });
         }
         self.finish_invalidation(Invalidated {
             shards: met.len(),
@@ -151,8 +127,8 @@ impl Store {
         below: Stamp,
         shard: Shard,
     ) -> Invalidated {
-        self.raise_clock(below);
-        let has_risen = self.caching.tags.cut_off_in(tag, below, shard);
+        self.entries.raise_clock(below);
+        let has_risen = self.entries.tags_mut().cut_off_in(tag, below, shard);
         self.finish_invalidation(Invalidated {
             shards: usize::from(has_risen),
             was_tracked: has_risen,
@@ -160,7 +136,7 @@ impl Store {
     }
 
     pub(crate) fn invalidate_in(&mut self, tag: &[u8], shard: Shard) -> Invalidated {
-        let met = self.caching.tags.invalidate_in(tag, shard);
+        let met = self.entries.tags_mut().invalidate_in(tag, shard);
         // The keys may have been read under the records that they had before they were checked out.
         self.finish_invalidation(Invalidated {
             shards: usize::from(met.is_some()),
@@ -200,7 +176,7 @@ impl Store {
             return false;
         }
         let mut keys = Vec::<Box<[u8]>>::new();
-        walk.cursor = self.scan(database, walk.cursor, count, &mut |key, _| {
+        walk.cursor = self.entries.scan(database, walk.cursor, count, &mut |key, _| {
             keys.extend(matches(key).then(|| key.into()));
         });
         for key in keys {
@@ -237,24 +213,19 @@ impl Store {
             && let Some(found) = self.find(key)
         {
             for record in self.entry(found).trailer().records {
-                self.caching.tags.note_tracked(record);
+                self.entries.tags_mut().note_tracked(record);
             }
         } else if self.classes().uses(ClassUses::LOADS) {
             self.note_tracked_absence(key);
         }
     }
 
-    /// The number of different tags in use.
-    pub fn tag_count(&self) -> usize {
-        self.caching.tags.len()
-    }
-
     /// Begins a sweep if counters have been invalidated, because other regions learn of that only from their removal, or if
     /// the size of a class is wrong. The lane calls this in each tick, since a sweep skips locked slots.
     pub fn sweep_if_urgent(&mut self) {
         let has_counters = self.classes().uses(ClassUses::SUMS);
-        if self.caching.has_regions()
-            && self.caching.tags.urgent(has_counters).any(|it| self.is_primary_of(it))
+        if self.has_regions()
+            && self.entries.tags().urgent(has_counters).any(|it| self.is_primary_of(it))
         {
             self.begin_sweep();
         }
@@ -263,9 +234,9 @@ impl Store {
     pub(super) fn begin_sweep_if_worthwhile(&mut self) {
         self.sweep_if_urgent();
         let dead: Usage =
-            self.caching.tags.dead().filter(|it| self.is_primary_of(it.0)).map(|it| it.1).sum();
-        if dead.keys * SWEEP_PART >= self.databases.entries()
-            || dead.bytes * SWEEP_PART >= self.eviction.bytes()
+            self.entries.tags().dead().filter(|it| self.is_primary_of(it.0)).map(|it| it.1).sum();
+        if dead.keys * SWEEP_PART >= self.database_table().entries()
+            || dead.bytes * SWEEP_PART >= self.eviction().bytes()
         {
             self.begin_sweep();
         }
@@ -273,23 +244,23 @@ impl Store {
 
     /// Has upkeep remove all invalidated entries, however few they are. Returns whether there may be any.
     pub fn begin_sweep(&mut self) -> bool {
-        if self.caching.tags.may_have_invalid()
+        if self.entries.tags().may_have_invalid()
             && !self.caching.is_sweeping()
-            && !self.loading.is_on()
+            && !self.is_loading()
         {
             let shards: Vec<Shard> = self
-                .caching
-                .tags
+                .entries
+                .tags()
                 .dead()
                 .map(|it| it.0)
                 .filter(|it| self.is_primary_of(*it))
                 .collect();
-            self.caching.tags.note_sweep(&shards);
+            self.entries.tags_mut().note_sweep(&shards);
             for slot in shards.into_iter().flat_map(Shard::slots) {
                 if let Some(index) = slot
                     .index()
-                    .checked_sub(self.first_slot.into())
-                    .filter(|it| *it < self.slots.len())
+                    .checked_sub(self.first_slot().into())
+                    .filter(|it| *it < self.slot_count())
                 {
                     self.caching.sweep.add(index);
                 }
@@ -303,9 +274,9 @@ impl Store {
     pub(crate) fn sweep_invalidated(&mut self) -> usize {
         let Some(place) = self.caching.sweep.next(&[]) else { return 0 };
         let (mut next, mut used) = (None, 1);
-        if self.shards.is_own(place.0) && !self.is_pinned(place.0) {
+        if self.is_own(place.0) && !self.is_pinned(place.0) {
             (next, used) = self.visit_segment(place, |store, found| {
-                if store.caching.is_invalidated(store.entry(found)) {
+                if store.is_invalidated(store.entry(found)) {
                     store.take_found(found, Removal::Invalidated);
                     store.caching.swept += 1;
                 }

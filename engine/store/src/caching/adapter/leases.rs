@@ -4,15 +4,17 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlane_base::{ClientId, Due, Millis, Shard};
+use ringlane_entries::classes::class::{RegionMode, WriteMode};
+use ringlane_entries::metadata::{
+    Annotations, Intent, Marks, Stamp, UNVERSIONED_PREFIX, plain_tag,
+};
+use ringlane_entries::table::trailer::Trailer;
 
-use crate::caching::class::{RegionMode, WriteMode};
 use crate::caching::leases::{Absences, Holder, Lease, State};
-use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
-use crate::metadata::{Annotations, Intent, Marks, Stamp, UNVERSIONED_PREFIX, plain_tag};
 use crate::store::Store;
-use crate::table::trailer::Trailer;
 use crate::{Expiry, Key, NewValue, OutOfMemory, OwnedKey, Removal, TypeName};
+use ringlane_entries::rule::{Rule, holds};
 
 /// For this long after an origin has failed to load a key, reads get the same error.
 const FAILURE_MS: u64 = 1000;
@@ -76,7 +78,7 @@ impl Store {
         let awaited_load = self.caching.leases.get(key).filter(|it| {
             terms.holder == Holder::Origin
                 && it.is_load()
-                && it.end > self.now.steady
+                && it.end > self.now().steady
                 && holds(Rule::OneLoadAtATime)
         });
         let lease = awaited_load.or_else(|| self.valid_lease(key));
@@ -91,7 +93,7 @@ impl Store {
             Some((State::Failed(reason), _)) if terms.holder == Holder::Origin => {
                 Lookup::Failed(Arc::clone(reason))
             }
-            _ if terms.only_looks => Lookup::Busy(self.now.steady),
+            _ if terms.only_looks => Lookup::Busy(self.now().steady),
             _ if is_stale => return Lookup::Stale(Some(self.begin_lease(key, terms))),
             _ => return Lookup::Miss(self.begin_lease(key, terms)),
         };
@@ -99,8 +101,9 @@ impl Store {
     }
 
     fn begin_lease(&mut self, key: &Key<'_>, terms: LeaseTerms) -> Stamp {
-        let (token, suspect_until) = (self.next_stamp(key.slot), self.suspect_until(key, false));
-        let (state, end) = (State::Held(terms.holder), self.now.steady.plus(terms.lease_ms));
+        let (token, suspect_until) =
+            (self.entries.next_stamp(key.slot), self.suspect_until(key, false));
+        let (state, end) = (State::Held(terms.holder), self.now().steady.plus(terms.lease_ms));
         self.caching.leases.insert(Lease { key: (*key).into(), token, state, end, suspect_until });
         let is_load = terms.holder == Holder::Origin;
         if let Some((class, _)) = self.classes().find(key.bytes) {
@@ -114,7 +117,7 @@ impl Store {
     fn valid_lease(&self, key: &Key<'_>) -> Option<&Lease> {
         let leases = &self.caching.leases;
         let lease = leases.get(key).filter(|it| {
-            it.end > self.now.steady && it.state != State::Outdated && !leases.is_below_floor(it)
+            it.end > self.now().steady && it.state != State::Outdated && !leases.is_below_floor(it)
         })?;
         let is_invalidated = self.classes().find(key.bytes).is_some_and(|(_, class)| {
             self.is_invalidated_since(key, class.tag(), lease.token)
@@ -197,7 +200,7 @@ impl Store {
 
     fn note_absent_tags(&mut self, key: &Key<'_>, absences: Absences) {
         let leases = &mut self.caching.leases;
-        let found = self.caching.policy.classes.find(key.bytes);
+        let found = self.entries.classes().find(key.bytes);
         if let Some((_, class)) = found.filter(|it| it.1.origin.is_some()) {
             leases.note_absent_tag(class.tag(), absences);
             class.tags_of(key.bytes).for_each(|tag| leases.note_absent_tag(&tag, absences));
@@ -218,7 +221,7 @@ impl Store {
     fn is_invalidated_since(&self, key: &Key<'_>, tag: &[u8], token: Stamp) -> bool {
         let leases = &self.caching.leases;
         leases.is_invalidated_since(tag, token)
-            || (self.caching.has_regions()
+            || (self.has_regions()
                 && self.region_mode(key.bytes) != RegionMode::Local
                 && leases.is_invalidated_since(&[UNVERSIONED_PREFIX, tag].concat(), token))
     }
@@ -283,7 +286,7 @@ impl Store {
                 (State::Failed(reason), FAILURE_MS)
             }
         };
-        self.caching.leases.insert(Lease { state, end: self.now.steady.plus(ms), ..lease });
+        self.caching.leases.insert(Lease { state, end: self.now().steady.plus(ms), ..lease });
         true
     }
 
@@ -296,11 +299,11 @@ impl Store {
         else {
             return;
         };
-        let left_ms = class.stale_on_error_ms.saturating_sub(self.now.wall.since(stamp.time()));
-        if left_ms > expiry.left_ms(self.now) {
+        let left_ms = class.stale_on_error_ms.saturating_sub(self.now().wall.since(stamp.time()));
+        if left_ms > expiry.left_ms(self.now()) {
             let mut trailer = entry.trailer();
             trailer.attributes.marks.insert(Marks::STALE);
-            self.replace_metadata(key, found, Some(Due::after(left_ms, self.now)), &trailer);
+            self.replace_metadata(key, found, Some(Due::after(left_ms, self.now())), &trailer);
         }
     }
 
@@ -324,7 +327,7 @@ impl Store {
         }
         if lease.is_load() {
             leases.insert(Lease { state: State::Outdated, ..lease });
-        } else if suspect_until > self.now.steady {
+        } else if suspect_until > self.entries.now().steady {
             leases.insert(Lease {
                 state: State::Ended,
                 end: suspect_until,
@@ -350,16 +353,18 @@ impl Store {
     ) -> Option<Due> {
         let Some(lease) = self.caching.leases.get(key) else { return expiry };
         let is_invalidated = |record| {
-            self.is_invalidated_since(key, plain_tag(self.caching.tags.name(record)), lease.token)
+            self.is_invalidated_since(key, plain_tag(self.entries.tags().name(record)), lease.token)
         };
         let left_ms = self
             .suspect_until(key, trailer.records.iter().copied().any(is_invalidated))
-            .since(self.now.steady);
+            .since(self.now().steady);
         if left_ms == 0 {
             return expiry;
         }
         trailer.attributes.sliding_ms = None;
-        expiry.filter(|at| at.left_ms(self.now) <= left_ms).or(Some(Due::after(left_ms, self.now)))
+        expiry
+            .filter(|at| at.left_ms(self.now()) <= left_ms)
+            .or(Some(Due::after(left_ms, self.now())))
     }
 
     pub fn lease_count(&self) -> usize {

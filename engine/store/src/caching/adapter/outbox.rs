@@ -3,16 +3,16 @@
 
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Due, Shard, Slot};
+use ringlane_entries::classes::class::WriteMode;
+use ringlane_entries::metadata::{Marks, Stamp};
 use ringlane_values::types::{Hash, HashView, Item};
 
 use super::leases::Lookup;
-use crate::caching::class::WriteMode;
 use crate::caching::outbox::{Refused, Undelivered, is_refused_name, outbox_name, refused_name};
-use crate::caching::rule::{Rule, holds};
 use crate::caching::state::Event;
-use crate::metadata::{Marks, Stamp};
 use crate::store::Store;
 use crate::{Effect, Expiry, Intent, Key, NewValue, OwnedKey, Removal, WriteContext};
+use ringlane_entries::rule::{Rule, holds};
 
 impl Store {
     /// Queues the string that a client has just set, or its deletion of the key, if the key's class writes to an origin.
@@ -25,7 +25,7 @@ impl Store {
 
     #[inline(never)]
     fn queue(&mut self, key: &Key<'_>, value: Option<NewValue<'_>>) {
-        let stamp = self.stamp(key).flatten().unwrap_or_else(|| self.next_stamp(key.slot));
+        let stamp = self.stamp(key).flatten().unwrap_or_else(|| self.entries.next_stamp(key.slot));
         let mut digits = itoa::Buffer::new();
         let value = value.map(|value| match value {
             NewValue::Text(text) => text,
@@ -38,7 +38,9 @@ impl Store {
             (class.origin.as_deref().unwrap_or_default(), class.prefix().len() as u16);
         let write = bytes_of(&Undelivered { stamp, prefix_bytes, origin, value });
         if self.is_excerpt() {
-            self.log.record_for_owner(&Effect::Queue { key: (*key).into(), write: &write });
+            self.entries
+                .log_mut()
+                .record_for_owner(&Effect::Queue { key: (*key).into(), write: &write });
         } else {
             self.put_into_outbox(key, &write);
         }
@@ -48,7 +50,7 @@ impl Store {
     pub(super) fn put_into_outbox(&mut self, key: &Key<'_>, write: &[u8]) {
         let stamp = read_whole(write).map_or(Stamp(0), |it: Undelivered<'_>| it.stamp);
         // A scratch store may have issued the stamp.
-        self.raise_clock(stamp);
+        self.entries.raise_clock(stamp);
         let name = outbox_name(key.slot);
         let refused = self.refused(key).map(|it| it.write);
         let has_refused = refused.is_some();
@@ -61,7 +63,7 @@ impl Store {
         }
         if !self.exists(key) {
             // No entry carries the stamp of a deletion, and a later primary must not fall behind it.
-            self.record(&Effect::Clock { shard: Shard::of(key.slot), stamp: self.clock() });
+            self.entries.record(&Effect::Clock { shard: Shard::of(key.slot), stamp: self.clock() });
         }
         self.caching.events.push_back(Event::Written {
             key: (*key).into(),
@@ -99,7 +101,7 @@ impl Store {
     /// Copies the key's undelivered write to the refused ones.
     pub fn add_refused(&mut self, key: &Key<'_>, reason: &str) {
         let Some(write) = self.undelivered(key) else { return };
-        let field = bytes_of(&Refused { at: self.now.wall, reason, write });
+        let field = bytes_of(&Refused { at: self.now().wall, reason, write });
         self.set_outbox_field(&refused_name(key.slot), key, &field);
         self.caching.events.push_back(Event::Refused((*key).into()));
     }
@@ -122,12 +124,12 @@ impl Store {
 
     /// Moves the outboxes back to database 0, after that has been swapped with another.
     pub fn return_outboxes(&mut self, from: Database) {
-        let admitted = WriteContext { is_admitted: true, ..self.context };
-        for index in 0..self.slots.len() {
-            if self.databases.outboxes(from) == 0 {
+        let admitted = WriteContext { is_admitted: true, ..self.context() };
+        for index in 0..self.slot_count() {
+            if self.database_table().outboxes(from) == 0 {
                 break;
             }
-            let slot = Some(self.slot_at(index)).filter(|_| self.slots[index].len() > 0);
+            let slot = Some(self.slot_at(index)).filter(|_| self.slots()[index].len() > 0);
             for name in slot.into_iter().flat_map(|it| [outbox_name(it), refused_name(it)]) {
                 let hash = self.key(Database(0), &name);
                 let moved = self
@@ -150,7 +152,7 @@ impl Store {
         }
         let value = value.to_vec();
         // The outbox knows neither the tags nor the expiry of the write, so the value serves only the present reads.
-        let expiry = Expiry::At(Due::after(1, self.now));
+        let expiry = Expiry::At(Due::after(1, self.now()));
         Some(match self.set_with(key, NewValue::Text(&value), expiry, Intent::Exact(None)) {
             Ok(()) => Lookup::Hit,
             Err(_) => Lookup::Failed("there is no memory for the value".into()),
@@ -158,7 +160,7 @@ impl Store {
     }
 
     /// Reports each write in a slot's hash of this name to the lane, and returns their number.
-    pub(super) fn announce_outbox(&mut self, slot: Slot, name: &[u8]) -> usize {
+    pub(crate) fn announce_outbox(&mut self, slot: Slot, name: &[u8]) -> usize {
         let event = if is_refused_name(name) { Event::Refused } else { Event::Queued };
         let hash = self.glance::<Hash>(&self.key(Database(0), name)).ok().flatten();
         let keys = hash
@@ -186,7 +188,7 @@ impl Store {
         }
         self.edit::<Hash, _>(&hash, 0, |hash| hash.set(key.bytes, field))
             .expect("the system is out of memory for a slab cell");
-        if !self.caching.affects_writes() {
+        if !self.affects_writes() {
             self.mark_internal(&hash);
         }
     }

@@ -4,11 +4,12 @@
 use ringlane_base::{ClientId, Database, Due, LaneId};
 
 use super::{Checked, SEEDS, STEPS, TAG, TERMS, node, number, require};
-use crate::caching::rule::{LEFT_OUT, Rule};
 use crate::{
     Annotations, Class, Classes, Expiry, Holder, Key, LeaseEnd, LeaseTerms, Lookup, NewValue,
     PatternWalk, Role, Stamp, Store,
 };
+use ringlane_entries::rule::LEFT_OUT;
+use ringlane_entries::rule::Rule;
 
 const LOAD: LeaseTerms = LeaseTerms { holder: Holder::Origin, ..TERMS };
 

@@ -1,6 +1,9 @@
 //! This module empties extents, and write buffers that could not be written, in slices of upkeep.
 
 use bytes::Bytes;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::table::stored::ColdValue;
+use ringlane_entries::{Found, Payload};
 
 use super::spill::units_to_move;
 use crate::Removal;
@@ -12,10 +15,6 @@ use crate::cold::record::{Parsed, Record, checksum};
 use crate::cold::state::record_of;
 use crate::cold::writer::Unwritten;
 use crate::store::Store;
-use crate::table::entry::{Entry, Payload};
-use crate::table::found::{Found, handle_at};
-use crate::table::slot_table::Position;
-use crate::table::stored::ColdValue;
 
 /// The units of upkeep for parsing a record and looking up its key.
 const RECORD_UNITS: usize = 5;
@@ -71,7 +70,7 @@ impl Store {
         };
         // Flushed entries keep their records live, but cannot be found.
         is_ready
-            && !self.upkeep.has_deferred_free()
+            && !self.has_detached()
             && !cold.refuses_appends()
             && (!current.needs_buffer || cold.writer.has_room(&cold.options))
     }
@@ -89,8 +88,8 @@ impl Store {
             self.cold.compactor.current = Some(Compaction { stage, ..current });
         } else {
             let is_empty = self.cold.compactor.end(&current, &mut self.cold.extents);
-            self.stats.cold.compactions += u64::from(is_empty);
-            self.upkeep.stuck = false;
+            self.entries.stats_mut().cold.compactions += u64::from(is_empty);
+            self.entries.set_eviction_stuck(false);
         }
     }
 
@@ -114,7 +113,7 @@ impl Store {
                         };
                         self.rewrite_value(current, found, value);
                     }
-                    self.tidy(found.slot(), found.piece());
+                    self.entries.tidy(found.slot(), found.piece());
                 }
                 if current.needs_buffer { 0 } else { record.bytes() }
             }
@@ -133,7 +132,7 @@ impl Store {
     fn search_segment(
         &mut self,
         current: &mut Compaction,
-        place: (usize, Position),
+        place: (usize, Cursor),
         held: Option<FetchTicket>,
     ) -> Option<Stage> {
         let mut ticket = None;
@@ -160,8 +159,8 @@ impl Store {
         }
         let (slot, position) = next?;
         let skipped =
-            self.cold.slot_counts(slot..self.slots.len()).iter().position(|count| *count > 0)?;
-        let position = if skipped == 0 { position } else { Position::default() };
+            self.cold_counts(slot..self.slot_count()).iter().position(|count| *count > 0)?;
+        let position = if skipped == 0 { position } else { Cursor::default() };
         Some(Stage::Searching { place: (slot + skipped, position), ticket })
     }
 
@@ -169,7 +168,7 @@ impl Store {
     fn discard(&mut self, current: &mut Compaction, found: Found) -> bool {
         let entry = self.entry(found);
         let value = entry.cold().expect("the entry is cold");
-        if !self.shards.is_own(found.slot()) || self.is_pinned(found.slot()) || self.holds_keys() {
+        if !self.is_own(found.slot()) || self.is_pinned(found.slot()) || self.holds_keys() {
             return false;
         }
         let is_dead = self.is_dead(entry);
@@ -179,7 +178,7 @@ impl Store {
             && !self.cold.fetches.is_wanted(value);
         if is_dead || is_evicted {
             current.gained_bytes += record_of(entry, value.len as usize).bytes();
-            self.stats.cold.evicted_for_space += u64::from(!is_dead);
+            self.entries.stats_mut().cold.evicted_for_space += u64::from(!is_dead);
             self.take_found(found, self.why_gone(found).unwrap_or(Removal::Evicted));
         }
         is_dead || is_evicted
@@ -187,8 +186,7 @@ impl Store {
 
     /// Verifies the bytes of a cold entry and moves them out of the extent. The table's layout stays the same.
     fn rewrite_value(&mut self, current: &mut Compaction, found: Found, bytes: &[u8]) {
-        let (cold, entry) =
-            (&mut self.cold, Entry::of(&self.slab, handle_at(&mut self.slots, found)));
+        let (cold, entry) = (&mut self.cold, self.entries.entry(found));
         let (old, record) =
             (entry.cold().expect("the entry is cold"), record_of(entry, bytes.len()));
         cold.units += units_to_move(bytes.len());
@@ -207,7 +205,7 @@ impl Store {
         ) {
             let new = ColdValue { codec: old.codec, ..new };
             cold.fetches.relocate(old.offset, new, bytes);
-            self.stats.cold.rewritten_bytes += bytes.len() as u64;
+            self.entries.stats_mut().cold.rewritten_bytes += bytes.len() as u64;
             if self.reencode(found, Payload::Cold(new)).is_err() {
                 self.cold.fetches.relocate(new.offset, old, bytes);
                 current.is_partial = true;
@@ -224,7 +222,7 @@ impl Store {
     }
 
     fn note_checksum_failure(&mut self) {
-        self.stats.cold.checksum_failures += 1;
+        self.entries.stats_mut().cold.checksum_failures += 1;
         self.cold.note_fault();
     }
 }

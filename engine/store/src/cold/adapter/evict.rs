@@ -12,18 +12,18 @@
 use std::ops::Range;
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard};
+use ringlane_entries::eviction::{Eviction, LEVEL, USES};
+use ringlane_entries::maintenance::defrag::DEFRAG_BYTES_UNIT;
+use ringlane_entries::maintenance::memory::DEBT_SHARE;
+use ringlane_entries::memory::classes::PAGE_BYTES;
+use ringlane_entries::table::segment::FIELD_COUNT;
+use ringlane_entries::table::slot_table::Position;
+use ringlane_entries::{Entry, Found};
 
 use crate::Policy;
 use crate::cold::hand::Stop;
 use crate::cold::status::{ColdHealth, Relief, Spill, SpillRoom};
-use crate::eviction::victims::{DEBT_SHARE, DEFRAG_BYTES_UNIT};
-use crate::eviction::{Eviction, LEVEL, USES};
-use crate::memory::classes::PAGE_BYTES;
 use crate::store::Store;
-use crate::table::entry::Entry;
-use crate::table::found::Found;
-use crate::table::segment::FIELD_COUNT;
-use crate::table::slot_table::Position;
 
 /// One search for a value to spill compares this many values at most, and ends after passing this many entries.
 const CANDIDATES_MAX: usize = 16;
@@ -71,10 +71,11 @@ impl Store {
         if self.cold.is_written() && self.evict_excess_cold(victim) {
             return Relief::Freed;
         }
-        let outside_bytes = self.outside_bytes;
+        let outside_bytes = self.outside_bytes();
         match if is_spillable { self.spill_found(victim) } else { self.spill_substitute(victim) } {
             Spill::Done => {
-                self.defrag_slice((outside_bytes - self.outside_bytes) / DEFRAG_BYTES_UNIT);
+                self.entries
+                    .defrag_slice((outside_bytes - self.outside_bytes()) / DEFRAG_BYTES_UNIT);
             }
             Spill::Lagging if !is_urgent || !self.may_evict() => return Relief::Waits,
             Spill::Unfit | Spill::NoRoom if !self.may_evict() => return Relief::Stays,
@@ -86,9 +87,9 @@ impl Store {
                 self.cold.substitution.credit_bytes = substitute.map_or(0, |it| self.weight(it));
                 if self.spill_room() == SpillRoom::Full && self.cold_health() == ColdHealth::Healthy
                 {
-                    self.stats.cold.evicted_for_space += 1;
+                    self.entries.stats_mut().cold.evicted_for_space += 1;
                 } else {
-                    self.stats.cold.evicted_unspilled += 1;
+                    self.entries.stats_mut().cold.evicted_unspilled += 1;
                 }
                 self.evict(substitute.unwrap_or(victim));
             }
@@ -165,13 +166,13 @@ impl Store {
     pub fn write_waits_for_disk(&self, bytes: usize) -> bool {
         !self.may_evict()
             && (self.is_short_until_written(bytes)
-                || self.sharing.is_some_and(|it| it.waits_for_disk))
+                || self.shared_limit().is_some_and(|it| it.waits_for_disk))
     }
 
     /// Whether an import of this many bytes should wait for the disk. It also waits while many values have yet to be
     /// spilled, because they will make the disk lag.
     pub fn import_waits_for_disk(&self, bytes: usize) -> bool {
-        let is_short = || match (self.sharing, self.limits.bytes_max) {
+        let is_short = || match (self.shared_limit(), self.limits().bytes_max) {
             (Some(sharing), _) => sharing.is_short || sharing.waits_for_disk,
             (None, Some(max)) => self.used_bytes().saturating_sub(max) > max / DEBT_SHARE / 2,
             (None, None) => false,
@@ -196,7 +197,7 @@ impl Store {
 
     fn spares_hot_values(&self) -> bool {
         let substitution = &self.cold.substitution;
-        let bytes_min = self.eviction.queues().evictable().bytes / SPILLABLE_PART_MIN;
+        let bytes_min = self.eviction().queues().evictable().bytes / SPILLABLE_PART_MIN;
         substitution
             .last_lap_bytes
             .is_some_and(|bytes| bytes.max(substitution.lap_bytes) < bytes_min)
@@ -218,7 +219,7 @@ impl Store {
             && candidates < CANDIDATES_MAX
             && best.is_none_or(|(rank, _)| rank > 0)
         {
-            match self.step_spill_hand(self.limits.policy.is_volatile(), &mut passed) {
+            match self.step_spill_hand(self.limits().policy.is_volatile(), &mut passed) {
                 Stop::At(found) => {
                     candidates += 1;
                     self.cold.substitution.lap_bytes += self.weight(found);
@@ -247,11 +248,11 @@ impl Store {
 
     fn step_spill_hand(&mut self, needs_expiry: bool, passed: &mut usize) -> Stop {
         let slot = self.cold.hand.slot();
-        if self.is_pinned(slot) || !self.shards.is_own(slot) {
-            return self.cold.hand.leave_slot(self.shards.is_own(slot));
+        if self.is_pinned(slot) || !self.is_own(slot) {
+            return self.cold.hand.leave_slot(self.is_own(slot));
         }
         let eligibility = self.cold.eligibility();
-        self.cold.hand.step((&self.slots, &self.slab), passed, |entry| {
+        self.cold.hand.step(&self.entries, passed, |entry| {
             (entry.header().has_expiry() || !needs_expiry) && eligibility.value_of(entry).is_some()
         })
     }
@@ -261,7 +262,7 @@ impl Store {
         let entry = self.entry(found);
         let bits = entry.header().clock();
         let lowered = |mask| (bits & mask > 0).then(|| bits - 1);
-        let (level, aged, is_hot) = match self.limits.policy {
+        let (level, aged, is_hot) = match self.limits().policy {
             Policy::Adaptive | Policy::NoEviction => {
                 (bits & USES, Eviction::met(bits), bits & USES > 0)
             }
@@ -280,29 +281,19 @@ impl Store {
             return None;
         }
         let rank = match entry.expiry() {
-            Some(at) if self.limits.policy == Policy::VolatileTtl => at.left_ms(self.now),
+            Some(at) if self.limits().policy == Policy::VolatileTtl => at.left_ms(self.now()),
             Some(_) | None => u64::from(level) + u64::from(aged.is_some()),
         };
         if let Some(aged) = aged {
-            self.set_clock(found, aged);
+            self.entries.set_clock(found, aged);
         }
-        Some(if self.is_spared(found) { rank.saturating_add(u64::MAX / 2) } else { rank })
-    }
-
-    /// Whether the store may remove any live key now.
-    pub(crate) fn may_evict(&self) -> bool {
-        self.limits.policy != Policy::NoEviction && !self.holds_keys() && !self.is_passive()
-    }
-
-    /// Whether an entry is never a victim under the present policy.
-    pub(crate) fn is_protected(&self, entry: Entry<'_>) -> bool {
-        entry.is_kept() || (self.limits.policy.is_volatile() && !entry.header().has_expiry())
+        Some(if self.entries.is_spared(found) { rank.saturating_add(u64::MAX / 2) } else { rank })
     }
 
     pub(super) fn has_evictable_cold(&self) -> bool {
-        let queues = self.eviction.queues();
+        let queues = self.eviction().queues();
         let cold =
-            if self.limits.policy.is_volatile() { queues.cold_expiring } else { queues.cold() };
+            if self.limits().policy.is_volatile() { queues.cold_expiring } else { queues.cold() };
         cold.entries > 0 && self.may_evict()
     }
 
@@ -311,16 +302,17 @@ impl Store {
         // A hand takes a victim of another class only after it has long found none of those classes.
         if self.has_class_over_share()
             && !self.is_over_share(victim)
-            && self.evict_oldest_cold(0..self.slots.len(), true)
+            && self.evict_oldest_cold(0..self.slot_count(), true)
         {
             return true;
         }
         // Stores that share a limit compare the cold entries of the whole node with it.
-        let Some(max) = self.limits.bytes_max.filter(|_| self.sharing.is_none()) else {
+        let Some(max) = self.limits().bytes_max.filter(|_| self.shared_limit().is_none()) else {
             return false;
         };
-        let cold = self.eviction.queues().cold();
-        let table_bytes = self.slab.table_bytes() / self.databases.entries().max(1) * cold.entries;
+        let cold = self.eviction().queues().cold();
+        let table_bytes =
+            self.slab().table_bytes() / self.database_table().entries().max(1) * cold.entries;
         cold.bytes + table_bytes > max.saturating_sub(self.fixed_bytes()) / 2
             && self.evict_cold(None)
     }
@@ -329,7 +321,7 @@ impl Store {
     pub(crate) fn evict_cold(&mut self, shard: Option<Shard>) -> bool {
         let first = shard.and_then(|it| it.slots().next()).map(|it| self.slot_index(it));
         self.evict_oldest_cold(
-            first.map_or(0..self.slots.len(), |it| it..it + SLOTS_PER_SHARD),
+            first.map_or(0..self.slot_count(), |it| it..it + SLOTS_PER_SHARD),
             false,
         )
     }
@@ -338,13 +330,13 @@ impl Store {
         if !self.has_evictable_cold() {
             return false;
         }
-        let mut rng = self.rng.fork();
-        let counts = self.cold.slot_counts(0..self.slots.len());
+        let mut rng = self.entries.rng().fork();
+        let counts = self.cold_counts(0..self.slot_count());
         let draws = std::iter::from_fn(|| {
             let start = rng.usize(slots.clone());
             let mut cycle = (start..slots.end).chain(slots.start..start);
-            let slot = cycle
-                .find(|&it| counts[it] > 0 && self.shards.is_own(it) && !self.is_pinned(it))?;
+            let slot =
+                cycle.find(|&it| counts[it] > 0 && self.is_own(it) && !self.is_pinned(it))?;
             Some(
                 self.draw_cold(slot, &mut rng)
                     .filter(|(found, _)| !must_be_over_share || self.is_over_share(*found)),
@@ -359,7 +351,7 @@ impl Store {
 
     /// An unprotected cold entry from a random place in a slot, with the offset of its value.
     fn draw_cold(&self, slot: usize, rng: &mut fastrand::Rng) -> Option<(Found, u64)> {
-        let (table, field) = (&self.slots[slot], rng.u32(..FIELD_COUNT));
+        let (table, field) = (&self.slots()[slot], rng.u32(..FIELD_COUNT));
         let mut pieces = [false, true]
             .into_iter()
             .filter_map(|hardened| table.at(Position { hardened, field, bucket: 0 }));
@@ -367,7 +359,7 @@ impl Store {
         let table = &table.segment(piece).table;
         let start = rng.usize(..table.num_buckets());
         (start..table.num_buckets()).chain(0..start).find_map(|bucket| {
-            let entry = Entry::of(&self.slab, table.get_bucket(bucket)?);
+            let entry = Entry::of(self.entries.slab(), table.get_bucket(bucket)?);
             let value = entry.cold().filter(|_| !self.is_protected(entry))?;
             Some((Found::new(slot, piece, bucket), value.offset))
         })

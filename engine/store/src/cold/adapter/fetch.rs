@@ -2,6 +2,10 @@
 //! The same tickets make long compressed values readable, whether they are cold or not.
 
 use ringlane_base::{Database, Shard, ShardSet, Slot};
+use ringlane_entries::memory::classes::PAGE_BYTES;
+use ringlane_entries::table::hashing::Hashing;
+use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, StoredBytes};
+use ringlane_entries::{Entry, Found};
 
 use super::spill::units_to_move;
 use crate::cold::compaction::GAIN_PART_MIN;
@@ -10,12 +14,7 @@ use crate::cold::fetches::{FetchFor, FetchId, FetchTicket, TicketId};
 use crate::cold::record::Record;
 use crate::cold::state::record_of;
 use crate::cold::status::{Spill, SpillRoom};
-use crate::memory::classes::PAGE_BYTES;
 use crate::store::Store;
-use crate::table::entry::Entry;
-use crate::table::found::{Found, handle_at};
-use crate::table::hashing::Hashing;
-use crate::table::stored::{ColdValue, Compressed, PlainBuffer, StoredBytes};
 use crate::{BLOB_BYTES_MIN, Key, Removal, Value};
 
 /// While this part of the memory is free, a promotion causes no spill and needs no budget.
@@ -47,22 +46,19 @@ impl Store {
         entry.header().is_cold() || self.is_decompressed_in_slices(entry)
     }
 
-    pub fn is_cold(&self, key: &Key<'_>) -> bool {
-        self.find_entry(key).is_some_and(|(_, entry)| entry.header().is_cold())
-    }
-
     /// Counts a hit as cold if the key's value is on disk. This is for commands that read it without `Store::get`.
     pub fn count_hit_if_cold(&mut self, key: &Key<'_>) {
         if self.has_cold_values() {
             let value = self.find_entry(key).and_then(|(_, entry)| entry.cold());
-            self.stats.cold.hits += u64::from(value.is_some_and(|it| self.cold.is_on_disk(it)));
+            self.entries.stats_mut().cold.hits +=
+                u64::from(value.is_some_and(|it| self.cold.is_on_disk(it)));
         }
     }
 
     /// Counts hits of a scratch store whose values were cold.
     #[inline]
     pub fn add_cold_hits(&mut self, hits: u64) {
-        self.stats.cold.hits += hits;
+        self.entries.stats_mut().cold.hits += hits;
     }
 
     pub fn open_ticket(&mut self, purpose: FetchFor) -> FetchTicket {
@@ -77,7 +73,7 @@ impl Store {
             Some((found, entry)) if self.needs_ticket(entry) && !self.is_gone(entry) => {
                 let is_readable = self.fetch_found(ticket, found);
                 if self.cold.in_flight.are_reads_stalled() {
-                    self.tidy(found.slot(), found.piece());
+                    self.entries.tidy(found.slot(), found.piece());
                 }
                 is_readable
             }
@@ -98,14 +94,13 @@ impl Store {
 
     /// Adds an entry's value to the ticket if it is cold. Returns false if the entry has been evicted instead.
     fn fetch_cold(&mut self, ticket: &FetchTicket, found: Found) -> bool {
-        let (cold, entry) =
-            (&mut self.cold, Entry::of(&self.slab, handle_at(&mut self.slots, found)));
+        let (cold, entry) = (&mut self.cold, self.entries.entry(found));
         let Some(value) = entry.cold() else { return true };
         if cold.in_flight.are_reads_stalled()
             && cold.get(value).is_none()
             && (cold.fetches.is_for_client(ticket) || !cold.is_stall_short())
         {
-            self.stats.cold.timeouts += 1;
+            self.entries.stats_mut().cold.timeouts += 1;
             self.lose_cold(found);
             return false;
         }
@@ -168,25 +163,25 @@ impl Store {
     }
 
     fn consider_promotion(&mut self, found: Found, bytes: &[u8]) {
-        if !self.shards.is_own(found.slot())
+        if !self.is_own(found.slot())
             || self.is_pinned(found.slot())
             || self.is_dead(self.entry(found))
         {
             return;
         }
-        let hash = self.hashing.of_entry(self.entry(found));
+        let hash = self.hashing().of_entry(self.entry(found));
         let is_repeated = self.cold.promotions.note_fetch(hash);
         let is_ample = self.bytes_for_promotions()
-            >= bytes.len() + self.limits.bytes_max.unwrap_or(0) / AMPLE_PART;
+            >= bytes.len() + self.limits().bytes_max.unwrap_or(0) / AMPLE_PART;
         if (is_ample || self.make_room_to_promote(found, bytes.len(), is_repeated))
             && self.move_to_memory(found, bytes)
         {
             let bits = if is_repeated {
-                self.eviction.replica_bits()
+                self.eviction().replica_bits()
             } else {
-                self.eviction.newborn(hash, &mut self.stats)
+                self.entries.newborn_bits(hash)
             };
-            self.set_clock(found, bits);
+            self.entries.set_clock(found, bits);
             self.cold.units += units_to_move(bytes.len());
         }
     }
@@ -225,15 +220,15 @@ impl Store {
 
     /// A nearly full node has none, because it would make up for them on all lanes, also on those whose files are full.
     fn bytes_for_promotions(&self) -> usize {
-        let is_node_crowded = self.sharing.is_some_and(|it| it.free_bytes_max < usize::MAX);
+        let is_node_crowded = self.shared_limit().is_some_and(|it| it.free_bytes_max < usize::MAX);
         if is_node_crowded { 0 } else { self.free_bytes() }
     }
 
     /// The bytes that are left below the store's limit.
     pub(super) fn free_bytes(&self) -> usize {
         let free =
-            self.limits.bytes_max.map_or(usize::MAX, |max| max.saturating_sub(self.used_bytes()));
-        self.sharing.map_or(free, |sharing| free.min(sharing.room))
+            self.limits().bytes_max.map_or(usize::MAX, |max| max.saturating_sub(self.used_bytes()));
+        self.shared_limit().map_or(free, |sharing| free.min(sharing.room))
     }
 
     /// Puts the plain form of a cold value into the buffer, if it is readable.
@@ -256,12 +251,14 @@ impl Store {
     /// The entry that a record names, if its value is still the one at this offset.
     pub(super) fn find_cold(&self, record: Record<'_>, value_offset: u64) -> Option<Found> {
         let Record { physical, key, .. } = record;
-        let slot = Slot::of(key).index().checked_sub(usize::from(self.first_slot))?;
-        let table = self.slots.get(slot)?;
-        let hash = Hashing::placed(self.hashing.of_key(key), physical);
-        let (piece, hash) = table.piece(hash, || self.hashing.hardened(physical, key));
+        let slot = Slot::of(key).index().checked_sub(usize::from(self.first_slot()))?;
+        let table = self.slots().get(slot)?;
+        let hash = Hashing::placed(self.hashing().of_key(key), physical);
+        let (piece, hash) = table.piece(hash, || self.hashing().hardened(physical, key));
         let bucket = table.segment(piece).table.find_bucket_index(hash, |handle| {
-            Entry::of(&self.slab, handle).cold().is_some_and(|value| value.offset == value_offset)
+            Entry::of(self.entries.slab(), handle)
+                .cold()
+                .is_some_and(|value| value.offset == value_offset)
         })?;
         Some(Found::new(slot, piece, bucket))
     }
@@ -272,7 +269,7 @@ impl Store {
         record: Record<'_>,
         value_offset: u64,
     ) -> Option<Found> {
-        let others = (0..self.databases()).map(|it| self.databases.physical(Database(it)));
+        let others = (0..self.databases()).map(|it| self.database_table().physical(Database(it)));
         std::iter::once(record.physical)
             .chain(others)
             .find_map(|physical| self.find_cold(Record { physical, ..record }, value_offset))
@@ -283,7 +280,7 @@ impl Store {
         let value = target.value;
         if let Some(found) = self.find_cold_anywhere(target.record(), value.offset) {
             self.lose_cold(found);
-            self.tidy(found.slot(), found.piece());
+            self.entries.tidy(found.slot(), found.piece());
         } else {
             // The entry has been flushed, and is not freed yet.
             self.cold.fetches.forget(value);
@@ -292,9 +289,9 @@ impl Store {
 
     /// Removes an entry whose value cannot be read. The table's layout stays the same.
     pub(crate) fn lose_cold(&mut self, found: Found) {
-        self.stats.cold.lost += 1;
+        self.entries.stats_mut().cold.lost += 1;
         self.note_lost_in_load(found);
-        if self.shards.is_own(found.slot()) {
+        if self.is_own(found.slot()) {
             self.take_found(found, Removal::Evicted);
         } else {
             let shard = Shard::of(self.slot_at(found.slot()));

@@ -16,9 +16,10 @@ impl Store {
     /// Gives the store a cold file, whose contents do not matter.
     pub fn enable_cold(&mut self, options: ColdOptions) {
         assert!(!self.cold.is_on(), "a store has one cold file");
-        self.cold = Cold::new(options, self.slots.len());
+        self.cold = Cold::new(options, self.slot_count());
+        self.entries.count_cold_entries();
         if !self.is_empty() {
-            self.cold.reconsider(0..self.slots.len());
+            self.cold.reconsider(0..self.slot_count());
         }
     }
 
@@ -54,7 +55,7 @@ impl Store {
         self.run_cold_timers();
         let is_short = self.cold.fetches.queued() > 0 && self.is_making_room();
         self.cold.overdraft.set_short(is_short);
-        if self.limits.bytes_max.is_none() {
+        if self.limits().bytes_max.is_none() {
             // Nothing has to make room, so no read waits for the next turn.
             self.cold.count_overdraft();
         }
@@ -69,19 +70,21 @@ impl Store {
     /// Whether the node is well above its limit, and this store can do something about that.
     fn is_making_room(&self) -> bool {
         let is_over = |max: usize| self.used_bytes() > max.saturating_add(max / EXCESS_PART);
-        self.sharing.map_or_else(|| self.limits.bytes_max.is_some_and(is_over), |it| it.room == 0)
+        self.shared_limit()
+            .map_or_else(|| self.limits().bytes_max.is_some_and(is_over), |it| it.room == 0)
             && (self.has_spillable() || self.may_evict())
     }
 
     /// The milliseconds within which `next_cold_job` should be called again.
     #[inline]
     pub fn cold_due_ms(&self) -> Option<u64> {
-        if self.cold.is_on() { self.cold.due_ms(self.now.steady) } else { None }
+        if self.cold.is_on() { self.cold.due_ms(self.now().steady) } else { None }
     }
 
     /// Takes a job back, between commands and in any order. A failed read evicts its key.
     pub fn finish_cold_job(&mut self, job: ColdJob) {
-        let (offset, bytes, stats) = (job.offset(), job.bytes() as u64, &mut self.stats.cold);
+        let (offset, bytes, stats) =
+            (job.offset(), job.bytes() as u64, &mut self.entries.stats_mut().cold);
         match (job.result, job.is_write()) {
             (Ok(()), true) => {
                 stats.writes += 1;
@@ -143,13 +146,13 @@ impl Store {
     }
 
     fn run_cold_timers(&mut self) {
-        self.cold.advance(self.now.steady);
+        self.cold.advance(self.now().steady);
         while let Some(reader) = self.cold.in_flight.take_overdue(self.cold.options.read_timeout_ms)
         {
             match reader {
                 Reader::Fetch { id, .. } => self.time_out(id),
                 Reader::Compaction | Reader::Probe => {
-                    self.stats.cold.timeouts += 1;
+                    self.entries.stats_mut().cold.timeouts += 1;
                     self.fail_read(reader);
                 }
             }
@@ -162,7 +165,7 @@ impl Store {
         // Eviction ahead of need may have stopped for lack of room.
         let room = Some(self.spill_room());
         if std::mem::replace(&mut self.cold.last_room, room) != room {
-            self.upkeep.stuck = false;
+            self.entries.set_eviction_stuck(false);
         }
     }
 
@@ -183,7 +186,7 @@ impl Store {
     fn time_out(&mut self, id: FetchId) {
         self.cold.note_fault();
         if !(self.cold.is_stall_short() && self.cold.fetches.park(id)) {
-            self.stats.cold.timeouts += 1;
+            self.entries.stats_mut().cold.timeouts += 1;
             self.fail_fetch(id);
         }
     }

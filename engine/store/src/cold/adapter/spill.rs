@@ -1,12 +1,12 @@
 //! This module moves one value to the cold file, or back to memory. It never removes a key.
 
+use ringlane_entries::table::stored::{ColdValue, Compressed, StoredBytes};
+use ringlane_entries::{Entry, Found, Payload};
+
 use crate::cold::extents::Source;
 use crate::cold::state::record_of;
 use crate::cold::status::{Spill, SpillRoom};
 use crate::store::Store;
-use crate::table::entry::{Entry, Payload};
-use crate::table::found::{Found, handle_at};
-use crate::table::stored::{ColdValue, Compressed, StoredBytes};
 use crate::{BLOB_BYTES_MIN, Key, NewValue};
 
 /// Moving a value counts for these units of upkeep, and for one more for each of these many bytes.
@@ -58,8 +58,7 @@ impl Store {
         if self.is_pinned(found.slot()) {
             return Spill::Unfit;
         }
-        let (cold, entry) =
-            (&mut self.cold, Entry::of(&self.slab, handle_at(&mut self.slots, found)));
+        let (cold, entry) = (&mut self.cold, self.entries.entry(found));
         let Some((stored, codec)) = cold.eligibility().value_of(entry) else { return Spill::Unfit };
         let record = record_of(entry, stored.bytes());
         cold.last_record_bytes = record.bytes();
@@ -78,7 +77,7 @@ impl Store {
         if self.reencode(found, Payload::Cold(ColdValue { codec, ..value })).is_err() {
             return Spill::NoRoom;
         }
-        self.stats.cold.spills += 1;
+        self.entries.stats_mut().cold.spills += 1;
         self.record_spill(found);
         Spill::Done
     }
@@ -115,8 +114,8 @@ impl Store {
             return false;
         }
         self.cold.has_new_data = has_new_data;
-        self.upkeep.stuck = false;
-        self.stats.cold.promotions += 1;
+        self.entries.set_eviction_stuck(false);
+        self.entries.stats_mut().cold.promotions += 1;
         true
     }
 

@@ -15,7 +15,7 @@ fn every_policy_spills_instead_of_evicting_and_cold_keys_expire() {
         lane.settle();
         assert_eq!(lane.existing(0..400), 400, "{policy:?}");
         assert!((150..380).contains(&lane.cold(0..400)), "{policy:?}: {}", lane.cold(0..400));
-        assert!(lane.store.memory().total() <= lane.store.limits.bytes_max.unwrap());
+        assert!(lane.store.memory().total() <= lane.store.limits().bytes_max.unwrap());
         lane.check_accounts();
         lane.turn(70_000);
         lane.settle();
@@ -111,7 +111,7 @@ fn imports_and_substitutions_also_search_in_slices() {
 fn cold_keys_are_small_and_take_half_of_the_memory_at_most() {
     let mut lane = Lane::new(16 * MIB).limited(MIB, Policy::Adaptive);
     lane.fill(0..13_000, COLD_VALUE_BYTES_MIN);
-    let (cold, memory) = (lane.store.eviction.queues().cold(), lane.store.memory());
+    let (cold, memory) = (lane.store.eviction().queues().cold(), lane.store.memory());
     let bytes = cold.bytes + memory.tables + memory.ghosts;
     assert!(bytes / cold.entries <= 56, "{cold:?} {memory:?}");
     assert!((MIB * 45 / 100..MIB * 55 / 100).contains(&bytes), "{bytes}");
@@ -161,7 +161,7 @@ fn a_lagging_disk_costs_keys_or_delays_writes() {
         assert!(
             lane.store.cold_usage().live_bytes <= lane.store.cold.options.write_bytes_max() as u64
         );
-        assert!(lane.store.memory().total() <= lane.store.limits.bytes_max.unwrap() / 32 * 33);
+        assert!(lane.store.memory().total() <= lane.store.limits().bytes_max.unwrap() / 32 * 33);
         assert_eq!(lane.stats().evicted_unspilled as usize, written - lane.existing(0..500));
         assert_eq!(written == 500, policy == Policy::Adaptive);
         assert_eq!(lane.store.write_waits_for_disk(VALUE_BYTES), policy == Policy::NoEviction);
@@ -170,8 +170,9 @@ fn a_lagging_disk_costs_keys_or_delays_writes() {
         assert_ne!(lane.store.next_due_ms(), Some(0), "upkeep does not spin while it waits");
         lane.disk.faults.is_stalled = false;
         lane.settle();
-        let free_pages = lane.store.slab.pool_pages() * crate::memory::classes::PAGE_BYTES;
-        assert!(lane.store.memory().total() - free_pages <= lane.store.limits.bytes_max.unwrap());
+        let free_pages =
+            lane.store.slab().pool_pages() * ringlane_entries::memory::classes::PAGE_BYTES;
+        assert!(lane.store.memory().total() - free_pages <= lane.store.limits().bytes_max.unwrap());
     }
 }
 

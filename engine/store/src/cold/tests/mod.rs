@@ -9,9 +9,9 @@ mod space;
 use std::ops::Range;
 
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, SLOT_COUNT};
+use ringlane_entries::Entry;
 
 use crate::cold::state::record_of;
-use crate::table::entry::Entry;
 use crate::{
     Budget, ColdOptions, ColdStats, Expiry, FetchFor, FetchTicket, Limits, NewValue, Options,
     OutOfMemory, OwnedKey, Policy, Spill, Store, TestDisk, Value,
@@ -184,14 +184,14 @@ impl Lane {
         self.store.drain(usize::MAX);
         let store = &self.store;
         let (mut keys, mut queued, mut live_bytes) = (0, 0, 0);
-        let counts = store.cold.slot_counts(0..SLOT_COUNT);
-        for (slot, table) in store.slots.iter().enumerate().filter(|(_, table)| table.len() > 0) {
+        let counts = store.cold_counts(0..SLOT_COUNT);
+        for (slot, table) in store.slots().iter().enumerate().filter(|(_, table)| table.len() > 0) {
             let before = keys;
             for handle in table.segments().into_iter().flat_map(|it| &it.table) {
-                let entry = Entry::of(&store.slab, handle);
+                let entry = Entry::of(store.entries.slab(), handle);
                 let Some(value) = entry.cold() else { continue };
                 keys += 1;
-                queued += usize::from(store.shards.is_own(slot) && !entry.is_kept());
+                queued += usize::from(store.is_own(slot) && !entry.is_kept());
                 live_bytes += record_of(entry, value.len as usize).bytes() as u64;
             }
             assert_eq!(counts.get(slot).copied().unwrap_or(0), keys - before);
@@ -201,7 +201,7 @@ impl Lane {
             (store.cold_usage().keys, store.cold_usage().live_bytes),
             (keys.into(), live_bytes)
         );
-        assert_eq!(store.eviction.queues().cold().entries, queued);
+        assert_eq!(store.eviction().queues().cold().entries, queued);
         assert!(self.disk.file_mut().len() as u64 <= store.cold.options.file_bytes);
     }
 }

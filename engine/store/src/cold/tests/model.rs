@@ -66,7 +66,7 @@ impl World {
     }
 
     fn follow_evictions(&mut self) {
-        let policy = self.lane.store.limits.policy;
+        let policy = self.lane.store.limits().policy;
         for effect in self.lane.store.unread_effects(Listener::Replicas) {
             if let Effect::Remove { key, cause: Removal::Evicted } = effect {
                 let gone =

@@ -1,10 +1,11 @@
 //! These tests check tickets, fetches and promotions.
 
+use ringlane_entries::Sharing;
+
 use super::*;
 use crate::Removal;
 use crate::cold::in_flight::READS_MAX;
 use crate::cold::promotion::BUDGET_BYTES_MAX;
-use crate::pace::Sharing;
 
 #[test]
 fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
@@ -126,6 +127,10 @@ fn a_lane_of_a_full_node_makes_room_for_its_promotions_itself() {
     let mut lane = Lane::new(4 * MIB).limited(8 * MIB, Policy::Adaptive);
     lane.fill_cold(0..1);
     lane.fill(1..10, VALUE_BYTES);
-    lane.store.sharing = Some(Sharing { room: 4 * MIB, free_bytes_max: MIB, ..Sharing::default() });
+    lane.store.entries.set_shared_limit(Some(Sharing {
+        room: 4 * MIB,
+        free_bytes_max: MIB,
+        ..Sharing::default()
+    }));
     assert_eq!((lane.read(FetchFor::Client, 0..1), lane.cold(0..1), lane.cold(1..10)), (1, 0, 1));
 }

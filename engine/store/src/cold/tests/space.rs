@@ -176,7 +176,7 @@ fn evictions_beside_a_full_file_are_not_blamed_on_the_disk() {
         lane.spill(number);
     }
     let victim = lane.store.find(&lane.key(399).as_key()).unwrap();
-    lane.store.limits.policy = Policy::Adaptive;
+    lane.store.set_limits(Limits { policy: Policy::Adaptive, ..*lane.store.limits() });
     lane.store.relieve(victim, true);
     assert_eq!((lane.stats().evicted_for_space, lane.stats().evicted_unspilled), (1, 0));
 }

@@ -3,7 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::caching::classes::ClassIndex;
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::table::stored::{
+    COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX, Codec, Stored,
+};
+use ringlane_entries::{Entry, Found, Payload};
+
 use crate::compression::blocks::BlockReader;
 use crate::compression::deferred::{Cause, Deferred};
 use crate::compression::long::{Compressing, Progress, Source};
@@ -11,9 +16,6 @@ use crate::compression::owned::OwnedCompressed;
 use crate::compression::ratio::stored_bytes;
 use crate::compression::state::{TURN_UNITS, compression_units};
 use crate::store::Store;
-use crate::table::entry::{Entry, Payload};
-use crate::table::found::Found;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX, Codec, Stored};
 use crate::{Key, OwnedKey, Value};
 
 /// A store is swamped if its own backlog of long writes exceeds the limit of the whole process by this much.
@@ -84,7 +86,7 @@ impl Store {
     /// Samples and queues a long value that the walk has met.
     pub(super) fn queue_found(&mut self, found: Found, class: ClassIndex) {
         let entry = self.entry(found);
-        let Some(database) = self.databases.logical(entry.header().physical()) else { return };
+        let Some(database) = self.database_of(entry) else { return };
         let key = OwnedKey::from(self.key(database, entry.key()));
         let plain_bytes = entry.stored().text_len().unwrap_or(0);
         if let Some(Value::Blob(blob)) = entry.plain() {

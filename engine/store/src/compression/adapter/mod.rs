@@ -8,12 +8,14 @@ mod writes;
 
 use std::sync::Arc;
 
+use ringlane_entries::CompressedSizes;
+use ringlane_entries::classes::{ClassIndex, Classes};
+
 use super::dictionary::Dictionary;
-use super::ratio::{CompressedSizes, VALUE_BYTES};
+use super::ratio::VALUE_BYTES;
 use super::shared::Dictionaries;
 use super::state::{CompressionStats, TURN_UNITS, decompression_units};
 use crate::Key;
-use crate::caching::classes::{ClassIndex, Classes};
 use crate::store::Store;
 
 impl Store {

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Compressed, Stored, StoredBytes};
+use ringlane_entries::{Entry, Found};
 
 use crate::cold::fetches::TicketId;
 use crate::compression::reads::{Input, ValueId};
 use crate::compression::state::decompression_units;
 use crate::store::Store;
-use crate::table::entry::Entry;
-use crate::table::found::Found;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Compressed, Stored, StoredBytes};
 
 /// The work of one slice of decompression. It ends with the block that reaches this.
 const SLICE_UNITS: usize = decompression_units(COMPRESSED_BLOCK_BYTES * 3 / 2);
@@ -77,11 +76,6 @@ impl Store {
 
     pub(crate) fn release_decompressed(&mut self, ticket: TicketId) {
         self.compression.reads.release(ticket, self.cold.fetches_mut());
-    }
-
-    /// Ends the read of the chunks at this address, whose entry is about to be freed.
-    pub(crate) fn forget_decompressed(&mut self, address: usize) {
-        self.compression.reads.forget(ValueId::InMemory(address), self.cold.fetches_mut());
     }
 
     /// Whether a reader that may use one of this many parts of the memory can have further values decompressed.

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use ringlane_entries::Payload;
+use ringlane_entries::table::entry::charge_of;
+use ringlane_entries::table::stored::Compressed;
+
 use crate::OwnedValue;
 use crate::compression::owned::OwnedCompressed;
 use crate::store::Store;
-use crate::table::entry::{Payload, charge_of};
-use crate::table::stored::Compressed;
 
 impl Store {
     pub(crate) fn export_compressed(&self, value: Compressed<'_>) -> OwnedValue {

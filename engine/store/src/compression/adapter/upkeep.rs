@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::caching::classes::ClassIndex;
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, PlainBuffer};
+use ringlane_entries::{Entry, Found, Payload};
+
 use crate::compression::deferred::{Cause, Deferred};
 use crate::compression::state::{LocalClass, compression_units};
 use crate::store::Store;
-use crate::table::entry::{Entry, Payload};
-use crate::table::found::Found;
-use crate::table::slot_table::Position;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, PlainBuffer};
 use crate::{Budget, Key, NewValue, Value};
 
 /// Loads and full syncs pause while this many bytes of their values wait to be compressed, or while any do and less than
@@ -29,7 +29,7 @@ impl Store {
     pub fn is_compression_turn_due(&self) -> bool {
         let compression = &self.compression;
         compression.is_on()
-            && (!compression.deferred.is_empty() || compression.is_exchange_due(self.now.steady))
+            && (!compression.deferred.is_empty() || compression.is_exchange_due(self.now().steady))
     }
 
     /// Exchanges samples for dictionaries, and compresses deferred values in the time that the turn has left. Returns
@@ -42,7 +42,7 @@ impl Store {
 
     #[inline(never)]
     fn exchange_and_catch_up(&mut self) -> bool {
-        let now = self.now.steady;
+        let now = self.now().steady;
         let exchanged =
             self.compression.is_exchange_due(now).then(|| self.compression.exchange(now));
         if exchanged.as_ref().is_some_and(|it| it.has_new_dictionary) {
@@ -65,7 +65,8 @@ impl Store {
     pub fn has_compression_work(&self) -> bool {
         let compression = &self.compression;
         compression.is_on()
-            && (!compression.deferred.is_empty() || compression.walk.next(&self.pinned).is_some())
+            && (!compression.deferred.is_empty()
+                || compression.walk.next(self.entries.pinned()).is_some())
     }
 
     /// Does one slice of upkeep. It exceeds the budget by at most one block.
@@ -78,7 +79,9 @@ impl Store {
                 && deferred
                     .front()
                     .is_none_or(|it| it.is_long() && self.compression.is_turn_of_walk);
-            if may_walk && let Some((slot, position)) = self.compression.walk.next(&self.pinned) {
+            if may_walk
+                && let Some((slot, position)) = self.compression.walk.next(self.entries.pinned())
+            {
                 let next = self.compress_segment(slot, position, until);
                 self.compression.walk.advance(slot, next.map(|it| (slot, it)));
                 if self.compression.walk.is_finished() {
@@ -113,14 +116,14 @@ impl Store {
 
     /// Adds a value that is still to be compressed to the backlog, if it comes from a file or a primary. Returns whether it does.
     pub(super) fn add_to_backlog(&mut self, key: &Key<'_>, plain_bytes: usize) -> bool {
-        let is_copy = self.loading.is_on() || !self.shards.is_own(self.slot_index(key.slot));
+        let is_copy = self.is_loading() || !self.is_own(self.slot_index(key.slot));
         self.compression.backlog_bytes += if is_copy { plain_bytes } else { 0 };
         is_copy
     }
 
     fn update_backlog(&mut self) {
         if self.compression.backlog_bytes > 0
-            && self.compression.walk.next(&self.pinned).is_none()
+            && self.compression.walk.next(self.entries.pinned()).is_none()
             && !self.compression.classes.iter().flatten().any(LocalClass::awaits_dictionary)
         {
             self.compression.backlog_bytes = self.compression.deferred.plain_bytes(Cause::Copied);
@@ -166,8 +169,8 @@ impl Store {
 
     pub(super) fn begin_compression_walk(&mut self) {
         self.compression.repeats_walk = false;
-        for first in (0..self.slots.len()).step_by(64) {
-            let count = (self.slots.len() - first).min(64);
+        for first in (0..self.slot_count()).step_by(64) {
+            let count = (self.slot_count() - first).min(64);
             self.compression.walk.add_word(first / 64, u64::MAX >> (64 - count));
         }
     }
@@ -196,30 +199,20 @@ impl Store {
     fn compress_segment(
         &mut self,
         slot: usize,
-        position: Position,
+        mut cursor: Cursor,
         until: usize,
-    ) -> Option<Position> {
+    ) -> Option<Cursor> {
         self.compression.spend(1);
-        let piece = self.slots[slot].at(position)?;
-        let segment = self.slots[slot].segment(piece);
-        let has_changed = std::mem::replace(&mut self.compression.generation, segment.generation)
-            != segment.generation;
-        let first = if has_changed { 0 } else { position.bucket as usize };
-        if first == 0 {
-            segment.prefetch_all(&self.slab);
-        }
-        for bucket in first..segment.table.num_buckets() {
-            if self.slots[slot].segment(piece).table.get_bucket(bucket).is_some() {
-                self.compression.spend(1);
-                self.compress_entry(Found::new(slot, piece, bucket), false);
-                if self.compression.turn_units.get() >= until
-                    || self.compression.deferred.plain_bytes(Cause::Found) > 0
-                {
-                    return Some(Position { bucket: bucket as u32 + 1, ..position });
-                }
+        while let Some(found) = self.pass_entry(slot, &mut cursor) {
+            self.compression.spend(1);
+            self.compress_entry(found, false);
+            if self.compression.turn_units.get() >= until
+                || self.compression.deferred.plain_bytes(Cause::Found) > 0
+            {
+                return Some(cursor);
             }
         }
-        self.slots[slot].after(piece)
+        self.next_segment(slot, cursor)
     }
 
     /// The class of an entry, if its value should be compressed and does not have the current dictionary.

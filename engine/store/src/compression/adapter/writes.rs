@@ -1,14 +1,16 @@
 //! This module compresses a string before it is stored, so that room is made only for its compressed form. A long one is
 //! stored plain and queued.
 
-use crate::caching::classes::ClassIndex;
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::table::entry::charge_of;
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, Compressed, StoredBytes};
+use ringlane_entries::table::trailer::Trailer;
+use ringlane_entries::{Found, Payload, Written};
+
 use crate::compression::ratio::stored_bytes;
-use crate::store::{Room, Store, Written};
-use crate::table::entry::{Payload, charge_of};
-use crate::table::found::Found;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, Codec, Compressed, StoredBytes};
-use crate::table::trailer::Trailer;
+use crate::store::Store;
 use crate::{Detail, Expiry, Key, OutOfMemory};
+use ringlane_entries::IfFull;
 
 impl Store {
     /// Whether a write has to go through `write_compressed`.
@@ -28,15 +30,15 @@ impl Store {
         found: Option<Found>,
         payload: Payload<'_>,
         metadata: (Expiry, Option<&Trailer>),
-        room: Room,
+        room: IfFull,
     ) -> Result<Written, OutOfMemory> {
         // A write that depends on the old value is a patch, and more of them are likely to follow.
-        let text = text_of(&payload).filter(|_| room != Room::Beside);
+        let text = text_of(&payload).filter(|_| room != IfFull::Beside);
         let Some((text, codec)) = text.and_then(|it| Some((it, self.compress_new(key, it)?)))
         else {
             return self.write_payload(key, found, payload, metadata, room);
         };
-        if self.log.detail() == Detail::Changes {
+        if self.log().detail() == Detail::Changes {
             text.clone_into(&mut self.compression.written);
             self.compression.written_codec = Some(codec);
         }

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 
 use ringlane_base::Shard;
 use ringlane_base::wire::{Reader, Wire};
+use ringlane_entries::Entry;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::Stamp;
 
 use super::merge::Refusal;
 use super::orphans::COUNTER_UNITS;
-use crate::caching::class::RegionMode;
-use crate::metadata::Stamp;
 use crate::regions::comparison::Comparison;
 use crate::regions::counters::{cell_ids, live_cells_of};
-use crate::regions::format::Subject;
 use crate::regions::listing::{Listed, Listing, PAGE_BYTES_UNIT};
 use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{Allowance, Sent};
 use crate::regions::summaries::Page;
 use crate::store::Store;
-use crate::table::entry::Entry;
 use crate::{Key, Name, Removal};
 
 /// The units of looking a key up, and of evicting one.
@@ -131,7 +131,7 @@ impl Comparison {
     }
 
     fn may_be_stale(&self, store: &Store, entry: Entry<'_>) -> bool {
-        let Some(database) = store.databases.logical(entry.header().physical()) else {
+        let Some(database) = store.database_of(entry) else {
             return false;
         };
         let horizon =

@@ -5,26 +5,21 @@ use std::collections::BTreeSet;
 
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Clock, Due, Millis, Shard};
+use ringlane_entries::classes::ClassUses;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::{Change, Subject};
+use ringlane_entries::metadata::{Attributes, Dot, Stamp};
+use ringlane_entries::table::stored::PlainBuffer;
+use ringlane_entries::{Entry, Found, Payload};
 
-use crate::caching::class::RegionMode;
-use crate::caching::classes::ClassUses;
-use crate::metadata::{Attributes, Stamp};
 use crate::regions::counters::{Counter, Deadline, Properties, TAGS_BYTES_MAX};
-use crate::regions::format::{Change, Content, State, Subject};
-use crate::regions::vector::{Dot, VersionVector};
-use crate::store::{Room, Store};
-use crate::table::entry::{Entry, Payload};
-use crate::table::found::Found;
-use crate::table::stored::PlainBuffer;
+use crate::regions::format::{Content, State};
+use crate::regions::vector::VersionVector;
+use crate::store::Store;
 use crate::{Expiry, Key, NoticeClasses, OwnedKey, Removal};
+use ringlane_entries::IfFull;
 
 impl Store {
-    /// Whether this name belongs to a class with `regions sum`.
-    #[inline]
-    pub fn is_counter(&self, key: &[u8]) -> bool {
-        self.classes().uses(ClassUses::SUMS) && self.region_mode(key) == RegionMode::Sum
-    }
-
     /// Brings a counter's record up to date with its entry, and publishes it. `Change::Counted` does nothing if they
     /// agree. An entry that is no integer counts as absent.
     pub(crate) fn publish_counter(&mut self, key: &Key<'_>, change: Change) {
@@ -82,15 +77,15 @@ impl Store {
     #[inline]
     fn counter_at(&self, found: Found) -> Option<OwnedKey> {
         if !self.classes().uses(ClassUses::SUMS)
-            || !self.caching.has_regions()
-            || self.context.is_replaying
+            || !self.has_regions()
+            || self.context().is_replaying
             || self.is_excerpt()
         {
             return None;
         }
         let entry =
             Some(self.entry(found)).filter(|it| self.region_mode_of(*it) == RegionMode::Sum)?;
-        Some(self.key(self.databases.logical(entry.header().physical())?, entry.key()).into())
+        Some(self.key(self.database_of(entry)?, entry.key()).into())
     }
 
     /// Joins a valid counter from another region, and returns whether that has changed anything. Cells up to `floor`
@@ -104,7 +99,7 @@ impl Store {
     ) -> bool {
         let mut received = decode(content);
         if let Deadline::Span(ms) = &mut received.properties.deadline {
-            *ms = ms.saturating_add(self.now.wall.0);
+            *ms = ms.saturating_add(self.now().wall.0);
         }
         let is_accepted = self.settle_counter(key);
         let needs_request = floor.is_some_and(|floor| {
@@ -174,7 +169,7 @@ impl Store {
                 .has_database(key.database)
                 .then(|| self.find_entry(&key)?.1.expiry())
                 .flatten();
-            *ms = expiry.unwrap_or(Due::at(Millis(*ms))).left_ms(self.now);
+            *ms = expiry.unwrap_or(Due::at(Millis(*ms))).left_ms(self.now());
         }
         bytes_of(&counter)
     }
@@ -239,7 +234,7 @@ impl Store {
     fn properties_of(&self, entry: Entry<'_>) -> Properties {
         let deadline = entry.expiry().map_or(Deadline::Never, |at| match at.clock() {
             Clock::Wall => Deadline::At(at.time().0),
-            Clock::Steady => Deadline::Span(at.wall(self.now).0),
+            Clock::Steady => Deadline::Span(at.wall(self.now()).0),
         });
         let mut tags = self.tags_beside_class(entry);
         if let Some(head) = tags.get(..=TAGS_BYTES_MAX) {
@@ -252,7 +247,7 @@ impl Store {
     fn write_total(&mut self, key: &Key<'_>, counter: &mut Counter, has_new_properties: bool) {
         let Some(total) = counter.total() else {
             if self.quietly_if(true, |store| store.remove(key, Removal::Deleted)) {
-                self.notify(NoticeClasses::GENERIC, "del", key);
+                self.entries.notify(NoticeClasses::GENERIC, "del", key);
             }
             return;
         };
@@ -266,33 +261,33 @@ impl Store {
                 created: trailer.attributes.created,
                 ..Attributes::default()
             };
-            trailer = self.trailer_of(key.slot, trailer.stamp, attributes, tags);
+            trailer = self.entries.trailer_of(key.slot, trailer.stamp, attributes, tags);
             expiry = match deadline {
                 Deadline::Never => Expiry::Never,
                 Deadline::At(ms) => Expiry::At(Due::at(Millis(ms))),
                 Deadline::Span(ms) => {
-                    Expiry::At(Due::after(Millis(ms).since(self.now.wall), self.now))
+                    Expiry::At(Due::after(Millis(ms).since(self.now().wall), self.now()))
                 }
             };
         }
         trailer.attributes.incarnation = None;
-        let class = self.caching.classify(key, &mut trailer);
-        self.renew_stamp(key, &mut trailer, class, false);
+        let class = self.entries.classify(key, &mut trailer);
+        self.entries.renew_stamp(key, &mut trailer, class, false);
         let written = self.write_entry(
             key,
             found,
             Payload::Integer(total),
             (expiry, Some(&trailer)),
-            Room::Forced,
+            IfFull::Forced,
         );
         let written = written.expect("the system is out of memory for a slab cell");
         self.record_merged(key, written);
         if written.is_there() {
-            return self.notify(NoticeClasses::STRING, "incrby", key);
+            return self.entries.notify(NoticeClasses::STRING, "incrby", key);
         }
         self.change_counter(key, counter, Counter::delete);
         if found.is_some() {
-            self.notify(NoticeClasses::EXPIRED, "expired", key);
+            self.entries.notify(NoticeClasses::EXPIRED, "expired", key);
         }
     }
 }

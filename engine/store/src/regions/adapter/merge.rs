@@ -7,21 +7,22 @@ use arrayvec::ArrayVec;
 use foldhash::quality::FixedState;
 use ringlane_base::Shard;
 use ringlane_base::wire::Reader;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{Attributes, Dot, Stamp};
+use ringlane_entries::{Found, Payload, Written};
 
-use crate::caching::class::RegionMode;
-use crate::metadata::{Attributes, Stamp};
-use crate::regions::format::{Content, CopiedValue, Data, State, Subject, are_valid_tags};
+use crate::regions::format::{Content, CopiedValue, Data, State, are_valid_tags};
 use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{Allowance, Building};
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 use crate::replication::whole::EFFECTS_TOGETHER;
-use crate::store::{Room, Store, Written};
-use crate::table::entry::Payload;
-use crate::table::found::Found;
+use crate::store::Store;
 use crate::{
     Asked, Effect, Expiry, Key, NewValue, NoticeClasses, OutOfMemory, OwnedCollection, Policy,
     Removal, TypeName,
 };
+use ringlane_entries::IfFull;
 
 /// A stamp that is further ahead of the wall clock is refused, because all later stamps would have to exceed it.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 86_400_000;
@@ -57,7 +58,7 @@ pub enum Refusal {
 
 impl Store {
     pub fn is_too_far_ahead(&self, stamp: Stamp) -> bool {
-        stamp.time().since(self.now.wall) > CLOCK_AHEAD_MS_MAX
+        stamp.time().since(self.now().wall) > CLOCK_AHEAD_MS_MAX
     }
 
     /// Begins to load the memory that merging the first few of these states needs.
@@ -105,8 +106,8 @@ impl Store {
         {
             return Ok(Merged::Waits);
         }
-        self.raise_clock(state.dot.stamp);
-        let evicted = self.stats.evicted;
+        self.entries.raise_clock(state.dot.stamp);
+        let evicted = self.stats().evicted;
         let merged = self.quietly_if(true, |store| match state.subject {
             Subject::Key => store.merge_key(&key, state, sender_seen, allowance),
             Subject::Counter => {
@@ -118,7 +119,7 @@ impl Store {
             Subject::Invalidation => Ok(store.merge_invalidation(&key, state)),
             Subject::Target | Subject::Marker => store.merge_target(state),
         })?;
-        allowance.spend(MERGE_UNITS * (1 + (self.stats.evicted - evicted) as usize));
+        allowance.spend(MERGE_UNITS * (1 + (self.stats().evicted - evicted) as usize));
         allowance.spend_bytes(key.bytes.len());
         self.regions.stats.merged += u64::from(merged == Merged::Applied);
         Ok(merged)
@@ -130,10 +131,10 @@ impl Store {
             self.regions.lagging_since = None;
             return false;
         }
-        let since = *self.regions.lagging_since.get_or_insert(self.now.steady);
+        let since = *self.regions.lagging_since.get_or_insert(self.now().steady);
         matches!(state.content, Content::Value(_))
-            && (self.limits.policy == Policy::NoEviction
-                || self.now.steady.since(since) < LAG_WAIT_MS_MAX)
+            && (self.limits().policy == Policy::NoEviction
+                || self.now().steady.since(since) < LAG_WAIT_MS_MAX)
     }
 
     pub(crate) fn merge_record(&mut self, shard: Shard, state: &State<'_>) -> Merged {
@@ -189,7 +190,7 @@ impl Store {
                 |held: Dot| held.incarnation != state.dot.incarnation && !sender_seen.covers(held);
             if held.is_some_and(is_concurrent) && !self.seen(shard).covers(state.dot) {
                 self.regions.stats.conflicts += 1;
-                self.notify(NoticeClasses::GENERIC, "conflict", key);
+                self.entries.notify(NoticeClasses::GENERIC, "conflict", key);
             }
         } else if wins {
             self.bury(key, state.dot);
@@ -201,7 +202,7 @@ impl Store {
     fn bury(&mut self, key: &Key<'_>, dot: Dot) {
         self.keep_record(Shard::of(key.slot), &State::tombstone(Subject::Key, (*key).into(), dot));
         if self.remove(key, Removal::Deleted) {
-            self.notify(NoticeClasses::GENERIC, "del", key);
+            self.entries.notify(NoticeClasses::GENERIC, "del", key);
         }
     }
 
@@ -241,7 +242,7 @@ impl Store {
     ) {
         if let Some(found) = self.write_received(key, dot, value, string) {
             self.record_merged(key, Written::At(found));
-            self.notify(NoticeClasses::STRING, "set", key);
+            self.entries.notify(NoticeClasses::STRING, "set", key);
         }
     }
 
@@ -257,12 +258,12 @@ impl Store {
         else {
             return self.discard_body(collection.body);
         };
-        self.schedule_fields_of(key);
+        self.entries.schedule_fields_of(key);
         self.note_written(key);
         let (expiry, changes) = (value.expiry, built.changes.reader());
-        self.record(&Effect::Collection { key: (*key).into(), type_name, expiry, changes });
-        self.record_metadata(key, found);
-        self.notify(NoticeClasses::GENERIC, "restore", key);
+        self.entries.record(&Effect::Collection { key: (*key).into(), type_name, expiry, changes });
+        self.entries.record_metadata(key, found);
+        self.entries.notify(NoticeClasses::GENERIC, "restore", key);
     }
 
     /// Goes on building a collection, and returns it once it is complete.
@@ -285,11 +286,11 @@ impl Store {
         let buildings = &mut self.regions.buildings;
         let mut building = buildings.take(fingerprint).unwrap_or_else(Building::new);
         while !building
-            .go_on(type_name, changes, &self.pack_limits, allowance)
+            .go_on(type_name, changes, self.entries.pack_limits(), allowance)
             .map_err(|_| Refusal::Malformed)?
         {
             if buildings.has_room() {
-                buildings.put(fingerprint, building, self.now);
+                buildings.put(fingerprint, building, self.entries.now());
                 return Ok(None);
             }
         }
@@ -311,14 +312,15 @@ impl Store {
             ..Attributes::default()
         };
         let found = self.find_live(key);
-        let mut trailer = self.trailer_of(key.slot, Some(dot.stamp), attributes, value.tags);
-        let class = self.caching.classify(key, &mut trailer);
+        let mut trailer =
+            self.entries.trailer_of(key.slot, Some(dot.stamp), attributes, value.tags);
+        let class = self.entries.classify(key, &mut trailer);
         let written = if is_full || class.is_some_and(|it| self.write_policy().full_classes.has(it))
         {
             Err(OutOfMemory)
         } else {
             let expiry = value.expiry.map_or(Expiry::Never, Expiry::At);
-            self.write_entry(key, found, Payload::of(new), (expiry, Some(&trailer)), Room::Asked)
+            self.write_entry(key, found, Payload::of(new), (expiry, Some(&trailer)), IfFull::Asked)
         };
         self.regions.stats.dropped += u64::from(written.is_err());
         let found = self.place_of(key, written.unwrap_or(Written::Nowhere));

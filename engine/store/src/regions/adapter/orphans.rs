@@ -3,10 +3,10 @@
 //! keeps the records of its other keys, so that nothing is counted twice if it becomes `sum` again.
 
 use ringlane_base::Shard;
+use ringlane_entries::effects::regions::Change;
 
 use crate::OwnedKey;
 use crate::regions::counters::Status;
-use crate::regions::format::Change;
 use crate::regions::records::Records;
 use crate::store::Store;
 
@@ -51,15 +51,15 @@ impl Store {
         let search = &self.regions.orphans;
         (search.place.is_some()
             || !search.due.is_empty()
-            || search.repeat_at.is_some_and(|at| at <= self.now.steady))
+            || search.repeat_at.is_some_and(|at| at <= self.now().steady))
             && self.region().is_some()
-            && !self.loading.is_on()
+            && !self.is_loading()
     }
 
     /// Does one step of the search, and returns the units used.
     pub(super) fn search_orphans(&mut self) -> usize {
         let search = &mut self.regions.orphans;
-        if search.repeat_at.take_if(|at| *at <= self.now.steady).is_some() {
+        if search.repeat_at.take_if(|at| *at <= self.entries.now().steady).is_some() {
             search.due.append(&mut search.repeated);
         }
         let Some((shard, cursor)) = search.place.take() else {
@@ -80,7 +80,7 @@ impl Store {
                 self.publish_counter(&key, Change::Deleted);
             } else if is_pinned || !self.is_counter(key.bytes) {
                 self.regions.orphans.repeated.insert(shard);
-                self.regions.orphans.repeat_at = Some(self.now.steady.plus(REPEAT_MS));
+                self.regions.orphans.repeat_at = Some(self.entries.now().steady.plus(REPEAT_MS));
             }
         }
         (1 + keys.len()) * COUNTER_UNITS

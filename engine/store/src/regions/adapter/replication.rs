@@ -3,17 +3,17 @@
 
 use ringlane_base::wire::{Wire, bytes_of, read_whole};
 use ringlane_base::{Now, Shard};
+use ringlane_entries::Entry;
+use ringlane_entries::effects::regions::{Step, Subject};
+use ringlane_entries::metadata::Stamp;
 
-use crate::metadata::{Metadata, Stamp};
-use crate::regions::format::{Content, State, Step, Subject};
+use crate::regions::format::{Content, State};
 use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{RecordCursor, Scan};
 use crate::regions::state::ShardState;
 use crate::regions::summaries::{Page, Place};
-use crate::regions::vector::Dot;
 use crate::store::Store;
-use crate::table::entry::Entry;
 use crate::{Effect, Misfit, Name, Role};
 
 /// The records that a full sync or a snapshot takes together.
@@ -31,27 +31,19 @@ impl<'a> State<'a> {
     }
 }
 
-impl Metadata {
-    /// The effect that stands for a key with this metadata which a file or its loader leaves out.
-    pub fn tombstone<'a>(&self, key: Name<'a>) -> Option<Effect<'a>> {
-        let dot = Dot { stamp: self.stamp?, incarnation: self.attributes.incarnation? };
-        Some(State::tombstone(Subject::Key, key, dot).effect())
-    }
-}
-
 impl Store {
     /// Takes a step and records it.
     #[inline]
     pub(crate) fn take_step(&mut self, shard: Shard, step: Step) {
         if self.regions.take_step(shard, step) {
-            self.record(&Effect::Progress { shard, step });
+            self.entries.record(&Effect::Progress { shard, step });
         }
     }
 
     /// Stores a tombstone or a counter and records it. This changes no key.
     pub(crate) fn keep_record(&mut self, shard: Shard, state: &State<'_>) {
         if self.regions.put_record(shard, state, Room::of(state, self.classes())) {
-            self.record(&state.effect());
+            self.entries.record(&state.effect());
             self.help_sweeping();
         }
     }
@@ -60,14 +52,14 @@ impl Store {
     pub(super) fn keep_summary(&mut self, shard: Shard, page: &Page) {
         if !self.forgotten(shard).covers_all(page.dots()) {
             self.regions.change_shard(shard, |it| it.summaries.join(page, &it.seen));
-            self.record(&Effect::Summary { shard, page: &bytes_of(page) });
+            self.entries.record(&Effect::Summary { shard, page: &bytes_of(page) });
             self.help_sweeping();
         }
     }
 
     pub(crate) fn replay_summary(&mut self, shard: Shard, page: &[u8]) -> Result<(), Misfit> {
         let page: Page = read_whole(page).map_err(|_| Misfit::Malformed)?;
-        self.raise_clock(page.dots().newest());
+        self.entries.raise_clock(page.dots().newest());
         if holds(Rule::SummariesWithShard) {
             self.keep_summary(shard, &page);
         }
@@ -78,7 +70,7 @@ impl Store {
         if matches!(step, Step::Forgotten(_)) && !holds(Rule::VectorsWithShard) {
             return;
         }
-        self.raise_clock(match step {
+        self.entries.raise_clock(match step {
             Step::Seen(dot) | Step::Forgotten(dot) => dot.stamp,
             Step::Reset { id, .. } => id,
             Step::Incarnation(_)
@@ -97,7 +89,7 @@ impl Store {
         if !state.is_valid() {
             return Err(Misfit::Malformed);
         }
-        self.raise_clock(state.dot.stamp);
+        self.entries.raise_clock(state.dot.stamp);
         if state.content != Content::Tombstone || holds(Rule::VectorsWithShard) {
             self.keep_record(shard, state);
         }
@@ -107,7 +99,7 @@ impl Store {
     /// Drops the vectors and the records of a shard whose keys are dropped too. No effect is recorded.
     pub fn clear_region_state(&mut self, shard: Shard) {
         if self.regions.is_used() {
-            self.log.syncs().observe_emptied(Some(shard));
+            self.entries.log_mut().observe_emptied(Some(shard));
             self.regions.take_step(shard, Step::Cleared);
         }
     }
@@ -156,10 +148,7 @@ impl Store {
 
     /// The effect that stands for an entry which a full sync or a snapshot leaves out.
     pub(crate) fn tombstone_effect<'a>(&self, entry: Entry<'a>) -> Option<Effect<'a>> {
-        let key = Name {
-            database: self.databases.logical(entry.header().physical())?,
-            bytes: entry.key(),
-        };
+        let key = Name { database: self.database_of(entry)?, bytes: entry.key() };
         Some(State::tombstone(Subject::Key, key, entry.dot()?).effect())
     }
 
@@ -181,15 +170,11 @@ impl Store {
         }
         self.progress_effects(shard).try_for_each(|effect| visit(&effect))?;
         let mut scan = Scan::new(shard);
-        while scan.keys.is_some() {
-            let (segment, next) = self.scanned_segment(&scan);
-            let entries =
-                segment.into_iter().flat_map(|it| &it.table).map(|it| Entry::of(&self.slab, it));
-            let gone = entries.filter(|it| it.is_due(now) || self.caching.is_invalidated(*it));
-            gone.filter_map(|it| self.tombstone_effect(it))
-                .try_for_each(|effect| visit(&effect))?;
-            scan.advance(next);
-        }
+        let gone = self
+            .entries_ahead(scan.clone())
+            .filter(|it| it.is_due(now) || self.is_invalidated(*it));
+        gone.filter_map(|it| self.tombstone_effect(it)).try_for_each(|effect| visit(&effect))?;
+
         while let Some((records, cursor)) = self.regions.records(shard).zip(scan.records) {
             let mut effects = Vec::new();
             scan.records = records.scan(cursor, RECORDS_STEP, |state| effects.push(state.effect()));

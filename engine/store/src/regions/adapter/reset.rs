@@ -2,11 +2,11 @@
 //! new primary finishes it. The shard neither sends nor merges until it has ended.
 
 use ringlane_base::{Database, Shard};
+use ringlane_entries::effects::regions::{Step, Subject};
+use ringlane_entries::metadata::Stamp;
 
 use crate::Key;
-use crate::metadata::Stamp;
 use crate::regions::comparison::Comparison;
-use crate::regions::format::{Step, Subject};
 use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{Allowance, Sent};
 use crate::regions::state::Reset;
@@ -29,10 +29,10 @@ impl Store {
         };
         let is_first = !self.is_resetting(shard);
         let horizon = self.reset_of(shard).map_or(horizon, |it| it.horizon.max(horizon));
-        self.raise_clock(horizon.max(forgotten.newest()));
+        self.entries.raise_clock(horizon.max(forgotten.newest()));
         // A fill that is under way may have missed an invalidation too.
         self.void_leases_and_copies(Some(shard));
-        let id = self.next_stamp(slot);
+        let id = self.entries.next_stamp(slot);
         self.take_step(shard, Step::Reset { id, horizon });
         // The listing says nothing about the tombstones that an earlier reset stands for.
         if let Some(reset) = self.reset_mut(shard, id).filter(|_| is_first) {
@@ -97,10 +97,10 @@ impl Store {
 
     /// Publishes a flush as a write with a summary in each shard.
     pub(crate) fn publish_flush(&mut self, database: Option<Database>) {
-        if self.context.is_replaying || self.is_excerpt() || self.loading.is_on() {
+        if self.context().is_replaying || self.is_excerpt() || self.is_loading() {
             return;
         }
-        if !self.caching.has_regions() {
+        if !self.has_regions() {
             return self.flush_unpublished(database);
         }
         for shard in self.regions.all() {

@@ -7,36 +7,33 @@ use std::collections::BTreeSet;
 use arrayvec::ArrayVec;
 use ringlane_base::Shard;
 use ringlane_base::wire::Wire;
+use ringlane_entries::Entry;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{Dot, Marks};
+use ringlane_entries::table::stored::PlainBuffer;
+use ringlane_values::types::{Changes, rebuild};
 
-use crate::caching::class::RegionMode;
-use crate::metadata::Marks;
 use crate::read_ahead::READS_AHEAD_MAX;
 use crate::regions::counters::live_cells_of;
-use crate::regions::format::{Content, CopiedValue, Data, State, Subject, VALUE_BYTES_MAX};
+use crate::regions::format::{Content, CopiedValue, Data, State, VALUE_BYTES_MAX};
 use crate::regions::listing::Listed;
 use crate::regions::recent::RecentCursor;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::{Allowance, Encoding, Scan, Sent, Unfinished};
-use crate::regions::vector::Dot;
 use crate::store::Store;
-use crate::table::entry::Entry;
-use crate::table::segment::Segment;
-use crate::table::slot_table::Position;
-use crate::table::stored::PlainBuffer;
 use crate::{Asked, Key, Name, OwnedKey, Value};
-use ringlane_values::types::{Changes, rebuild};
 
 /// The records that a scan takes together.
 const RECORDS_STEP: usize = 128;
 /// The bytes of a collection that are encoded together, and those that count as one unit of work.
 const ENCODING_STEP_BYTES: usize = 4 << 10;
 const ENCODING_BYTES_UNIT: usize = 32;
-/// How far ahead of a scan the memory of entries is prefetched.
-const BUCKETS_AHEAD: u32 = 16;
 /// The recent writes whose entries are prefetched together.
 const WRITES_AHEAD: usize = 32;
-/// The most buckets that a scan searches for further values to fetch.
-const BUCKETS_SEARCHED_MAX: usize = 4 * READS_AHEAD_MAX;
+/// The most entries that a scan searches for further values to fetch.
+const ENTRIES_SEARCHED_MAX: usize = 2 * READS_AHEAD_MAX;
 /// The units of work that a fetch counts for.
 const FETCH_UNITS: usize = 8;
 
@@ -150,7 +147,7 @@ impl Store {
     }
 
     /// The index of the slot at which a scan stands, if the store has room for that slot.
-    pub(super) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Position)> {
+    pub(super) fn scanned_slot(&self, scan: &Scan) -> Option<(usize, Cursor)> {
         let (slot, position) = scan.keys.filter(|it| self.slot_range().contains(&it.0.index()))?;
         Some((self.slot_index(slot), position))
     }
@@ -159,27 +156,15 @@ impl Store {
         self.scanned_slot(scan).is_some_and(|(slot, _)| self.is_pinned(slot))
     }
 
-    /// The next few entries of a scan.
-    fn entries_ahead(&self, mut scan: Scan) -> impl Iterator<Item = Entry<'_>> {
-        let segments = std::iter::from_fn(move || {
-            let first = scan.keys?.1.bucket as usize;
-            let (segment, next) = self.scanned_segment(&scan);
-            scan.advance(next);
-            Some(
-                segment.map(|it| (first..it.table.num_buckets()).map(|at| it.table.get_bucket(at))),
-            )
+    /// The entries that a scan has yet to visit.
+    pub(super) fn entries_ahead(&self, mut scan: Scan) -> impl Iterator<Item = Entry<'_>> {
+        let places = std::iter::from_fn(move || {
+            scan.keys?;
+            let place = self.scanned_slot(&scan);
+            scan.advance(None);
+            Some(place)
         });
-        let buckets = segments.flatten().flatten().take(BUCKETS_SEARCHED_MAX);
-        buckets.flatten().map(|handle| Entry::of(&self.slab, handle))
-    }
-
-    /// The segment at which a scan stands, and the position of the next one in its slot.
-    pub(super) fn scanned_segment(&self, scan: &Scan) -> (Option<&Segment>, Option<Position>) {
-        let Some((slot, position)) = self.scanned_slot(scan) else { return (None, None) };
-        let table = &self.slots[slot];
-        table
-            .at(position)
-            .map_or((None, None), |piece| (Some(table.segment(piece)), table.after(piece)))
+        places.flatten().flat_map(|(slot, cursor)| self.entries_from(slot, cursor))
     }
 }
 
@@ -275,12 +260,10 @@ impl Writer<'_> {
             if store.is_blocked(scan) {
                 return Sent::Waits;
             }
-            let (segment, next) = store.scanned_segment(scan);
-            if segment.is_some_and(|it| !it.table.is_empty() && !self.segment(scan, it, wants)) {
-                let later = store.entries_ahead(scan.clone());
+            if !self.segment(scan, wants) {
+                let later = store.entries_ahead(scan.clone()).take(ENTRIES_SEARCHED_MAX);
                 return self.pause(later.filter(|it| it.dot().is_some_and(wants)));
             }
-            scan.advance(next);
         }
         while let Some((records, cursor)) = store.regions.records(scan.shard).zip(scan.records) {
             if self.allowance.is_spent() {
@@ -309,7 +292,7 @@ impl Writer<'_> {
             for entry in later.take(READS_AHEAD_MAX) {
                 self.allowance.spend(1);
                 if !store.is_entry_readable(entry)
-                    && let Some(database) = store.databases.logical(entry.header().physical())
+                    && let Some(database) = store.database_of(entry)
                 {
                     self.wanted.push(store.key(database, entry.key()).into());
                 }
@@ -318,40 +301,30 @@ impl Writer<'_> {
         Sent::Waits
     }
 
-    /// Goes on through the segment at which the scan stands, and returns whether it has reached the end.
-    fn segment(
-        &mut self,
-        scan: &mut Scan,
-        segment: &Segment,
-        wants: &impl Fn(Dot) -> bool,
-    ) -> bool {
-        let (store, Some((_, Position { bucket, .. }))) = (self.store, &mut scan.keys) else {
+    /// Continues through the segment at which the scan stands, and returns whether it has moved to the next one.
+    fn segment(&mut self, scan: &mut Scan, wants: &impl Fn(Dot) -> bool) -> bool {
+        let store = self.store;
+        let (Some((slot, _)), Some((_, cursor))) = (store.scanned_slot(scan), &mut scan.keys)
+        else {
+            scan.advance(None);
             return true;
         };
-        if std::mem::replace(&mut scan.generation, segment.generation) != segment.generation {
-            // The entries may have changed buckets.
-            *bucket = 0;
-        }
-        let mut prefetched = *bucket;
-        while (*bucket as usize) < segment.table.num_buckets() {
-            while prefetched <= *bucket + BUCKETS_AHEAD {
-                prefetched = store.fetch_buckets(segment, prefetched);
+        while let Some(found) = store.peek_entry(slot, cursor) {
+            if self.allowance.is_spent() {
+                return false;
             }
-            if let Some(handle) = segment.table.get_bucket(*bucket as usize) {
-                if self.allowance.is_spent() {
-                    return false;
-                }
-                self.allowance.spend(1);
-                let entry = Entry::of(&store.slab, handle);
-                if let Some(dot) = entry.dot().filter(|it| wants(*it))
-                    && let Some(database) = store.databases.logical(entry.header().physical())
-                    && !self.entry(Name { database, bytes: entry.key() }, dot, entry)
-                {
-                    return false;
-                }
+            self.allowance.spend(1);
+            let entry = store.entry(found);
+            if let Some(dot) = entry.dot().filter(|it| wants(*it))
+                && let Some(database) = store.database_of(entry)
+                && !self.entry(Name { database, bytes: entry.key() }, dot, entry)
+            {
+                return false;
             }
-            *bucket += 1;
+            cursor.pass();
         }
+        let next = store.next_segment(slot, *cursor);
+        scan.advance(next);
         true
     }
 
@@ -408,7 +381,7 @@ impl Writer<'_> {
 
     /// Goes on encoding a collection, and returns its changes once they are complete or too long.
     fn encode(&mut self, dot: Dot, entry: Entry<'_>) -> Option<Changes> {
-        let fingerprint = self.store.hashing.of_entry(entry);
+        let fingerprint = self.store.hashing().of_entry(entry);
         let begun = self.encodings.take(fingerprint);
         // One that is written between any two slices would never be finished.
         let may_pause = self.encodings.has_room() && begun.as_ref().is_none_or(|it| it.dot == dot);
@@ -424,7 +397,7 @@ impl Writer<'_> {
                 return Some(encoding.changes);
             }
             if may_pause && self.allowance.is_spent() {
-                self.encodings.put(fingerprint, encoding, self.store.now);
+                self.encodings.put(fingerprint, encoding, self.store.now());
                 return None;
             }
         }

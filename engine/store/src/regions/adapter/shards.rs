@@ -1,12 +1,13 @@
 //! This module shows and raises the vectors of a shard, and begins and ends its incarnations.
 
 use ringlane_base::{HashSeed, KeyHash, Shard, ShardSet, Slot};
+use ringlane_entries::effects::regions::Step;
+use ringlane_entries::metadata::{Dot, Incarnation};
 
-use crate::regions::format::Step;
 use crate::regions::invalidations::target::first_shard;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::summaries::Summaries;
-use crate::regions::vector::{Dot, Incarnation, VersionVector};
+use crate::regions::vector::VersionVector;
 use crate::store::Store;
 
 impl Store {
@@ -53,20 +54,12 @@ impl Store {
         vector
     }
 
-    /// Whether a shard of which this store is the primary may have keys.
-    pub fn may_have_keys(&self, shard: Shard) -> bool {
-        let slots = shard.slots().filter(|it| self.slot_range().contains(&it.index()));
-        slots
-            .map(|it| self.slot_index(it))
-            .any(|at| self.is_pinned(at) || self.occupied[at / 64] >> (at % 64) & 1 == 1)
-    }
-
     /// Notes that all writes of an incarnation up to this dot have been merged. In the first shard, `seen` waits until
     /// all lanes have applied the invalidations among them.
     pub fn raise_seen(&mut self, shard: Shard, dot: Dot) {
         if self.owns_region_state(shard) {
             self.confirm_classes();
-            self.raise_clock(dot.stamp);
+            self.entries.raise_clock(dot.stamp);
             if shard != first_shard() || !self.defer_seen(dot) {
                 self.take_step(shard, Step::Seen(dot));
             }
@@ -121,7 +114,8 @@ impl Store {
     fn begin_incarnation(&mut self, shard: Shard) -> Incarnation {
         let incarnation = loop {
             let is_new = holds(Rule::NewIncarnation);
-            let seed = HashSeed(if is_new { self.rng.u64(..) ^ self.now.wall.0 } else { 0 });
+            let seed =
+                HashSeed(if is_new { self.entries.rng().u64(..) ^ self.now().wall.0 } else { 0 });
             let drawn = Incarnation(
                 KeyHash::of(seed, self.region().unwrap_or_default().as_bytes()).0 as u32,
             );
@@ -139,7 +133,7 @@ impl Store {
         state.incarnation = Some(incarnation);
         let floor = Some(state.clock_floor)
             .filter(|_| !state.has_own_clock_floor && holds(Rule::InheritClock));
-        self.raise_clock(floor.unwrap_or_default());
+        self.entries.raise_clock(floor.unwrap_or_default());
         self.regions.recent.restart(shard, self.seen(shard).get(incarnation));
     }
 
@@ -148,9 +142,9 @@ impl Store {
     pub(crate) fn next_dot(&mut self, slot: Slot) -> Dot {
         let incarnation = self.own_incarnation(Shard::of(slot));
         let stamp = if holds(Rule::HybridClock) {
-            self.next_stamp(slot)
+            self.entries.next_stamp(slot)
         } else {
-            self.seen(Shard::of(slot)).get(incarnation).next(self.now.wall, 0, 0)
+            self.seen(Shard::of(slot)).get(incarnation).next(self.now().wall, 0, 0)
         };
         Dot { stamp, incarnation }
     }

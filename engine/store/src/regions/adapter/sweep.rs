@@ -3,9 +3,9 @@
 //! resets a region that has missed them. Replicas sweep by themselves.
 
 use ringlane_base::{Shard, ShardSet};
+use ringlane_entries::metadata::Stamp;
 
 use crate::Role;
-use crate::metadata::Stamp;
 use crate::regions::comparison::Comparison;
 use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
@@ -87,14 +87,14 @@ impl Store {
     /// No summary can stand for a pattern. That of tags changes the rounds, so all nodes must be known to read it.
     fn folds(&self, room: Room) -> bool {
         match room {
-            Room::Evictable | Room::Protected => self.summarizes() || self.loading.is_on(),
+            Room::Evictable | Room::Protected => self.summarizes() || self.is_loading(),
             Room::Tags => self.summarizes() && holds(Rule::FoldTags),
             Room::Patterns => false,
         }
     }
 
     fn may_forget(&self) -> bool {
-        !self.context.is_replaying && !self.loading.is_on()
+        !self.context().is_replaying && !self.is_loading()
     }
 
     fn may_relieve(&self, shard: Shard, room: Room) -> bool {
@@ -137,7 +137,7 @@ impl Store {
         for records in records() {
             passed += records.sizes().tombstone_bytes[room];
             let share = std::mem::replace(&mut drawn, passed * SAMPLES / bytes)..drawn;
-            stamps.extend(share.filter_map(|_| records.sample(room, &mut self.rng)));
+            stamps.extend(share.filter_map(|_| records.sample(room, self.entries.rng())));
         }
         stamps.sort_unstable();
         stamps.get(stamps.len() * (bytes - kept_bytes) / bytes).copied().unwrap_or(self.clock())
@@ -180,14 +180,14 @@ impl Store {
     fn sweep_records(&mut self, shard: Shard, cursor: u64, relief: Relief) -> Option<u64> {
         // Tombstones that `seen` does not cover come from unfinished scans. Forgetting them takes a reset.
         let takes_unseen =
-            self.excess_bytes(relief.room) > self.rooms().bytes && !self.loading.is_on();
+            self.excess_bytes(relief.room) > self.rooms().bytes && !self.is_loading();
         let (folds, is_due_again) = (self.folds(relief.room), self.regions.sweep.due.has(shard));
         let (classes, blocks) = (&self.classes().clone(), self.open_blocks());
         let (mut early, mut count) = (VersionVector::default(), 0);
         let next = self.regions.change_shard(shard, |state| {
             let ShardState { seen, forgotten, records, summaries, .. } = state;
             let (records, mut folding) =
-                (records.as_mut()?, Folding { classes, seen, blocks, rng: &mut self.rng });
+                (records.as_mut()?, Folding { classes, seen, blocks, rng: self.entries.rng() });
             let next = records.sweep(cursor, SWEEP_STEP, |tombstone, room| {
                 let is_forgotten = tombstone.all_dots(|dot| forgotten.covers(dot));
                 let goes = room == Some(relief.room)

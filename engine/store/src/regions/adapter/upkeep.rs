@@ -1,14 +1,15 @@
 //! This module sets the limits of tombstones and of the list of recent writes, and divides the upkeep of `regions`.
 
 use ringlane_base::{Shard, Share};
+use ringlane_entries::effects::regions::Step;
+use ringlane_entries::metadata::Dot;
 
 use super::sweep::SWEEP_STEP;
 use crate::Body;
-use crate::regions::format::Step;
 use crate::regions::rooms::Rooms;
 use crate::regions::state::RegionStats;
 use crate::regions::summaries::HASHES_PER_BLOCK;
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 use crate::store::Store;
 
 /// Each of two rooms for tombstones has this fraction of the lane's memory, or these bytes if that has no limit.
@@ -26,7 +27,7 @@ impl Store {
 
     #[inline]
     fn region_memory(&self) -> Option<usize> {
-        self.regions.memory.or(self.limits.bytes_max)
+        self.regions.memory.or(self.limits().bytes_max)
     }
 
     /// Sets whether the replicas can read summaries. Otherwise tombstones are forgotten early, and a flush causes resets.
@@ -93,28 +94,28 @@ impl Store {
     #[inline]
     pub(crate) fn has_region_work(&self) -> bool {
         let regions = &self.regions;
-        regions.buildings.has_abandoned(self.now)
+        regions.buildings.has_abandoned(self.now())
             || (regions.is_used()
                 && (self.has_sweeping()
                     || self.has_orphan_search()
                     || !regions.discarded.is_empty()
-                    || regions.encodings.has_abandoned(self.now)
-                    || regions.fetches.abandoned(self.now.steady).is_some()
-                    || (!self.loading.is_on() && self.next_reset().is_some())))
+                    || regions.encodings.has_abandoned(self.now())
+                    || regions.fetches.abandoned(self.now().steady).is_some()
+                    || (!self.is_loading() && self.next_reset().is_some())))
     }
 
     /// Does one slice of upkeep, and returns the units used.
     pub(crate) fn work_on_regions(&mut self, budget: usize) -> usize {
-        self.regions.encodings.take_abandoned(self.now);
+        self.regions.encodings.take_abandoned(self.now());
         let mut fetches = std::mem::take(&mut self.regions.fetches);
-        while let Some(position) = fetches.abandoned(self.now.steady) {
+        while let Some(position) = fetches.abandoned(self.now().steady) {
             fetches.release(self, position);
         }
         self.regions.fetches = fetches;
-        if let Some(building) = self.regions.buildings.take_abandoned(self.now) {
+        if let Some(building) = self.regions.buildings.take_abandoned(self.now()) {
             self.discard_body(building.body);
         }
-        let mut used = if self.loading.is_on() { 0 } else { self.work_on_resets(budget) };
+        let mut used = if self.is_loading() { 0 } else { self.work_on_resets(budget) };
         while used < budget
             && let Some(mut records) = self.regions.discarded.pop()
         {
@@ -138,7 +139,7 @@ impl Store {
     pub(super) fn discard_body(&mut self, body: Body) {
         match body {
             Body::Packed(_) => {}
-            Body::Large(large) => self.upkeep.bury_large(large),
+            Body::Large(large) => self.entries.bury_large(large),
         }
     }
 }

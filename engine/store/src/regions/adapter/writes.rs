@@ -4,28 +4,22 @@
 //! A scratch store only reports its changes, and the key's lane publishes them when the values are back.
 
 use ringlane_base::{Due, Shard};
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::classes::class::{RegionMode, WriteMode};
+use ringlane_entries::effects::regions::{Change, Step, Subject};
+use ringlane_entries::metadata::Dot;
+use ringlane_entries::table::trailer::Trailer;
+use ringlane_entries::{Found, Written};
 
-use crate::caching::class::{Class, RegionMode, WriteMode};
-use crate::caching::classes::ClassIndex;
-use crate::metadata::Marks;
-use crate::regions::format::{Change, Content, State, Step, Subject};
+use crate::regions::format::{Content, State};
 use crate::regions::records::TOMBSTONE_BYTES;
 use crate::regions::rooms::Room;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::state::Publication;
-use crate::regions::vector::Dot;
-use crate::store::{Store, Written};
-use crate::table::entry::Entry;
-use crate::table::found::Found;
-use crate::table::trailer::Trailer;
+use crate::store::Store;
 use crate::{Effect, KEY_BYTES_MAX, Key, OwnedKey, Removal, WriteContext};
 
 impl Store {
-    /// The dot of the key's value. This has no side effects.
-    pub fn dot(&self, key: &Key<'_>) -> Option<Dot> {
-        self.entry(self.find(key)?).dot()
-    }
-
     /// Writes a tombstone or a counter with a new dot. Returns None unless the store is the key's primary in a region.
     pub fn publish(
         &mut self,
@@ -53,38 +47,9 @@ impl Store {
     #[inline]
     pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
         self.with_context(
-            WriteContext { is_quiet: is_quiet | self.context.is_quiet, ..self.context },
+            WriteContext { is_quiet: is_quiet | self.context().is_quiet, ..self.context() },
             change,
         )
-    }
-
-    /// How writes of this name reach other regions. They stay local while the region has no name.
-    #[inline]
-    pub fn sharing(&self, key: &[u8]) -> RegionMode {
-        if self.caching.has_regions() { self.region_mode(key) } else { RegionMode::Local }
-    }
-
-    /// The home of a class, if that is another region.
-    #[inline]
-    pub fn foreign_home<'a>(&self, class: &'a Class) -> Option<&'a str> {
-        class.home.as_deref().filter(|home| self.region().is_some_and(|own| own != *home))
-    }
-
-    /// Whether the key holds a value of a shared class, and not a lock or a rate limit.
-    pub fn holds_shared_value(&self, key: &Key<'_>) -> bool {
-        self.find_entry(key).is_some_and(|(_, it)| self.region_mode_of(it) != RegionMode::Local)
-    }
-
-    /// What the class of this name says, whether the region has a name or not.
-    #[inline]
-    pub(crate) fn region_mode(&self, key: &[u8]) -> RegionMode {
-        self.classes().find(key).map_or(RegionMode::Local, |(_, class)| class.regions)
-    }
-
-    /// The same for an entry, which may be a lock or a rate limit.
-    pub(crate) fn region_mode_of(&self, entry: Entry<'_>) -> RegionMode {
-        let has_class = !entry.extras().marks().contains(Marks::UNCLASSED);
-        if has_class { self.region_mode(entry.key()) } else { RegionMode::Local }
     }
 
     /// Plans the publication of a write in a class that travels.
@@ -125,7 +90,7 @@ impl Store {
             // The class has just changed, and the value is about to lose the dot by which it is counted only once.
             self.adopt_counter(found);
         }
-        if self.context.is_quiet {
+        if self.context().is_quiet {
             if let Some(old) = old.filter(|_| is_copied) {
                 (trailer.stamp, trailer.attributes.incarnation) =
                     (old.stamp, old.attributes.incarnation);
@@ -136,7 +101,7 @@ impl Store {
         if let Some(dot) = publication.dot {
             trailer.set_dot(dot);
         } else if is_copied || !holds(Rule::InvalidateWithoutClocks) {
-            trailer.stamp = Some(self.next_stamp(key.slot));
+            trailer.stamp = Some(self.entries.next_stamp(key.slot));
         }
         Some(publication)
     }
@@ -162,7 +127,7 @@ impl Store {
 
     #[inline]
     fn publishes(&self) -> bool {
-        self.caching.has_regions() && !self.context.is_replaying && !self.context.is_quiet
+        self.has_regions() && !self.context().is_replaying && !self.context().is_quiet
     }
 
     /// Publishes a change of an entry's expiry or tags.
@@ -188,7 +153,7 @@ impl Store {
         {
             let mode = self.region_mode_of(entry);
             let is_shortened = old.zip(asked).is_some_and(|(old, asked)| {
-                asked.left_ms(self.now) < old.left_ms(self.now).saturating_sub(class.stale_ms)
+                asked.left_ms(self.now()) < old.left_ms(self.now()).saturating_sub(class.stale_ms)
             });
             let is_change = mode == RegionMode::Invalidate && is_shortened;
             self.publish_in(mode, key, if is_change { Change::Changed } else { Change::Annotated });
@@ -221,7 +186,9 @@ impl Store {
     pub(crate) fn publish_reported(&mut self, key: &Key<'_>, change: Change) {
         let mode = self.region_mode(key.bytes);
         if self.is_excerpt() {
-            self.log.record_for_owner(&Effect::Published { key: (*key).into(), change });
+            self.entries
+                .log_mut()
+                .record_for_owner(&Effect::Published { key: (*key).into(), change });
         } else if mode != RegionMode::Copy || self.dot(key).is_none() {
             self.publish_in(mode, key, change);
         }
@@ -246,7 +213,7 @@ impl Store {
         if let Some(found) = self.find(key).filter(|it| self.entry(*it).dot().is_some()) {
             let (expiry, mut trailer) = (self.entry(found).expiry(), self.entry(found).trailer());
             (trailer.stamp, trailer.attributes.incarnation) =
-                (Some(self.next_stamp(key.slot)), None);
+                (Some(self.entries.next_stamp(key.slot)), None);
             self.rewrite(key, found, expiry, &trailer);
         }
         self.publish_reported(key, change);
@@ -272,7 +239,7 @@ impl Store {
         }
         trailer.set_dot(dot);
         self.rewrite(key, found, expiry, &trailer);
-        self.record_metadata(key, found);
+        self.entries.record_metadata(key, found);
         self.announce(Subject::Key, key, dot);
     }
 
@@ -310,8 +277,8 @@ impl Store {
             self.retire_counter(found);
         }
         if cause != Removal::Deleted
-            || self.context.is_quiet
-            || (self.region().is_none() && !self.context.is_replaying)
+            || self.context().is_quiet
+            || (self.region().is_none() && !self.context().is_replaying)
         {
             self.retire_dot(found);
         }
@@ -320,9 +287,7 @@ impl Store {
     /// Leaves a tombstone with the dot of an entry that is going. It removes only older values in other regions.
     pub(crate) fn retire_dot(&mut self, found: Found) {
         let (entry, shard) = (self.entry(found), Shard::of(self.slot_at(found.slot())));
-        let (Some(dot), Some(database)) =
-            (entry.dot(), self.databases.logical(entry.header().physical()))
-        else {
+        let (Some(dot), Some(database)) = (entry.dot(), self.database_of(entry)) else {
             return;
         };
         if self.is_excerpt() || !holds(Rule::EvictionLeavesTombstone) {
@@ -335,18 +300,10 @@ impl Store {
             return self.regions.stats.count_tombstone(room, bytes);
         }
         let key = OwnedKey::from(self.key(database, entry.key()));
-        if holds(Rule::EvictionKeepsDot) || self.context.is_replaying {
+        if holds(Rule::EvictionKeepsDot) || self.context().is_replaying {
             self.keep_record(shard, &State::tombstone(Subject::Key, key.as_key().into(), dot));
         } else {
             self.publish(Subject::Key, &key.as_key(), Content::Tombstone);
         }
-    }
-
-    /// Whether an entry must get or lose a dot, because its class or the region has changed since it was written.
-    pub(crate) fn has_wrong_dot(&self, entry: Entry<'_>) -> bool {
-        let has_dot = entry.dot().is_some();
-        (has_dot || self.caching.has_regions())
-            && has_dot != (self.region_mode_of(entry) == RegionMode::Copy)
-            && !self.is_gone(entry)
     }
 }

@@ -2,10 +2,11 @@
 //! the format.
 
 use ringlane_base::wire::{Malformed, Reader, Wire, choices, fields, read_whole, write_list};
+use ringlane_entries::metadata::Dot;
 
 use super::{CELLS_MAX, Cell, Counter, Deadline, Deletion, Properties, Reading, TAGS_BYTES_MAX};
 use crate::regions::format::{COUNTER_BYTES_MAX, are_valid_tags};
-use crate::regions::vector::{Dot, INCARNATIONS_MAX, VersionVector};
+use crate::regions::vector::{INCARNATIONS_MAX, VersionVector};
 
 const DOT_BYTES: usize = 12;
 const READING_BYTES_MAX: usize = 8 + 19;

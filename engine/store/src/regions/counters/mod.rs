@@ -11,11 +11,12 @@ mod encoding;
 #[cfg(test)]
 mod tests;
 
+use ringlane_entries::metadata::{Dot, Stamp};
 use smallvec::SmallVec;
 
 use super::rule::{Rule, holds};
-use super::vector::{Dot, INCARNATIONS_MAX, VersionVector};
-use crate::metadata::Stamp;
+use super::vector::{INCARNATIONS_MAX, VersionVector};
+
 pub(super) use encoding::{Status, cell_ids, changes_of, live_cells_of};
 
 /// A counter with more cells loses its oldest.
@@ -66,7 +67,7 @@ struct Cell {
 
 /// The sum of a cell's increments up to a stamp. It may leave the range of 64 bits while the total does not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Reading {
+pub(crate) struct Reading {
     stamp: Stamp,
     sum: i128,
 }

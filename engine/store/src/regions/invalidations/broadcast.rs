@@ -5,10 +5,11 @@
 use std::collections::VecDeque;
 
 use ringlane_base::Millis;
+use ringlane_entries::metadata::Dot;
 
 use super::round::{Header, Item, ROUND_ITEMS_MAX, Round, RoundReply};
 use super::target::Target;
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 
 /// While the queues hold this much, further invalidations wait.
 pub const QUEUED_BYTES_MAX: usize = 1 << 20;

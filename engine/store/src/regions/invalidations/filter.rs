@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
+use ringlane_values::types::member_hash;
+
 use super::round::{Header, Item, ROUND_ITEMS_MAX};
 use super::target::{Pattern, Target};
 use crate::Name;
-use crate::metadata::Stamp;
 use crate::regions::rule::{Rule, holds};
-use crate::regions::vector::{Dot, Incarnation, VersionVector};
-use ringlane_values::types::member_hash;
+use crate::regions::vector::VersionVector;
 
 /// The most patterns that one value is compared with. If there are more, it is dropped and asked for again later.
 pub const COMPARISONS_MAX: usize = 256;

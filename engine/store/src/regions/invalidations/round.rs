@@ -1,10 +1,10 @@
 //! This module defines what the primary of the first shard sends to all lanes of its region, and their reply.
 
 use ringlane_base::wire::{Malformed, Reader, Wire, fields, write_list};
+use ringlane_entries::metadata::{Dot, Stamp};
 
 use super::target::Target;
-use crate::metadata::Stamp;
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 
 /// The second version adds `folded`, and is written only if that is not empty.
 const FIRST_VERSION: u8 = 1;

@@ -2,9 +2,8 @@
 
 use ringlane_base::wire::{Malformed, Reader, Wire, read_whole, write_bytes, write_length};
 use ringlane_base::{Database, Shard, glob};
-
-use crate::caching::class::Class;
-use crate::metadata::{CLASS_TAG_PREFIX, TAG_BYTES_MAX};
+use ringlane_entries::classes::class::Class;
+use ringlane_entries::metadata::{CLASS_TAG_PREFIX, TAG_BYTES_MAX};
 
 /// The most bytes of a pattern together with the key patterns of its user.
 pub const PATTERN_BYTES_MAX: usize = 8 << 10;

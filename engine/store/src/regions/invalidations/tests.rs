@@ -106,7 +106,7 @@ fn a_tag_follows_the_present_classes_and_its_keys_are_swept() {
         finish_upkeep(&mut store);
         broadcast(&mut store);
         finish_upkeep(&mut store);
-        assert_eq!(store.databases.entries(), left, "{modes:?}");
+        assert_eq!(store.database_table().entries(), left, "{modes:?}");
         assert!(has(&mut store, "c1"));
     }
 }

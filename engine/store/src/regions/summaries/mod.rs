@@ -11,19 +11,21 @@ mod bloom;
 mod page;
 mod scope;
 
+use bloom::{Bloom, page_blocks};
 use fastrand::Rng;
 use ringlane_base::{HashSeed, KeyHash};
+use ringlane_entries::effects::regions::Subject;
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
+use scope::Scope;
 
-use super::format::{State, Subject};
+use super::format::State;
 use super::rooms::{Room, Sizes};
 use super::rule::{Rule, holds};
-use super::vector::{Dot, Incarnation, VersionVector};
-use crate::metadata::Stamp;
+use super::vector::VersionVector;
 use crate::{Classes, Name};
+
 pub(super) use bloom::{BLOCK_BYTES, HASHES_PER_BLOCK};
-use bloom::{Bloom, page_blocks};
 pub(crate) use page::Page;
-use scope::Scope;
 
 /// The flush of one database has that database's number as its id.
 const FLUSH_ALL_ID: u64 = 256;

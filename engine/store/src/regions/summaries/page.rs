@@ -3,12 +3,13 @@
 
 use ringlane_base::Database;
 use ringlane_base::wire::{Malformed, Reader, Wire};
+use ringlane_entries::metadata::Dot;
 
 use super::bloom::{Block, PAGE_BLOCKS_MAX, PAGES_MAX, halved, page_blocks};
 use super::scope::Scope;
 use super::{FLUSH_ALL_ID, OVERFLOW_ID, Place};
 use crate::regions::rooms::Room;
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 
 /// One page of a summary's filter, with the summary's other fields. Pages may be joined twice, and in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,29 +4,25 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::wire::Wire;
 use ringlane_base::{Database, Shard, Slot};
-
-use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
-use crate::caching::rule::{Rule, holds};
-use crate::eviction::FRESH;
-use crate::read_ahead::{READS_AHEAD_MAX, ReadAhead};
-use crate::replication::effect::{PART_BYTES, write_entry, write_part};
-use crate::replication::groups::{GROUP_HEAD_BYTES, begin_group};
-use crate::table::entry::Entry;
-use crate::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
-use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
+use ringlane_entries::Entry;
+use ringlane_entries::effects::groups::{GROUP_HEAD_BYTES, begin_group};
+use ringlane_entries::effects::{PART_BYTES, write_entry, write_part};
+use ringlane_entries::eviction::FRESH;
+use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
 use ringlane_values::types::Changes;
 
-/// How far ahead of the scan the memory of entries is prefetched.
-const BUCKETS_AHEAD: u32 = 16;
+use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
+use crate::read_ahead::{READS_AHEAD_MAX, ReadAhead};
+use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
+use ringlane_entries::rule::{Rule, holds};
 
 impl Store {
     /// Starts a full sync of a shard, in any role, to a replica that has none of its keys. The replica must also get every
     /// effect that the store records or replays, and must learn when the shard is emptied. If commands change the shard,
     /// `Listener::Replicas` must be listening.
     pub fn begin_sync(&mut self, shard: Shard) -> SyncId {
-        let syncs = self.log.syncs();
-        syncs.last += 1;
-        let id = SyncId(syncs.last);
+        self.syncs_begun += 1;
+        let id = SyncId(self.syncs_begun);
         let mut sync = FullSync {
             id,
             shard,
@@ -41,7 +37,7 @@ impl Store {
             records: None,
         };
         sync.scan_anew();
-        syncs.syncs.push(sync);
+        self.entries.log_mut().add_observer(Box::new(sync));
         id
     }
 
@@ -52,12 +48,12 @@ impl Store {
             !self.has_unread_effects(Listener::Replicas),
             "groups are taken before the next part"
         );
-        let mut group = begin_group(self.now.steady);
-        let syncs = &mut self.log.syncs().syncs;
-        let Some(at) = syncs.iter().position(|sync| sync.id == id) else {
+        let mut group = begin_group(self.now().steady);
+        let Some(mut sync) = self.entries.log_mut().take_observer::<FullSync>(|sync| sync.id == id)
+        else {
             return (Copied::Lost, group);
         };
-        let mut sync = syncs.swap_remove(at);
+
         if !std::mem::replace(&mut sync.has_clock, true)
             && self.clock().0 > 0
             && holds(Rule::SyncBringsClock)
@@ -81,25 +77,19 @@ impl Store {
         if how_far == Copied::Waits && has_progress {
             how_far = Copied::Some;
         }
-        self.log.syncs().syncs.push(sync);
+        self.entries.log_mut().add_observer(sync);
         (how_far, group)
     }
 
     /// Whether the next part of a full sync waits for a value to be read from the cold file or decompressed.
     pub fn is_sync_fetching(&self, id: SyncId) -> bool {
         self.has_values_to_fetch()
-            && self
-                .log
-                .syncs_in_progress()
-                .syncs
-                .iter()
-                .any(|it| it.id == id && it.ahead.is_waiting(self))
+            && self.log().observers::<FullSync>().any(|it| it.id == id && it.ahead.is_waiting(self))
     }
 
     /// Ends a full sync that is complete or no longer needed.
     pub fn end_sync(&mut self, id: SyncId) {
-        let ended = self.log.syncs().syncs.extract_if(.., |sync| sync.id == id).next();
-        if let Some(sync) = ended {
+        if let Some(sync) = self.entries.log_mut().take_observer::<FullSync>(|sync| sync.id == id) {
             sync.ahead.release_all(self);
         }
     }
@@ -196,59 +186,44 @@ impl FullSync {
         group: &mut Vec<u8>,
     ) -> bool {
         let walk = self.walks.front_mut().expect("the caller has chosen it");
-        let table = &store.slots[store.slot_index(walk.slot)];
-        let Some(piece) = table.at(walk.position) else { return false };
-        let segment = table.segment(piece);
-        if walk.position.bucket == 0 || walk.generation != segment.generation {
-            // The entries may have changed buckets, so the whole segment is sent, perhaps for a second time.
-            (walk.position.bucket, walk.generation) = (0, segment.generation);
-        }
-        let buckets = segment.table.num_buckets();
+        let slot = store.slot_index(walk.slot);
         let mut buffer = PlainBuffer::default();
-        let mut prefetched = walk.position.bucket;
+
         let (mut long, mut names_bytes) = (Vec::new(), self.names_bytes);
-        while (walk.position.bucket as usize) < buckets
-            && group.len() < *bytes_max
+        while group.len() < *bytes_max
             && names_bytes < NAMES_BYTES_CROWDED
+            && let Some(found) = store.pass_entry(slot, &mut walk.cursor)
         {
-            while prefetched <= walk.position.bucket + BUCKETS_AHEAD {
-                prefetched = store.fetch_buckets(segment, prefetched);
-            }
-            if let Some(handle) = segment.table.get_bucket(walk.position.bucket as usize) {
-                let entry = Entry::of(&store.slab, handle);
-                let database = store.databases.logical(entry.header().physical());
-                match database.map(|database| Name { database, bytes: entry.key() }) {
-                    Some(key) if write_if_invalidated(store, key, entry, group) => {}
-                    Some(key) if entry.header().is_cold() && !store.is_entry_readable(entry) => {
-                        *bytes_max = bytes_max.saturating_sub(key.bytes.len() + NAME_BYTES);
-                        names_bytes += key.bytes.len() + NAME_BYTES;
-                        long.push(key);
-                    }
-                    Some(key)
-                        if entry.charged() > PART_BYTES
-                            || store.is_decompressed_in_slices(entry) =>
-                    {
-                        names_bytes += key.bytes.len() + NAME_BYTES;
-                        long.push(key);
-                    }
-                    Some(key) => {
-                        if let Some(value) = store.value_of(entry, &mut buffer) {
-                            write_usage(store, entry, group);
-                            write_entry(key, entry, value, changes, group);
-                            write_metadata(store, key, entry, group);
-                        }
-                    }
-                    None => {} // Its database has been flushed.
+            let entry = store.entry(found);
+            let database = store.database_of(entry);
+            match database.map(|database| Name { database, bytes: entry.key() }) {
+                Some(key) if write_if_invalidated(store, key, entry, group) => {}
+                Some(key) if entry.header().is_cold() && !store.is_entry_readable(entry) => {
+                    *bytes_max = bytes_max.saturating_sub(key.bytes.len() + NAME_BYTES);
+                    names_bytes += key.bytes.len() + NAME_BYTES;
+                    long.push(key);
                 }
+                Some(key)
+                    if entry.charged() > PART_BYTES || store.is_decompressed_in_slices(entry) =>
+                {
+                    names_bytes += key.bytes.len() + NAME_BYTES;
+                    long.push(key);
+                }
+                Some(key) => {
+                    if let Some(value) = store.value_of(entry, &mut buffer) {
+                        write_usage(store, entry, group);
+                        write_entry(key, entry, value, changes, group);
+                        write_metadata(store, key, entry, group);
+                    }
+                }
+                None => {} // Its database has been flushed.
             }
-            walk.position.bucket += 1;
         }
-        let next = if (walk.position.bucket as usize) < buckets {
-            Some(walk.position)
-        } else {
-            table.after(piece)
+        let next = match store.peek_entry(slot, &mut walk.cursor) {
+            Some(_) => Some(walk.cursor),
+            None => store.next_segment(slot, walk.cursor),
         };
-        walk.position = next.unwrap_or_default();
+        walk.cursor = next.unwrap_or_default();
         for key in long {
             self.add_key(key);
         }
@@ -339,7 +314,7 @@ fn write_if_invalidated(
     entry: Entry<'_>,
     group: &mut Vec<u8>,
 ) -> bool {
-    let is_invalidated = store.caching.is_invalidated(entry) && holds(Rule::SyncSkipsInvalidated);
+    let is_invalidated = store.is_invalidated(entry) && holds(Rule::SyncSkipsInvalidated);
     if is_invalidated {
         Effect::Remove { key, cause: Removal::Invalidated }.write(group);
         if let Some(tombstone) = store.tombstone_effect(entry) {
@@ -354,7 +329,7 @@ fn write_usage(store: &Store, entry: Entry<'_>, group: &mut Vec<u8>) {
     use Policy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
     let bits = entry.header().clock();
     let is_default = bits == FRESH
-        && !matches!(store.limits.policy, AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu);
+        && !matches!(store.limits().policy, AllkeysLru | AllkeysLfu | VolatileLru | VolatileLfu);
     if !is_default {
         Effect::Usage { bits }.write(group);
     }

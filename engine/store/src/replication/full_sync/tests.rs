@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Database, HashSeed, Millis, Now, Shard, Slot};
+use ringlane_entries::effects::PART_BYTES;
 use ringlane_values::types::rebuild::{Progress, part};
 use ringlane_values::types::{Changes, Delivery, End, Hash, List, Stream, StreamId, Trim, TrimTo};
 
 use super::Copied;
-use crate::replication::effect::PART_BYTES;
 use crate::{
     Detail, Effect, Expiry, GROUP_HEAD_BYTES, Key, Listener, NewValue, Options, Removal, Role,
     Store, TypeName, Value, visit_effects,
@@ -287,7 +287,7 @@ fn eviction_bits_stay_with_their_keys() {
     let names: Vec<String> = (0..100).map(|it| format!("{{a}}{it}")).collect();
     for (number, name) in names.iter().enumerate() {
         source.set(&key(name), NewValue::Integer(1), Expiry::Never).unwrap();
-        source.replay_usage(&key(name), number as u8 % 16);
+        source.entries.replay_usage(&key(name), number as u8 % 16);
     }
     let id = source.begin_sync(shard());
     let effects = source.next_sync_part(id, 1 << 20).1.split_off(GROUP_HEAD_BYTES);
@@ -304,7 +304,7 @@ fn eviction_bits_stay_with_their_keys() {
     })
     .unwrap();
     for target in [&at_once, &one_by_one] {
-        assert_eq!(target.eviction.queues(), source.eviction.queues());
+        assert_eq!(target.eviction().queues(), source.eviction().queues());
         for (number, name) in names.iter().enumerate() {
             assert_eq!(
                 target.entry(target.find(&key(name)).unwrap()).header().clock(),

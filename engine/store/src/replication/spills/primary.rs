@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use ringlane_base::SLOTS_PER_SHARD;
+use ringlane_entries::{Found, Written};
 
 use super::{Marked, OwnedName};
-use crate::store::Written;
-use crate::table::entry::{self, Entry};
-use crate::table::found::{Found, handle_at};
 use crate::{Detail, Effect, Effects, Key, Name, Removal, Store, TypeName};
 
 impl Store {
@@ -17,11 +15,8 @@ impl Store {
             return;
         }
         self.set_spilled(found, true);
-        if self.shards.is_own(found.slot()) {
-            let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
-            if let Some(database) = self.databases.logical(entry.header().physical()) {
-                self.log.record(&Effect::Spill { key: Name { database, bytes: entry.key() } });
-            }
+        if self.is_own(found.slot()) {
+            self.entries.record_spilled(found);
         }
     }
 
@@ -37,10 +32,9 @@ impl Store {
         if header.is_spilled() != is_spilled && header.type_name() == TypeName::String {
             self.spills
                 .shards
-                .resize(self.slots.len().div_ceil(SLOTS_PER_SHARD), Marked::default());
+                .resize(self.slot_count().div_ceil(SLOTS_PER_SHARD), Marked::default());
             self.count_marked(found, is_spilled);
-            let handle = handle_at(&mut self.slots, found);
-            entry::set_header(&self.slab, handle, header.with_spilled(is_spilled));
+            self.entries.mark_spilled(found, is_spilled);
         }
     }
 
@@ -52,7 +46,7 @@ impl Store {
         // A replica may have compressed the value so well that it stays in memory.
         if let Some(bytes) = self.file_bytes_of(entry) {
             self.spills.count(found.slot(), is_cold, bytes, has_come);
-            self.spills.may_have_backlog |= !is_cold && !self.shards.is_own(found.slot());
+            self.spills.may_have_backlog |= !is_cold && !self.is_own(found.slot());
         }
     }
 
@@ -114,7 +108,7 @@ impl Store {
         for name in changed {
             let key = self.key(name.0, &name.1);
             let Some(found) = self.find(&key) else { continue };
-            if unknown.contains(&name) && self.log.detail() == Detail::Changes {
+            if unknown.contains(&name) && self.log().detail() == Detail::Changes {
                 self.log_written(&key, Written::At(found), false);
             }
             match self.find(&key) {

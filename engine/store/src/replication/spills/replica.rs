@@ -1,9 +1,9 @@
 //! This module holds the methods of `Store` that spill the marked values of replicas, at once or when the disk allows.
 
 use ringlane_base::SLOTS_PER_SHARD;
+use ringlane_entries::Found;
+use ringlane_entries::cursor::Cursor;
 
-use crate::table::found::Found;
-use crate::table::slot_table::Position;
 use crate::{Key, Misfit, Spill, SpillRoom, Store};
 
 impl Store {
@@ -52,7 +52,7 @@ impl Store {
 
     fn spill_backlog_of(&self, shard: usize) -> usize {
         let bytes = self.spills.shards[shard].in_memory;
-        if bytes == 0 || self.shards.is_own(shard * SLOTS_PER_SHARD) { 0 } else { bytes }
+        if bytes == 0 || self.is_own(shard * SLOTS_PER_SHARD) { 0 } else { bytes }
     }
 
     #[inline]
@@ -88,7 +88,7 @@ impl Store {
             return 1;
         };
         if shard != current {
-            self.spills.scan = (shard * SLOTS_PER_SHARD, Position::default());
+            self.spills.scan = (shard * SLOTS_PER_SHARD, Cursor::default());
         }
         let mut spilled = 0;
         let (next, visited) = self.visit_segment(self.spills.scan, |store, found| {
@@ -102,8 +102,7 @@ impl Store {
 
     fn spill_if_marked(&mut self, found: Found) -> usize {
         let header = self.entry(found).header();
-        let is_wanted =
-            header.is_spilled() && !header.is_cold() && !self.shards.is_own(found.slot());
+        let is_wanted = header.is_spilled() && !header.is_cold() && !self.is_own(found.slot());
         if is_wanted && !self.awaits_compression(self.entry(found)) {
             self.spill_found(found);
         }

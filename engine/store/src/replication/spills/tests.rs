@@ -28,7 +28,7 @@ fn the_effect_keeps_its_bytes_and_is_no_change_for_watchers() {
     assert_eq!((&bytes[..], effect.changed()), (&[25, 0, 1, b'k'][..], Changed::Nothing));
     store.set(&key, NewValue::Text(&VALUE), Expiry::Never).unwrap();
     store.listen(Listener::Waiters, Detail::Keys);
-    store.replace_notices(NoticeClasses::all());
+    store.entries.replace_notices(NoticeClasses::all());
     assert_eq!(store.spill(&key), Spill::Done);
     assert!(!store.has_unread_effects(Listener::Waiters) && !store.has_notices());
 }

@@ -127,7 +127,7 @@ impl Contents {
         self.writers.shards_of(lane)?;
         let mut from = Reader::new(effects);
         while !from.is_empty() {
-            Effect::read(&mut from)?.check_changes()?;
+            ringlane_store::regions::check_effect(&Effect::read(&mut from)?)?;
             self.effects += 1;
         }
         Ok(kind)

@@ -4,9 +4,10 @@
 //! lane has its own clock. So one round collects the clocks first, and the command ends when another has raised them.
 
 use ringlane_base::Database;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::Subject;
 
-use crate::caching::class::RegionMode;
-use crate::regions::format::{Content, Subject};
+use crate::regions::format::Content;
 use crate::regions::invalidations::broadcast::Position;
 use crate::regions::invalidations::round::JobProgress;
 use crate::regions::invalidations::target::{Target, first_shard};
@@ -58,7 +59,7 @@ impl Announcement {
 impl Store {
     /// Whether the target needs a tombstone, because it may apply to keys in other regions.
     pub fn reaches_other_regions(&self, target: &Target) -> bool {
-        self.caching.has_regions()
+        self.has_regions()
             && self.classes().all().iter().any(|class| {
                 matches!(class.regions, RegionMode::Invalidate | RegionMode::Copy)
                     && target.may_concern(class)
@@ -67,7 +68,7 @@ impl Store {
 
     /// Returns what this store has to do for other regions when a client invalidates these targets.
     pub fn announcement(&self, targets: impl IntoIterator<Item = Target>) -> Option<Announcement> {
-        if !self.caching.has_regions() || !self.owns_region_state(first_shard()) {
+        if !self.has_regions() || !self.owns_region_state(first_shard()) {
             return None;
         }
         let targets: Vec<_> =

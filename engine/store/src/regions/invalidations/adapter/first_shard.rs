@@ -1,15 +1,17 @@
 //! This module feeds the broadcast with the tombstones of the first shard, and raises that shard's `seen` behind it.
 
 use ringlane_base::Database;
+use ringlane_entries::effects::regions::{Step, Subject};
+use ringlane_entries::metadata::Dot;
 
 use crate::Name;
 use crate::regions::adapter::merge::{Merged, Refusal};
-use crate::regions::format::{State, Step, Subject};
+use crate::regions::format::State;
 use crate::regions::invalidations::broadcast::{Broadcast, Position, RoundId};
 use crate::regions::invalidations::round::{Item, ROUND_ITEMS_MAX, Round, RoundReply};
 use crate::regions::invalidations::target::{MARKER, Target, first_shard};
 use crate::regions::rule::{Rule, holds};
-use crate::regions::vector::{Dot, VersionVector};
+use crate::regions::vector::VersionVector;
 use crate::store::Store;
 
 /// The bytes of stored tombstones that are queued together.
@@ -22,12 +24,11 @@ fn marker(dot: Dot) -> State<'static> {
 impl Store {
     /// The broadcast, if this store is responsible for it.
     pub(super) fn broadcast(&mut self) -> Option<&mut Broadcast> {
-        if self.region().is_none() || self.loading.is_on() || !self.owns_region_state(first_shard())
-        {
+        if self.region().is_none() || self.is_loading() || !self.owns_region_state(first_shard()) {
             self.regions.invalidations.broadcast = None;
         } else if self.regions.invalidations.broadcast.is_none() {
             let new = Broadcast::new(
-                self.rng.u64(..) ^ self.now.wall.0,
+                self.entries.rng().u64(..) ^ self.now().wall.0,
                 self.seen(first_shard()).clone(),
             );
             self.regions.invalidations.broadcast = Some(Box::new(new));
@@ -55,23 +56,23 @@ impl Store {
     /// Whether `next_round` has something to do.
     #[inline]
     pub fn is_round_due(&self) -> bool {
-        self.regions.invalidations.broadcast.as_ref().is_some_and(|it| it.is_due(self.now.steady))
+        self.regions.invalidations.broadcast.as_ref().is_some_and(|it| it.is_due(self.now().steady))
     }
 
     /// Returns a round for all lanes of the region that are primaries, including this one. Each runs a `RoundJob`, and
     /// replies once its changes are as safe as any later change of the first shard.
     pub fn next_round(&mut self) -> Option<(RoundId, Round)> {
         self.advance_broadcast();
-        let (forgotten, now) = (self.forgotten_invalidations(), self.now.steady);
+        let (forgotten, now) = (self.forgotten_invalidations(), self.now().steady);
         let folded = self.summaries(first_shard()).tag_dots();
         self.broadcast()?.next_round(forgotten, folded, now)
     }
 
     /// Takes the greatest of the lanes' replies, or None if the round has failed. This records no effect.
     pub fn on_round_reply(&mut self, round: RoundId, reply: Option<RoundReply>) {
-        self.raise_clock(reply.and_then(RoundReply::clock).unwrap_or_default());
+        self.entries.raise_clock(reply.and_then(RoundReply::clock).unwrap_or_default());
         if let Some(broadcast) = &mut self.regions.invalidations.broadcast {
-            broadcast.on_reply(round, reply, self.now.steady);
+            broadcast.on_reply(round, reply, self.entries.now().steady);
         }
     }
 

@@ -2,17 +2,18 @@
 //! counts as evicted, so nothing travels back.
 
 use ringlane_base::{Shard, Slot};
+use ringlane_entries::Entry;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::cursor::Walk;
+use ringlane_entries::effects::regions::Step;
+use ringlane_entries::metadata::{Stamp, split_tags};
 
-use crate::caching::class::RegionMode;
-use crate::caching::walk::Walk;
-use crate::metadata::{Stamp, split_tags};
-use crate::regions::format::{Content, State, Step};
+use crate::regions::format::{Content, State};
 use crate::regions::invalidations::round::{Item, JobProgress, Round, RoundReply};
 use crate::regions::invalidations::target::Target;
 use crate::regions::rule::{Rule, holds};
 use crate::regions::vector::VersionVector;
 use crate::store::Store;
-use crate::table::entry::Entry;
 use crate::{Invalidated, Removal};
 
 /// The leases, or the units of keys, after which a step of a scan ends.
@@ -83,11 +84,7 @@ impl RoundJob {
                 };
                 if store.void_matching_leases(cursor, STEP_UNITS, is_stale) {
                     let mut walk = Walk::default();
-                    for (word, (occupied, pinned)) in
-                        store.occupied.iter().zip(&store.pinned).enumerate()
-                    {
-                        walk.add_word(word, occupied | pinned);
-                    }
+                    store.add_used_slots(&mut walk);
                     self.stage = Stage::Keys(walk);
                 }
             }
@@ -96,7 +93,7 @@ impl RoundJob {
                     items.iter().any(|it| it.target.is_substitute());
                 return self.finish(store);
             }
-            Stage::Keys(walk) => return store.scan_for(items, walk, &store.pinned.clone()),
+            Stage::Keys(walk) => return store.scan_for(items, walk, &store.pinned().to_vec()),
         }
         JobProgress::More
     }
@@ -120,7 +117,7 @@ impl RoundJob {
     /// Does a step of a scan in slots that have just been released, because a contended slot is free only at this moment.
     pub fn scan_released(&mut self, slots: &[Slot], round: &Round, store: &mut Store) {
         if let Stage::Keys(walk) = &mut self.stage {
-            let mut skipped = vec![u64::MAX; store.pinned.len()];
+            let mut skipped = vec![u64::MAX; store.pinned().len()];
             for index in slots.iter().map(|slot| store.slot_index(*slot)) {
                 skipped[index / 64] &= !(1 << (index % 64));
             }
@@ -169,7 +166,7 @@ impl Store {
             && let Some(place) = walk.next(skipped)
         {
             let (mut next, mut units) = (None, 1);
-            if self.shards.is_own(place.0) {
+            if self.is_own(place.0) {
                 (next, units) = self.visit_segment(place, |store, found| {
                     if store.is_target(store.entry(found), items) {
                         store.take_found(found, Removal::Invalidated);
@@ -183,7 +180,7 @@ impl Store {
     }
 
     fn is_target(&self, entry: Entry<'_>, items: &[Item]) -> bool {
-        let Some(database) = self.databases.logical(entry.header().physical()) else {
+        let Some(database) = self.database_of(entry) else {
             return false;
         };
         let mut matching = items.iter().filter(|it| {

@@ -1,0 +1,336 @@
+//! This module adds, changes and removes one entry, and keeps all accounts in step with it.
+
+use ringlane_base::{Due, Slot};
+use ringlane_values::TypeName;
+
+use crate::eviction::{queue_bits, weight_of};
+use crate::expiry::wheel::Item;
+use crate::expiry::{is_fielded, soonest};
+use crate::memory::slab::Handle;
+use crate::metadata::Dot;
+use crate::shards::Counted;
+use crate::table::entry::{self, Draft, Header};
+use crate::table::found::handle_at;
+use crate::table::hashing::Hashing;
+use crate::table::slot_table::{Piece, Rehash};
+use crate::table::trailer::Trailer;
+use crate::{
+    Effect, Entries, Entry, Expiry, Found, Key, Name, NoticeClasses, OutOfMemory, Payload, Removal,
+};
+
+/// What becomes of a write for which nothing can be evicted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfFull {
+    /// It is refused.
+    Asked,
+    /// The same, but what the key holds is not evicted for it: the write depends on it.
+    Beside,
+    /// It is made all the same, since its caller has made room for what it adds. Nor is what the key
+    /// holds evicted.
+    Forced,
+}
+
+/// Where a value is after a write.
+#[derive(Clone, Copy, Debug)]
+pub enum Written {
+    /// Nowhere: its expiry was past.
+    Nowhere,
+    At(Found),
+    /// Somewhere else than its key was before.
+    Elsewhere,
+}
+
+impl Written {
+    #[inline]
+    pub fn is_there(self) -> bool {
+        !matches!(self, Self::Nowhere)
+    }
+}
+
+impl IfFull {
+    pub fn or(self, refusal: OutOfMemory) -> Result<(), OutOfMemory> {
+        match self {
+            Self::Asked | Self::Beside => Err(refusal),
+            Self::Forced => Ok(()),
+        }
+    }
+}
+
+impl Entries {
+    /// Writes an entry anew in its cell.
+    ///
+    /// # Errors
+    /// It needs another cell. Returns its draft, and whether a wheel already has it in time.
+    #[inline(always)]
+    pub fn overwrite<'d>(
+        &mut self,
+        key: &Key<'d>,
+        found: Found,
+        payload: Payload<'d>,
+        (expiry, trailer): (Option<Due>, Option<&'d Trailer>),
+    ) -> Result<(), (Draft<'d>, bool)> {
+        let (old, physical) = (self.entry(found), self.databases.physical(key.database));
+        let (old_expiry, fielded, header) = (old.expiry(), is_fielded(old), old.header());
+        let scheduled = header.in_wheel()
+            && expiry.is_some_and(|at| old_expiry.is_some_and(|before| before.precedes(at)));
+        let is_hash = payload.type_name() == TypeName::Hash;
+        let clock = self.eviction.used(header.clock(), &mut self.rng);
+        let draft = Draft {
+            physical,
+            key: key.bytes,
+            payload,
+            expiry,
+            trailer,
+            clock,
+            in_wheel: expiry.is_some(),
+        };
+        entry::overwrite(&self.slab, handle_at(&mut self.slots, found), draft)
+            .map_err(|draft| (draft, scheduled))?;
+        self.expiry_changed(found.slot(), physical, (old_expiry, expiry));
+        if let (Some(at), false) = (expiry, scheduled) {
+            self.schedule(key, at);
+        }
+        let now_fielded = is_hash && is_fielded(self.entry(found));
+        self.fields_changed(found.slot(), physical, (fielded, now_fielded));
+        Ok(())
+    }
+
+    /// The draft of an entry for a key that does not exist.
+    #[inline(always)]
+    pub fn draft_new<'d>(
+        &mut self,
+        key: &Key<'d>,
+        payload: Payload<'d>,
+        (expiry, trailer): (Option<Due>, Option<&'d Trailer>),
+    ) -> Draft<'d> {
+        let physical = self.databases.physical(key.database);
+        let clock = if self.shards.is_own(self.slot_index(key.slot)) {
+            self.newborn_bits(Hashing::placed(key.hash, physical))
+        } else {
+            self.eviction.replica_bits()
+        };
+        Draft {
+            physical,
+            key: key.bytes,
+            payload,
+            expiry,
+            trailer,
+            clock,
+            in_wheel: expiry.is_some(),
+        }
+    }
+
+    /// The eviction bits of a new entry with this hash.
+    #[inline]
+    pub fn newborn_bits(&mut self, hash: u64) -> u8 {
+        self.eviction.newborn(hash, &mut self.stats)
+    }
+
+    /// Puts a new entry into the table and into all accounts.
+    ///
+    /// # Errors
+    /// Its segment is full, and needs `grow_segment`. Nothing changed.
+    pub fn insert(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), Handle> {
+        let (_, slot, piece, hash) = self.sought(key);
+        let segment = self.slots[slot].segment_mut(piece);
+        if segment.is_full() {
+            return Err(handle);
+        }
+        let entry = Entry::of(&self.slab, &handle);
+        self.tags.count_entry(entry, 1, || weight_of(entry) as isize);
+        let counted = Counted::of(entry);
+        segment.insert(hash, handle);
+        let is_own = self.count_in(slot, counted);
+        self.occupied[slot / 64] |= u64::from(is_own) << (slot % 64);
+        self.upkeep.stuck = false;
+        Ok(())
+    }
+
+    /// The number of entries in the key's segment.
+    pub fn segment_len(&self, key: &Key<'_>) -> usize {
+        let (_, slot, piece, _) = self.sought(key);
+        self.slots[slot].segment(piece).table.len()
+    }
+
+    /// Makes room in the key's segment. A slot's only segment grows to the `expected` capacity at once.
+    #[cold]
+    pub fn grow_segment(&mut self, key: &Key<'_>, expected: Option<usize>) {
+        let (_, slot, piece, _) = self.sought(key);
+        let table = &mut self.slots[slot];
+        let before = table.wide_bytes();
+        let rehash = Rehash { slab: &self.slab, hashing: &self.hashing };
+        if let (Piece::First, Some(capacity)) = (piece, expected) {
+            return table.grow_first(capacity, rehash);
+        }
+        let number = Slot::new(slot as u16 + self.first_slot).expect("within this lane's range");
+        let wheels = &mut self.wheels;
+        table.grow(piece, rehash, &mut |handle, hash| {
+            // Its timers can no longer find it by the old hash.
+            wheels.schedule_each(soonest(Entry::of(&self.slab, handle)), Item::new(number, hash));
+        });
+        self.wide_bytes += table.wide_bytes();
+        self.wide_bytes -= before;
+    }
+
+    /// Puts a new entry in the place of another with the same key, and returns that one.
+    pub fn exchange(&mut self, found: Found, handle: Handle) -> Handle {
+        self.uncount(found);
+        let old = std::mem::replace(handle_at(&mut self.slots, found), handle);
+        self.count(found);
+        old
+    }
+
+    /// Gives an entry this expiry and trailer, in another cell unless they fit.
+    pub fn reshape(&mut self, found: Found, expiry: Option<Due>, trailer: &Trailer) {
+        self.uncount(found);
+        entry::reshape(&self.slab, handle_at(&mut self.slots, found), expiry, trailer);
+        self.count(found);
+    }
+
+    /// Changes the expiry of an entry that has one.
+    pub fn move_expiry(&mut self, key: &Key<'_>, found: Found, at: Due) {
+        let (header, before) = (self.entry(found).header(), self.entry(found).expiry());
+        entry::set_expiry(&self.slab, handle_at(&mut self.slots, found), at);
+        self.expiry_changed(found.slot(), header.physical(), (before, Some(at)));
+        if !(header.in_wheel() && before.is_some_and(|it| it.precedes(at))) {
+            entry::set_header(
+                &self.slab,
+                handle_at(&mut self.slots, found),
+                header.with_in_wheel(true),
+            );
+            self.schedule(key, at);
+        }
+    }
+
+    pub fn mark_spilled(&mut self, found: Found, is_spilled: bool) {
+        let header = self.entry(found).header().with_spilled(is_spilled);
+        entry::set_header(&self.slab, handle_at(&mut self.slots, found), header);
+    }
+
+    /// Takes an entry out of the table and all accounts. The table's layout stays the same.
+    #[inline]
+    pub fn detach(&mut self, found: Found) -> Handle {
+        self.uncount(found);
+        let table = &mut self.slots[found.slot()].segment_mut(found.piece()).table;
+        let Ok(occupied) = table.get_bucket_entry(found.bucket()) else {
+            unreachable!("an entry was found there");
+        };
+        occupied.remove().0
+    }
+
+    /// Detaches an entry, and records its removal in the statistics, the notices and the effects.
+    pub fn take(&mut self, found: Found, cause: Removal) -> Handle {
+        let handle = self.detach(found);
+        let entry = Entry::of(&self.slab, &handle);
+        if let Some(database) = self.databases.logical(entry.header().physical()) {
+            match cause {
+                Removal::Deleted => {}
+                Removal::Invalidated => {
+                    self.stats.invalidated += u64::from(!self.context.is_replaying);
+                    self.notices.record(
+                        NoticeClasses::EXPIRED,
+                        "invalidated",
+                        entry.key(),
+                        database,
+                    );
+                }
+                Removal::Expired => {
+                    self.stats.expired += u64::from(!self.context.is_replaying);
+                    self.notices.record(NoticeClasses::EXPIRED, "expired", entry.key(), database);
+                }
+                Removal::Evicted => {
+                    self.stats.evicted += u64::from(!self.context.is_replaying);
+                    self.notices.record(NoticeClasses::EVICTED, "evicted", entry.key(), database);
+                }
+            }
+            if self.log.is_read() {
+                self.log
+                    .record(&Effect::Remove { key: Name { database, bytes: entry.key() }, cause });
+            }
+        }
+        handle
+    }
+
+    /// Frees an entry that is in no table.
+    #[inline(always)]
+    pub fn free(&mut self, handle: Handle) {
+        if let Some(large) = entry::free(&self.slab, handle) {
+            self.upkeep.bury_large(large);
+        }
+    }
+
+    fn count(&mut self, found: Found) {
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        self.tags.count_entry(entry, 1, || weight_of(entry) as isize);
+        let counted = Counted::of(entry);
+        self.count_in(found.slot(), counted);
+    }
+
+    fn uncount(&mut self, found: Found) {
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        self.tags.count_entry(entry, -1, || -(weight_of(entry) as isize));
+        let counted = Counted::of(entry);
+        self.count_out(found.slot(), counted);
+    }
+
+    /// Writes a string over another, if it fits into the cell and the expiry stays. Returns whether it did.
+    #[inline(always)]
+    pub fn overwrite_string(
+        &mut self,
+        found: Found,
+        payload: &Payload<'_>,
+        expiry: Expiry,
+    ) -> bool {
+        let handle = handle_at(&mut self.slots, found);
+        let used = |clock| self.eviction.used(clock, &mut self.rng);
+        keeps_expiry(Entry::of(&self.slab, handle).header(), expiry)
+            && entry::overwrite_string(&self.slab, handle, payload, used)
+    }
+
+    /// Replaces the dot of an entry that has one.
+    #[inline]
+    pub fn set_dot(&mut self, found: Found, dot: Dot) {
+        entry::set_dot(&self.slab, handle_at(&mut self.slots, found), dot);
+    }
+
+    /// Makes a segment smaller that has become sparse.
+    #[inline]
+    pub fn tidy(&mut self, slot: usize, piece: Piece) {
+        let segment = self.slots[slot].segment(piece);
+        let empty = segment.table.is_empty();
+        if empty || segment.is_sparse() {
+            self.shrink(slot, piece);
+        }
+        if empty && self.slots[slot].len() == 0 {
+            self.occupied[slot / 64] &= !(1 << (slot % 64));
+        }
+    }
+
+    #[cold]
+    fn shrink(&mut self, slot: usize, piece: Piece) {
+        let table = &mut self.slots[slot];
+        let before = table.wide_bytes();
+        table.shrink(piece, Rehash { slab: &self.slab, hashing: &self.hashing });
+        self.wide_bytes += table.wide_bytes();
+        self.wide_bytes -= before;
+    }
+
+    /// Updates the accounts of an entry whose value has changed in place, and whose weight was `before`.
+    pub(crate) fn reweigh(&mut self, found: Found, before: usize) {
+        let entry = Entry::of(&self.slab, handle_at(&mut self.slots, found));
+        let (bits, weight) = (queue_bits(entry), weight_of(entry));
+        self.tags.count_entry(entry, 0, || weight as isize - before as isize);
+
+        self.weight_changed(found.slot(), (bits, before), (bits, weight));
+    }
+}
+
+/// Whether a write leaves the expiry of an entry, and its timer, as they are.
+#[inline(always)]
+fn keeps_expiry(header: Header, expiry: Expiry) -> bool {
+    match expiry {
+        Expiry::Keep => header.has_expiry() == header.in_wheel(),
+        Expiry::Never => !header.has_expiry(),
+        Expiry::At(_) => false,
+    }
+}

@@ -1,0 +1,127 @@
+//! This module defines all that the meaning of a command depends on, besides its arguments and the settings.
+
+use ringlane_base::Now;
+
+use crate::{Detail, Entries, NoticeClasses};
+
+/// How the running command reads and writes. It is the default between commands, and `Store::with_context` is the only way
+/// to run under another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "the conditions are independent")]
+pub struct WriteContext {
+    pub traces: Traces,
+    /// The command has been admitted as a whole, so neither the limit nor a class may refuse one of its writes.
+    pub is_admitted: bool,
+    /// It belongs to a script or transaction that must run to its end. Unlike `is_admitted`, this also postpones eviction.
+    pub passes_limit: bool,
+    /// Its shard has a replica without free memory, so it is refused as if this store were full.
+    pub is_replica_full: bool,
+    /// It runs for a second time, and its hits and misses have been counted.
+    pub is_repeating: bool,
+    /// Its changes do not travel to other regions.
+    pub is_quiet: bool,
+    /// It repeats a change that was decided and recorded elsewhere. Only `replaying` sets this.
+    pub is_replaying: bool,
+}
+
+/// The metadata that a client's commands update on the keys that they access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Traces {
+    /// Reads count as a use for eviction.
+    pub used: bool,
+    /// Written keys store the time of their last write from then on.
+    pub updated: bool,
+    /// The client imports from another server, so it sees and writes keys and hash fields that are due.
+    pub imports: bool,
+}
+
+impl Default for Traces {
+    fn default() -> Self {
+        Self { used: true, updated: false, imports: false }
+    }
+}
+
+/// What a replay has suspended.
+#[derive(Clone, Copy)]
+#[must_use]
+pub struct Suspended {
+    now: Now,
+    detail: Detail,
+    notices: NoticeClasses,
+    was_replaying: bool,
+}
+
+impl Entries {
+    #[inline(always)]
+    pub fn replace_context(&mut self, context: WriteContext) -> WriteContext {
+        std::mem::replace(&mut self.context, context)
+    }
+
+    /// Sets which metadata commands update from now on. Hits and misses are always counted, and `touch` is always a
+    /// use.
+    #[inline]
+    pub fn set_traces(&mut self, traces: Traces) {
+        self.context.traces = traces;
+    }
+
+    /// Sets whether writes may exceed the limit when nothing can be evicted, because they belong to a script or
+    /// transaction that must run to its end.
+    pub fn set_passes_limit(&mut self, passes: bool) {
+        self.context.passes_limit = passes;
+    }
+
+    /// The value last given to `set_passes_limit`.
+    pub fn passes_limit(&self) -> bool {
+        self.context.passes_limit
+    }
+
+    /// Sets whether the current command has been admitted as a whole, so that neither the limit nor a class may refuse
+    /// one of its writes. Unlike `set_passes_limit`, this does not postpone eviction.
+    #[inline]
+    pub fn set_admitted(&mut self, is_admitted: bool) {
+        self.context.is_admitted = is_admitted;
+    }
+
+    /// The value last given to `set_admitted`.
+    #[inline]
+    pub fn is_admitted(&self) -> bool {
+        self.context.is_admitted
+    }
+
+    /// Sets whether the current command is on a shard that has a replica without free memory. If so, the command is
+    /// refused as if this store were full.
+    #[inline]
+    pub fn set_replica_full(&mut self, is_full: bool) {
+        self.context.is_replica_full = is_full;
+    }
+
+    /// Whether the current command comes from an importer.
+    #[inline]
+    pub fn serves_importer(&self) -> bool {
+        self.context.traces.imports
+    }
+
+    /// The time that decides whether a key or field is due for the current command. Nothing is due for an importer.
+    #[inline]
+    pub fn expiry_now(&self) -> Now {
+        if self.context.traces.imports { Now::default() } else { self.now }
+    }
+
+    /// Stops the clock, the effects and the notices until `end_replay`.
+    #[inline]
+    pub fn begin_replay(&mut self) -> Suspended {
+        Suspended {
+            now: std::mem::take(&mut self.now),
+            detail: self.log.replace_detail(Detail::Nothing),
+            notices: self.replace_notices(NoticeClasses::empty()),
+            was_replaying: std::mem::replace(&mut self.context.is_replaying, true),
+        }
+    }
+
+    #[inline]
+    pub fn end_replay(&mut self, suspended: Suspended) {
+        (self.now, self.context.is_replaying) = (suspended.now, suspended.was_replaying);
+        self.replace_notices(suspended.notices);
+        self.log.replace_detail(suspended.detail);
+    }
+}

@@ -1,0 +1,68 @@
+//! Effects on a locked slot reach replicas and the journal only when the slot is released, and other effects pass them
+//! meanwhile. A shard's vectors must not, because a new primary would then claim writes that it lacks. This module keeps
+//! the steps of such shards until those effects have left.
+
+use std::collections::BTreeMap;
+
+use ringlane_base::wire::Wire;
+use ringlane_base::{SLOTS_PER_SHARD, Shard, Slot};
+
+use crate::Effect;
+use crate::effects::regions::Step;
+
+/// A bit for each slot of a shard.
+type SlotBits = u16;
+const _: () = assert!(SLOTS_PER_SHARD == SlotBits::BITS as usize);
+
+/// The steps of each shard in their order, with the slots that each waits for.
+#[derive(Default)]
+pub struct Withheld(BTreeMap<Shard, Vec<(SlotBits, Step)>>);
+
+impl Withheld {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Keeps a step if its shard has one of the `held` slots, whose effects wait. Returns whether it did.
+    #[inline]
+    pub fn hold(&mut self, shard: Shard, step: Step, held: impl Iterator<Item = Slot>) -> bool {
+        let slots =
+            held.filter(|slot| Shard::of(*slot) == shard).fold(0, |bits, slot| bits | bit(slot));
+        if slots != 0 {
+            let steps = self.0.entry(shard).or_default();
+            // This bounds the list however long a slot is held.
+            steps.retain(|(awaited, earlier)| *awaited != slots || !supersedes(step, *earlier));
+            steps.push((slots, step));
+        }
+        slots != 0
+    }
+
+    /// Notes that the effects on a slot have left, and writes the effects that may follow them now.
+    pub fn release(&mut self, slot: Slot, out: &mut Vec<u8>) {
+        let shard = Shard::of(slot);
+        let Some(steps) = self.0.get_mut(&shard) else { return };
+        steps.retain_mut(|(awaited, step)| {
+            *awaited &= !bit(slot);
+            if *awaited == 0 {
+                Effect::Progress { shard, step: *step }.write(out);
+            }
+            *awaited != 0
+        });
+        if steps.is_empty() {
+            self.0.remove(&shard);
+        }
+    }
+}
+
+fn bit(slot: Slot) -> SlotBits {
+    1 << (slot.index() % SLOTS_PER_SHARD)
+}
+
+fn supersedes(step: Step, earlier: Step) -> bool {
+    matches!(
+        (step, earlier),
+        (Step::Seen(new), Step::Seen(old)) | (Step::Forgotten(new), Step::Forgotten(old))
+            if new.incarnation == old.incarnation
+    )
+}

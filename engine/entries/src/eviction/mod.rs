@@ -1,0 +1,355 @@
+//! This module defines the eviction policies. They work with four bits in each entry, two queues that those bits
+//! represent, the CLOCK hands, and the ghosts of recently evicted keys.
+//!
+//! ```text
+//! bits: | main 1 | fresh 1 | counter 2 |        adaptive, lru, random
+//!       | main 1 | counter 3 |                  lfu, fifo
+//! ```
+//! The adaptive policy is S3-FIFO (Yang et al., "FIFO queues are all you need for cache eviction", SOSP 2023) in
+//! hash-table order: each queue has a hand that walks the tables and looks only at the entries of that queue.
+
+pub mod ghosts;
+mod hands;
+pub mod victims;
+
+use ghosts::{Ghosts, Origin};
+
+use crate::memory::classes::Class;
+use crate::rule::{Rule, holds};
+use crate::table::entry::Entry;
+use crate::{Policy, Stats};
+
+pub use hands::{Hand, Tables};
+
+/// The entry is in the main queue, otherwise in probation.
+pub const MAIN: u8 = 8;
+/// The entry came after the hand's last pass.
+pub const FRESH: u8 = 4;
+/// Uses since the hand's last pass, saturating.
+pub const USES: u8 = 3;
+/// In `queue_bits`: the entry is never evicted, and has no expiry or has one.
+const KEPT: u8 = 16;
+const KEPT_EXPIRING: u8 = 32;
+/// The same for a cold entry that is not kept.
+const COLD: u8 = 48;
+const COLD_EXPIRING: u8 = 64;
+/// The wider counter of lfu and fifo.
+pub const LEVEL: u8 = 7;
+
+/// The initial lfu counter if no hand lowers it, or if the key has been used elsewhere. Otherwise the counter starts at
+/// 0, so that an entry that is unused until the hand's next pass is evicted first.
+const LFU_USED: u8 = 2;
+/// How many passes a fifo entry survives.
+const FIFO_NEWBORN: u8 = 4;
+
+/// The probation queue's share of the whole, in 1/65536: at first, and its bounds.
+const SHARE_FIRST: u32 = 65536 / 5;
+const SHARE_MIN: u32 = 65536 / 10;
+const SHARE_MAX: u32 = 65536 / 2;
+
+/// A ghost hit moves the share by four entries, in 1/65536; by a tenth of the whole at most.
+const SHARE_STEP: usize = 4 * 65536;
+const SHARE_STEP_MAX: usize = 6554;
+
+/// What one queue holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Queue {
+    pub entries: usize,
+    pub bytes: usize,
+}
+
+/// Both queues, and the entries that are in neither because they are never evicted or are cold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Queues {
+    pub probation: Queue,
+    pub main: Queue,
+    pub kept: Queue,
+    pub kept_expiring: Queue,
+    pub cold_persistent: Queue,
+    pub cold_expiring: Queue,
+}
+
+impl Queues {
+    fn of(&mut self, clock: u8) -> &mut Queue {
+        match clock {
+            ..MAIN => &mut self.probation,
+            MAIN..KEPT => &mut self.main,
+            KEPT => &mut self.kept,
+            KEPT_EXPIRING => &mut self.kept_expiring,
+            COLD => &mut self.cold_persistent,
+            _ => &mut self.cold_expiring,
+        }
+    }
+
+    fn each(&mut self) -> [&mut Queue; 6] {
+        [
+            &mut self.probation,
+            &mut self.main,
+            &mut self.kept,
+            &mut self.kept_expiring,
+            &mut self.cold_persistent,
+            &mut self.cold_expiring,
+        ]
+    }
+
+    #[inline]
+    pub fn came(&mut self, clock: u8, weight: usize) {
+        let queue = self.of(clock);
+        queue.entries += 1;
+        queue.bytes += weight;
+    }
+
+    #[inline]
+    pub fn went(&mut self, clock: u8, weight: usize) {
+        let queue = self.of(clock);
+        queue.entries -= 1;
+        queue.bytes -= weight;
+    }
+
+    pub fn add(&mut self, mut other: Self) {
+        for (queue, more) in self.each().into_iter().zip(other.each()) {
+            queue.entries += more.entries;
+            queue.bytes += more.bytes;
+        }
+    }
+
+    pub fn entries(&self) -> usize {
+        self.resident_entries() + self.cold().entries
+    }
+
+    /// The entries that a hand passes in one lap.
+    pub fn resident_entries(&self) -> usize {
+        self.evictable().entries + self.kept.entries + self.kept_expiring.entries
+    }
+
+    /// What all entries count for.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.evictable().bytes + self.kept.bytes + self.kept_expiring.bytes + self.cold().bytes
+    }
+
+    #[inline]
+    pub fn cold(&self) -> Queue {
+        Queue {
+            entries: self.cold_persistent.entries + self.cold_expiring.entries,
+            bytes: self.cold_persistent.bytes + self.cold_expiring.bytes,
+        }
+    }
+
+    #[inline]
+    pub fn evictable(&self) -> Queue {
+        Queue {
+            entries: self.probation.entries + self.main.entries,
+            bytes: self.probation.bytes + self.main.bytes,
+        }
+    }
+}
+
+/// The hands of the two queues. Policies without queues use one of them.
+pub struct Hands {
+    pub probation: Hand,
+    pub main: Hand,
+}
+
+impl Hands {
+    /// Hands over so many slots.
+    pub fn new(slots: usize) -> Self {
+        Self { probation: Hand::new(slots), main: Hand::new(slots) }
+    }
+}
+
+/// The eviction rules and their state. They refer to no entry: the store applies them to its entries, and the simulated
+/// caches (`curve`) to theirs.
+pub struct Eviction {
+    pub policy: Policy,
+    queues: Queues,
+    pub ghosts: Ghosts,
+    /// The share that probation should have.
+    share: u32,
+    /// Whether entries, not bytes, are what is limited.
+    pub by_entries: bool,
+}
+
+/// What an entry counts for: its cell and what its value takes outside.
+#[inline]
+pub fn weight_of(entry: Entry<'_>) -> usize {
+    let bytes = entry.bytes();
+    Class::of_entry(bytes).map_or(bytes, Class::bytes) + entry.charged()
+}
+
+/// The bits that decide where in `Queues` an entry counts.
+#[inline]
+pub fn queue_bits(entry: Entry<'_>) -> u8 {
+    match (entry.is_kept() && holds(Rule::NeverEvictKept), entry.header().has_expiry()) {
+        (false, _) if !entry.header().is_cold() => entry.header().clock(),
+        (false, false) => COLD,
+        (false, true) => COLD_EXPIRING,
+        (true, false) => KEPT,
+        (true, true) => KEPT_EXPIRING,
+    }
+}
+
+impl Eviction {
+    pub fn new() -> Self {
+        Self {
+            policy: Policy::default(),
+            queues: Queues::default(),
+            ghosts: Ghosts::new(),
+            share: SHARE_FIRST,
+            by_entries: false,
+        }
+    }
+
+    /// The bits after a use.
+    #[inline]
+    pub fn used(&self, clock: u8, rng: &mut fastrand::Rng) -> u8 {
+        match self.policy {
+            Policy::Adaptive | Policy::NoEviction => {
+                if clock & USES == USES {
+                    clock
+                } else {
+                    clock + 1
+                }
+            }
+            Policy::AllkeysLru | Policy::VolatileLru => clock | USES,
+            Policy::AllkeysLfu | Policy::VolatileLfu => lfu_used(clock, rng),
+            Policy::AllkeysRandom
+            | Policy::AllkeysFifo
+            | Policy::VolatileRandom
+            | Policy::VolatileFifo
+            | Policy::VolatileTtl => clock,
+        }
+    }
+
+    /// The bits of a new entry with this hash.
+    #[inline]
+    pub fn newborn(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+        match self.policy {
+            Policy::Adaptive => self.newborn_adaptive(hash, stats),
+            Policy::AllkeysLru | Policy::VolatileLru => FRESH | 1,
+            Policy::AllkeysLfu => 0,
+            Policy::VolatileLfu => LFU_USED,
+            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_NEWBORN,
+            Policy::AllkeysRandom
+            | Policy::VolatileRandom
+            | Policy::VolatileTtl
+            | Policy::NoEviction => FRESH,
+        }
+    }
+
+    fn newborn_adaptive(&mut self, hash: u64, stats: &mut Stats) -> u8 {
+        let Some(origin) = self.ghosts.take(hash) else { return FRESH };
+        stats.ghost_hits += 1;
+        let step =
+            (SHARE_STEP / self.queues.resident_entries().max(1)).clamp(1, SHARE_STEP_MAX) as u32;
+        self.share = match origin {
+            Origin::Probation => (self.share + step).min(SHARE_MAX),
+            Origin::Main => self.share.saturating_sub(step).max(SHARE_MIN),
+        };
+        // A ghost hit shows that the key is reused, and counts for more if the key was in the main queue.
+        match origin {
+            Origin::Probation => MAIN | 1,
+            Origin::Main => MAIN | 2,
+        }
+    }
+
+    /// The bits of an entry after its queue's hand has passed it under `adaptive`, or None if it is to be evicted.
+    #[inline]
+    pub fn met(clock: u8) -> Option<u8> {
+        if clock & MAIN != 0 {
+            (clock & USES != 0).then(|| clock - 1)
+        } else if clock & USES != 0 {
+            Some(MAIN)
+        } else {
+            (clock & FRESH != 0).then_some(0)
+        }
+    }
+
+    /// The bits of a replica's entry. It is put in the main queue with some use, because otherwise a promoted shard
+    /// would be evicted entirely before the store's other keys.
+    pub fn replica_bits(&self) -> u8 {
+        MAIN | match self.policy {
+            Policy::AllkeysLfu | Policy::VolatileLfu => LFU_USED,
+            Policy::AllkeysFifo | Policy::VolatileFifo => FIFO_NEWBORN,
+            Policy::Adaptive
+            | Policy::AllkeysLru
+            | Policy::AllkeysRandom
+            | Policy::VolatileLru
+            | Policy::VolatileRandom
+            | Policy::VolatileTtl
+            | Policy::NoEviction => 1,
+        }
+    }
+
+    pub fn entries(&self) -> usize {
+        self.queues.entries()
+    }
+
+    pub fn queues(&self) -> Queues {
+        self.queues
+    }
+
+    /// How many of so many bytes the probation queue should hold.
+    pub fn probation_share_of(&self, bytes: u64) -> u64 {
+        ((u128::from(bytes) * u128::from(self.share)) >> 16) as u64
+    }
+
+    /// What all entries count for.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.queues.bytes()
+    }
+
+    #[inline]
+    pub fn came(&mut self, clock: u8, weight: usize) {
+        self.queues.came(clock, weight);
+    }
+
+    #[inline]
+    pub fn went(&mut self, clock: u8, weight: usize) {
+        self.queues.went(clock, weight);
+    }
+
+    /// Adds or subtracts many entries at once.
+    pub fn moved(&mut self, entries: &Queues, came: bool) {
+        let mut entries = *entries;
+        for (queue, moved) in self.queues.each().into_iter().zip(entries.each()) {
+            if came {
+                queue.entries += moved.entries;
+                queue.bytes += moved.bytes;
+            } else {
+                queue.entries -= moved.entries;
+                queue.bytes -= moved.bytes;
+            }
+        }
+    }
+
+    /// Every entry has been taken away at once.
+    pub fn forget_all(&mut self) {
+        self.queues = Queues::default();
+    }
+
+    /// Whether probation holds more than its share.
+    pub fn probation_is_over(&self) -> bool {
+        let Queues { probation, main, .. } = &self.queues;
+        let (probation, main) = if self.by_entries {
+            (probation.entries, main.entries)
+        } else {
+            (probation.bytes, main.bytes)
+        };
+        if main == 0 {
+            return true;
+        }
+        probation as u128 * 65536 > (probation + main) as u128 * u128::from(self.share)
+    }
+}
+
+/// The first two uses count for certain, each further one half as often as the one before.
+#[inline]
+fn lfu_used(clock: u8, rng: &mut fastrand::Rng) -> u8 {
+    let level = clock & LEVEL;
+    if level == LEVEL || u32::from(rng.u8(..)) >> (9 - level) != 0 {
+        return clock;
+    }
+    clock + 1
+}

@@ -1,0 +1,290 @@
+//! This module moves the hands of each policy to its next victim.
+
+use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
+
+use crate::eviction::ghosts::Origin;
+use crate::eviction::{Eviction, Hand, LEVEL, MAIN, Tables, USES, queue_bits, weight_of};
+use crate::expiry::wheel::Item;
+use crate::rule::{Rule, holds};
+use crate::table::entry;
+use crate::table::found::handle_at;
+use crate::{Entries, Entry, Found, Key, Policy};
+
+/// Entries that one choice looks at before it takes the least used of them.
+pub const LOOKS_MAX: usize = 512;
+/// Entries that a sampling policy compares.
+const SAMPLES: usize = 16;
+/// Where fewer than one key in this many has an expiry, volatile policies find theirs in the wheel.
+const VOLATILE_SHARE: usize = 8;
+/// The number of kept entries that one search for a victim passes before it gives up.
+pub const SPARED_MAX: usize = 4096;
+
+/// Eviction passes this many keys in search of one whose class is over its share, and then takes the others too.
+const PASSED_FOR_SHARE_MAX: usize = 512;
+
+impl Entries {
+    /// Whether the store may remove any live key now.
+    pub fn may_evict(&self) -> bool {
+        self.limits.policy != Policy::NoEviction && !self.holds_keys() && !self.is_passive()
+    }
+
+    /// Whether an entry is never a victim under the present policy.
+    pub fn is_protected(&self, entry: Entry<'_>) -> bool {
+        entry.is_kept() || (self.limits.policy.is_volatile() && !entry.header().has_expiry())
+    }
+
+    /// Whether eviction must pass this live entry, because it is kept or because other classes are over their shares.
+    #[inline]
+    pub fn is_spared(&mut self, found: Found) -> bool {
+        if self.entry(found).is_kept() && holds(Rule::NeverEvictKept) {
+            return true;
+        }
+        if self.over_share.is_empty() {
+            return false;
+        }
+        self.spared = if self.is_over_share(found) { 0 } else { self.spared + 1 };
+        (1..=PASSED_FOR_SHARE_MAX).contains(&self.spared)
+    }
+
+    #[inline]
+    pub fn is_over_share(&self, found: Found) -> bool {
+        let over_share = self.over_share;
+        !over_share.is_empty()
+            && self.class_of(self.entry(found)).is_some_and(|class| over_share.has(class))
+    }
+
+    pub fn has_class_over_share(&self) -> bool {
+        !self.over_share.is_empty()
+    }
+
+    /// The next entry of a hand that is not cold; None if there is none.
+    pub fn step(&mut self, main: bool) -> Option<Found> {
+        let hand = if main { &mut self.hands.main } else { &mut self.hands.probation };
+        let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
+        hand.next(Tables { slots, occupied, cold: &self.cold_counts, slab, now: self.now.steady })
+    }
+
+    pub fn set_clock(&mut self, found: Found, clock: u8) {
+        let entry = self.entry(found);
+        let (header, weight) = (entry.header(), weight_of(entry));
+        let before = queue_bits(entry);
+        let handle = handle_at(&mut self.slots, found);
+        entry::set_header(&self.slab, handle, header.with_clock(clock));
+        // Kept and cold entries are in neither queue.
+        if before == header.clock() && (before ^ clock) & MAIN != 0 {
+            self.weight_changed(found.slot(), (before, weight), (clock, weight));
+        }
+    }
+
+    /// Gives a key the eviction bits that it had in another store.
+    pub fn replay_usage(&mut self, key: &Key<'_>, bits: u8) {
+        let Some(found) = self.find(key) else { return };
+        // A replica has all its keys in the main queue; see `Eviction::replica_bits`.
+        let queue = if self.shards.is_own(found.slot()) { 0 } else { MAIN };
+        if !self.entry(found).is_kept() {
+            self.set_clock(found, (bits & (MAIN | LEVEL)) | queue);
+        }
+    }
+
+    /// Calls `next` until it returns an entry that may be evicted.
+    #[inline]
+    fn candidate(&mut self, next: impl Fn(&mut Self) -> Option<Found>) -> Option<Found> {
+        for _ in 0..SPARED_MAX {
+            let found = next(self)?;
+            if !self.is_spared(found) || self.is_dead(self.entry(found)) {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    /// The number of keys in memory that a volatile policy may evict.
+    pub fn volatile_entries(&self) -> usize {
+        let queues = self.eviction.queues();
+        self.databases.expiring_entries()
+            - queues.kept_expiring.entries
+            - queues.cold_expiring.entries
+    }
+
+    pub fn adaptive_victim(&mut self) -> Option<Found> {
+        let mut looks = 0;
+        loop {
+            let main = !self.eviction.probation_is_over();
+            let found = self.candidate(|store| store.step(main))?;
+            let entry = self.entry(found);
+            let clock = entry.header().clock();
+            if self.is_dead(entry) {
+                return Some(found);
+            }
+            if (clock & MAIN != 0) != main && !self.is_over_share(found) {
+                continue;
+            }
+            looks += 1;
+            if looks > LOOKS_MAX {
+                return Some(found);
+            }
+            match Eviction::met(clock) {
+                Some(next) => self.set_clock(found, next),
+                None => return Some(found),
+            }
+        }
+    }
+
+    /// Lowers the counter of every entry the hand meets until one is at zero.
+    pub fn aged_victim(&mut self, counter: u8, volatile: bool) -> Option<Found> {
+        let mut least: Option<(u8, Found)> = None;
+        for _ in 0..LOOKS_MAX {
+            let found = self.candidate(|store| store.step(false))?;
+            let entry = self.entry(found);
+            let header = entry.header();
+            if self.is_dead(entry) {
+                return Some(found);
+            }
+            if volatile && !header.has_expiry() {
+                continue;
+            }
+            let level = header.clock() & counter;
+            if level == 0 {
+                return Some(found);
+            }
+            if least.is_none_or(|(lowest, _)| level <= lowest) {
+                least = Some((level, found));
+            }
+            self.set_clock(found, header.clock() - 1);
+        }
+        least.map(|(_, found)| found)
+    }
+
+    /// The entry after the last random one, which may be cold.
+    pub(crate) fn next_entry(&mut self) -> Option<Found> {
+        let (slots, occupied, slab) = (&self.slots, &self.occupied, &self.slab);
+        self.hands.main.next(Tables { slots, occupied, cold: &[], slab, now: self.now.steady })
+    }
+
+    /// A random entry that is not cold.
+    pub fn random_entry(&mut self) -> Option<Found> {
+        self.jump_at_random().then(|| self.step(true))?
+    }
+
+    pub fn random_entry_or_cold(&mut self) -> Option<Found> {
+        self.jump_at_random().then(|| self.next_entry())?
+    }
+
+    /// Moves the main hand to a random bucket of a random slot. Returns false if there are no entries.
+    fn jump_at_random(&mut self) -> bool {
+        if self.databases.entries() == 0 {
+            return false;
+        }
+        let slot = self.rng.usize(..self.slots.len());
+        self.hands.main.jump(slot);
+        self.hands.main.jump_bucket(&self.slots, &mut self.rng);
+        true
+    }
+
+    /// Whether so many keys have an expiry that a hand finds them faster than the wheel.
+    pub fn are_expiries_frequent(&self) -> bool {
+        self.volatile_entries() * VOLATILE_SHARE >= self.eviction.queues().resident_entries()
+    }
+
+    /// The best, which the caller evicts, of a few entries that the wheel names: for `volatile-ttl` those that are due
+    /// next, else any.
+    pub fn sampled_victim(
+        &mut self,
+        policy: Policy,
+        spares: impl Fn(Shard) -> bool,
+        may_stay: bool,
+    ) -> Option<Found> {
+        let first = policy == Policy::VolatileTtl;
+        // Any will do for `volatile-random`, if it is of the right shard.
+        let is_any = policy == Policy::VolatileRandom && self.first_shard().is_none();
+        let samples = if is_any { 1 } else { SAMPLES };
+        let mut best: Option<(u64, Found, (Due, Item))> = None;
+        let mut kept = 0;
+        // Stale items are dropped from the wheel on the way, so the loop ends.
+        while best.is_none() && self.wheels.len() > 0 && kept < SAMPLES {
+            let mut items = [Item::none(); SAMPLES];
+            let clock = self.wheels.choose(first, self.now, &mut self.rng);
+            let wheel = self.wheels.of_mut(clock);
+            let count = wheel.draw(&mut items[..samples], first, &mut self.rng);
+            self.stats.sampled += count as u64;
+            for item in &items[..count] {
+                self.prefetch_item(*item);
+            }
+            for item in &items[..count] {
+                let Some((found, at)) = self.find_item(clock, *item) else { continue };
+                if self.entry(found).is_kept() {
+                    kept += 1;
+                    self.wheels.schedule(at, *item);
+                    continue;
+                }
+                let bits = self.entry(found).header().clock();
+                let rank = match policy {
+                    Policy::VolatileTtl => at.left_ms(self.now),
+                    Policy::VolatileLru => u64::from(bits & USES),
+                    Policy::VolatileLfu | Policy::VolatileFifo => u64::from(bits & LEVEL),
+                    _ => 0,
+                };
+                let is_spared = spares(Shard::of(item.slot))
+                    || self.is_spared(found)
+                    || self.entry(found).header().is_cold();
+                let rank = if is_spared { rank.saturating_add(u64::MAX / 2) } else { rank };
+                let mine = (at, *item);
+                let (at, item) = match best {
+                    Some((lowest, _, _)) if rank >= lowest => mine,
+                    Some((_, _, other)) => {
+                        best = Some((rank, found, mine));
+                        other
+                    }
+                    None => {
+                        best = Some((rank, found, mine));
+                        continue;
+                    }
+                };
+                // All but the best are scheduled again. The best is evicted and leaves no stale item behind.
+                self.wheels.schedule(at, item);
+            }
+        }
+        let (_, found, (at, item)) = best?;
+        if may_stay {
+            // The key stays if it is spilled, or another value is in its place.
+            self.wheels.schedule(at, item);
+        }
+        Some(found)
+    }
+
+    /// Leaves a ghost of an entry that is about to be evicted, or counts it if it is cold.
+    pub fn remember_victim(&mut self, found: Found) {
+        let header = self.entry(found).header();
+        if header.is_cold() {
+            self.stats.cold.evicted_for_space += u64::from(!self.is_dead(self.entry(found)));
+        } else if self.limits.policy == Policy::Adaptive {
+            let origin = if header.clock() & MAIN == 0 { Origin::Probation } else { Origin::Main };
+            let hash = self.hashing.of_entry(self.entry(found));
+            self.eviction.ghosts.fit(self.eviction.queues().resident_entries());
+            self.eviction.ghosts.put(hash, origin);
+        }
+    }
+
+    pub fn random_victim(&mut self) -> Option<Found> {
+        self.candidate(Self::random_entry)
+    }
+
+    /// The next entry of a hand that covers the shard from slot `first` on, after a jump to a random place if `jumps`.
+    pub fn step_in_shard(&mut self, first: usize, hand: &mut Hand, jumps: bool) -> Option<Found> {
+        let slots = &self.slots[first..first + SLOTS_PER_SHARD];
+        let occupied = [self.occupied[first / 64] >> (first % 64) & ((1 << SLOTS_PER_SHARD) - 1)];
+
+        if jumps {
+            hand.jump_to_entry(slots, &mut self.rng);
+        }
+        let entries = Tables {
+            slots,
+            occupied: &occupied,
+            cold: self.cold_counts(first..first + SLOTS_PER_SHARD),
+            slab: &self.slab,
+            now: self.now.steady,
+        };
+        hand.next(entries)
+            .map(|found| Found::new(first + found.slot(), found.piece(), found.bucket()))
+    }
+}

@@ -1,0 +1,164 @@
+//! This module takes collections and long strings out of their entries to be changed, and puts them back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringlane_base::{Now, Soonest};
+use ringlane_values::TypeName;
+use ringlane_values::types::{BodyView, Collection, CollectionType, HashTable, Structure};
+
+use crate::expiry::{is_fielded, next_field_expiry};
+use crate::table::entry;
+use crate::table::found::handle_at;
+use crate::{Entries, Entry, Found, Key, WrongType};
+
+/// What an edit began with.
+#[derive(Clone, Copy)]
+pub struct Before {
+    pub found: Option<Found>,
+    /// What it was charged, if it is large.
+    pub charged: Option<usize>,
+    /// When the first fields were due.
+    pub fields: Soonest,
+}
+
+impl Entries {
+    /// The collection, or None if the key does not exist or has expired. This counts no use, hit or miss and removes
+    /// nothing, so several collections can be read at once.
+    ///
+    /// # Errors
+    /// The key holds another type.
+    pub fn glance<T: CollectionType>(
+        &self,
+        key: &Key<'_>,
+    ) -> Result<Option<T::View<'_>>, WrongType> {
+        let entry = self.find_entry(key).map(|(_, entry)| entry);
+        view_of::<T>(entry.filter(|it| !self.is_gone(*it)), self.expiry_now())
+    }
+
+    /// The value to change, and what it was.
+    #[inline(always)]
+    pub fn take_out<T: CollectionType>(&mut self, found: Option<Found>) -> (T, Before) {
+        if let Some(at) = found
+            && let Some((large, charged)) =
+                entry::take_large(&self.slab, handle_at(&mut self.slots, at))
+        {
+            let fields = next_field_expiry_in(&large);
+            return (T::from_large(large), Before { found, charged: Some(charged), fields });
+        }
+        let (block, fields) = self.copy_block(found);
+        (T::from_packed(block), Before { found, charged: None, fields })
+    }
+
+    /// The packed block of an entry, or an empty one, in the spare buffer; and when its first fields are due.
+    fn copy_block(&mut self, found: Option<Found>) -> (Vec<u8>, Soonest) {
+        let mut bytes = std::mem::take(&mut self.spare_block);
+        bytes.clear();
+        let Some(entry) = found.map(|at| self.entry(at)) else {
+            return (bytes, Soonest::default());
+        };
+        let BodyView::Packed(block) = entry.collection().body else {
+            unreachable!("a structure is taken out")
+        };
+        bytes.extend_from_slice(block);
+        (bytes, next_field_expiry(entry))
+    }
+
+    /// Puts a structure back into its entry. Returns whether some field of it has an expiry.
+    pub fn put_back(&mut self, before: &Before, large: Arc<Collection>, charged: usize) -> bool {
+        let found = before.found.expect("it was taken out of an entry");
+        let (new_charge, fielded) = (large.bytes(), !next_field_expiry_in(&large).is_none());
+        let handle = handle_at(&mut self.slots, found);
+        entry::put_large(&self.slab, handle, large, charged);
+        let entry = Entry::of(&self.slab, handle);
+        let header = entry.header();
+        // A change is a use.
+        let clock = self.eviction.used(header.clock(), &mut self.rng);
+        entry.set_clock(clock);
+        if new_charge != charged {
+            let weight = self.weight(found);
+            entry::recharge(&self.slab, handle_at(&mut self.slots, found), new_charge);
+            self.outside_bytes += new_charge;
+            self.outside_bytes -= charged;
+            self.reweigh(found, weight);
+        }
+        self.fields_changed(found.slot(), header.physical(), (!before.fields.is_none(), fielded));
+
+        fielded
+    }
+
+    /// Restores the charge of an entry whose value has been taken out.
+    #[inline]
+    pub fn recharge(&mut self, found: Found, charged: usize) {
+        entry::recharge(&self.slab, handle_at(&mut self.slots, found), charged);
+    }
+
+    /// Keeps the buffer of a packed collection for the next edit.
+    #[inline]
+    pub fn recycle_block(&mut self, block: Vec<u8>) {
+        self.spare_block = block;
+    }
+
+    /// Takes what an edit has cut off a collection, to be freed in slices (`work`).
+    pub fn free_in_slices(&mut self, garbage: Option<Collection>) {
+        if let Some(garbage) = garbage {
+            self.upkeep.bury_large(Arc::new(garbage));
+        }
+    }
+
+    /// Lets `change` replace a string outside the slab and its charge. Returns the new length.
+    pub fn change_blob(
+        &mut self,
+        found: Found,
+        change: impl FnOnce(Bytes, usize) -> (Vec<u8>, usize),
+    ) -> usize {
+        let weight = self.weight(found);
+        let handle = handle_at(&mut self.slots, found);
+        let (bytes, old_charge) = entry::take_outside(&self.slab, handle).expect("it is outside");
+        let (text, charged) = change(bytes, old_charge);
+        let len = text.len();
+        entry::put_outside(&self.slab, handle, Bytes::from(text), charged);
+        self.outside_bytes = self.outside_bytes + charged - old_charge;
+        self.reweigh(found, weight);
+        len
+    }
+
+    /// Gives up an entry's share of a checked-out string, but keeps its charge. An encoded string has been copied, and stays.
+    pub fn release_blob(&mut self, found: Found) {
+        let handle = handle_at(&mut self.slots, found);
+        if let Some((_, charged)) = entry::take_outside(&self.slab, handle) {
+            entry::recharge(&self.slab, handle, charged);
+        }
+    }
+
+    /// Does the same for a large collection.
+    pub fn release_large(&mut self, found: Found, type_name: TypeName) {
+        let entry = self.entry(found);
+        let (physical, fielded) = (entry.header().physical(), is_fielded(entry));
+        self.fields_changed(found.slot(), physical, (fielded, false));
+        let handle = handle_at(&mut self.slots, found);
+        let (_, charged) = entry::take_large(&self.slab, handle).expect("it is large");
+        let stand_in = Arc::new(Collection::empty(type_name));
+        entry::put_large(&self.slab, handle, stand_in, charged);
+    }
+}
+
+/// Like `next_field_expiry`, but for a large collection.
+#[inline]
+fn next_field_expiry_in(large: &Collection) -> Soonest {
+    HashTable::of(large).map_or_else(Soonest::default, HashTable::next_expiry)
+}
+
+#[inline]
+pub fn view_of<T: CollectionType>(
+    entry: Option<Entry<'_>>,
+    now: Now,
+) -> Result<Option<T::View<'_>>, WrongType> {
+    match entry {
+        None => Ok(None),
+        Some(entry) if entry.header().type_name() == T::TYPE => {
+            Ok(Some(T::view(entry.collection().body, now)))
+        }
+        Some(_) => Err(WrongType),
+    }
+}

@@ -1,0 +1,187 @@
+//! This module finds entries, and says whether they are still valid.
+
+use std::ops::Range;
+use std::ptr::NonNull;
+
+use ringlane_base::{Database, Slot};
+
+use crate::eviction::weight_of;
+use crate::expiry::has_only_due_fields;
+use crate::memory::slab::Handle;
+use crate::table::hashing::Hashing;
+use crate::table::slot_table::Piece;
+use crate::{Entries, Entry, Found, Key, Removal};
+
+impl Entries {
+    /// The key with its slot and hash.
+    #[inline]
+    pub fn key<'k>(&self, database: Database, bytes: &'k [u8]) -> Key<'k> {
+        Key { bytes, slot: Slot::of(bytes), hash: self.hashing.of_key(bytes), database }
+    }
+
+    #[inline]
+    pub fn slot_index(&self, slot: Slot) -> usize {
+        debug_assert!(slot.number() >= self.first_slot, "the slot belongs to another lane");
+        slot.index() - usize::from(self.first_slot)
+    }
+
+    #[inline]
+    pub fn slot_at(&self, index: usize) -> Slot {
+        Slot::new(index as u16 + self.first_slot).expect("within this lane's range")
+    }
+
+    /// The slots for which the store has room.
+    pub fn slot_range(&self) -> Range<usize> {
+        let first = usize::from(self.first_slot);
+        first..first + self.slots.len()
+    }
+
+    pub fn find(&self, key: &Key<'_>) -> Option<Found> {
+        self.find_entry(key).map(|(found, _)| found)
+    }
+
+    /// Where the key would be: its physical database, the index of its slot, the segment, and the hash that finds it there.
+    pub fn sought(&self, key: &Key<'_>) -> (u8, usize, Piece, u64) {
+        let physical = self.databases.physical(key.database);
+        let slot = self.slot_index(key.slot);
+        let hash = Hashing::placed(key.hash, physical);
+        let hardened = || self.hashing.hardened(physical, key.bytes);
+        let (piece, hash) = self.slots[slot].piece(hash, hardened);
+        (physical, slot, piece, hash)
+    }
+
+    /// The key's entry and its place, be its time past or not. Nearly always it is the first whose tag matches.
+    #[inline(always)]
+    pub fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
+        let physical = self.databases.physical(key.database);
+        let (slot, hash) = (self.slot_index(key.slot), Hashing::placed(key.hash, physical));
+        let (piece, segment) = self.slots[slot].plain(hash);
+        if let Some((bucket, handle)) = segment.likely(hash) {
+            let entry = Entry::of(&self.slab, handle);
+            if entry.is(physical, key.bytes) {
+                return Some((Found::new(slot, piece, bucket), entry));
+            }
+        } else if !segment.closed {
+            return None;
+        }
+        self.search(key)
+    }
+
+    /// The same among all entries whose tags match, in whichever directory.
+    #[cold]
+    fn search(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
+        let (physical, slot, piece, hash) = self.sought(key);
+        let is_it = |handle: &Handle| Entry::of(&self.slab, handle).is(physical, key.bytes);
+        let bucket = self.slots[slot].segment(piece).table.find_bucket_index(hash, is_it)?;
+        let found = Found::new(slot, piece, bucket);
+        Some((found, self.entry(found)))
+    }
+
+    #[inline(always)]
+    pub fn entry(&self, found: Found) -> Entry<'_> {
+        let table = &self.slots[found.slot()].segment(found.piece()).table;
+        let handle = table.get_bucket(found.bucket()).expect("an entry was found there");
+        Entry::of(&self.slab, handle)
+    }
+
+    /// Whether the key exists, even if it has expired. This has no side effects.
+    pub fn exists(&self, key: &Key<'_>) -> bool {
+        self.find(key).is_some()
+    }
+
+    /// Whether an entry has expired or has been invalidated. Neither holds while effects are replayed.
+    #[inline(always)]
+    pub fn is_gone(&self, entry: Entry<'_>) -> bool {
+        (entry.is_due(self.now) && !self.context.traces.imports)
+            || (self.is_invalidated(entry) && !self.context.is_replaying)
+    }
+
+    /// Why an entry is gone, if it is.
+    pub fn why_gone(&self, found: Found) -> Option<Removal> {
+        let entry = self.entry(found);
+        self.is_gone(entry).then(|| {
+            if entry.is_due(self.expiry_now()) { Removal::Expired } else { Removal::Invalidated }
+        })
+    }
+
+    /// Entries that were flushed, have expired or were invalidated are removed before any other. In import mode, an expired key
+    /// may still get a new expiry.
+    pub fn is_dead(&self, entry: Entry<'_>) -> bool {
+        self.databases.logical(entry.header().physical()).is_none()
+            || (self.is_gone(entry) && !(self.import_mode && entry.is_due(self.now)))
+    }
+
+    /// Whether a replica has a hash under this key that its primary would have removed with its last field.
+    #[inline]
+    pub fn has_emptied_hash(&self, key: &Key<'_>) -> bool {
+        !self.shards.is_own(self.slot_index(key.slot))
+            && !self.context.is_replaying
+            && self
+                .find_entry(key)
+                .is_some_and(|(_, it)| has_only_due_fields(it, self.expiry_now()))
+    }
+
+    /// Marks that an entry was used, unless reads leave no trace.
+    #[inline]
+    pub fn use_entry(&mut self, found: Found) -> Entry<'_> {
+        if self.context.traces.used { self.mark(found) } else { self.entry(found) }
+    }
+
+    #[inline]
+    pub fn mark(&mut self, found: Found) -> Entry<'_> {
+        let place = self.entry(found).place();
+        // SAFETY: it stands there.
+        unsafe { self.mark_at(place) }
+    }
+
+    /// Marks that the entry at a place was used.
+    ///
+    /// # Safety
+    /// An entry of this store stands there.
+    #[inline(always)]
+    pub unsafe fn mark_at(&mut self, place: NonNull<u8>) -> Entry<'_> {
+        // SAFETY: the caller's word; entries stay where they are while the store is borrowed.
+        let entry = unsafe { Entry::again(place) };
+        let clock = entry.header().clock();
+        let used = self.eviction.used(clock, &mut self.rng);
+        if used != clock {
+            entry.set_clock(used);
+        }
+        entry
+    }
+
+    /// What the entry counts for: its cell and its value outside.
+    pub fn weight(&self, found: Found) -> usize {
+        weight_of(self.entry(found))
+    }
+
+    pub fn unpin(&mut self, slot: Slot) {
+        self.set_pinned(self.slot_index(slot), false);
+    }
+
+    pub fn set_pinned(&mut self, slot_index: usize, pinned: bool) {
+        let (word, bit) = (&mut self.pinned[slot_index / 64], 1 << (slot_index % 64));
+        *word = if pinned { *word | bit } else { *word & !bit };
+    }
+
+    #[inline]
+    pub fn is_pinned(&self, slot_index: usize) -> bool {
+        self.pinned[slot_index / 64] >> (slot_index % 64) & 1 == 1
+    }
+
+    pub fn is_cold(&self, key: &Key<'_>) -> bool {
+        self.find_entry(key).is_some_and(|(_, entry)| entry.header().is_cold())
+    }
+
+    #[inline]
+    pub fn is_invalidated(&self, entry: Entry<'_>) -> bool {
+        entry.header().has_extras()
+            && (self.tags.is_dead(entry.extras()) || self.tags.is_outdated(entry))
+    }
+
+    /// The database of an entry, unless that has been flushed.
+    #[inline]
+    pub fn database_of(&self, entry: Entry<'_>) -> Option<Database> {
+        self.databases.logical(entry.header().physical())
+    }
+}

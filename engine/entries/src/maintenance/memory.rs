@@ -1,0 +1,137 @@
+//! This module holds the limits of the entries, and reports their memory.
+
+use std::sync::Arc;
+
+use ringlane_values::memory::account::Memory;
+
+use crate::memory::arena::Arena;
+use crate::memory::classes::PAGE_BYTES;
+use crate::table::slot_table::SlotTable;
+use crate::{Entries, Limits};
+
+/// A write may exceed the limit by this fraction until upkeep has evicted enough, so that no single write pays for a
+/// whole large value.
+pub const DEBT_SHARE: usize = 32;
+
+/// Free pages that stay backed for the next writes.
+const POOL_PAGES: usize = 16;
+
+impl Entries {
+    pub fn change_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+        self.upkeep.stuck = false;
+        self.eviction.policy = limits.policy;
+        self.eviction.by_entries = limits.bytes_max.is_none();
+        if limits.policy != crate::Policy::Adaptive {
+            self.eviction.ghosts.clear();
+        }
+    }
+
+    /// The bytes of the slot array, directories, slab metadata, tags, wheels and ghosts.
+    #[inline]
+    pub fn overhead_bytes(&self) -> usize {
+        (self.slots.len() + self.upkeep.spare.capacity()) * size_of::<SlotTable>()
+            // A store with a limit of its own has few slots that it will not use, and keeps room for them.
+            - self.sharing.map_or(0, |_| self.upkeep.tidy.released_bytes())
+            + self.wide_bytes
+            + self.tags.bytes()
+            + self.slab.metadata_bytes()
+            + self.wheels.bytes()
+            + self.eviction.ghosts.bytes()
+    }
+
+    /// The bytes of the slab, and of the values outside it.
+    #[inline]
+    pub fn resident_bytes(&self) -> usize {
+        self.slab.resident_bytes()
+            + self.slab.large_bytes()
+            + self.outside_bytes
+            + self.upkeep.large_bytes
+    }
+
+    /// The memory account, without what the features take.
+    pub fn own_memory(&self) -> Memory {
+        let ghosts = self.eviction.ghosts.bytes();
+        let wheel = self.wheels.bytes();
+        let records = self.tags.bytes();
+        Memory {
+            slab_resident: self.slab.resident_bytes(),
+            slab_ahead: self.slab.ahead_bytes(),
+            slab_live: self.slab.live_bytes(),
+            tables: self.slab.table_bytes(),
+            blobs: self.slab.large_bytes() + self.outside_bytes + self.upkeep.large_bytes + records,
+            ghosts,
+            wheel,
+            fixed: self.overhead_bytes() - ghosts - wheel - records,
+        }
+    }
+
+    pub fn return_group_buffers(&mut self) {
+        self.groups.return_memory();
+    }
+
+    /// Gives the empty slots and all free pages back to the system.
+    pub fn release_unused(&mut self) {
+        self.upkeep.tidy.release_slots(&mut self.slots, |slot| slot.len() == 0);
+        self.slab.release(0, usize::MAX);
+    }
+
+    /// Sets the limit that this store shares with others; `Limits::bytes_max` is its share. A write that fits the whole
+    /// limit is accepted once nothing else is left to evict here. With None, or under `noeviction`, only the share
+    /// counts. Call it after `set_limits`.
+    pub fn set_whole_limit(&mut self, bytes: Option<usize>) {
+        self.whole_max = bytes.filter(|_| self.limits.policy != crate::Policy::NoEviction);
+    }
+
+    /// The arena, if the helper thread should pre-fault more pages and has not been asked yet.
+    #[inline]
+    pub fn take_short_arena(&mut self) -> Option<Arc<Arena>> {
+        self.slab.take_short().filter(|_| !self.is_crowded())
+    }
+
+    /// Whether the store shares a limit that has nearly been reached.
+    pub fn is_crowded(&self) -> bool {
+        self.sharing.is_some_and(|sharing| sharing.free_bytes_max < usize::MAX)
+    }
+
+    /// The bytes that can be given back without eviction.
+    pub fn reclaimable_bytes(&self) -> usize {
+        let returns_ahead = self.sharing.is_some() && !self.is_loading;
+        let ahead = if returns_ahead { self.slab.ahead_bytes() } else { 0 };
+        self.slab.gatherable_bytes() + self.slab.pool_bytes() + ahead + self.upkeep.large_bytes
+    }
+
+    /// About what flushed keys still take.
+    #[inline]
+    pub fn flushed_bytes(&self) -> usize {
+        if self.upkeep.deferred_free.is_empty() {
+            return 0;
+        }
+        self.upkeep.flushed_bytes.min(self.occupied_bytes().saturating_sub(self.eviction.bytes()))
+    }
+
+    /// About what the store would take without its reclaimable bytes. Takes constant time.
+    #[inline]
+    pub fn occupied_bytes(&self) -> usize {
+        self.slab.live_bytes() + self.slab.large_bytes() + self.outside_bytes
+    }
+
+    pub fn has_pages_ahead_to_return(&self) -> bool {
+        self.is_crowded() && self.slab.ahead_bytes() > 0
+    }
+
+    pub fn has_pages_to_gather(&self) -> bool {
+        let bytes_max = self.sharing.map_or(usize::MAX, |sharing| sharing.free_bytes_max);
+        self.slab.scattered_bytes() > bytes_max && self.slab.gatherable_bytes() > bytes_max
+    }
+
+    pub fn pool_pages_max(&self) -> usize {
+        self.sharing.map_or(POOL_PAGES, |it| POOL_PAGES.min(it.free_bytes_max / PAGE_BYTES))
+    }
+
+    /// What the write would add to what is resident.
+    #[inline]
+    pub fn needed(&self, cell: usize, outside: usize) -> usize {
+        outside + if self.slab.has_cell(cell) { 0 } else { cell.max(PAGE_BYTES) }
+    }
+}

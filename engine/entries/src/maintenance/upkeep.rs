@@ -1,0 +1,299 @@
+//! This module frees flushed data and compacts the slab, in bounded slices.
+
+use std::sync::Arc;
+
+use ringlane_values::memory::prefetch;
+use ringlane_values::types::Collection;
+
+use crate::cursor::Cursor;
+use crate::eviction::weight_of;
+use crate::maintenance::tidy::Parts;
+use crate::memory::slab::{CellPlace, RELEASE_UNITS};
+use crate::table::entry;
+use crate::table::found::handle_at;
+use crate::table::segment::TableMemory;
+use crate::table::slot_table::SlotTable;
+use crate::{Entries, Entry, Found};
+
+/// Cells of a leaving page that are handled together.
+const CELLS_BATCH: usize = 32;
+/// Free space scattered over pages is gathered when it passes this part of what is resident, and
+/// this many bytes: near the limit, and far from it.
+const SCATTERED_SHARE_FULL: usize = 20;
+const SCATTERED_SHARE_IDLE: usize = 8;
+const SCATTERED_BYTES_MIN: usize = 1 << 20;
+/// With cold values it is gathered sooner, because spilling as much at once would overrun the write buffers.
+const SCATTERED_SHARE_COLD: usize = 128;
+/// Units that freeing so many bytes outside counts for.
+pub const OUTSIDE_BYTES_UNIT: usize = 64 << 10;
+/// Empty slots that are made together, and the units that they count for.
+const SPARE_BATCH: usize = 512;
+const SPARE_UNITS: usize = 200;
+
+impl Entries {
+    /// Whether flushed or deleted data still takes memory.
+    #[inline]
+    pub fn has_garbage(&self) -> bool {
+        self.upkeep.has_deferred_free() || self.upkeep.has_large() || self.databases.dead() > 0
+    }
+
+    /// Rebuilds the wheels, gathers free memory and gives it back. Returns the units used.
+    pub fn work_on_tables(&mut self, budget: usize) -> usize {
+        let mut used = 0;
+        if used < budget {
+            used += self.rebuild_wheels(budget - used);
+        }
+        if used < budget {
+            used += self.gather(budget - used);
+        }
+        if used < budget {
+            used += self.defrag_slice(budget - used);
+        }
+        if used < budget {
+            let pages = (budget - used).div_ceil(RELEASE_UNITS);
+            used += self.slab.release(self.pool_pages_max(), pages) * RELEASE_UNITS;
+        }
+        if used < budget && self.has_pages_ahead_to_return() {
+            used += self.slab.release_ahead() * RELEASE_UNITS;
+        }
+        // Detached entries are in no table, so their handles could not be updated.
+        if used < budget && !self.upkeep.has_deferred_free() {
+            let is_crowded = self.is_crowded();
+            let Self { slots, first_slot, slab, hashing, upkeep, .. } = self;
+            let parts = &mut Parts { slots, first_slot: *first_slot, slab, hashing };
+            if !self.excerpt && !self.is_loading {
+                upkeep.tidy.begin_if_due(parts, self.now.steady, is_crowded);
+            }
+            used += upkeep.tidy.work(parts, budget - used);
+        }
+        while used < budget && self.has_spare_ghosts() {
+            self.eviction.ghosts.shrink(self.eviction.queues().resident_entries());
+            used += RELEASE_UNITS;
+        }
+        used
+    }
+
+    /// Frees old wheels, large collections and detached entries, and shows the encoded ones among those to `release`.
+    pub fn free_garbage(&mut self, budget: usize, release: &mut dyn FnMut(Entry<'_>)) -> usize {
+        let mut used = 0;
+        while used < budget && self.wheels.has_trash() {
+            used += self.wheels.free_trash(8).max(1);
+        }
+        while used < budget && !self.upkeep.large.is_empty() {
+            used += self.drain_large(budget - used);
+        }
+        while used < budget && self.upkeep.has_deferred_free() {
+            used += self.free_deferred(release);
+        }
+        used
+    }
+
+    /// Whether the entries need upkeep that does not wait for a time.
+    pub fn has_own_backlog(&self) -> bool {
+        self.has_garbage()
+            || (!self.upkeep.due_fields.is_empty() && !self.holds_keys())
+            || self.upkeep.rewheel.is_some()
+            || !self.upkeep.unscheduled.is_empty()
+            || self.wheels.has_trash()
+            || self.upkeep.leaving.is_some()
+            || self.upkeep.tidy.is_running()
+            || self.defrag_is_due()
+            || self.slab.pool_pages() > self.pool_pages_max()
+            || self.has_spare_ghosts()
+    }
+
+    /// Whether eviction ahead of need has found no victim, and nothing has changed since.
+    pub fn is_eviction_stuck(&self) -> bool {
+        self.upkeep.stuck
+    }
+
+    pub fn set_eviction_stuck(&mut self, is_stuck: bool) {
+        self.upkeep.stuck = is_stuck;
+    }
+
+    /// Whether entries that are in no table wait to be freed.
+    pub fn has_detached(&self) -> bool {
+        self.upkeep.has_deferred_free()
+    }
+
+    /// Takes a collection that no key has, and frees it in slices if it is large.
+    pub fn bury_large(&mut self, large: Arc<Collection>) {
+        self.upkeep.bury_large(large);
+    }
+
+    /// The bytes that those collections still take.
+    pub fn buried_bytes(&self) -> usize {
+        self.upkeep.large_bytes
+    }
+
+    /// The empty slots that are ready for the next FLUSHALL.
+    pub fn spare_slot_count(&self) -> usize {
+        self.upkeep.spare.len()
+    }
+
+    /// Where the search for entries of flushed databases stands.
+    pub fn sweep_place(&mut self) -> &mut (usize, Cursor) {
+        &mut self.upkeep.sweep
+    }
+
+    /// Whether ghosts take memory for more entries than there are since many were deleted.
+    fn has_spare_ghosts(&self) -> bool {
+        self.eviction.ghosts.has_spare(self.eviction.queues().resident_entries())
+    }
+
+    /// Makes some of the slots that the next FLUSHALL needs.
+    pub fn spare_slots(&mut self) -> usize {
+        let (all, memory) = (self.slots.len(), TableMemory::new(&self.slab));
+        let spare = &mut self.upkeep.spare;
+        spare.reserve_exact(all - spare.len());
+        let more = SPARE_BATCH.min(all - spare.len());
+        spare.extend((0..more).map(|_| SlotTable::new(&memory)));
+        SPARE_UNITS
+    }
+
+    /// Frees some of a large collection that no key has any more.
+    fn drain_large(&mut self, budget: usize) -> usize {
+        let Some(large) = self.upkeep.large.last_mut() else { return 0 };
+        let mut units = budget.min(u32::MAX as usize) as u32;
+        let before = units;
+        let held = large.bytes();
+        let done = match Arc::get_mut(large) {
+            Some(large) => large.free_some(&mut units),
+            // The collection is still shared, and its last holder drops it.
+            None => true,
+        };
+        let left = if done { 0 } else { large.bytes() };
+        if done {
+            self.upkeep.large.pop();
+        }
+        self.upkeep.large_bytes -= held - left;
+        (before - units) as usize + 1
+    }
+
+    /// Frees one segment of a detached slot array; or opens the next slot.
+    fn free_deferred(&mut self, release: &mut dyn FnMut(Entry<'_>)) -> usize {
+        let Some(mut segment) = self.upkeep.segments.pop() else {
+            let Some(slots) = self.upkeep.deferred_free.last_mut() else { return 0 };
+            match slots.pop() {
+                Some(slot) => self.upkeep.segments = slot.into_segments(),
+                None => drop(self.upkeep.deferred_free.pop()),
+            }
+            return 1;
+        };
+        segment.prefetch_all(&self.slab);
+        let mut used = 1;
+        for handle in segment.table.drain() {
+            let entry = Entry::of(&self.slab, &handle);
+            self.tags.count_entry(entry, -1, || -(weight_of(entry) as isize));
+            let charged = entry.charged();
+            self.outside_bytes -= charged;
+            used += 1 + charged / OUTSIDE_BYTES_UNIT;
+            if entry.header().is_encoded() {
+                release(entry);
+            }
+            self.free(handle);
+        }
+        used
+    }
+
+    /// Whether so much free space is scattered over the pages that gathering it pays.
+    pub fn free_space_is_due(&self, full: bool, has_cold_values: bool) -> bool {
+        let share = if full { SCATTERED_SHARE_FULL } else { SCATTERED_SHARE_IDLE };
+        let scattered = self.slab.scattered_bytes();
+        if full && has_cold_values {
+            let bytes_min = self.slab.resident_bytes() / SCATTERED_SHARE_COLD;
+            return scattered > bytes_min && self.slab.gatherable_bytes() > bytes_min;
+        }
+        scattered > self.slab.resident_bytes() / share && scattered > SCATTERED_BYTES_MIN
+    }
+
+    fn gather(&mut self, budget: usize) -> usize {
+        let mut used = 0;
+        while used < budget
+            && (self.upkeep.leaving.is_some()
+                || self.free_space_is_due(false, false)
+                || self.has_pages_to_gather())
+        {
+            let moved = self.compact(budget - used);
+            if moved == 0 {
+                break;
+            }
+            used += moved;
+        }
+        used
+    }
+
+    /// Moves entries off the emptiest page; returns the units that took, 0 if no page is worth it.
+    pub fn compact(&mut self, budget: usize) -> usize {
+        // Detached entries are in no table, so their handles could not be updated.
+        if self.upkeep.has_deferred_free() {
+            return 0;
+        }
+        let Some((page, from)) =
+            self.upkeep.leaving.or_else(|| self.slab.emptiest().map(|page| (page, 0)))
+        else {
+            return 0;
+        };
+        let mut used = 10;
+        let mut from = from;
+        let mut places = [CellPlace::NONE; CELLS_BATCH];
+        loop {
+            let (count, next) = self.slab.live_cells(page, from, &mut places);
+            if count == 0 {
+                // All that could move has moved.
+                self.slab.stay(page);
+                self.upkeep.leaving = None;
+                return used;
+            }
+            self.move_cells(&places[..count]);
+            from = next;
+            used += count * 2;
+            if used >= budget {
+                self.upkeep.leaving = (!self.slab.has_left(page)).then_some((page, from));
+                return used;
+            }
+        }
+    }
+
+    fn move_cells(&mut self, places: &[CellPlace]) {
+        for place in places {
+            // SAFETY: just listed as live; nothing has been freed since.
+            prefetch(unsafe { self.slab.place_pointer(*place) }.as_ptr());
+        }
+        for place in places {
+            // SAFETY: as above: moving one frees only its own cell.
+            let entry = unsafe { Entry::at(&self.slab, *place) };
+            let (physical, bytes) = (entry.header().physical(), entry.key());
+            let slot = self.slot_index(ringlane_base::Slot::of(bytes));
+            let hash = self.hashing.of_entry(entry);
+            let table = &self.slots[slot];
+            let (piece, hash) = table.piece(hash, || self.hashing.hardened(physical, bytes));
+            let is_it = |handle: &crate::memory::slab::Handle| handle.is_at(*place);
+            let bucket = table.segment(piece).table.find_bucket_index(hash, is_it);
+            let bucket = bucket.expect("every entry is in its table");
+            let handle = handle_at(&mut self.slots, Found::new(slot, piece, bucket));
+            if entry::relocate(&self.slab, handle) {
+                self.stats.relocated += 1;
+            }
+        }
+    }
+
+    /// Gives up emptying a page.
+    pub(crate) fn leave_no_page(&mut self) {
+        if let Some((page, _)) = self.upkeep.leaving.take() {
+            self.slab.stay(page);
+        }
+    }
+
+    /// Frees every entry, for the end of the store.
+    pub(crate) fn free_everything(&mut self) {
+        let slots = std::mem::take(&mut self.slots);
+        self.upkeep.bury(slots);
+        self.upkeep.large.clear();
+        while self.upkeep.has_deferred_free() {
+            self.free_deferred(&mut |_| {});
+            self.upkeep.large.clear();
+        }
+        self.upkeep.large_bytes = 0;
+    }
+}

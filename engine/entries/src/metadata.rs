@@ -1,0 +1,196 @@
+//! This module defines what a key may have besides its value and expiry: a stamp, attributes and tags.
+
+use std::fmt;
+
+use bitflags::bitflags;
+use ringlane_base::wire::{Malformed, Reader, Wire, fields};
+use ringlane_base::{Millis, number};
+
+/// The most tags that clients may give one key.
+pub const TAGS_MAX: usize = 1024;
+/// The most tags of an entry, which also has those of its class.
+pub const ENTRY_TAGS_MAX: usize = TAGS_MAX + 64;
+pub const TAG_BYTES_MAX: usize = 256;
+/// The tag of a class is this prefix and the name of the class.
+pub const CLASS_TAG_PREFIX: &str = "class:";
+
+/// Keys of classes with `regions invalidate` store their tags behind this byte, which no tag contains. They thus have their
+/// own records, and other regions can invalidate them without touching the local keys that have the same tags.
+pub const UNVERSIONED_PREFIX: &[u8] = b" ";
+
+/// A stored tag as clients know it.
+pub fn plain_tag(stored: &[u8]) -> &[u8] {
+    &stored[stored.iter().take_while(|byte| UNVERSIONED_PREFIX.contains(byte)).count()..]
+}
+
+/// Whether these bytes may be the name of a tag.
+pub fn is_valid_tag(name: &[u8]) -> bool {
+    (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.iter().any(|byte| b" ,".contains(byte))
+}
+
+/// A reading of a store's hybrid clock. It serves as a version, a time of the last write, and a token.
+///
+/// ```text
+/// | 0 | wall clock in milliseconds 42 | counter 13 | epoch of the shard, modulo 16: 4 | region 4 |
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Stamp(pub u64);
+
+const TIME_SHIFT: u32 = 21;
+const COUNTER_SHIFT: u32 = 8;
+const EPOCH_SHIFT: u32 = 4;
+const STAMP_MAX: u64 = i64::MAX as u64;
+
+impl Stamp {
+    /// The first stamp of this millisecond.
+    pub fn at(wall: Millis) -> Self {
+        Self(wall.0.min(STAMP_MAX >> TIME_SHIFT) << TIME_SHIFT)
+    }
+
+    /// Reads a decimal number.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        u64::try_from(number::parse_integer(text)?).ok().map(Self)
+    }
+
+    pub fn time(self) -> Millis {
+        Millis(self.0 >> TIME_SHIFT)
+    }
+
+    /// Returns a greater stamp that is no older than the wall clock.
+    pub fn next(self, wall: Millis, epoch: u8, region: u8) -> Self {
+        let count = ((self.0 >> COUNTER_SHIFT) + 1).min(STAMP_MAX >> COUNTER_SHIFT);
+        let origin = u64::from(epoch & 15) << EPOCH_SHIFT | u64::from(region & 15);
+        Self((count << COUNTER_SHIFT).max(Self::at(wall).0) | origin)
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// The random id of one unbroken history of a shard in one region. A failover or a restart begins a new one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Incarnation(pub u32);
+
+/// This bit beside the marks says that an incarnation follows, both in an entry and in encoded attributes.
+pub(crate) const HAS_INCARNATION: u8 = 1 << 5;
+
+bitflags! {
+    /// The two lowest bits and `HAS_INCARNATION` belong to the layout of an entry, and the two highest are free.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct Marks: u8 {
+        /// The key is never evicted.
+        const KEPT = 1 << 2;
+        /// The key belongs to no class, whatever its prefix is.
+        const UNCLASSED = 1 << 3;
+        /// The value is stale, and its expiry has been extended because its origin has failed.
+        const STALE = 1 << 4;
+        /// The key is a lock or an outbox.
+        const INTERNAL = Self::KEPT.bits() | Self::UNCLASSED.bits();
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    pub marks: Marks,
+    /// When the key got its first stamp. It is left out while that is the time of its current stamp.
+    pub created: Option<Millis>,
+    /// A read extends the expiry to at least this many milliseconds.
+    pub sliding_ms: Option<u32>,
+    /// The incarnation that wrote the value, if that is copied between regions.
+    pub incarnation: Option<Incarnation>,
+}
+
+impl Wire<'_> for Attributes {
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.marks.bits() | self.incarnation.map_or(0, |_| HAS_INCARNATION));
+        self.created.write(out);
+        self.sliding_ms.write(out);
+        if let Some(incarnation) = self.incarnation {
+            incarnation.write(out);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let bits = u8::read(from)?;
+        Ok(Self {
+            marks: Marks::from_bits(bits & !HAS_INCARNATION).ok_or(Malformed::Meaningless)?,
+            created: Wire::read(from)?,
+            sliding_ms: Wire::read(from)?,
+            incarnation: (bits & HAS_INCARNATION != 0).then(|| Wire::read(from)).transpose()?,
+        })
+    }
+}
+
+fields! {
+    Stamp { 0 }
+    Incarnation { 0 }
+}
+
+/// The metadata of a key, in a form that is valid in any store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Metadata {
+    pub stamp: Option<Stamp>,
+    pub attributes: Attributes,
+    /// The names of the tags, separated by commas. The tag of the class comes first.
+    pub tags: Vec<u8>,
+}
+
+impl Metadata {
+    pub fn class(&self) -> Option<&[u8]> {
+        split_tags(&self.tags).next()?.strip_prefix(CLASS_TAG_PREFIX.as_bytes())
+    }
+
+    /// The tags other than that of the class.
+    pub fn tags(&self) -> impl Iterator<Item = &[u8]> {
+        split_tags(&self.tags).skip(usize::from(self.class().is_some())).map(plain_tag)
+    }
+
+    pub fn created(&self) -> Option<Millis> {
+        self.attributes.created.or(self.stamp.map(Stamp::time))
+    }
+}
+
+pub fn split_tags(tags: &[u8]) -> impl Iterator<Item = &[u8]> {
+    tags.split(|byte| *byte == b',').filter(|name| !name.is_empty()).take(ENTRY_TAGS_MAX)
+}
+
+/// The metadata that a client asks for with a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Annotations<'a> {
+    /// Valid names, none of which is the tag of a class.
+    pub tags: &'a [&'a [u8]],
+    pub sliding_ms: Option<u32>,
+    pub is_versioned: bool,
+}
+
+/// Where the metadata of a written key comes from.
+#[derive(Clone, Copy, Debug)]
+pub enum Intent<'a> {
+    /// It follows from these annotations, the key's class and what the key had.
+    Annotated(Annotations<'a>),
+    /// The key is a lock with this token.
+    Lock(Stamp),
+    /// The key is the state of a rate limit.
+    RateLimit,
+    /// The key gets exactly this metadata.
+    Exact(Option<&'a Metadata>),
+    /// The key is renamed or copied from one with this metadata.
+    Carried(Option<&'a Metadata>),
+}
+
+impl Intent<'_> {
+    pub const PLAIN: Self =
+        Self::Annotated(Annotations { tags: &[], sliding_ms: None, is_versioned: false });
+}
+
+/// Identifies one write in a shard. Of two writes of a key, the one with the greater dot wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Dot {
+    pub stamp: Stamp,
+    pub incarnation: Incarnation,
+}
+
+fields! { Dot { stamp, incarnation } }

@@ -1,0 +1,240 @@
+//! This module implements SCAN, with a cursor that stays valid while tables grow, split, shrink and merge.
+//!
+//! ```text
+//! cursor: | slot 14 | field 18 | bucket 9 | hardened 1 | generation 10 | end 10 | replicas 1 |     low bits first
+//! ```
+//! The slot is in the low 14 bits, so that a request on the main port can be routed to its lane. A cursor that is
+//! returned to a client has `end` 0 and stays below 2^53, so a client may read it as a double. Between lanes, `end` is
+//! the shard before which the store stops, because other lanes own the slots from there on, and `replicas` includes
+//! the shards of which the store is a replica. If a segment's generation differs from the cursor's, its entries have
+//! moved, and that segment alone is scanned again from its start.
+
+use ringlane_base::{Database, SHARD_COUNT, SLOT_COUNT, SLOTS_PER_SHARD, Shard, Slot};
+use ringlane_values::TypeName;
+
+use crate::Entries;
+use crate::classes::is_outbox;
+use crate::expiry::has_only_due_fields;
+use crate::table::entry::Entry;
+use crate::table::segment::{FIELD_BITS, SEGMENT_BUCKETS_MAX, Segment};
+use crate::table::slot_table::Position;
+
+const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
+const BUCKET_BITS: u32 = SEGMENT_BUCKETS_MAX.ilog2();
+const GENERATION_BITS: u32 = 10;
+/// The number of bits in a cursor that is returned to clients.
+const GIVEN_BITS: u32 = SLOT_BITS + FIELD_BITS + BUCKET_BITS + 1 + GENERATION_BITS;
+const WITH_REPLICAS: u64 = 1 << (GIVEN_BITS + SHARD_COUNT.ilog2());
+const _: () = assert!(GIVEN_BITS <= 53);
+
+/// Empty slots that count as one step.
+const EMPTY_SLOTS_STEP: usize = 16;
+
+/// Buckets visited for each key asked for, before a call returns with fewer.
+const BUCKETS_PER_KEY: usize = 16;
+
+/// Buckets that a call may visit in any case.
+const BUCKETS_MIN: usize = 1024;
+
+/// The slot in which a scan with this cursor goes on.
+pub fn cursor_slot(cursor: u64) -> Slot {
+    Slot::new((cursor & (SLOT_COUNT as u64 - 1)) as u16).expect("masked to 14 bits")
+}
+
+/// The cursor that begins at this slot.
+pub fn cursor_at(slot: Slot) -> u64 {
+    u64::from(slot.number())
+}
+
+/// The same cursor, with which a store goes no further than to this slot, the first of a shard. None: to its end.
+pub fn cursor_until(cursor: u64, end: Option<Slot>) -> u64 {
+    let given = cursor & ((1 << GIVEN_BITS) - 1);
+    end.map_or(given, |slot| (Shard::of(slot).index() as u64) << GIVEN_BITS | given)
+}
+
+/// The same cursor, with which a store also shows the keys of its replicas. It must follow `cursor_until`.
+pub fn cursor_with_replicas(cursor: u64) -> u64 {
+    cursor | WITH_REPLICAS
+}
+
+/// Where a store ends with this cursor (`cursor_until`).
+pub fn cursor_end(cursor: u64) -> Option<Slot> {
+    end_of(cursor).and_then(|slot| Slot::new(slot as u16))
+}
+
+/// The first slot that is not to be seen any more; None: there is no such bound.
+fn end_of(cursor: u64) -> Option<usize> {
+    let shard = (cursor >> GIVEN_BITS) as usize % SHARD_COUNT;
+    (shard > 0).then_some(shard * SLOTS_PER_SHARD)
+}
+
+/// A cursor, taken apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ScanCursor {
+    slot: Slot,
+    field: u32,
+    /// In 512ths of the segment's buckets.
+    bucket: u32,
+    hardened: bool,
+    generation: u16,
+}
+
+impl ScanCursor {
+    fn unpack(cursor: u64) -> Self {
+        let mut rest = cursor >> SLOT_BITS;
+        let mut take = |bits: u32| {
+            let part = rest & ((1 << bits) - 1);
+            rest >>= bits;
+            part
+        };
+        Self {
+            slot: cursor_slot(cursor),
+            field: take(FIELD_BITS) as u32,
+            bucket: take(BUCKET_BITS) as u32,
+            hardened: take(1) != 0,
+            generation: take(GENERATION_BITS) as u16,
+        }
+    }
+
+    fn pack(self) -> u64 {
+        let mut cursor = u64::from(self.generation) & ((1 << GENERATION_BITS) - 1);
+        cursor = cursor << 1 | u64::from(self.hardened);
+        cursor = cursor << BUCKET_BITS | u64::from(self.bucket);
+        cursor = cursor << FIELD_BITS | u64::from(self.field);
+        cursor << SLOT_BITS | cursor_at(self.slot)
+    }
+}
+
+/// The generation as far as a cursor holds it.
+fn short(generation: u16) -> u16 {
+    generation & ((1 << GENERATION_BITS) - 1)
+}
+
+/// How many buckets stand for one step of the cursor.
+fn step_of(segment: &Segment) -> usize {
+    segment.table.num_buckets().div_ceil(SEGMENT_BUCKETS_MAX)
+}
+
+impl Entries {
+    /// Shows about `count` keys of the database from the cursor on, and gives the cursor to go on
+    /// from: 0 when this store has been seen through, or up to where `cursor_until` says. Begin with 0,
+    /// or `cursor_at` a slot of this store. A key that is there from the first call to the last is shown at
+    /// least once.
+    pub fn scan(
+        &mut self,
+        database: Database,
+        cursor: u64,
+        count: usize,
+        visit: &mut dyn FnMut(&[u8], TypeName),
+    ) -> u64 {
+        let physical = self.databases.physical(database);
+        let at = ScanCursor::unpack(cursor);
+        let mut slot = usize::from(at.slot.number().max(self.first_slot) - self.first_slot);
+        let mut position = Position::default();
+        let mut generation = None;
+        if self.slot_at_checked(slot) == Some(at.slot) {
+            position = Position { hardened: at.hardened, field: at.field, bucket: at.bucket };
+            generation = Some(at.generation);
+        }
+        let mut left = count.saturating_mul(BUCKETS_PER_KEY).max(BUCKETS_MIN);
+        let (mut shown, mut empty) = (0, 0);
+        let end = end_of(cursor).unwrap_or(usize::MAX).saturating_sub(usize::from(self.first_slot));
+        let end = end.min(self.slots.len());
+        let shows_replicas = cursor & WITH_REPLICAS != 0;
+        while slot < end {
+            let is_replica = !self.shards.is_own(slot);
+            if is_replica && !shows_replicas {
+                (slot, position, generation) = (slot + 1, Position::default(), None);
+                continue;
+            }
+            let table = &self.slots[slot];
+            let Some(piece) = table.at(position) else {
+                (slot, position, generation) = (slot + 1, Position::default(), None);
+                continue;
+            };
+            let segment = table.segment(piece);
+            if generation.take().is_some_and(|of| of != short(segment.generation)) {
+                position.bucket = 0;
+            }
+            let step = step_of(segment);
+            let mut bucket = position.bucket as usize * step;
+            let buckets = if segment.table.is_empty() { 0 } else { segment.table.num_buckets() };
+            while bucket < buckets {
+                // A cursor can only stop between steps.
+                if bucket.is_multiple_of(step) && (shown >= count || left == 0) {
+                    let (slot, field) = (self.slot_at(slot), segment.start);
+                    let hardened = position.hardened;
+                    let (bucket, generation) = ((bucket / step) as u32, segment.generation);
+                    return ScanCursor { slot, field, bucket, hardened, generation }.pack();
+                }
+                if let Some(handle) = segment.table.get_bucket(bucket) {
+                    let entry = Entry::of(&self.slab, handle);
+                    let is_hidden = || {
+                        self.is_gone(entry)
+                            || is_outbox(database, entry.key())
+                            || (is_replica && has_only_due_fields(entry, self.now))
+                    };
+                    if entry.header().physical() == physical && !is_hidden() {
+                        visit(entry.key(), entry.header().type_name());
+                        shown += 1;
+                    }
+                }
+                bucket += 1;
+                left = left.saturating_sub(1);
+            }
+            if let Some(next) = table.after(piece) {
+                position = next;
+            } else {
+                (slot, position) = (slot + 1, Position::default());
+            }
+            empty += 1;
+            if empty % EMPTY_SLOTS_STEP == 0 {
+                left = left.saturating_sub(1);
+            }
+            if (shown >= count || left == 0) && slot < end {
+                return self.cursor_before(slot, position);
+            }
+        }
+        0
+    }
+
+    /// A cursor that begins a segment: whatever its generation, it is seen from its first bucket.
+    fn cursor_before(&self, slot: usize, position: Position) -> u64 {
+        let Position { hardened, field, .. } = position;
+        ScanCursor { slot: self.slot_at(slot), field, bucket: 0, hardened, generation: 0 }.pack()
+    }
+
+    fn slot_at_checked(&self, index: usize) -> Option<Slot> {
+        (index < self.slots.len()).then(|| self.slot_at(index))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_survives_being_packed() {
+        let slot = Slot::new(16383).expect("a slot");
+        let field = (1 << FIELD_BITS) - 1;
+        for cursor in [
+            ScanCursor { slot, field, bucket: 511, hardened: true, generation: 1023 },
+            ScanCursor { slot, field: 0, bucket: 3, hardened: false, generation: 7 },
+        ] {
+            assert_eq!(ScanCursor::unpack(cursor.pack()), cursor);
+            assert!(cursor.pack() < 1 << 53);
+            assert_eq!(cursor_slot(cursor.pack()), slot);
+            for end in [Slot::new(16), Slot::new(16368)] {
+                let until = cursor_until(cursor.pack(), end);
+                assert_eq!(
+                    (ScanCursor::unpack(until), end_of(until)),
+                    (cursor, end.map(Slot::index))
+                );
+                assert_eq!(
+                    (cursor_until(until, None), end_of(cursor.pack())),
+                    (cursor.pack(), None)
+                );
+            }
+        }
+    }
+}

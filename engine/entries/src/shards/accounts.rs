@@ -1,0 +1,151 @@
+//! This module counts each entry for its shard, its database and its eviction queue.
+
+use ringlane_base::{Due, Shard};
+use ringlane_values::memory::prefetch;
+
+use crate::databases::Counts;
+use crate::eviction::Queues;
+use crate::shards::{Counted, ShardAccount};
+use crate::{Entries, Role, ShardCounts};
+
+impl Entries {
+    /// Counts an entry that was added to this slot. Returns whether the store is its primary.
+    #[inline]
+    pub(crate) fn count_in(&mut self, slot: usize, entry: Counted) -> bool {
+        let Counted { physical, clock, expiry, fielded, is_outbox, is_cold, weight, charged } =
+            entry;
+        if is_cold {
+            self.cold_counts[slot] += 1;
+        }
+        self.outside_bytes += charged;
+        if let Some((account, role)) = self.shards.account(slot) {
+            account.counts.keys += 1;
+            account.counts.outboxes += usize::from(is_outbox);
+            account.counts.fields_changed((false, fielded));
+            account.counts.expiry_came(expiry);
+            account.queues.came(clock, weight);
+            if role != Role::Own {
+                return false;
+            }
+        }
+        if is_outbox {
+            *self.databases.outboxes_mut(physical) += 1;
+        }
+        self.databases.came(physical, expiry);
+        self.databases.fields_changed(physical, (false, fielded));
+        self.eviction.came(clock, weight);
+        true
+    }
+
+    /// The entry is about to go, or to change.
+    #[inline]
+    pub(crate) fn count_out(&mut self, slot: usize, entry: Counted) {
+        let Counted { physical, clock, expiry, fielded, is_outbox, is_cold, weight, charged } =
+            entry;
+        if is_cold {
+            self.cold_counts[slot] -= 1;
+        }
+        self.outside_bytes -= charged;
+        if let Some((account, role)) = self.shards.account(slot) {
+            account.counts.keys -= 1;
+            account.counts.outboxes -= usize::from(is_outbox);
+            account.counts.fields_changed((fielded, false));
+            account.counts.expiry_went(expiry);
+            account.queues.went(clock, weight);
+            if role != Role::Own {
+                return;
+            }
+        }
+        self.databases.fields_changed(physical, (fielded, false));
+        if is_outbox {
+            *self.databases.outboxes_mut(physical) -= 1;
+        }
+        self.databases.went(physical, expiry);
+        self.eviction.went(clock, weight);
+    }
+
+    /// An entry had this expiry, and has that now.
+    #[inline]
+    pub(crate) fn expiry_changed(
+        &mut self,
+        slot: usize,
+        physical: u8,
+        (before, now): (Option<Due>, Option<Due>),
+    ) {
+        if before.is_none() && now.is_none() {
+            return;
+        }
+        if let Some((account, role)) = self.shards.account(slot) {
+            account.counts.expiry_went(before);
+            account.counts.expiry_came(now);
+            if role != Role::Own {
+                return;
+            }
+        }
+        self.databases.expiry_went(physical, before);
+        self.databases.expiry_came(physical, now);
+    }
+
+    /// Whether an entry had fields that expire, and whether it has now.
+    #[inline]
+    pub(crate) fn fields_changed(&mut self, slot: usize, physical: u8, fielded: (bool, bool)) {
+        if fielded.0 == fielded.1 {
+            return;
+        }
+        if let Some((account, role)) = self.shards.account(slot) {
+            account.counts.fields_changed(fielded);
+            if role != Role::Own {
+                return;
+            }
+        }
+        self.databases.fields_changed(physical, fielded);
+    }
+
+    /// An entry of such bits had this weight; now it has those bits and that weight.
+    #[inline]
+    pub(crate) fn weight_changed(&mut self, slot: usize, before: (u8, usize), now: (u8, usize)) {
+        if let Some((account, role)) = self.shards.account(slot) {
+            account.queues.went(before.0, before.1);
+            account.queues.came(now.0, now.1);
+            if role != Role::Own {
+                return;
+            }
+        }
+        self.eviction.went(before.0, before.1);
+        self.eviction.came(now.0, now.1);
+    }
+
+    /// Prefetches the account that a write to the shard changes.
+    #[inline]
+    pub fn prefetch_account(&self, shard: Shard) {
+        if let Some(Some(account)) = self.shards.accounts.get(self.shard_index(shard)) {
+            prefetch(std::ptr::from_ref::<ShardAccount>(account).cast());
+        }
+    }
+
+    /// The queues of a shard that is the store's own, and how many of its evictable keys expire.
+    pub fn own_account(&self, shard: Shard) -> Option<(Queues, usize)> {
+        let index = self.shard_index(shard);
+        (*self.shards.roles.get(index)? == Role::Own).then(|| {
+            let ShardAccount { counts, queues } = self.shards.totals(index);
+            (queues, counts.expiring - queues.kept_expiring.entries - queues.cold_expiring.entries)
+        })
+    }
+
+    /// The queues of the store's own keys and of its replicas together.
+    pub fn queues_of_all_roles(&self) -> Queues {
+        let mut all = self.eviction.queues();
+        for (account, role) in self.shards.accounts.iter().zip(&self.shards.roles) {
+            if let (Some(account), Role::Replica) = (account, role) {
+                all.add(account.queues);
+            }
+        }
+        all
+    }
+
+    pub fn shard_counts(&self, shard: Shard) -> ShardCounts {
+        let account = self.shards.totals(self.shard_index(shard));
+        let Counts { keys, expiring, .. } = account.counts;
+        ShardCounts { keys, expiring, bytes: account.queues.bytes() }
+    }
+}

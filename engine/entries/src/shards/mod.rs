@@ -1,0 +1,116 @@
+//! This module tracks the store's role for each shard of a cluster (16 slots), and does the accounting of all entries.
+//! The entries of shards for which the store is primary are also counted together, without those of its replicas. A
+//! store outside a cluster has no shards and owns all of its entries.
+
+mod accounts;
+mod roles;
+
+use ringlane_base::{Due, SLOTS_PER_SHARD, Shard};
+
+use crate::classes::OUTBOX_PREFIX;
+use crate::databases::Counts;
+use crate::eviction::{Queues, queue_bits, weight_of};
+use crate::expiry::is_fielded;
+use crate::table::entry::Entry;
+
+/// A store's role for a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    /// The store holds nothing of the shard.
+    Absent,
+    /// The store holds a replica, which changes only through the primary's effects. Its keys are neither evicted nor
+    /// expired here; an expired key is hidden until the primary removes it. DBSIZE, SCAN, KEYS, RANDOMKEY and FLUSHALL
+    /// skip it, and it causes no effects or notices.
+    Replica,
+    #[default]
+    Own,
+}
+
+/// The totals of a shard's keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShardCounts {
+    pub keys: usize,
+    /// Of those, with an expiry.
+    pub expiring: usize,
+    /// Entries with all that their values take.
+    pub bytes: usize,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct ShardAccount {
+    counts: Counts,
+    queues: Queues,
+}
+
+/// The roles and accounts of all shards. It is empty outside a cluster.
+#[derive(Default)]
+pub struct Shards {
+    roles: Vec<Role>,
+    /// A shard gets its account with its first key, because a lane holds only a few of the shards.
+    accounts: Vec<Option<Box<ShardAccount>>>,
+    /// The store is replicated as a whole, and all its keys are counted as its own.
+    is_whole: bool,
+    /// It is a replica as a whole, so it neither expires nor evicts keys.
+    is_passive: bool,
+}
+
+impl Shards {
+    #[inline]
+    fn account(&mut self, slot_index: usize) -> Option<(&mut ShardAccount, Role)> {
+        let index = slot_index / SLOTS_PER_SHARD;
+        let role = *self.roles.get(index)?;
+        Some((self.accounts[index].get_or_insert_default(), role))
+    }
+
+    fn totals(&self, index: usize) -> ShardAccount {
+        self.accounts.get(index).and_then(|it| it.as_deref().copied()).unwrap_or_default()
+    }
+
+    /// Whether the store is the primary of the slot's shard.
+    #[inline]
+    pub fn is_own(&self, slot_index: usize) -> bool {
+        self.roles
+            .get(slot_index / SLOTS_PER_SHARD)
+            .is_none_or(|role| *role == Role::Own && !self.is_passive)
+    }
+
+    /// Resets the counts after all entries have been detached.
+    pub fn forget_all(&mut self) {
+        self.accounts.fill(None);
+    }
+
+    pub fn owns(&self, shard: Shard, first_slot: u16) -> bool {
+        self.is_own((shard.index() * SLOTS_PER_SHARD).saturating_sub(first_slot.into()))
+    }
+}
+
+/// What an entry counts for.
+#[derive(Clone, Copy)]
+pub struct Counted {
+    physical: u8,
+    clock: u8,
+    expiry: Option<Due>,
+    fielded: bool,
+    is_outbox: bool,
+    is_cold: bool,
+    weight: usize,
+    /// Bytes outside of its cell.
+    charged: usize,
+}
+
+impl Counted {
+    #[inline]
+    pub fn of(entry: Entry<'_>) -> Self {
+        let header = entry.header();
+        Self {
+            physical: header.physical(),
+            clock: queue_bits(entry),
+            expiry: entry.expiry(),
+            fielded: is_fielded(entry),
+            is_outbox: entry.key().starts_with(OUTBOX_PREFIX),
+            is_cold: header.is_cold(),
+            weight: weight_of(entry),
+            charged: entry.charged(),
+        }
+    }
+}

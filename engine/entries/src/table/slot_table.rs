@@ -1,0 +1,378 @@
+//! This module holds the entries of one slot. Most slots are a single segment. A large slot is a directory of segments
+//! with extendible hashing: a full segment splits by the next bit of the hash's segment field.
+//!
+//! ```text
+//! unused: zeros, which take no memory once their page has been given back
+//! small: | first segment |
+//! wide:  plain directory ─ index by the field's leading bits ─> segments (some closed)
+//!        hardened directory, by SipHash: the entries of the closed ones
+//! ```
+//! A walker visits the plain segments in field order, then the hardened ones.
+
+use std::rc::Rc;
+
+use ringlane_values::memory::prefetch;
+
+use crate::memory::arena::discard;
+use crate::memory::slab::{Handle, Slab};
+use crate::table::directory::Directory;
+use crate::table::entry::Entry;
+use crate::table::hashing::Hashing;
+use crate::table::segment::{FIELD_COUNT, Growth, Segment, TableMemory};
+
+/// One slot's entries.
+#[repr(align(64))] // One cache line, so that one prefetch brings it.
+pub struct SlotTable(Shape);
+
+/// The representation makes zeros a valid value.
+#[repr(u64)]
+enum Shape {
+    Unused = 0,
+    Small(Segment),
+    Wide(Box<Wide>),
+}
+const _: () = assert!(size_of::<SlotTable>() == 64);
+
+struct Wide {
+    plain: Directory,
+    /// Made when the first segment closes.
+    hardened: Option<Directory>,
+}
+
+/// Which segment of a slot. Good until the slot's layout changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Piece {
+    First,
+    Plain(u32),
+    Hardened(u32),
+}
+
+/// What is loaded next on the way to a segment of a slot that has several.
+#[derive(Clone, Copy, Debug)]
+pub enum WayStep {
+    Directory,
+    Index,
+    Segment,
+}
+
+/// Where a walker stands in a slot: survives any change of the layout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Position {
+    pub hardened: bool,
+    pub field: u32,
+    pub bucket: u32,
+}
+
+/// What rehashing needs.
+#[derive(Clone, Copy)]
+pub struct Rehash<'a> {
+    pub slab: &'a Rc<Slab>,
+    pub hashing: &'a Hashing,
+}
+
+impl Rehash<'_> {
+    fn plain(self, handle: &Handle) -> u64 {
+        self.hashing.of_entry(Entry::of(self.slab, handle))
+    }
+
+    fn hardened(self, handle: &Handle) -> u64 {
+        self.hashing.hardened_of_entry(Entry::of(self.slab, handle))
+    }
+}
+
+impl Wide {
+    #[inline(never)]
+    fn segment(&self, piece: Piece) -> &Segment {
+        match piece {
+            Piece::First => unreachable!("the layout changed"),
+            Piece::Plain(number) => self.plain.segment(number),
+            Piece::Hardened(number) => self.hardened().segment(number),
+        }
+    }
+
+    #[inline(never)]
+    fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
+        match (piece, &mut self.hardened) {
+            (Piece::Plain(number), _) => self.plain.segment_mut(number),
+            (Piece::Hardened(number), Some(hardened)) => hardened.segment_mut(number),
+            (Piece::First | Piece::Hardened(_), _) => unreachable!("the layout changed"),
+        }
+    }
+
+    fn hardened(&self) -> &Directory {
+        self.hardened.as_ref().expect("made when a segment closed")
+    }
+}
+
+impl SlotTable {
+    pub fn new(memory: &TableMemory) -> Self {
+        Self(Shape::Small(Segment::new(memory, 0, 0, 0)))
+    }
+
+    /// Whether the slot has never had an entry.
+    pub fn is_unused(&self) -> bool {
+        match &self.0 {
+            Shape::Unused => true,
+            Shape::Small(first) => first.generation == 0 && first.table.allocation_size() == 0,
+            Shape::Wide(_) => false,
+        }
+    }
+
+    /// Whether the slot has not changed since `release`.
+    pub fn is_released(&self) -> bool {
+        matches!(self.0, Shape::Unused)
+    }
+
+    /// Makes empty slots unused and gives their memory back. They must fill whole system pages of a vector.
+    pub fn release(slots: &mut [Self]) {
+        if slots.is_empty() {
+            return;
+        }
+        slots.fill_with(|| Self(Shape::Unused));
+        // SAFETY: the slots own nothing now, and zeros mean the same as what they hold.
+        unsafe { discard(slots.as_mut_ptr().cast(), size_of_val(slots)) };
+    }
+
+    /// The only segment, or the directories of a slot that has several.
+    #[inline(always)]
+    fn first(&self) -> Result<&Segment, &Wide> {
+        if let Shape::Small(first) = &self.0 {
+            return Ok(first);
+        }
+        self.wide().map_or(Ok(Segment::unused()), Err)
+    }
+
+    #[inline(always)]
+    fn wide(&self) -> Option<&Wide> {
+        if let Shape::Wide(wide) = &self.0 { Some(wide) } else { None }
+    }
+
+    /// The only segment, which is about to get a table.
+    fn first_to_grow(&mut self, rehash: Rehash<'_>) -> &mut Segment {
+        if matches!(self.0, Shape::Unused) {
+            *self = Self::new(&TableMemory::new(rehash.slab));
+        }
+        self.segment_mut(Piece::First)
+    }
+
+    /// How many entries the slot has, those of flushed databases included.
+    #[inline]
+    pub fn len(&self) -> usize {
+        match self.first() {
+            Ok(first) => first.table.len(),
+            Err(wide) => wide.plain.len() + wide.hardened.as_ref().map_or(0, Directory::len),
+        }
+    }
+
+    /// Entries outside of the hardened directory.
+    #[cfg(feature = "testing")]
+    pub fn plain_len(&self) -> usize {
+        self.wide().map_or(self.len(), |wide| wide.plain.len())
+    }
+
+    /// Every segment.
+    #[cfg(feature = "testing")]
+    pub fn segments(&self) -> Vec<&Segment> {
+        let mut segments = Vec::new();
+        let mut position = Some(Position::default());
+        while let Some(piece) = position.and_then(|position| self.at(position)) {
+            segments.push(self.segment(piece));
+            position = self.after(piece);
+        }
+        segments
+    }
+
+    /// Bytes of the directories.
+    pub fn wide_bytes(&self) -> usize {
+        let Some(wide) = self.wide() else { return 0 };
+        let hardened = wide.hardened.as_ref().map_or(0, Directory::bytes);
+        size_of::<Wide>() + wide.plain.bytes() + hardened
+    }
+
+    /// The segment where an entry with this hash belongs, and the hash that finds it there.
+    /// `hardened` computes its other hash if that is needed.
+    #[inline]
+    pub fn piece(&self, hash: u64, hardened: impl FnOnce() -> u64) -> (Piece, u64) {
+        let Some(wide) = self.wide() else { return (Piece::First, hash) };
+        let number = wide.plain.find(hash);
+        if !wide.plain.segment(number).closed {
+            return (Piece::Plain(number), hash);
+        }
+        let hash = hardened();
+        (Piece::Hardened(wide.hardened().find(hash)), hash)
+    }
+
+    /// The segment for this hash outside of the hardened directory. It is empty if it is closed.
+    #[inline(always)]
+    pub fn plain(&self, hash: u64) -> (Piece, &Segment) {
+        let wide = match self.first() {
+            Ok(first) => return (Piece::First, first),
+            Err(wide) => wide,
+        };
+        let number = wide.plain.find(hash);
+        (Piece::Plain(number), wide.plain.segment(number))
+    }
+
+    /// Begins to load what stands between the slot's head and the segment for this hash, one step after the other.
+    #[inline]
+    pub fn prefetch_way(&self, hash: u64, step: WayStep) {
+        let Some(wide) = self.wide() else { return };
+        match step {
+            WayStep::Directory => prefetch(std::ptr::from_ref(wide).cast()),
+            WayStep::Index => wide.plain.prefetch_index(hash),
+            WayStep::Segment => wide.plain.prefetch_segment(hash),
+        }
+    }
+
+    #[inline(always)]
+    pub fn segment(&self, piece: Piece) -> &Segment {
+        debug_assert_eq!(piece == Piece::First, self.wide().is_none(), "the layout changed");
+        self.first().unwrap_or_else(|wide| wide.segment(piece))
+    }
+
+    /// The segment must have entries, or room for one.
+    #[inline(always)]
+    pub fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
+        debug_assert_eq!(piece == Piece::First, self.wide().is_none(), "the layout changed");
+        match &mut self.0 {
+            Shape::Small(first) => first,
+            Shape::Wide(wide) => wide.segment_mut(piece),
+            Shape::Unused => unreachable!("an unused slot grows before it is changed"),
+        }
+    }
+
+    /// Makes room in a full segment. Entries that move to the hardened directory are reported with their new hash,
+    /// because the old one no longer finds them.
+    #[cold]
+    pub fn grow(
+        &mut self,
+        piece: Piece,
+        rehash: Rehash<'_>,
+        hardened: &mut dyn FnMut(&Handle, u64),
+    ) {
+        match (piece, &mut self.0) {
+            (Piece::First, _) => match self.segment(piece).growth() {
+                Growth::Rebuild { capacity } => self.grow_first(capacity, rehash),
+                Growth::Split => {
+                    let Shape::Small(first) = std::mem::replace(&mut self.0, Shape::Unused) else {
+                        unreachable!("the layout changed");
+                    };
+                    let plain = Directory::of(first);
+                    self.0 = Shape::Wide(Box::new(Wide { plain, hardened: None }));
+                    self.grow_plain(0, rehash, hardened);
+                }
+            },
+            (Piece::Plain(number), Shape::Wide(_)) => self.grow_plain(number, rehash, hardened),
+            (Piece::Hardened(number), Shape::Wide(wide)) => {
+                let directory = wide.hardened.as_mut().expect("made when a segment closed");
+                // SipHash with a secret key cannot be made to skew.
+                directory.grow(number, |handle| rehash.hardened(handle));
+            }
+            (Piece::Plain(_) | Piece::Hardened(_), Shape::Unused | Shape::Small(_)) => {
+                unreachable!("the layout changed")
+            }
+        }
+    }
+
+    /// Gives the only segment room for this many entries.
+    pub fn grow_first(&mut self, capacity: usize, rehash: Rehash<'_>) {
+        self.first_to_grow(rehash).rebuild(capacity, |handle| rehash.plain(handle));
+    }
+
+    fn grow_plain(&mut self, number: u32, rehash: Rehash<'_>, told: &mut dyn FnMut(&Handle, u64)) {
+        let Shape::Wide(wide) = &mut self.0 else { unreachable!("it is wide") };
+        let Some(skewed) = wide.plain.grow(number, |handle| rehash.plain(handle)) else { return };
+        let segment = wide.plain.segment_mut(skewed);
+        let memory = segment.table.allocator().clone();
+        let empty = Segment::new(&memory, segment.start, segment.depth, segment.generation);
+        let mut old = std::mem::replace(segment, Segment { closed: true, ..empty });
+        let directory = wide.hardened.get_or_insert_with(|| Directory::empty(&memory));
+        for handle in old.table.drain() {
+            let hash = rehash.hardened(&handle);
+            told(&handle, hash);
+            if directory.segment(directory.find(hash)).is_full() {
+                directory.grow(directory.find(hash), |handle| rehash.hardened(handle));
+            }
+            let number = directory.find(hash);
+            directory.segment_mut(number).insert(hash, handle);
+        }
+    }
+
+    /// Makes a sparse segment smaller.
+    #[cold]
+    pub fn shrink(&mut self, piece: Piece, rehash: Rehash<'_>) {
+        match (piece, &mut self.0) {
+            (Piece::First, Shape::Unused) => {}
+            (Piece::First, Shape::Small(first)) => first.shrink(|handle| rehash.plain(handle)),
+            (Piece::Plain(number), Shape::Wide(wide)) => {
+                wide.plain.shrink(number, |handle| rehash.plain(handle));
+                if wide.hardened.is_none()
+                    && wide.plain.is_single()
+                    && let Shape::Wide(wide) = std::mem::replace(&mut self.0, Shape::Unused)
+                {
+                    self.0 = Shape::Small(wide.plain.into_single());
+                }
+            }
+            (Piece::Hardened(number), Shape::Wide(wide)) => {
+                let directory = wide.hardened.as_mut().expect("made when a segment closed");
+                directory.shrink(number, |handle| rehash.hardened(handle));
+            }
+            (Piece::First, Shape::Wide(_))
+            | (Piece::Plain(_) | Piece::Hardened(_), Shape::Unused | Shape::Small(_)) => {
+                unreachable!("the layout changed")
+            }
+        }
+    }
+
+    /// Takes the slot apart, for freeing its entries piece by piece.
+    pub fn into_segments(self) -> Vec<Segment> {
+        match self.0 {
+            Shape::Unused => Vec::new(),
+            Shape::Small(first) => vec![first],
+            Shape::Wide(wide) => {
+                let mut segments = wide.plain.into_segments();
+                segments.extend(wide.hardened.into_iter().flat_map(Directory::into_segments));
+                segments
+            }
+        }
+    }
+
+    /// The segment that covers a walker's position; None behind the last.
+    pub fn at(&self, position: Position) -> Option<Piece> {
+        if position.field >= FIELD_COUNT {
+            return None;
+        }
+        match (self.wide(), position.hardened) {
+            (None, false) => Some(Piece::First),
+            (None, true) => None,
+            (Some(wide), false) => Some(Piece::Plain(wide.plain.at_field(position.field))),
+            (Some(wide), true) => {
+                let directory = wide.hardened.as_ref()?;
+                Some(Piece::Hardened(directory.at_field(position.field)))
+            }
+        }
+    }
+
+    /// The beginning of the segment after this one; None behind the last.
+    pub fn after(&self, piece: Piece) -> Option<Position> {
+        let hardened = matches!(piece, Piece::Hardened(_));
+        let field = self.segment(piece).end();
+        if field < FIELD_COUNT {
+            return Some(Position { hardened, field, bucket: 0 });
+        }
+        let more = self.wide().is_some_and(|wide| wide.hardened.is_some());
+        (more && !hardened).then_some(Position { hardened: true, field: 0, bucket: 0 })
+    }
+
+    /// Where a hash that was cut to its re-finding bits may be: the plain segment, then the
+    /// hardened one.
+    pub fn pieces_of_cut(&self, hash: u64) -> [Option<Piece>; 2] {
+        match self.wide() {
+            None => [Some(Piece::First), None],
+            Some(wide) => [
+                Some(Piece::Plain(wide.plain.find(hash))),
+                wide.hardened.as_ref().map(|directory| Piece::Hardened(directory.find(hash))),
+            ],
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! This module holds the methods of `Store` that record changes in the effect log and pass them to its listeners.
+
+use ringlane_entries::table::stored::PlainBuffer;
+use ringlane_entries::{Detail, Written};
+
+use crate::store::FollowUp;
+use crate::{Effect, Effects, Key, Store};
+
+impl Store {
+    /// The most that the store or any listener wants to know of changes that are made elsewhere.
+    #[inline]
+    pub fn listening(&self) -> Detail {
+        self.log().detail().max(if self.needs_effects() { Detail::Keys } else { Detail::Nothing })
+    }
+
+    /// Records the effects of changes that were made elsewhere and whose results have been given back.
+    pub fn record_effects(&mut self, effects: &Effects) {
+        if self.is_passive() {
+            // Only reads run for a replica. If a key has expired meanwhile, the primary alone may remove it.
+            for effect in effects.iter().filter(|it| matches!(it, Effect::Slide { .. })) {
+                self.take_over_effect(&effect);
+            }
+            return;
+        }
+        if self.spills.has_returned() {
+            return self.record_with_whole_values(effects);
+        }
+        let mut published = Vec::new();
+        for effect in effects {
+            if let Effect::Published { key, change } = effect {
+                published.push((key, change));
+            } else {
+                self.take_over_effect(&effect);
+            }
+        }
+        // The keys have their final values, so their dots must follow all other effects.
+        for (key, change) in published {
+            self.publish_reported(&self.key(key.database, key.bytes), change);
+        }
+        self.mark_unreported(effects);
+    }
+}
+
+/// How the store's primitives record their changes. Without a listener, each call costs one branch.
+impl Store {
+    /// Records the value that has just been written to the key.
+    #[inline]
+    pub(crate) fn record_written(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
+        self.note_written(key);
+        if self.log().is_read() {
+            self.log_written(key, written, follow_up.has_new_metadata);
+        }
+        if let Some(publication) = follow_up.publication {
+            self.publish_written(key, written, publication);
+        }
+    }
+
+    /// Does the same for a value that has come from another region.
+    pub(crate) fn record_merged(&mut self, key: &Key<'_>, written: Written) {
+        self.record_written(key, written, FollowUp::default());
+    }
+
+    #[inline(never)]
+    pub(crate) fn log_written(&mut self, key: &Key<'_>, written: Written, has_new_metadata: bool) {
+        if self.log().detail() == Detail::Keys && !matches!(written, Written::Nowhere) {
+            return self.entries.log_mut().record(&Effect::Touch { key: (*key).into() });
+        }
+        let Some(found) = self.place_of(key, written) else { return };
+        let entry = self.entry(found);
+        let header = entry.header();
+        let (mut buffer, mut decoded) = (PlainBuffer::default(), None);
+        if header.is_encoded() {
+            decoded = self.compression.just_compressed(entry.stored());
+            if decoded.is_none() {
+                let len = self.value_of(entry, &mut buffer).and_then(|it| it.text_len());
+                let Some(len) = len else { return self.evict_unreadable(key) };
+                decoded = Some(buffer.value(len));
+            }
+        }
+        self.entries.record_value(key, found, decoded);
+        if header.has_trailer() || has_new_metadata {
+            self.entries.record_metadata(key, found);
+        }
+    }
+}
