@@ -24,6 +24,7 @@ pub mod shards;
 mod stats;
 pub mod table;
 pub mod tags;
+pub mod tickets;
 mod trailers;
 pub mod value;
 

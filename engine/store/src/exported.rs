@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_base::Due;
 use ringlane_entries::metadata::Metadata;
-use ringlane_entries::{BLOB_BYTES_MIN, NewValue, Value};
+use ringlane_entries::table::entry::charge_of;
+use ringlane_entries::{BLOB_BYTES_MIN, NewValue, Payload, Value};
 use ringlane_values::OwnedCollection;
 use ringlane_values::types::{Body, Collection};
 
-use crate::OwnedCompressed;
+use crate::{OwnedCompressed, Store};
 
 /// An entry's value, expiry and metadata, able to leave the lane (RENAME, COPY, MOVE, transactions).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,5 +91,39 @@ impl From<Value<'_>> for OwnedValue {
             Value::Blob(blob) => Self::Blob(blob.clone()),
             Value::Collection(view) => Self::Collection(view.to_owned()),
         }
+    }
+}
+
+impl Store {
+    /// The payload of a string that has come back with spare room. It has been patched, so it stays plain.
+    pub(crate) fn patched_payload(&self, value: &mut OwnedValue) -> Option<Payload<'static>> {
+        let OwnedValue::Blob(blob) = value else { return None };
+        if !self.compression.is_on() || !blob.is_unique() {
+            return None;
+        }
+        let text = Vec::from(std::mem::take(blob));
+        let charged = charge_of(text.capacity());
+        *blob = text.into();
+        (charged > charge_of(blob.len())).then(|| Payload::Outside(blob.clone(), charged))
+    }
+
+    /// Calls `write` with the payload of a value from another store. A lane's store takes it compressed only if it
+    /// is long.
+    #[inline]
+    pub(crate) fn with_payload<R>(
+        &mut self,
+        value: &OwnedValue,
+        write: impl FnOnce(&mut Self, Payload<'_>) -> R,
+    ) -> R {
+        if let OwnedValue::Compressed(value) = value
+            && (self.is_excerpt()
+                || (value.as_stored().codec.is_long() && self.has_had_long_values()))
+            && let Some(stored) = self.hold_dictionary(value)
+        {
+            let result = write(self, Payload::compressed(stored));
+            self.release_dictionary(stored.codec);
+            return result;
+        }
+        write(self, Payload::of(value.as_new()))
     }
 }

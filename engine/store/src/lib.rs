@@ -26,10 +26,11 @@
 mod caching;
 mod cold;
 
-mod compression;
 mod curve;
 mod evict;
 mod exported;
+mod features;
+mod fetch;
 mod forward;
 mod import_mode;
 mod loading;
@@ -50,7 +51,6 @@ pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS,
 pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Refused, Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event};
-pub use cold::fetches::{FetchFor, FetchTicket, TicketId};
 pub use cold::in_flight::COLD_JOBS_MAX;
 pub use cold::job::{ColdIo, ColdJob};
 pub use cold::options::{
@@ -61,10 +61,6 @@ pub use cold::record as cold_record;
 pub use cold::state::COPY_STALL_TIMEOUTS_MAX;
 pub use cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
 pub use cold::test_disk::{DiskFaults, TestDisk};
-pub use compression::owned::OwnedCompressed;
-pub use compression::ratio::compressed_bytes;
-pub use compression::shared::Dictionaries;
-pub use compression::state::CompressionStats;
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
@@ -73,6 +69,10 @@ pub use loading::spilling::Spilling;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
+pub use ringlane_compression::owned::OwnedCompressed;
+pub use ringlane_compression::ratio::compressed_bytes;
+pub use ringlane_compression::shared::Dictionaries;
+pub use ringlane_compression::state::CompressionStats;
 pub use ringlane_entries::ColdStats;
 pub use ringlane_entries::CompressedSizes;
 pub use ringlane_entries::DATABASES_MAX;
@@ -96,6 +96,7 @@ pub use ringlane_entries::scan::{
 };
 pub use ringlane_entries::tags::Invalidated;
 pub use ringlane_entries::tags::Usage;
+pub use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 pub use ringlane_entries::{Budget, Limits, Options, Policy, Work};
 pub use ringlane_entries::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
 

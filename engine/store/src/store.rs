@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use ringlane_base::{Due, Now, Slot};
+use ringlane_compression::Compression;
 use ringlane_entries::memory::slab::Handle;
 use ringlane_entries::metadata::Intent;
 use ringlane_entries::table::entry::Draft;
@@ -13,7 +14,6 @@ use ringlane_entries::{Entries, Entry, Found, IfFull, NoticeClasses, Payload, Wr
 use crate::caching::adapter::writes::Plan;
 use crate::caching::state::Caching;
 use crate::cold::state::Cold;
-use crate::compression::state::Compression;
 use crate::curve::Sampling;
 use crate::loading::Loading;
 use crate::marking::Marking;
@@ -665,6 +665,26 @@ impl Store {
         self.caching.reset_counts();
         self.regions.reset_counts();
         *self.entries.stats_mut() = Stats::default();
+    }
+
+    /// Does what `write_payload` does, and compresses the value if its class says so.
+    #[inline(never)]
+    pub(crate) fn write_compressed(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        payload: Payload<'_>,
+        metadata: (Expiry, Option<&Trailer>),
+        room: IfFull,
+    ) -> Result<Written, OutOfMemory> {
+        // A write that depends on the old value is a patch, and more of them are likely to follow.
+        let codec = (room != IfFull::Beside).then(|| self.compress_written(key, &payload));
+        let Some(codec) = codec.flatten() else {
+            return self.write_payload(key, found, payload, metadata, room);
+        };
+        self.with_block(codec, |store, payload| {
+            store.write_payload(key, found, payload, metadata, room)
+        })
     }
 }
 

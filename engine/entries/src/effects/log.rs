@@ -55,7 +55,7 @@ struct Reading {
     read: usize,
 }
 
-pub const AWAY: Reading = Reading { detail: Detail::Nothing, read: usize::MAX };
+const AWAY: Reading = Reading { detail: Detail::Nothing, read: usize::MAX };
 
 /// A log that holds only keys is deduplicated when it reaches this size, so that it stays bounded when a script changes
 /// a few keys many times.

@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ringlane_entries::cursor::Cursor;
+use ringlane_entries::tickets::FetchTicket;
 use smallvec::SmallVec;
 
 use crate::cold::extents::Extents;
-use crate::cold::fetches::FetchTicket;
 use crate::cold::writer::{BUFFERS_MAX, Writer};
 
 /// An extent is worth rewriting if that frees this part of it.

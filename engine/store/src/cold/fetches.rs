@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ringlane_entries::table::stored::{Codec, ColdValue};
+use ringlane_entries::tickets::{FetchFor, FetchId, FetchTicket, TicketId, Tickets};
 use smallvec::SmallVec;
 
 use crate::cold::record::Record;
@@ -14,33 +15,6 @@ type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// The tables shrink to this capacity when the last ticket is released.
 const IDLE_CAPACITY: usize = 256;
-
-/// Whom a ticket serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FetchFor {
-    /// The values may be promoted when the ticket is released.
-    Client,
-    /// The read leaves no trace, and outlasts a short stall of the disk.
-    Copy,
-}
-
-/// Keeps cold values readable until it is passed to `Store::release_ticket`.
-#[derive(Debug)]
-#[must_use = "a ticket holds memory until it is released"]
-pub struct FetchTicket(TicketId);
-
-impl FetchTicket {
-    pub fn id(&self) -> TicketId {
-        self.0
-    }
-}
-
-/// Names a ticket. A store never uses a number twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TicketId(pub u64);
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct FetchId(u64);
 
 /// A cold value, with what finds its entry.
 pub(super) struct Target {
@@ -104,7 +78,7 @@ impl Fetches {
         self.last_id += 1;
         let id = TicketId(self.last_id);
         self.tickets.insert(id, Ticket { purpose, fetches: SmallVec::new(), pending: 0 });
-        FetchTicket(id)
+        FetchTicket::new(id)
     }
 
     /// Adds a value to a ticket, and queues its read unless another ticket has it.
@@ -126,15 +100,15 @@ impl Fetches {
                 is_for_client: false,
             }
         });
-        if let Err(position) = fetch.tickets.binary_search(&ticket.0) {
-            fetch.tickets.insert(position, ticket.0);
-            let holder = self.tickets.get_mut(&ticket.0).expect("the ticket is of this store");
+        if let Err(position) = fetch.tickets.binary_search(&ticket.id()) {
+            fetch.tickets.insert(position, ticket.id());
+            let holder = self.tickets.get_mut(&ticket.id()).expect("the ticket is of this store");
             holder.fetches.push(id);
 
             fetch.is_for_client |= holder.purpose == Some(FetchFor::Client);
             if matches!(fetch.state, State::Pending) {
                 holder.pending += 1;
-                self.announced.remove(&ticket.0);
+                self.announced.remove(&ticket.id());
             }
         }
         id
@@ -143,12 +117,12 @@ impl Fetches {
     /// Returns the values that were fetched for clients, and that no ticket holds any more.
     #[allow(clippy::needless_pass_by_value, reason = "a ticket is released once")]
     pub(super) fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
-        let holder = self.tickets.remove(&ticket.0).expect("the ticket is of this store");
-        self.announced.remove(&ticket.0);
+        let holder = self.tickets.remove(&ticket.id()).expect("the ticket is of this store");
+        self.announced.remove(&ticket.id());
         let mut released = SmallVec::new();
         for id in holder.fetches {
             let fetch = self.all.get_mut(&id).expect("a ticket keeps its fetches");
-            fetch.tickets.remove(fetch.tickets.partition_point(|it| *it < ticket.0));
+            fetch.tickets.remove(fetch.tickets.partition_point(|it| *it < ticket.id()));
 
             if fetch.tickets.is_empty() {
                 let state = self.set_state(id, State::Obsolete);
@@ -166,40 +140,17 @@ impl Fetches {
         released
     }
 
-    /// Has a ticket wait for something other than a fetch, until `end_wait`.
-    pub fn begin_wait(&mut self, ticket: TicketId) {
-        self.tickets.get_mut(&ticket).expect("the ticket is of this store").pending += 1;
-        self.announced.remove(&ticket);
-    }
-
-    pub fn end_wait(&mut self, id: TicketId) {
-        let ticket = self.tickets.get_mut(&id).expect("a released ticket waits for nothing");
-        ticket.pending -= 1;
-        if ticket.pending == 0 {
-            self.announced.insert(id);
-        }
-    }
-
-    #[inline]
-    pub fn has_ended_long(&self) -> bool {
-        !self.ended_long.is_empty()
-    }
-
-    pub fn take_ended_long(&mut self) -> Option<FetchId> {
-        self.ended_long.pop()
-    }
-
     /// Whether the ticket serves a reader, and not the store itself.
     pub fn has_purpose(&self, ticket: &FetchTicket) -> bool {
-        self.tickets[&ticket.0].purpose.is_some()
+        self.tickets[&ticket.id()].purpose.is_some()
     }
 
     pub fn is_fetched(&self, ticket: &FetchTicket) -> bool {
-        self.tickets[&ticket.0].pending == 0
+        self.tickets[&ticket.id()].pending == 0
     }
 
     pub fn is_for_client(&self, ticket: &FetchTicket) -> bool {
-        self.tickets[&ticket.0].purpose == Some(FetchFor::Client)
+        self.tickets[&ticket.id()].purpose == Some(FetchFor::Client)
     }
 
     #[inline]
@@ -226,22 +177,6 @@ impl Fetches {
     /// The bytes of a value, if a ticket holds them.
     pub fn get(&self, value: ColdValue) -> Option<&Bytes> {
         self.held(self.id_of(value)?)
-    }
-
-    /// The fetch of a value, if a ticket holds it or waits for it.
-    pub fn id_of(&self, value: ColdValue) -> Option<FetchId> {
-        self.by_offset.get(&value.offset).copied()
-    }
-
-    pub fn is_pending(&self, id: FetchId) -> bool {
-        self.pending(id).is_some()
-    }
-
-    pub fn held(&self, id: FetchId) -> Option<&Bytes> {
-        match &self.all.get(&id)?.state {
-            State::Held { bytes, .. } => Some(bytes),
-            State::Pending | State::Obsolete => None,
-        }
     }
 
     /// Whether a ticket holds a value or waits for it.
@@ -356,5 +291,44 @@ impl Fetches {
             self.by_offset.remove(&fetch.target.value.offset);
         }
         before
+    }
+}
+
+impl Tickets for Fetches {
+    fn begin_wait(&mut self, ticket: TicketId) {
+        self.tickets.get_mut(&ticket).expect("the ticket is of this store").pending += 1;
+        self.announced.remove(&ticket);
+    }
+
+    fn end_wait(&mut self, id: TicketId) {
+        let ticket = self.tickets.get_mut(&id).expect("a released ticket waits for nothing");
+        ticket.pending -= 1;
+        if ticket.pending == 0 {
+            self.announced.insert(id);
+        }
+    }
+
+    #[inline]
+    fn has_ended_long(&self) -> bool {
+        !self.ended_long.is_empty()
+    }
+
+    fn take_ended_long(&mut self) -> Option<FetchId> {
+        self.ended_long.pop()
+    }
+
+    fn id_of(&self, value: ColdValue) -> Option<FetchId> {
+        self.by_offset.get(&value.offset).copied()
+    }
+
+    fn is_pending(&self, id: FetchId) -> bool {
+        self.pending(id).is_some()
+    }
+
+    fn held(&self, id: FetchId) -> Option<&Bytes> {
+        match &self.all.get(&id)?.state {
+            State::Held { bytes, .. } => Some(bytes),
+            State::Pending | State::Obsolete => None,
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_entries::tickets::FetchId;
 
-use crate::cold::fetches::FetchId;
 use crate::cold::record::checksum;
 
 /// A read or write of a cold file. Every job must be returned to `Store::finish_cold_job`, however late.

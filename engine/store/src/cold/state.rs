@@ -5,11 +5,12 @@ use std::ops::Range;
 use ringlane_base::{Millis, ShardSet};
 use ringlane_entries::Entry;
 use ringlane_entries::table::stored::{Codec, ColdValue, Stored, StoredBytes};
+use ringlane_entries::tickets::FetchId;
 
 use crate::Value;
 use crate::cold::compaction::Compactor;
 use crate::cold::extents::{Extents, Source};
-use crate::cold::fetches::{FetchId, Fetches, Target};
+use crate::cold::fetches::{Fetches, Target};
 use crate::cold::hand::SpillHand;
 use crate::cold::in_flight::InFlight;
 use crate::cold::job::{ColdJob, Failure, Reader};

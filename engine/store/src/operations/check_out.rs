@@ -146,7 +146,7 @@ impl Store {
             return text.is_some_and(|it| std::ptr::eq(&raw const **it, &raw const **blob));
         }
         if let Stored::Compressed(stored) = entry.stored() {
-            return self.is_export_of(stored, value);
+            return matches!(value, OwnedValue::Compressed(it) if self.is_export_of(stored, it));
         }
         if entry.stored().long_codec().is_some() {
             return false;

@@ -37,7 +37,7 @@ impl Store {
             Stored::Plain(value) => value.into(),
             stored @ Stored::Compressed(value) => match self.decompressed(stored) {
                 Some(text) => OwnedValue::Blob(text.clone()),
-                None => self.export_compressed(value),
+                None => OwnedValue::Compressed(Box::new(self.export_compressed(value))),
             },
             Stored::Cold(_) => self.read(key, found)?.into(),
         };

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::table::stored::ColdValue;
+use ringlane_entries::tickets::FetchTicket;
 use ringlane_entries::{Found, Payload};
 
 use super::spill::units_to_move;
 use crate::Removal;
 use crate::cold::compaction::{Compaction, Stage};
 use crate::cold::extents::Source;
-use crate::cold::fetches::FetchTicket;
 use crate::cold::options::BLOCK_BYTES_MAX;
 use crate::cold::record::{Parsed, Record, checksum};
 use crate::cold::state::record_of;

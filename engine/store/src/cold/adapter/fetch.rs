@@ -5,12 +5,12 @@ use ringlane_base::{Database, Shard, ShardSet, Slot};
 use ringlane_entries::memory::classes::PAGE_BYTES;
 use ringlane_entries::table::hashing::Hashing;
 use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, StoredBytes};
+use ringlane_entries::tickets::{FetchFor, FetchId, FetchTicket, TicketId};
 use ringlane_entries::{Entry, Found};
 
 use super::spill::units_to_move;
 use crate::cold::compaction::GAIN_PART_MIN;
 use crate::cold::extents::Source;
-use crate::cold::fetches::{FetchFor, FetchId, FetchTicket, TicketId};
 use crate::cold::record::Record;
 use crate::cold::state::record_of;
 use crate::cold::status::{Spill, SpillRoom};

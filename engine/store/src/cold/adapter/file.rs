@@ -1,6 +1,7 @@
 //! This module sets up a store's cold file, hands out and takes back its jobs, and reports its status.
 
-use crate::cold::fetches::FetchId;
+use ringlane_entries::tickets::FetchId;
+
 use crate::cold::job::{ColdJob, Failure, Read, Reader, Transfer};
 use crate::cold::options::ColdOptions;
 use crate::cold::state::Cold;

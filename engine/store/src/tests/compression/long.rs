@@ -1,10 +1,11 @@
 //! These tests cover the values that have several blocks.
 
 use ringlane_base::Shard;
+use ringlane_compression::decompression_units;
+use ringlane_compression::shared::LONG_BACKLOG_BYTES_MAX;
+use ringlane_compression::state::TURN_UNITS;
 
 use super::*;
-use crate::compression::shared::LONG_BACKLOG_BYTES_MAX;
-use crate::compression::state::{TURN_UNITS, decompression_units};
 use crate::{
     COMPRESSED_BLOCK_BYTES as BLOCK, COMPRESSED_VALUE_BYTES_MAX, ColdOptions, Removal, Spill,
     TestDisk,
@@ -23,7 +24,7 @@ fn lane_with(name: &str, text: &[u8]) -> Store {
 fn units_of(store: &mut Store, slice: impl FnOnce(&mut Store)) -> usize {
     store.begin_turn(store.now());
     slice(store);
-    store.compression.turn_units.get()
+    store.compression.turn_units()
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn a_full_sync_sends_a_long_value_in_parts_and_the_replica_compresses_it() {
         settle(&mut target);
     }
     assert!(is_compressed(&target, "a:x") && get(&mut target, "a:x").unwrap() == text);
-    assert_eq!(source.compression.reads.bytes(), 0);
+    assert_eq!(source.compression.reads().bytes(), 0);
 }
 
 #[test]
@@ -204,7 +205,7 @@ fn a_cold_long_value_is_read_and_then_decompressed_for_one_ticket() {
         assert!(get(&mut store, "a:x").as_ref() == (!is_removed).then_some(&text));
         store.release_ticket(ticket);
         assert!(!store.is_cold(&key) && is_compressed(&store, "a:x") != is_removed);
-        assert_eq!(store.compression.reads.bytes(), 0);
+        assert_eq!(store.compression.reads().bytes(), 0);
     }
 }
 

@@ -245,7 +245,7 @@ fn compressed_stores_agree_with_a_map() {
             settle(store);
             assert_eq!(store.compression_stats().dictionaries, u64::from(left));
             assert_eq!(
-                (store.compression.reads.wanted_bytes(), store.compression.reads.bytes()),
+                (store.compression.reads().wanted_bytes(), store.compression.reads().bytes()),
                 (0, 0)
             );
             assert!(!store.do_writes_outrun_compression(usize::MAX));

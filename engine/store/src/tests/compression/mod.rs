@@ -38,7 +38,7 @@ fn lane() -> Store {
 }
 
 fn dictionaries(store: &Store) -> Arc<Dictionaries> {
-    store.compression.shared.clone().unwrap()
+    store.compression.dictionaries().unwrap()
 }
 
 /// A value of which seven eighths are the same for all of its kind. Kind 0 is random.

@@ -21,7 +21,7 @@ const FAILURES_MAX: u64 = 64;
 const PROBE_INTERVAL: u64 = 31;
 
 /// The bytes that a value takes if compression makes a block of this length, and None if it should stay plain.
-pub(super) fn stored_bytes(plain_bytes: usize, block_bytes: usize) -> Option<usize> {
+pub fn stored_bytes(plain_bytes: usize, block_bytes: usize) -> Option<usize> {
     Some(Codec::BYTES + block_bytes)
         .filter(|it| *it <= plain_bytes - plain_bytes.div_ceil(SAVING_PART))
 }
@@ -34,7 +34,7 @@ pub fn compressed_bytes(plain_bytes: usize, ratio: f64) -> Option<usize> {
 
 /// How well one lane's writes to a class have compressed since its last training.
 #[derive(Default)]
-pub(super) struct Monitor {
+pub(crate) struct Monitor {
     trained_ratio: f64,
     best_ratio: f64,
     window: CompressedSizes,

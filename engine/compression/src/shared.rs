@@ -15,9 +15,9 @@ use super::training::{Sample, Trained, train};
 const SAMPLES_MAX: usize = 2000;
 const CLASS_SAMPLE_BYTES_MAX: usize = 1 << 20;
 /// When the samples of all classes take this much, the class with the most is trained.
-pub(super) const SAMPLE_BYTES_MAX: usize = 4 << 20;
+pub const SAMPLE_BYTES_MAX: usize = 4 << 20;
 /// The beginning of a class's first sample is taken beyond any limit, so that every class with a value is trained.
-pub(super) const FIRST_SAMPLE_BYTES: usize = 1 << 10;
+pub const FIRST_SAMPLE_BYTES: usize = 1 << 10;
 /// A provisional dictionary is trained this long after the first sample, and then this long after there are `GROWTH`
 /// times as many samples as the previous one had.
 const PROVISIONAL_MS: u64 = 1000;
@@ -27,7 +27,7 @@ const PAUSE_MS_MIN: u64 = 1000;
 const PAUSE_MS_MAX: u64 = 3_600_000;
 const BACKOFF: u64 = 4;
 /// Long writes wait while the lanes have this many bytes of them to compress, on average.
-pub(super) const LONG_BACKLOG_BYTES_MAX: usize = 256 << 10;
+pub const LONG_BACKLOG_BYTES_MAX: usize = 256 << 10;
 
 /// The samples and dictionaries of a process. A lane locks them only between commands, and never waits for a training.
 pub struct Dictionaries {
@@ -84,55 +84,55 @@ impl Dictionaries {
 
     /// Whether a class with the option has had a long value, on any lane.
     #[inline]
-    pub(super) fn has_had_long_values(&self) -> bool {
+    pub fn has_had_long_values(&self) -> bool {
         self.has_had_long_values.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_long_value(&self) {
+    pub(crate) fn note_long_value(&self) {
         if !self.has_had_long_values() {
             self.has_had_long_values.store(true, Ordering::Relaxed);
         }
     }
 
     #[inline]
-    pub(super) fn long_backlog_bytes_max(&self) -> usize {
+    pub(crate) fn long_backlog_bytes_max(&self) -> usize {
         self.lanes * LONG_BACKLOG_BYTES_MAX
     }
 
-    pub(super) fn is_long_backlog_full(&self) -> bool {
+    pub(crate) fn is_long_backlog_full(&self) -> bool {
         self.long_backlog_bytes.load(Ordering::SeqCst) >= self.long_backlog_bytes_max()
     }
 
-    pub(super) fn add_to_long_backlog(&self, bytes: usize) {
+    pub(crate) fn add_to_long_backlog(&self, bytes: usize) {
         self.long_backlog_bytes.fetch_add(bytes, Ordering::SeqCst);
     }
 
     /// Returns whether this has made room in a full backlog.
-    pub(super) fn take_from_long_backlog(&self, bytes: usize) -> bool {
+    pub(crate) fn take_from_long_backlog(&self, bytes: usize) -> bool {
         let before = self.long_backlog_bytes.fetch_sub(bytes, Ordering::SeqCst);
         (before - bytes + 1..=before).contains(&self.long_backlog_bytes_max())
     }
 
-    pub(super) fn lanes(&self) -> usize {
+    pub fn lanes(&self) -> usize {
         self.lanes
     }
 
     #[inline]
-    pub(super) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    pub(super) fn announce(&self) {
+    pub fn announce(&self) {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, SharedClasses> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SharedClasses> {
         self.classes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Default)]
-pub(super) struct SharedClasses(Vec<SharedClass>);
+pub(crate) struct SharedClasses(Vec<SharedClass>);
 
 impl SharedClasses {
     /// Returns the handle of a class, which exists for as long as some lane keeps that.
@@ -214,7 +214,7 @@ impl SharedClasses {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     #[default]
     Sampling,
     Queued,
@@ -229,7 +229,7 @@ impl Phase {
 }
 
 #[derive(Default)]
-pub(super) struct SharedClass {
+pub(crate) struct SharedClass {
     name: Weak<String>,
     pub phase: Phase,
     pub trained: Option<Trained>,

@@ -88,7 +88,7 @@ fn incompressible_values_cost_little_until_the_values_change() {
     let (mut store, mut tries) = (lane(), 0);
     for number in 0..40_000 {
         set(&mut store, "a:0", &value(0, number, 64));
-        tries += usize::from(store.compression.turn_units.get() > 0);
+        tries += usize::from(store.compression.turn_units() > 0);
         turn(&mut store, u64::from(number % 10 == 0));
     }
     assert!(tries < 40_000 / 20, "{tries}");

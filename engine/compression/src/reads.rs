@@ -7,10 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_entries::table::chunks::Chunks;
 use ringlane_entries::table::stored::{Codec, Compressed, StoredBytes};
+use ringlane_entries::tickets::{FetchId, TicketId, Tickets};
 
 use super::blocks::BlockReader;
 use super::dictionary::Dictionary;
-use crate::cold::fetches::{FetchId, Fetches, TicketId};
 
 /// Identifies a compressed value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ pub struct Reads {
 
 impl Reads {
     /// Adds a value to a ticket, which then waits for it unless it is ready.
-    pub fn add(&mut self, ticket: TicketId, id: ValueId, input: Input, fetches: &mut Fetches) {
+    pub fn add(&mut self, ticket: TicketId, id: ValueId, input: Input, fetches: &mut impl Tickets) {
         let read = self.all.entry(id).or_insert_with(|| {
             self.wanted_bytes += input.codec.plain_len();
             Read { input, state: State::Waiting, tickets: BTreeSet::new() }
@@ -86,12 +86,12 @@ impl Reads {
     }
 
     #[inline]
-    pub fn has_work(&self, fetches: &Fetches) -> bool {
+    pub fn has_work(&self, fetches: &impl Tickets) -> bool {
         !self.due.is_empty() || fetches.has_ended_long()
     }
 
     /// Decompresses one block and returns its plain length, or None if there is nothing to do.
-    pub fn step(&mut self, fetches: &mut Fetches) -> Option<usize> {
+    pub fn step(&mut self, fetches: &mut impl Tickets) -> Option<usize> {
         while let Some(fetch) = fetches.take_ended_long() {
             self.make_due(ValueId::Cold(fetch));
         }
@@ -126,7 +126,7 @@ impl Reads {
     }
 
     /// Ends the read of a value that its entry no longer has, if there is one.
-    pub fn forget(&mut self, id: ValueId, fetches: &mut Fetches) {
+    pub fn forget(&mut self, id: ValueId, fetches: &mut impl Tickets) {
         let Some(Read { input, state, tickets }) = self.all.remove(&id) else { return };
         let plain_len = input.codec.plain_len();
         self.wanted_bytes -= plain_len;
@@ -147,7 +147,7 @@ impl Reads {
     }
 
     /// Takes a ticket out of its reads, and ends those that no other wants.
-    pub fn release(&mut self, ticket: TicketId, fetches: &mut Fetches) {
+    pub fn release(&mut self, ticket: TicketId, fetches: &mut impl Tickets) {
         while let Some(&(of, id)) = self.asked.range((ticket, ValueId::InMemory(0))..).next()
             && of == ticket
         {

@@ -14,17 +14,14 @@ use super::dictionary::Dictionary;
 /// A string that is decompressed when it is first read.
 #[derive(Clone)]
 pub struct OwnedCompressed {
-    pub(super) dictionary: Arc<Dictionary>,
+    pub(crate) dictionary: Arc<Dictionary>,
     codec: Codec,
     blocks: Chunks,
     plain: OnceLock<Bytes>,
 }
 
 impl OwnedCompressed {
-    pub(super) fn new(
-        dictionary: &Arc<Dictionary>,
-        Compressed { codec, blocks }: Compressed<'_>,
-    ) -> Self {
+    pub fn new(dictionary: &Arc<Dictionary>, Compressed { codec, blocks }: Compressed<'_>) -> Self {
         Self {
             dictionary: Arc::clone(dictionary),
             codec,
@@ -47,7 +44,7 @@ impl OwnedCompressed {
     }
 
     /// The value as it was stored. The number of its dictionary means nothing to another store.
-    pub(crate) fn as_stored(&self) -> Compressed<'_> {
+    pub fn as_stored(&self) -> Compressed<'_> {
         Compressed { codec: self.codec, blocks: StoredBytes::Chunked(&self.blocks) }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringlane_entries::Value;
 use ringlane_entries::table::chunks::{ChunkWriter, Chunks};
 use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, Stored};
 
@@ -10,7 +11,6 @@ use super::blocks::{BlockReader, LENGTH_BYTES};
 use super::dictionary::Dictionary;
 use super::owned::OwnedCompressed;
 use super::ratio::stored_bytes;
-use crate::Value;
 
 /// What a long value is compressed from.
 pub enum Source {

@@ -1,12 +1,13 @@
 //! These tests cover the bounds on sizes, memory and time.
 
+use ringlane_compression::deferred::QUEUE_BYTES_MAX;
+use ringlane_compression::dictionary::Dictionary;
+use ringlane_compression::numbers::Numbers;
+use ringlane_compression::ratio::stored_bytes;
+use ringlane_compression::shared::{FIRST_SAMPLE_BYTES, SAMPLE_BYTES_MAX};
+use ringlane_compression::state::{TURN_UNITS, compression_units};
+
 use super::*;
-use crate::compression::deferred::QUEUE_BYTES_MAX;
-use crate::compression::dictionary::Dictionary;
-use crate::compression::numbers::Numbers;
-use crate::compression::ratio::stored_bytes;
-use crate::compression::shared::{FIRST_SAMPLE_BYTES, SAMPLE_BYTES_MAX};
-use crate::compression::state::{TURN_UNITS, compression_units};
 use crate::{CLASSES_MAX, Detail, Ledger, Listener, Pacer};
 
 #[test]
@@ -87,15 +88,15 @@ fn what_a_turn_has_no_time_for_is_compressed_in_slices() {
         for number in 0..keys {
             set(&mut store, &format!("a:{{slot}}{number:200}"), &value(1, number, bytes));
         }
-        assert!(store.compression.turn_units.get() <= TURN_UNITS);
-        assert!(store.compression.deferred.bytes() <= QUEUE_BYTES_MAX);
+        assert!(store.compression.turn_units() <= TURN_UNITS);
+        assert!(store.compression.queue_bytes() <= QUEUE_BYTES_MAX);
         assert_eq!(store.do_writes_outrun_compression(0), keys == 20);
-        assert_eq!(store.compression.walk.is_finished(), keys == 20);
+        assert_eq!(store.compression.walk().is_finished(), keys == 20);
         while store.has_compression_work() {
             store.begin_turn(store.now());
             store.work_on_compression(SLICE);
             assert!(
-                store.compression.turn_units.get()
+                store.compression.turn_units()
                     <= SLICE.units as usize + compression_units(bytes) * 3 / 2
             );
         }
@@ -117,7 +118,7 @@ fn neither_an_effect_nor_a_check_out_decompresses() {
     scratch.import(&key, &store.check_out(&key).unwrap()).unwrap();
     assert_eq!((counts(&scratch), get(&mut scratch, "a:x")), ((1, 1, 0), Some(text)));
     store.give_back(&key, scratch.check_out(&key));
-    assert_eq!(store.compression.turn_units.get(), compression_units(20_000));
+    assert_eq!(store.compression.turn_units(), compression_units(20_000));
 }
 
 #[test]

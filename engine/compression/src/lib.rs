@@ -23,19 +23,24 @@
 //! | `reads.rs` | the long values that are decompressed for tickets |
 //! | `owned.rs` | a compressed value on its way to a scratch store and back |
 //! | `state.rs` | all that one store keeps |
-//! | `adapter` | writes, reads, upkeep and scratch stores |
+//! | `operations` | writes, reads, upkeep and scratch stores |
 
-mod adapter;
 mod blocks;
-mod deferred;
-mod dictionary;
+pub mod deferred;
+pub mod dictionary;
+mod host;
 mod long;
-mod numbers;
+pub mod numbers;
+mod operations;
 pub mod owned;
 pub mod ratio;
 pub mod reads;
 pub mod shared;
 pub mod state;
-#[cfg(test)]
-mod tests;
 mod training;
+
+pub use host::Host;
+pub use operations::compressing_class;
+pub use operations::upkeep::{end_compression_turn, is_compression_lagging, work_on_compression};
+pub use operations::writes::with_block;
+pub use state::{Compression, decompression_units};

@@ -10,6 +10,8 @@ use ringlane_entries::cursor::Walk;
 use ringlane_entries::table::stored::{
     COMPRESSED_BLOCK_BYTES, Codec, Compressed, PlainBuffer, Stored, StoredBytes,
 };
+use ringlane_entries::tickets::Tickets;
+use ringlane_entries::{BLOB_BYTES_MIN, Key, Value};
 
 use super::blocks::decompress;
 use super::deferred::{Cause, Deferred, Queue};
@@ -20,23 +22,21 @@ use super::ratio::Monitor;
 use super::reads::Reads;
 use super::shared::{Dictionaries, FIRST_SAMPLE_BYTES, Phase};
 use super::training::Sample;
-use crate::cold::fetches::Fetches;
-use crate::compression::reads::ValueId;
-use crate::{BLOB_BYTES_MIN, Key, Value};
+use crate::reads::ValueId;
 
 /// The samples that a store collects between two exchanges.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// The former dictionaries of a class that stay in use for the values that they compress better.
 const FORMER_MAX: usize = 2;
 /// The work of a turn, beyond which values are stored plain and compressed later. It is that for a full block.
-pub(super) const TURN_UNITS: usize = compression_units(COMPRESSED_BLOCK_BYTES);
+pub const TURN_UNITS: usize = compression_units(COMPRESSED_BLOCK_BYTES);
 
 /// The work of compressing a value, in the units of `Budget`.
-pub(super) const fn compression_units(plain_bytes: usize) -> usize {
+pub const fn compression_units(plain_bytes: usize) -> usize {
     4 + plain_bytes / 32
 }
 
-pub(super) const fn decompression_units(plain_bytes: usize) -> usize {
+pub const fn decompression_units(plain_bytes: usize) -> usize {
     1 + plain_bytes / 96
 }
 
@@ -54,7 +54,7 @@ pub struct CompressionStats {
 
 /// A store's view of a class that has the option `compression`.
 #[derive(Default)]
-pub(super) struct LocalClass {
+pub(crate) struct LocalClass {
     handle: Arc<String>,
     pub phase: Phase,
     trainings: u64,
@@ -95,39 +95,39 @@ pub struct Compression {
     is_on: bool,
     has_been_on: bool,
     /// A store without them, such as a scratch store, compresses nothing.
-    pub(super) shared: Option<Arc<Dictionaries>>,
-    pub(super) numbers: Numbers,
+    pub(crate) shared: Option<Arc<Dictionaries>>,
+    pub(crate) numbers: Numbers,
     /// By `ClassIndex`.
-    pub(super) classes: Vec<Option<LocalClass>>,
+    pub(crate) classes: Vec<Option<LocalClass>>,
     /// The dictionary of `Store::compress_everything`.
-    pub(super) for_everything: Option<NonZeroU8>,
+    pub(crate) for_everything: Option<NonZeroU8>,
     seen_version: u64,
     next_exchange: Option<Millis>,
     unsent_bytes: usize,
     /// The work that this turn has done.
-    pub(super) turn_units: Cell<usize>,
+    pub(crate) turn_units: Cell<usize>,
     /// The latest output.
-    pub(super) block: Vec<u8>,
+    pub(crate) block: Vec<u8>,
     /// The input from which a write made `block`, if it has an effect to record.
-    pub(super) written: Vec<u8>,
-    pub(super) written_codec: Option<Codec>,
-    pub(super) deferred: Queue,
+    pub(crate) written: Vec<u8>,
+    pub(crate) written_codec: Option<Codec>,
+    pub(crate) deferred: Queue,
     /// The first value of `deferred`, if that is long and has been begun.
-    pub(super) compressing: Option<Compressing>,
+    pub(crate) compressing: Option<Compressing>,
     /// This store has made room in the backlog of long writes, for which other lanes may be waiting.
-    pub(super) has_made_room: bool,
+    pub(crate) has_made_room: bool,
     /// The number of entries with long compressed values, in memory or on disk.
     long_values: usize,
-    pub(super) reads: Reads,
+    pub(crate) reads: Reads,
     /// Samples and compresses the values that exist.
-    pub(super) walk: Walk,
+    pub(crate) walk: Walk,
 
     /// The walk has to begin again when it ends.
-    pub(super) repeats_walk: bool,
+    pub(crate) repeats_walk: bool,
     /// The walk takes turns with long values, of which there may always be some.
-    pub(super) is_turn_of_walk: bool,
+    pub(crate) is_turn_of_walk: bool,
     /// About the bytes of loaded and replicated values that are still to be compressed.
-    pub(super) backlog_bytes: usize,
+    pub(crate) backlog_bytes: usize,
 }
 
 impl Compression {
@@ -175,7 +175,7 @@ impl Compression {
 
     /// Adds (1) or removes (-1) a value's reference to its dictionary. The read of a removed value ends.
     #[inline]
-    pub fn count(&mut self, stored: Stored<'_>, change: isize, fetches: &mut Fetches) {
+    pub fn count(&mut self, stored: Stored<'_>, change: isize, fetches: &mut impl Tickets) {
         let Some((codec, block_bytes)) = stored.compression() else { return };
         self.numbers.count(codec, block_bytes, change);
         if codec.is_long() {
@@ -215,7 +215,7 @@ impl Compression {
 
     /// Compresses a text into `block`. Returns None if it is empty or long.
     #[inline]
-    pub(super) fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
+    pub fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
         let codec = Codec::new(number, text.len()).filter(|it| !it.is_long())?;
         self.spend(compression_units(text.len()));
         self.written_codec = None;
@@ -224,7 +224,7 @@ impl Compression {
     }
 
     /// Queues a value. Returns false if the queue is full.
-    pub(super) fn defer(&mut self, key: &Key<'_>, plain_bytes: usize, cause: Cause) -> bool {
+    pub(crate) fn defer(&mut self, key: &Key<'_>, plain_bytes: usize, cause: Cause) -> bool {
         let is_queued = self.deferred.push(key, plain_bytes, cause);
         if let Some(shared) =
             self.shared.as_ref().filter(|_| is_queued && cause == Cause::WrittenLong)
@@ -235,7 +235,7 @@ impl Compression {
     }
 
     /// Takes the first value out of the queue and of the backlogs.
-    pub(super) fn pop_deferred(&mut self) -> Option<Deferred> {
+    pub(crate) fn pop_deferred(&mut self) -> Option<Deferred> {
         let first = self.deferred.pop()?;
         match (first.cause, &self.shared) {
             (Cause::Copied, _) => self.backlog_bytes -= first.plain_bytes,
@@ -248,28 +248,28 @@ impl Compression {
     }
 
     #[inline]
-    pub(super) fn spend(&self, units: usize) {
+    pub fn spend(&self, units: usize) {
         self.turn_units.set(self.turn_units.get() + units);
     }
 
     /// Whether the turn has the time for a value, or for one block of a long one.
     #[inline]
-    pub(super) fn has_time_to_compress(&self, plain_bytes: usize) -> bool {
+    pub(crate) fn has_time_to_compress(&self, plain_bytes: usize) -> bool {
         self.turn_units.get() + compression_units(plain_bytes.min(COMPRESSED_BLOCK_BYTES))
             <= TURN_UNITS
     }
 
     #[inline]
-    pub(super) fn class(&mut self, class: ClassIndex) -> &mut LocalClass {
+    pub(crate) fn class(&mut self, class: ClassIndex) -> &mut LocalClass {
         self.classes[class].as_mut().expect("the class has the option")
     }
 
-    pub(super) fn use_for_everything(&mut self, dictionary: Dictionary) {
+    pub(crate) fn use_for_everything(&mut self, dictionary: Dictionary) {
         (self.for_everything, self.is_on) = (self.numbers.hold(&Arc::new(dictionary)), true);
     }
 
     /// Follows a change of the classes. The values of a class that has lost the option stay as they are.
-    pub(super) fn set_classes(&mut self, classes: &Classes) {
+    pub fn set_classes(&mut self, classes: &Classes) {
         let Some(shared) = self.shared.as_ref().filter(|_| self.for_everything.is_none()) else {
             return;
         };
@@ -306,7 +306,7 @@ impl Compression {
 
     /// Takes a value, or the first block of a long one, as a sample if its class wants some.
     #[inline]
-    pub(super) fn sample(&mut self, class: ClassIndex, text: &[u8]) {
+    pub fn sample(&mut self, class: ClassIndex, text: &[u8]) {
         let has_room = self.unsent_bytes < UNSENT_BYTES_MAX;
         let class = self.class(class);
         if class.phase == Phase::Sampling && (has_room || !class.has_sampled) {
@@ -321,7 +321,7 @@ impl Compression {
 
     /// Notes how well a written value has compressed.
     #[inline]
-    pub(super) fn note_ratio(
+    pub(crate) fn note_ratio(
         &mut self,
         class: ClassIndex,
         plain_bytes: usize,
@@ -334,18 +334,18 @@ impl Compression {
         }
     }
 
-    pub(super) fn request_exchange(&mut self) {
+    pub(crate) fn request_exchange(&mut self) {
         self.next_exchange = Some(Millis(0));
     }
 
-    pub(super) fn is_exchange_due(&self, now: Millis) -> bool {
+    pub(crate) fn is_exchange_due(&self, now: Millis) -> bool {
         self.shared.as_ref().is_some_and(|it| {
             it.version() != self.seen_version || self.next_exchange.is_some_and(|at| at <= now)
         })
     }
 
     /// Hands in the samples, and takes the new dictionaries.
-    pub(super) fn exchange(&mut self, now: Millis) -> Exchanged {
+    pub(crate) fn exchange(&mut self, now: Millis) -> Exchanged {
         let Some(shared) = &self.shared else { return Exchanged::default() };
         self.seen_version = shared.version();
         let (mut all, mut has_news) = (shared.lock(), false);
@@ -379,7 +379,31 @@ impl Compression {
 }
 
 #[derive(Default)]
-pub(super) struct Exchanged {
+pub(crate) struct Exchanged {
     pub needs_trainer: bool,
     pub has_new_dictionary: bool,
+}
+
+/// What the tests of a store check.
+#[cfg(feature = "testing")]
+impl Compression {
+    pub fn dictionaries(&self) -> Option<Arc<Dictionaries>> {
+        self.shared.clone()
+    }
+
+    pub fn turn_units(&self) -> usize {
+        self.turn_units.get()
+    }
+
+    pub fn queue_bytes(&self) -> usize {
+        self.deferred.bytes()
+    }
+
+    pub fn walk(&self) -> &Walk {
+        &self.walk
+    }
+
+    pub fn reads(&self) -> &Reads {
+        &self.reads
+    }
 }

@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 
 use ringlane_entries::table::stored::COMPRESSED_BLOCK_BYTES;
-
-use crate::{Key, OwnedKey};
+use ringlane_entries::{Key, OwnedKey};
 
 /// The memory of the queue.
 pub const QUEUE_BYTES_MAX: usize = 512 << 10;

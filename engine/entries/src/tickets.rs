@@ -1,0 +1,58 @@
+//! This module defines tickets. A value that is cold, or long and compressed, cannot be read at once. A reader adds such
+//! values to a ticket and waits for that. They are then readable until the ticket is released.
+
+use bytes::Bytes;
+
+use crate::table::stored::ColdValue;
+
+/// Whom a ticket serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchFor {
+    /// The values may be promoted when the ticket is released.
+    Client,
+    /// The read leaves no trace, and outlasts a short stall of the disk.
+    Copy,
+}
+
+/// Keeps cold values readable until it is passed to `Store::release_ticket`.
+#[derive(Debug)]
+#[must_use = "a ticket holds memory until it is released"]
+pub struct FetchTicket(TicketId);
+
+impl FetchTicket {
+    pub fn new(id: TicketId) -> Self {
+        Self(id)
+    }
+
+    #[inline]
+    pub fn id(&self) -> TicketId {
+        self.0
+    }
+}
+
+/// Names a ticket. A store never uses a number twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TicketId(pub u64);
+
+/// Names one read of a cold value, which all tickets that want the value share.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FetchId(pub u64);
+
+/// The open tickets of a store, as decompression needs them.
+pub trait Tickets {
+    /// Has a ticket wait for something other than a fetch, until `end_wait`.
+    fn begin_wait(&mut self, ticket: TicketId);
+
+    fn end_wait(&mut self, id: TicketId);
+
+    fn has_ended_long(&self) -> bool;
+
+    fn take_ended_long(&mut self) -> Option<FetchId>;
+
+    /// The fetch of a value, if a ticket holds it or waits for it.
+    fn id_of(&self, value: ColdValue) -> Option<FetchId>;
+
+    fn is_pending(&self, id: FetchId) -> bool;
+
+    fn held(&self, id: FetchId) -> Option<&Bytes>;
+}

@@ -1,0 +1,2 @@
+//! This module connects the features to the store. Each is a crate that knows the entries, but no other feature.
+mod compression;
