@@ -1,5 +1,6 @@
 //! This module chooses the entries to evict and makes room for a write.
 
+use ringlane_cold::status::{Relief, Spill};
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::SPARED_MAX;
 use ringlane_entries::eviction::{LEVEL, Queues, USES};
@@ -8,7 +9,6 @@ use ringlane_entries::maintenance::memory::DEBT_SHARE;
 use ringlane_entries::memory::classes::PAGE_BYTES;
 use ringlane_entries::memory::slab::RELEASE_UNITS;
 
-use crate::cold::status::{Relief, Spill};
 use crate::store::Store;
 use crate::{Key, OutOfMemory, Policy, Removal};
 
@@ -411,5 +411,15 @@ impl Store {
             kept += usize::from(entry.is_kept());
         }
         None
+    }
+
+    /// Frees memory for a victim, whose slot is not pinned. `is_urgent` means that a write cannot wait for the disk.
+    #[inline]
+    pub(crate) fn relieve(&mut self, victim: Found, is_urgent: bool) -> Relief {
+        if self.cold.is_on() {
+            return self.spill_or_evict(victim, is_urgent);
+        }
+        self.evict(victim);
+        Relief::Freed
     }
 }

@@ -1,9 +1,10 @@
 //! This module makes the values readable that are cold, or long and compressed, or both.
 
 use bytes::Bytes;
-use ringlane_entries::table::stored::Stored;
-use ringlane_entries::tickets::TicketId;
-use ringlane_entries::{Found, Key};
+use ringlane_base::Shard;
+use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, Stored, StoredBytes};
+use ringlane_entries::tickets::{FetchTicket, TicketId};
+use ringlane_entries::{Entry, Found, Key, Removal, Value};
 
 use crate::Store;
 
@@ -63,5 +64,93 @@ impl Store {
     #[inline]
     pub fn has_values_to_fetch(&self) -> bool {
         self.has_cold_values() || (self.compression.has_long_values() && !self.is_excerpt())
+    }
+
+    /// Whether the accessors work on this key now. A value that no ticket holds stays readable only until the next
+    /// call of `finish_cold_job`.
+    pub fn is_readable(&self, key: &Key<'_>) -> bool {
+        self.find_entry(key)
+            .is_none_or(|(_, entry)| self.is_entry_readable(entry) || self.is_gone(entry))
+    }
+
+    #[inline]
+    pub(crate) fn is_entry_readable(&self, entry: Entry<'_>) -> bool {
+        if self.is_decompressed_in_slices(entry) {
+            return self.decompressed(entry.stored()).is_some();
+        }
+        entry.cold().is_none_or(|value| self.cold.is_readable(value))
+    }
+
+    /// Whether an entry's value is cold, or long and compressed.
+    #[inline]
+    pub(crate) fn needs_ticket(&self, entry: Entry<'_>) -> bool {
+        entry.header().is_cold() || self.is_decompressed_in_slices(entry)
+    }
+
+    /// Adds the key's value to the ticket if it needs one, and returns whether the key is readable now. A ticket holds
+    /// values and not keys, so call this again for all keys once it is fetched. While the disk is stalled, a key
+    /// that a client would have to wait for is evicted.
+    pub fn fetch(&mut self, ticket: &FetchTicket, key: &Key<'_>) -> bool {
+        match self.find_entry(key) {
+            Some((found, entry)) if self.needs_ticket(entry) && !self.is_gone(entry) => {
+                let is_readable = self.fetch_found(ticket, found);
+                if self.cold.are_reads_stalled() {
+                    self.entries.tidy(found.slot(), found.piece());
+                }
+                is_readable
+            }
+            Some(_) | None => true,
+        }
+    }
+
+    /// Does the same for an entry. The table's layout stays the same, even if the entry is removed.
+    pub(crate) fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool {
+        if !self.fetch_cold(ticket, found) {
+            return true;
+        }
+        self.decompress_for(ticket.id(), found);
+        self.is_entry_readable(self.entry(found))
+    }
+
+    /// Whether there is memory for reading ahead, and the disk answers.
+    pub fn has_fetch_room(&self) -> bool {
+        self.has_fetch_room_in(1)
+    }
+
+    /// The same for a reader that may use only one of this many parts of that memory.
+    pub(crate) fn has_fetch_room_in(&self, parts: usize) -> bool {
+        self.cold.has_fetch_room(parts) && self.may_decompress_ahead(parts)
+    }
+
+    /// Ends a ticket, whether it is fetched or not. This may promote and spill values, but removes no key.
+    pub fn release_ticket(&mut self, ticket: FetchTicket) {
+        self.release_decompressed(ticket.id());
+        self.release_fetches(ticket);
+    }
+
+    /// Puts the plain form of a cold value into the buffer, if it is readable.
+    pub(crate) fn decode_cold<'a>(
+        &self,
+        value: ColdValue,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        if let Some(codec) = value.codec {
+            let blocks = StoredBytes::Whole(self.cold.get(value)?);
+            return self.compression.decompress(Compressed { codec, blocks }, buffer);
+        }
+        self.cold.read_plain(value, buffer)
+    }
+
+    /// Removes an entry whose value cannot be read. The table's layout stays the same.
+    pub(crate) fn lose_cold(&mut self, found: Found) {
+        self.entries.stats_mut().cold.lost += 1;
+        self.note_lost_in_load(found);
+        if self.is_own(found.slot()) {
+            self.take_found(found, Removal::Evicted);
+        } else {
+            let shard = Shard::of(self.slot_at(found.slot()));
+            self.cold.note_lost_shard(shard);
+            self.replaying(|store| store.take_found(found, Removal::Evicted));
+        }
     }
 }

@@ -24,7 +24,6 @@
 //! another file, such as the part's `adapter` module, which sees its private fields.
 
 mod caching;
-mod cold;
 
 mod curve;
 mod evict;
@@ -41,6 +40,7 @@ mod read_ahead;
 pub mod regions;
 mod replication;
 mod store;
+mod test_disk;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -51,16 +51,6 @@ pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS,
 pub use caching::leases::{Holder, LEASES_MAX};
 pub use caching::outbox::{Refused, Undelivered, outbox_name};
 pub use caching::state::{ClassCounts, Event};
-pub use cold::in_flight::COLD_JOBS_MAX;
-pub use cold::job::{ColdIo, ColdJob};
-pub use cold::options::{
-    COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
-    COLD_VALUE_BYTES_MIN, ColdOptions,
-};
-pub use cold::record as cold_record;
-pub use cold::state::COPY_STALL_TIMEOUTS_MAX;
-pub use cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
-pub use cold::test_disk::{DiskFaults, TestDisk};
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
@@ -69,6 +59,15 @@ pub use loading::spilling::Spilling;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
+pub use ringlane_cold::in_flight::COLD_JOBS_MAX;
+pub use ringlane_cold::job::{ColdIo, ColdJob};
+pub use ringlane_cold::options::{
+    COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
+    COLD_VALUE_BYTES_MIN, ColdOptions,
+};
+pub use ringlane_cold::record as cold_record;
+pub use ringlane_cold::state::COPY_STALL_TIMEOUTS_MAX;
+pub use ringlane_cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
 pub use ringlane_compression::owned::OwnedCompressed;
 pub use ringlane_compression::ratio::compressed_bytes;
 pub use ringlane_compression::shared::Dictionaries;
@@ -99,6 +98,7 @@ pub use ringlane_entries::tags::Usage;
 pub use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 pub use ringlane_entries::{Budget, Limits, Options, Policy, Work};
 pub use ringlane_entries::{NOTICE_BYTES_MAX, NOTICES_MAX, Notice, NoticeClasses};
+pub use test_disk::{DiskFaults, TestDisk};
 
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};

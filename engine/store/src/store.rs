@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use ringlane_base::{Due, Now, Slot};
+use ringlane_cold::Cold;
 use ringlane_compression::Compression;
 use ringlane_entries::memory::slab::Handle;
 use ringlane_entries::metadata::Intent;
@@ -13,7 +14,6 @@ use ringlane_entries::{Entries, Entry, Found, IfFull, NoticeClasses, Payload, Wr
 
 use crate::caching::adapter::writes::Plan;
 use crate::caching::state::Caching;
-use crate::cold::state::Cold;
 use crate::curve::Sampling;
 use crate::loading::Loading;
 use crate::marking::Marking;

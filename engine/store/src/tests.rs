@@ -1,5 +1,6 @@
 //! These tests cover several modules together and need access to private items.
 
+mod cold;
 mod compression;
 mod notices;
 mod tidy;

@@ -2,12 +2,12 @@
 //! compacts the slab.
 
 use ringlane_base::Clock;
+use ringlane_cold::status::Relief;
 use ringlane_entries::Found;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::expiry::wheel::Item;
 use ringlane_entries::maintenance::upkeep::OUTSIDE_BYTES_UNIT;
 
-use crate::cold::status::Relief;
 use crate::evict::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::operations::values::count_references;
 use crate::store::Store;

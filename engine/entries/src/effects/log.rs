@@ -49,7 +49,7 @@ pub trait Observer: Any + Send {
 
 /// What one listener wants, and has read.
 #[derive(Clone, Copy)]
-struct Reading {
+pub struct Reading {
     detail: Detail,
     /// The bytes of the log that it has read, or `usize::MAX` if it is not listening.
     read: usize,

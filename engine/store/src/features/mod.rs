@@ -1,2 +1,3 @@
 //! This module connects the features to the store. Each is a crate that knows the entries, but no other feature.
+mod cold;
 mod compression;

@@ -3,9 +3,9 @@
 //! failing, and the loader evicts between them.
 
 use ringlane_base::Database;
+use ringlane_cold::status::Relief;
 use ringlane_entries::Found;
 
-use crate::cold::status::Relief;
 use crate::{Policy, Store, TaskStatus};
 
 /// The units of work that spilling or evicting a key counts for.

@@ -2,13 +2,13 @@
 
 use std::ptr::NonNull;
 
+use ringlane_cold::Cold;
 use ringlane_compression::Compression;
 use ringlane_entries::memory::slab::Handle;
 use ringlane_entries::table::entry;
 use ringlane_entries::table::stored::{PlainBuffer, Stored};
 use ringlane_entries::{Entry, Found, Payload};
 
-use crate::cold::state::Cold;
 use crate::store::Store;
 use crate::{Key, OutOfMemory, Shape, Value};
 

@@ -3,16 +3,15 @@
 //! remainders are carried over.
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
+use ringlane_cold::status::Relief;
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::LOOKS_MAX;
-use ringlane_entries::eviction::{Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
+use ringlane_entries::eviction::{self, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
 
 use super::ledger::scale;
 use super::state::{Dial, Yield};
 use super::{COLD, LAP, Laps, MAIN, PROBATION, SpillState, Supply};
-use crate::cold::status::Relief;
 use crate::{Policy, Role, Store};
-use ringlane_entries::eviction;
 
 /// How far a hand may run ahead of the pace.
 pub(super) const LEAD_MAX: u64 = LAP / 8;

@@ -16,13 +16,13 @@ pub struct Sweep {
     pub cursor: Option<RecordCursor>,
     /// The shards that have yet to make room, and how they do it.
     pub crowded: ShardSet,
-    pub relief: Relief,
+    pub trimming: Trimming,
     /// A room is left alone until it has more bytes than this, since the last attempt was in vain.
     pub tolerated_bytes: ByRoom,
 }
 
 #[derive(Clone, Copy, Default)]
-pub struct Relief {
+pub struct Trimming {
     pub room: Room,
     /// The tombstones of that room go up to this stamp.
     pub cutoff: Stamp,

@@ -12,7 +12,7 @@
 mod follow;
 pub mod full_sync;
 pub mod plain_strings;
-mod record;
+pub(crate) mod record;
 mod replay;
 mod roles;
 pub mod spills;

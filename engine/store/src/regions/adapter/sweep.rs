@@ -12,7 +12,7 @@ use crate::regions::rule::{Rule, holds};
 use crate::regions::slices::RecordCursor;
 use crate::regions::state::ShardState;
 use crate::regions::summaries::{Folding, Place};
-use crate::regions::sweep::Relief;
+use crate::regions::sweep::Trimming;
 use crate::regions::vector::VersionVector;
 use crate::store::Store;
 
@@ -55,7 +55,7 @@ impl Store {
             .and_then(|it| sweep.due.iter_from(it).find(|due| *due >= it));
         // What is forgotten already is freed first, so room is checked only at the end of a round.
         if let (None, Some(room)) = (later, self.full_room()) {
-            self.plan_relief(room);
+            self.plan_trimming(room);
             return SAMPLING_UNITS;
         }
         let sweep = &mut self.regions.sweep;
@@ -72,7 +72,7 @@ impl Store {
         sizes.used(room).saturating_sub(self.rooms().limit(room, sizes))
     }
 
-    /// The room that most needs relief, unless some is under way.
+    /// The room that most needs trimming, unless some is under way.
     fn full_room(&self) -> Option<Room> {
         let sweep = &self.regions.sweep;
         let is_full = |room: &Room| {
@@ -97,15 +97,15 @@ impl Store {
         !self.context().is_replaying && !self.is_loading()
     }
 
-    fn may_relieve(&self, shard: Shard, room: Room) -> bool {
+    fn may_trim(&self, shard: Shard, room: Room) -> bool {
         self.folds(room) || (self.owns_region_state(shard) && self.may_forget())
     }
 
-    fn plan_relief(&mut self, room: Room) {
+    fn plan_trimming(&mut self, room: Room) {
         let (rooms, sizes) = (self.rooms(), self.regions.sizes);
         let limit = rooms.limit(room, &sizes);
         let mut shards: ShardSet =
-            self.regions.all().filter(|it| self.may_relieve(*it, room)).collect();
+            self.regions.all().filter(|it| self.may_trim(*it, room)).collect();
         // A pass visits all records, so it should free about an eighth of the room.
         let kept_bytes = if self.folds(room) && room == Room::Tags {
             limit - limit / 8
@@ -121,7 +121,7 @@ impl Store {
         let shrinks_summaries = sizes.summary_bytes[room] + rooms.margin() > limit;
         let sweep = &mut self.regions.sweep;
         shards = shards.iter().filter(|it| self.regions.active.has(*it)).collect();
-        (sweep.crowded, sweep.relief) = (shards, Relief { room, cutoff, shrinks_summaries });
+        (sweep.crowded, sweep.trimming) = (shards, Trimming { room, cutoff, shrinks_summaries });
         sweep.tolerated_bytes[room] = sizes.used(room) + rooms.margin();
         sweep.due.append(&mut shards);
     }
@@ -145,14 +145,14 @@ impl Store {
 
     fn sweep_shard(&mut self, shard: Shard, cursor: RecordCursor) -> usize {
         let (sweep, before) = (&self.regions.sweep, self.regions.sizes);
-        let relief = Some(sweep.relief)
-            .filter(|it| sweep.crowded.has(shard) && self.may_relieve(shard, it.room))
+        let trimming = Some(sweep.trimming)
+            .filter(|it| sweep.crowded.has(shard) && self.may_trim(shard, it.room))
             .unwrap_or_default();
         let (next, units) = match cursor {
             RecordCursor::Records(cursor) => {
                 let summaries =
-                    relief.shrinks_summaries.then_some(RecordCursor::Summaries(Place::default()));
-                let next = self.sweep_records(shard, cursor, relief);
+                    trimming.shrinks_summaries.then_some(RecordCursor::Summaries(Place::default()));
+                let next = self.sweep_records(shard, cursor, trimming);
                 (next.map(RecordCursor::Records).or(summaries), SWEEP_STEP / 4)
             }
             RecordCursor::Summaries(mut place) => {
@@ -177,11 +177,11 @@ impl Store {
     }
 
     /// Frees some tombstones of a shard. The cursor is as for `Records::scan`.
-    fn sweep_records(&mut self, shard: Shard, cursor: u64, relief: Relief) -> Option<u64> {
+    fn sweep_records(&mut self, shard: Shard, cursor: u64, trimming: Trimming) -> Option<u64> {
         // Tombstones that `seen` does not cover come from unfinished scans. Forgetting them takes a reset.
         let takes_unseen =
-            self.excess_bytes(relief.room) > self.rooms().bytes && !self.is_loading();
-        let (folds, is_due_again) = (self.folds(relief.room), self.regions.sweep.due.has(shard));
+            self.excess_bytes(trimming.room) > self.rooms().bytes && !self.is_loading();
+        let (folds, is_due_again) = (self.folds(trimming.room), self.regions.sweep.due.has(shard));
         let (classes, blocks) = (&self.classes().clone(), self.open_blocks());
         let (mut early, mut count) = (VersionVector::default(), 0);
         let next = self.regions.change_shard(shard, |state| {
@@ -190,8 +190,8 @@ impl Store {
                 (records.as_mut()?, Folding { classes, seen, blocks, rng: self.entries.rng() });
             let next = records.sweep(cursor, SWEEP_STEP, |tombstone, room| {
                 let is_forgotten = tombstone.all_dots(|dot| forgotten.covers(dot));
-                let goes = room == Some(relief.room)
-                    && tombstone.dot.stamp <= relief.cutoff
+                let goes = room == Some(trimming.room)
+                    && tombstone.dot.stamp <= trimming.cutoff
                     && (takes_unseen || tombstone.all_dots(|dot| seen.covers(dot)));
                 match (goes && !is_forgotten, folds) {
                     (true, true) => summaries.fold(&tombstone, &mut folding),

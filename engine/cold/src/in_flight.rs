@@ -4,19 +4,19 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::cold::job::{ColdJob, Read, Reader, Transfer};
-use crate::cold::writer::BUFFERS_MAX;
+use crate::job::{ColdJob, Read, Reader, Transfer};
+use crate::writer::BUFFERS_MAX;
 
 /// The number of jobs that one store has in flight at most.
 pub const COLD_JOBS_MAX: usize = 128;
 const PROBES_MAX: usize = 2;
-pub(super) const READS_MAX: usize = COLD_JOBS_MAX - BUFFERS_MAX - PROBES_MAX;
+pub const READS_MAX: usize = COLD_JOBS_MAX - BUFFERS_MAX - PROBES_MAX;
 
 /// The time between two checks counts for at most this part of the timeout, because the process may have been paused.
 const GAP_PART: u64 = 4;
 
 #[derive(Default)]
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     /// The reads whose results are still wanted, oldest first.
     awaited: VecDeque<(u64, Reader)>,
     last_number: u64,

@@ -207,9 +207,7 @@ impl World {
         lane.store.flush(None);
         lane.settle();
         lane.check_accounts();
-        assert!(
-            lane.store.cold_usage().used_bytes <= lane.store.cold.extents.extent_bytes() as u64
-        );
+        assert!(lane.store.cold_usage().used_bytes <= lane.store.cold.extent_bytes() as u64);
         assert_eq!(lane.store.cold.fetch_bytes(), 0);
     }
 }

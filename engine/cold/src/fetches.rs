@@ -9,7 +9,7 @@ use ringlane_entries::table::stored::{Codec, ColdValue};
 use ringlane_entries::tickets::{FetchFor, FetchId, FetchTicket, TicketId, Tickets};
 use smallvec::SmallVec;
 
-use crate::cold::record::Record;
+use crate::record::Record;
 
 type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 
@@ -17,7 +17,7 @@ type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 const IDLE_CAPACITY: usize = 256;
 
 /// A cold value, with what finds its entry.
-pub(super) struct Target {
+pub struct Target {
     pub value: ColdValue,
     physical: u8,
     key: SmallVec<[u8; 48]>,
@@ -116,7 +116,7 @@ impl Fetches {
 
     /// Returns the values that were fetched for clients, and that no ticket holds any more.
     #[allow(clippy::needless_pass_by_value, reason = "a ticket is released once")]
-    pub(super) fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
+    pub fn release(&mut self, ticket: FetchTicket) -> SmallVec<[(Target, Bytes); 1]> {
         let holder = self.tickets.remove(&ticket.id()).expect("the ticket is of this store");
         self.announced.remove(&ticket.id());
         let mut released = SmallVec::new();
@@ -138,11 +138,6 @@ impl Fetches {
             self.tickets.shrink_to(IDLE_CAPACITY);
         }
         released
-    }
-
-    /// Whether the ticket serves a reader, and not the store itself.
-    pub fn has_purpose(&self, ticket: &FetchTicket) -> bool {
-        self.tickets[&ticket.id()].purpose.is_some()
     }
 
     pub fn is_fetched(&self, ticket: &FetchTicket) -> bool {
@@ -185,11 +180,11 @@ impl Fetches {
     }
 
     /// The target of a fetch that still waits for its value.
-    pub(super) fn pending(&self, id: FetchId) -> Option<&Target> {
+    pub fn pending(&self, id: FetchId) -> Option<&Target> {
         self.all.get(&id).filter(|it| matches!(it.state, State::Pending)).map(|it| &it.target)
     }
 
-    pub(super) fn first_queued(&self) -> Option<(FetchId, &Target)> {
+    pub(crate) fn first_queued(&self) -> Option<(FetchId, &Target)> {
         self.queue.first().map(|id| (*id, &self.all[id].target))
     }
 

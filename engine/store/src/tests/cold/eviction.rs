@@ -159,7 +159,8 @@ fn a_lagging_disk_costs_keys_or_delays_writes() {
         let written = (0..500).take_while(set).count();
         assert!(lane.store.is_cold_lagging() && !lane.store.refuses_writes());
         assert!(
-            lane.store.cold_usage().live_bytes <= lane.store.cold.options.write_bytes_max() as u64
+            lane.store.cold_usage().live_bytes
+                <= lane.store.cold.options().write_bytes_max() as u64
         );
         assert!(lane.store.memory().total() <= lane.store.limits().bytes_max.unwrap() / 32 * 33);
         assert_eq!(lane.stats().evicted_unspilled as usize, written - lane.existing(0..500));

@@ -14,7 +14,7 @@ pub const COLD_VALUE_BYTES_MAX: usize = 1 << 20;
 pub const COLD_KEY_BYTES_MAX: usize = 4096;
 
 /// Extents and writes are multiples of this. File systems make all reads wait for a write of a part of their own block.
-pub(super) const BLOCK_BYTES_MAX: usize = 4096;
+pub(crate) const BLOCK_BYTES_MAX: usize = 4096;
 
 /// Without a memory limit, the buffers are sized as for this one.
 const MEMORY_BYTES_DEFAULT: usize = 64 << 20;
@@ -53,17 +53,17 @@ impl ColdOptions {
     }
 
     /// The bytes of all write buffers.
-    pub(super) fn write_bytes_max(&self) -> usize {
+    pub fn write_bytes_max(&self) -> usize {
         self.budget(WRITE_PART)
     }
 
     /// The bytes of fetched values beyond which they are read one at a time.
-    pub(super) fn fetch_bytes_max(&self) -> usize {
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.budget(FETCH_PART)
     }
 
     /// The bytes of one write buffer, and of one read of compaction.
-    pub(super) fn buffer_bytes(&self) -> usize {
+    pub(crate) fn buffer_bytes(&self) -> usize {
         (self.write_bytes_max() / BUFFERS_MIN)
             .min(BUFFER_BYTES_MAX)
             .next_multiple_of(BLOCK_BYTES_MAX)

@@ -1,10 +1,10 @@
 //! These tests check the use of the file's space, and compaction.
 
 use ringlane_base::Shard;
+use ringlane_cold::extents::Extents;
+use ringlane_cold::writer::{BUFFERS_MAX, IDLE_MS};
 
 use super::*;
-use crate::cold::extents::Extents;
-use crate::cold::writer::{BUFFERS_MAX, IDLE_MS};
 use crate::{
     COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, DatabaseChange, Removal, Role, ShardWalk, SpillRoom,
 };

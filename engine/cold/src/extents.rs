@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use crate::cold::options::{BLOCK_BYTES_MAX, COLD_FILE_BYTES_MAX};
-use crate::cold::record::Place;
+use crate::options::{BLOCK_BYTES_MAX, COLD_FILE_BYTES_MAX};
+use crate::record::Place;
 
 const EXTENT_BYTES: u64 = 8 << 20;
 /// A small file has smaller extents, so that it has this many, as long as each holds two of the longest records.

@@ -1,11 +1,11 @@
 //! These tests check tickets, fetches and promotions.
 
+use ringlane_cold::in_flight::READS_MAX;
+use ringlane_cold::promotion::BUDGET_BYTES_MAX;
 use ringlane_entries::Sharing;
 
 use super::*;
 use crate::Removal;
-use crate::cold::in_flight::READS_MAX;
-use crate::cold::promotion::BUDGET_BYTES_MAX;
 
 #[test]
 fn tickets_share_one_read_of_few_blocks_and_only_clients_promote() {
@@ -104,7 +104,7 @@ fn beyond_the_budget_only_values_that_are_read_again_are_promoted() {
     for cold in [1, 0] {
         let ticket = lane.ticket(FetchFor::Client, 1..2);
         lane.settle();
-        lane.store.cold.promotions.spend(BUDGET_BYTES_MAX as usize);
+        lane.store.cold.spend_on_promotions(BUDGET_BYTES_MAX as usize);
         lane.store.release_ticket(ticket);
         assert_eq!(lane.cold(1..2), cold);
     }

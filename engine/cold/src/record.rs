@@ -11,7 +11,7 @@
 
 use crc32fast::Hasher;
 
-use crate::cold::options::{COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX};
+use crate::options::{COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX};
 
 const VERSION: u8 = 1;
 const FIELDS_BYTES: usize = 8;

@@ -3,7 +3,8 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::cold::job::{ColdIo, ColdJob, Reader, Transfer};
+use ringlane_cold::job::{ColdIo, ColdJob};
+
 use crate::{Budget, Store};
 
 const SECTOR_BYTES: usize = 512;
@@ -162,6 +163,6 @@ fn assert_aligned(offset: usize, buffer: &[u8]) {
 /// Whether `job` writes bytes on which `other` depends.
 fn conflicts(job: &ColdJob, other: &ColdJob) -> bool {
     let end = |job: &ColdJob| job.offset() + job.bytes() as u64;
-    let is_probe = matches!(&other.transfer, Transfer::Read(read) if read.reader == Reader::Probe);
+    let is_probe = other.is_probe();
     job.is_write() && !is_probe && job.offset() < end(other) && other.offset() < end(job)
 }

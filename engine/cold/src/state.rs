@@ -2,27 +2,26 @@
 
 use std::ops::Range;
 
-use ringlane_base::{Millis, ShardSet};
-use ringlane_entries::Entry;
-use ringlane_entries::table::stored::{Codec, ColdValue, Stored, StoredBytes};
-use ringlane_entries::tickets::FetchId;
+use ringlane_base::{Millis, Shard, ShardSet};
+use ringlane_entries::table::stored::{Codec, ColdValue, PlainBuffer, Stored, StoredBytes};
+use ringlane_entries::tickets::{FetchId, Tickets};
+use ringlane_entries::{BLOB_BYTES_MIN, Entry, Value};
 
-use crate::Value;
-use crate::cold::compaction::Compactor;
-use crate::cold::extents::{Extents, Source};
-use crate::cold::fetches::{Fetches, Target};
-use crate::cold::hand::SpillHand;
-use crate::cold::in_flight::InFlight;
-use crate::cold::job::{ColdJob, Failure, Reader};
-use crate::cold::options::{
+use crate::compaction::Compactor;
+use crate::extents::{Extents, Source};
+use crate::fetches::{Fetches, Target};
+use crate::hand::SpillHand;
+use crate::in_flight::InFlight;
+use crate::job::{ColdJob, Failure, Reader};
+use crate::options::{
     BLOCK_BYTES_MAX, COLD_FILE_BYTES_MAX, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
     COLD_VALUE_BYTES_MIN, ColdOptions,
 };
-use crate::cold::overdraft::Overdraft;
-use crate::cold::promotion::Promotions;
-use crate::cold::record::Record;
-use crate::cold::status::{ColdHealth, SpillRoom};
-use crate::cold::writer::Writer;
+use crate::overdraft::Overdraft;
+use crate::promotion::Promotions;
+use crate::record::Record;
+use crate::status::{ColdHealth, SpillRoom};
+use crate::writer::Writer;
 
 const _: () = assert!(COLD_FILE_BYTES_MAX <= 1 << ColdValue::OFFSET_BITS);
 const _: () = assert!(COLD_VALUE_BYTES_MAX < 1 << (64 - ColdValue::OFFSET_BITS));
@@ -35,11 +34,11 @@ const STORED_BYTES_MIN: usize = 4 * ColdValue::BYTES;
 pub const COPY_STALL_TIMEOUTS_MAX: u64 = 10;
 
 /// Nothing is written for this long after a write error.
-pub(super) const WRITE_PAUSE_MS: u64 = 1000;
+pub const WRITE_PAUSE_MS: u64 = 1000;
 /// The file does not grow for this long after the file system has had no space.
-pub(super) const GROWTH_PAUSE_MS: u64 = 5000;
+pub const GROWTH_PAUSE_MS: u64 = 5000;
 /// A fault shows in the disk's health for this long.
-pub(super) const FAULT_SHOWN_MS: u64 = 10_000;
+pub const FAULT_SHOWN_MS: u64 = 10_000;
 /// Spare write buffers are freed when no value has been spilled for this long.
 const SPARES_KEPT_MS: u64 = 5000;
 /// Memory beyond the budget for fetches is counted in steps of at most this part of the budget, or of one value.
@@ -49,7 +48,7 @@ const READ_ONLY_MS: u64 = 250;
 
 /// Which values can be spilled.
 #[derive(Clone, Copy)]
-pub(super) struct Eligibility {
+pub(crate) struct Eligibility {
     has_minimum: bool,
     record_bytes_max: usize,
 }
@@ -78,13 +77,13 @@ impl Eligibility {
 }
 
 /// The record of an entry whose stored value has this length.
-pub(super) fn record_of(entry: Entry<'_>, value_len: usize) -> Record<'_> {
+pub fn record_of(entry: Entry<'_>, value_len: usize) -> Record<'_> {
     Record { physical: entry.header().physical(), key: entry.key(), value_len }
 }
 
 /// The state of spilling other values in the place of victims that cannot be spilled.
 #[derive(Default)]
-pub(super) struct Substitution {
+pub(crate) struct Substitution {
     /// The bytes by which the last substitute exceeded the victims that it has saved so far.
     pub credit_bytes: usize,
     /// The number of victims for which no substitute is sought, because the last search found only hot values.
@@ -106,37 +105,37 @@ struct Countdowns {
 
 /// Without a file it is empty and allocates nothing.
 #[derive(Default)]
-pub(crate) struct Cold {
-    pub(super) options: ColdOptions,
+pub struct Cold {
+    pub(crate) options: ColdOptions,
     /// The number of cold entries, including those of replicas and flushed ones that are not freed yet.
-    pub(super) keys: usize,
+    pub(crate) keys: usize,
     /// The memory of `Entries::cold_counts`.
     counts_bytes: usize,
     memory_bytes: usize,
-    pub(super) extents: Extents,
-    pub(super) writer: Writer,
-    pub(super) fetches: Fetches,
-    pub(super) overdraft: Overdraft,
-    pub(super) in_flight: InFlight,
-    pub(super) compactor: Compactor,
-    pub(super) promotions: Promotions,
-    pub(super) hand: SpillHand,
-    pub(super) substitution: Substitution,
-    pub(super) lost_shards: Option<ShardSet>,
+    pub(crate) extents: Extents,
+    pub(crate) writer: Writer,
+    pub(crate) fetches: Fetches,
+    pub(crate) overdraft: Overdraft,
+    pub(crate) in_flight: InFlight,
+    pub(crate) compactor: Compactor,
+    pub(crate) promotions: Promotions,
+    pub(crate) hand: SpillHand,
+    pub(crate) substitution: Substitution,
+    pub(crate) lost_shards: Option<ShardSet>,
     /// An entry has been written since the last `advance`, other than by a spill, promotion or compaction.
-    pub(super) has_new_data: bool,
+    pub(crate) has_new_data: bool,
     /// The length of the last record that was to be spilled.
-    pub(super) last_record_bytes: usize,
+    pub(crate) last_record_bytes: usize,
     /// What `Store::spill_room` returned when the timers last ran, or a spill was last refused.
-    pub(super) last_room: Option<SpillRoom>,
+    pub(crate) last_room: Option<SpillRoom>,
     /// Units of upkeep that spills and searches have used, until their caller takes them.
-    pub(super) units: usize,
+    pub(crate) units: usize,
     countdowns: Countdowns,
     now: Millis,
 }
 
 impl Cold {
-    pub(super) fn new(options: ColdOptions, slots: usize) -> Self {
+    pub fn new(options: ColdOptions, slots: usize) -> Self {
         assert!(
             BLOCK_BYTES_MAX.is_multiple_of(options.block_bytes),
             "a block is a power of two up to 4096 bytes"
@@ -152,7 +151,7 @@ impl Cold {
         cold
     }
 
-    pub(super) fn set_memory(&mut self, bytes: usize) {
+    pub(crate) fn set_memory(&mut self, bytes: usize) {
         self.options.memory_bytes = bytes;
         self.promotions = Promotions::new(bytes);
         self.overdraft.set_memory(bytes);
@@ -163,7 +162,7 @@ impl Cold {
     }
 
     /// Counts what the fetched values and the next reads of clients take beyond their budget.
-    pub(super) fn count_overdraft(&mut self) {
+    pub(crate) fn count_overdraft(&mut self) {
         let budget = self.options.fetch_bytes_max();
         let step = self.fetches.queued_bytes().min(budget / OVERDRAFT_STEP_PART);
         let next = self.fetches.next_client_bytes().map_or(0, |bytes| bytes.max(step));
@@ -180,7 +179,7 @@ impl Cold {
     }
 
     /// The part of `bytes` that no buffer takes now.
-    pub(super) fn unused_bytes(&self) -> usize {
+    pub(crate) fn unused_bytes(&self) -> usize {
         let compaction = self.compactor.current.as_ref().map_or(0, |_| self.options.buffer_bytes());
         self.buffer_bytes_max()
             .saturating_sub(self.writer.allocated_bytes() + self.fetch_bytes() + compaction)
@@ -199,12 +198,12 @@ impl Cold {
 
     /// The tickets, which a store has even without a file.
     #[inline]
-    pub fn fetches(&self) -> &Fetches {
+    pub fn fetches(&self) -> &impl Tickets {
         &self.fetches
     }
 
     #[inline]
-    pub fn fetches_mut(&mut self) -> &mut Fetches {
+    pub fn fetches_mut(&mut self) -> &mut impl Tickets {
         &mut self.fetches
     }
 
@@ -239,7 +238,7 @@ impl Cold {
         }
     }
 
-    pub(super) fn eligibility(&self) -> Eligibility {
+    pub(crate) fn eligibility(&self) -> Eligibility {
         Eligibility {
             has_minimum: !self.options.spills_all,
             record_bytes_max: self.extents.extent_bytes(),
@@ -252,7 +251,7 @@ impl Cold {
     }
 
     /// The stored bytes of a value, if it is readable.
-    pub(super) fn get(&self, value: ColdValue) -> Option<&[u8]> {
+    pub fn get(&self, value: ColdValue) -> Option<&[u8]> {
         self.fetches.get(value).map(|bytes| &bytes[..]).or_else(|| self.writer.get(value))
     }
 
@@ -261,32 +260,32 @@ impl Cold {
         self.writer.get(value).is_none()
     }
 
-    pub(super) fn is_readable(&self, value: ColdValue) -> bool {
+    pub fn is_readable(&self, value: ColdValue) -> bool {
         self.fetches.get(value).is_some()
             || (self.reads_buffers() && self.writer.get(value).is_some())
     }
 
     /// Whether a fetch takes a value from its write buffer, instead of waiting to read it from the file.
-    pub(super) fn reads_buffers(&self) -> bool {
+    pub(crate) fn reads_buffers(&self) -> bool {
         !self.options.spills_all || self.is_stalled()
     }
 
     /// The initial value of the checksum of a value.
-    pub(super) fn seed(&self, record: Record<'_>, value: ColdValue) -> u32 {
+    pub fn seed(&self, record: Record<'_>, value: ColdValue) -> u32 {
         self.extents.place(value.offset - record.value_start() as u64).seed(record.key)
     }
 
     /// Whether nothing may be appended because of the disk's condition.
-    pub(super) fn refuses_appends(&self) -> bool {
+    pub(crate) fn refuses_appends(&self) -> bool {
         self.countdowns.write_pause > 0 || self.in_flight.are_reads_stalled()
     }
 
-    pub(super) fn stall_timeouts(&self) -> Option<u64> {
+    pub fn stall_timeouts(&self) -> Option<u64> {
         self.in_flight.stalled_ms().map(|ms| 1 + ms / self.options.read_timeout_ms)
     }
 
     /// Whether reads are stalled, and fetches for which no client waits may still wait for the disk.
-    pub(super) fn is_stall_short(&self) -> bool {
+    pub(crate) fn is_stall_short(&self) -> bool {
         self.stall_timeouts().is_some_and(|it| it < COPY_STALL_TIMEOUTS_MAX)
     }
 
@@ -296,7 +295,7 @@ impl Cold {
     }
 
     /// Whether there is room for a record like the last one.
-    pub(super) fn room(&self) -> SpillRoom {
+    pub fn room(&self) -> SpillRoom {
         let has_space = self.extents.has_room(self.last_record_bytes.max(1), Source::Spill);
         if has_space && self.writer.has_room(&self.options) && !self.refuses_appends() {
             SpillRoom::Ready
@@ -309,7 +308,7 @@ impl Cold {
         }
     }
 
-    pub(super) fn health(&self) -> ColdHealth {
+    pub fn health(&self) -> ColdHealth {
         if self.is_stalled() {
             ColdHealth::Stalled
         } else if self.countdowns.failing > 0 {
@@ -321,16 +320,16 @@ impl Cold {
         }
     }
 
-    pub(super) fn note_fault(&mut self) {
+    pub(crate) fn note_fault(&mut self) {
         self.countdowns.failing = FAULT_SHOWN_MS;
     }
 
-    pub(super) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         // If compaction's own padding counted as dead, it would cause the next compaction.
         self.writer.seal(&mut self.extents, self.compactor.current.is_none());
     }
 
-    pub(super) fn end_write(&mut self, offset: u64, result: Result<(), Failure>) {
+    pub(crate) fn end_write(&mut self, offset: u64, result: Result<(), Failure>) {
         self.in_flight.end_write();
         self.compactor.note_news();
         let Err(failure) = result else {
@@ -349,7 +348,7 @@ impl Cold {
     }
 
     /// Moves all timers on to `now`, which is on the steady clock.
-    pub(super) fn advance(&mut self, now: Millis) {
+    pub fn advance(&mut self, now: Millis) {
         let elapsed_ms = now.since(std::mem::replace(&mut self.now, now));
         let Countdowns { write_pause, growth_pause, failing, out_of_space, written } =
             &mut self.countdowns;
@@ -391,7 +390,7 @@ impl Cold {
     }
 
     /// The time until there is a job, or a timer needs `advance`.
-    pub(super) fn due_ms(&self, now: Millis) -> Option<u64> {
+    pub(crate) fn due_ms(&self, now: Millis) -> Option<u64> {
         let has_read = self.in_flight.can_read()
             && (self.compactor.wants_read() || self.next_fetch().is_some());
         let has_doomed = self.in_flight.are_reads_stalled() && self.fetches.queued() > 0;
@@ -420,7 +419,7 @@ impl Cold {
         )
     }
 
-    pub(super) fn next_job(&mut self) -> Option<ColdJob> {
+    pub(crate) fn next_job(&mut self) -> Option<ColdJob> {
         if let Some((reader, range)) = self.next_read() {
             if reader != Reader::Probe {
                 self.extents.hold(range.start);
@@ -468,7 +467,51 @@ impl Cold {
     }
 
     /// The memory of the values that are held or being read.
-    pub(super) fn fetch_bytes(&self) -> usize {
+    pub fn fetch_bytes(&self) -> usize {
         self.fetches.held_bytes() + self.in_flight.fetch_bytes()
+    }
+
+    /// Whether a reader that may use one of this many parts of the memory for fetches can read further ahead.
+    pub fn has_fetch_room(&self, parts: usize) -> bool {
+        self.fetch_bytes() + self.fetches.queued_bytes() < self.options.fetch_bytes_max() / parts
+            && !self.are_reads_stalled()
+    }
+
+    pub fn are_reads_stalled(&self) -> bool {
+        self.in_flight.are_reads_stalled()
+    }
+
+    /// Puts a value that is not compressed into the buffer, if it is readable.
+    pub fn read_plain<'a>(
+        &self,
+        value: ColdValue,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        Some(match self.fetches.get(value) {
+            Some(bytes) if bytes.len() >= BLOB_BYTES_MIN => buffer.share(bytes),
+            Some(bytes) => buffer.hold(bytes),
+            None => buffer.hold(self.writer.get(value)?),
+        })
+    }
+
+    /// Notes that the replica of a shard has lost a value.
+    pub fn note_lost_shard(&mut self, shard: Shard) {
+        self.lost_shards.get_or_insert_default().insert(shard);
+    }
+}
+
+/// What the tests of a store check and change.
+#[cfg(feature = "testing")]
+impl Cold {
+    pub fn options(&self) -> &ColdOptions {
+        &self.options
+    }
+
+    pub fn extent_bytes(&self) -> usize {
+        self.extents.extent_bytes()
+    }
+
+    pub fn spend_on_promotions(&mut self, bytes: usize) {
+        self.promotions.spend(bytes);
     }
 }

@@ -20,23 +20,30 @@
 //! | `promotion.rs` | which values return to memory |
 //! | `hand.rs` | the search for spillable values |
 //! | `state.rs` | these parts together |
-//! | `adapter` | the methods of `Store` |
-//! | `test_disk.rs` | a faulty disk in memory, for tests and simulators |
+//! | `operations` | the methods of `Store` |
 
-mod adapter;
 mod compaction;
-mod extents;
+pub mod extents;
 pub mod fetches;
 mod hand;
+mod host;
 pub mod in_flight;
 pub mod job;
+mod operations;
 pub mod options;
 mod overdraft;
-mod promotion;
+pub mod promotion;
 pub mod record;
 pub mod state;
 pub mod status;
-pub mod test_disk;
-#[cfg(test)]
-mod tests;
-mod writer;
+pub mod writer;
+
+pub use host::Host;
+pub use operations::compact::work_on_cold;
+pub use operations::evict::{
+    evict_cold, import_waits_for_disk, spill_all, spill_any, spill_or_evict, write_waits_for_disk,
+};
+pub use operations::fetch::{fetch_cold, release_fetches};
+pub use operations::file::{finish_cold_job, next_cold_job};
+pub use operations::spill::{promote, promote_found, spill, spill_found};
+pub use state::Cold;

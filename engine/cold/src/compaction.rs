@@ -10,8 +10,8 @@ use ringlane_entries::cursor::Cursor;
 use ringlane_entries::tickets::FetchTicket;
 use smallvec::SmallVec;
 
-use crate::cold::extents::Extents;
-use crate::cold::writer::{BUFFERS_MAX, Writer};
+use crate::extents::Extents;
+use crate::writer::{BUFFERS_MAX, Writer};
 
 /// An extent is worth rewriting if that frees this part of it.
 pub const GAIN_PART_MIN: usize = 16;
@@ -20,7 +20,7 @@ const PAUSE_MS: u64 = 4;
 const PAUSE_MS_MAX: u64 = 512;
 
 /// The emptying of one extent, which it holds.
-pub(super) struct Compaction {
+pub(crate) struct Compaction {
     pub extent: usize,
     pub evicts: bool,
     /// The offset of the next record.
@@ -34,7 +34,7 @@ pub(super) struct Compaction {
     pub needs_buffer: bool,
 }
 
-pub(super) enum Stage {
+pub enum Stage {
     /// At least this many bytes at the cursor have to be read.
     Wants(usize),
     Reading,
@@ -54,7 +54,7 @@ impl Stage {
 }
 
 #[derive(Default)]
-pub(super) struct Compactor {
+pub(crate) struct Compactor {
     pub current: Option<Compaction>,
     /// Something has happened that may make an extent worth emptying.
     has_news: bool,

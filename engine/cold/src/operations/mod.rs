@@ -8,8 +8,8 @@
 //! | `fetch.rs` | tickets, and reading cold values |
 //! | `compact.rs` | emptying extents, and buffers that could not be written |
 
-mod compact;
-mod evict;
-mod fetch;
-mod file;
-mod spill;
+pub mod compact;
+pub mod evict;
+pub mod fetch;
+pub mod file;
+pub mod spill;

@@ -9,9 +9,9 @@ mod space;
 use std::ops::Range;
 
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, SLOT_COUNT};
+use ringlane_cold::state::record_of;
 use ringlane_entries::Entry;
 
-use crate::cold::state::record_of;
 use crate::{
     Budget, ColdOptions, ColdStats, Expiry, FetchFor, FetchTicket, Limits, NewValue, Options,
     OutOfMemory, OwnedKey, Policy, Spill, Store, TestDisk, Value,
@@ -202,6 +202,6 @@ impl Lane {
             (keys.into(), live_bytes)
         );
         assert_eq!(store.eviction().queues().cold().entries, queued);
-        assert!(self.disk.file_mut().len() as u64 <= store.cold.options.file_bytes);
+        assert!(self.disk.file_mut().len() as u64 <= store.cold.options().file_bytes);
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use ringlane_entries::table::stored::ColdValue;
 
-use crate::cold::extents::{Extents, Source};
-use crate::cold::job::{AlignedBuffer, ColdJob};
-use crate::cold::options::{BLOCK_BYTES_MAX, ColdOptions};
-use crate::cold::record::Record;
+use crate::extents::{Extents, Source};
+use crate::job::{AlignedBuffer, ColdJob};
+use crate::options::{BLOCK_BYTES_MAX, ColdOptions};
+use crate::record::Record;
 
 /// The number of write buffers at most, whatever their sizes.
 pub const BUFFERS_MAX: usize = 16;
@@ -42,7 +42,7 @@ impl Buffer {
 }
 
 /// A buffer that could not be written.
-pub(super) struct Unwritten {
+pub(crate) struct Unwritten {
     pub offset: u64,
     pub data: Arc<AlignedBuffer>,
     /// The records that have yet to return to memory.
@@ -50,7 +50,7 @@ pub(super) struct Unwritten {
 }
 
 #[derive(Default)]
-pub(super) struct Writer {
+pub struct Writer {
     /// Only the last can be open. Each holds its extent.
     buffers: Vec<Buffer>,
     /// Buffers of the usual size are reused, because new ones would cause page faults.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringlane_entries::tickets::FetchId;
 
-use crate::cold::record::checksum;
+use crate::record::checksum;
 
 /// A read or write of a cold file. Every job must be returned to `Store::finish_cold_job`, however late.
 pub struct ColdJob {
     offset: u64,
-    pub(super) transfer: Transfer,
-    pub(super) result: Result<(), Failure>,
+    pub(crate) transfer: Transfer,
+    pub(crate) result: Result<(), Failure>,
 }
 
 /// The buffer of a job. All of it has to be read or written.
@@ -22,7 +22,7 @@ pub enum ColdIo<'a> {
     Write(&'a [u8]),
 }
 
-pub(super) enum Transfer {
+pub enum Transfer {
     Read(Read),
     /// The store shares the buffer, so that its values stay readable.
     Write {
@@ -31,7 +31,7 @@ pub(super) enum Transfer {
     },
 }
 
-pub(super) struct Read {
+pub struct Read {
     pub number: u64,
     pub reader: Reader,
     buffer: AlignedBuffer,
@@ -41,7 +41,7 @@ pub(super) struct Read {
 
 /// What a read is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reader {
+pub enum Reader {
     Fetch {
         id: FetchId,
         seed: u32,
@@ -53,7 +53,7 @@ pub(super) enum Reader {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     Io,
     OutOfSpace,
     Checksum,
@@ -61,7 +61,7 @@ pub(super) enum Failure {
 
 impl ColdJob {
     /// A read of the blocks that contain a range of the file.
-    pub(super) fn read(number: u64, reader: Reader, range: Range<u64>, block_bytes: usize) -> Self {
+    pub fn read(number: u64, reader: Reader, range: Range<u64>, block_bytes: usize) -> Self {
         let offset = range.start - range.start % block_bytes as u64;
         let wanted = (range.start - offset) as usize..(range.end - offset) as usize;
         let buffer = AlignedBuffer::new(wanted.end, block_bytes);
@@ -72,7 +72,7 @@ impl ColdJob {
         }
     }
 
-    pub(super) fn write(offset: u64, buffer: Arc<AlignedBuffer>, len: usize) -> Self {
+    pub fn write(offset: u64, buffer: Arc<AlignedBuffer>, len: usize) -> Self {
         Self { offset, transfer: Transfer::Write { buffer, len }, result: Err(Failure::Io) }
     }
 
@@ -115,6 +115,11 @@ impl ColdJob {
             }
         };
     }
+
+    /// Whether the job only tests that a stalled disk answers again.
+    pub fn is_probe(&self) -> bool {
+        matches!(&self.transfer, Transfer::Read(read) if read.reader == Reader::Probe)
+    }
 }
 
 /// The buffer is left out, because it holds clients' data.
@@ -144,7 +149,7 @@ impl Read {
 }
 
 /// Memory whose address and length are multiples of a block.
-pub(super) struct AlignedBuffer {
+pub(crate) struct AlignedBuffer {
     memory: Box<[u8]>,
     aligned: Range<usize>,
 }

@@ -1,10 +1,10 @@
 //! These tests check what a disk causes that is slow, full, failing or corrupt.
 
 use ringlane_base::Shard;
+use ringlane_cold::record::{Parsed, Place, Record};
+use ringlane_cold::state::{FAULT_SHOWN_MS, GROWTH_PAUSE_MS, WRITE_PAUSE_MS};
 
 use super::*;
-use crate::cold::record::{Parsed, Place, Record};
-use crate::cold::state::{FAULT_SHOWN_MS, GROWTH_PAUSE_MS, WRITE_PAUSE_MS};
 use crate::{COLD_JOBS_MAX, COPY_STALL_TIMEOUTS_MAX, ColdHealth, DiskFaults, Role, SpillRoom};
 
 #[test]

@@ -7,7 +7,7 @@ const RATE_PART: usize = 8192;
 const RATE_BYTES_MIN: usize = 2 << 10;
 
 #[derive(Default)]
-pub(super) struct Overdraft {
+pub(crate) struct Overdraft {
     /// The bytes that are counted beyond the budget.
     bytes: usize,
     /// While memory is short, the bytes that may be read without a further wait.
