@@ -22,7 +22,7 @@ pub enum ColdIo<'a> {
     Write(&'a [u8]),
 }
 
-pub enum Transfer {
+pub(crate) enum Transfer {
     Read(Read),
     /// The store shares the buffer, so that its values stay readable.
     Write {
@@ -72,7 +72,7 @@ impl ColdJob {
         }
     }
 
-    pub fn write(offset: u64, buffer: Arc<AlignedBuffer>, len: usize) -> Self {
+    pub(crate) fn write(offset: u64, buffer: Arc<AlignedBuffer>, len: usize) -> Self {
         Self { offset, transfer: Transfer::Write { buffer, len }, result: Err(Failure::Io) }
     }
 

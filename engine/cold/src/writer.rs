@@ -154,7 +154,7 @@ impl Writer {
         self.buffers[index].state = State::Failed(restored_bytes);
     }
 
-    pub fn unwritten(&self) -> Option<Unwritten> {
+    pub(crate) fn unwritten(&self) -> Option<Unwritten> {
         self.buffers.iter().find_map(|buffer| {
             let State::Failed(start) = buffer.state else { return None };
             Some(Unwritten {

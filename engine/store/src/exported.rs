@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ringlane_base::Due;
 use ringlane_entries::metadata::Metadata;
 use ringlane_entries::table::entry::charge_of;
-use ringlane_entries::{BLOB_BYTES_MIN, NewValue, Payload, Value};
+use ringlane_entries::table::stored::Stored;
+use ringlane_entries::{BLOB_BYTES_MIN, Found, Key, NewValue, Payload, Value};
 use ringlane_values::OwnedCollection;
 use ringlane_values::types::{Body, Collection};
 
@@ -125,5 +126,19 @@ impl Store {
             return result;
         }
         write(self, Payload::of(value.as_new()))
+    }
+
+    pub(crate) fn exported(&mut self, key: &Key<'_>, found: Found) -> Option<Exported> {
+        let value = match self.entry(found).stored() {
+            Stored::Plain(value) => value.into(),
+            stored @ Stored::Compressed(value) => match self.decompressed(stored) {
+                Some(text) => OwnedValue::Blob(text.clone()),
+                None => OwnedValue::Compressed(Box::new(self.export_compressed(value))),
+            },
+            Stored::Cold(_) => self.read(key, found)?.into(),
+        };
+        let entry = self.entry(found);
+        let metadata = entry.header().has_trailer().then(|| Box::new(self.metadata_of(entry)));
+        Some(Exported { value, expiry: entry.expiry(), metadata })
     }
 }

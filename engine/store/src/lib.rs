@@ -23,8 +23,6 @@
 //! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
 //! another file, such as the part's `adapter` module, which sees its private fields.
 
-mod caching;
-
 mod curve;
 mod evict;
 mod exported;
@@ -34,6 +32,7 @@ mod forward;
 mod import_mode;
 mod loading;
 mod marking;
+mod metadata;
 mod operations;
 mod pace;
 mod read_ahead;
@@ -45,12 +44,6 @@ mod test_disk;
 mod tests;
 mod upkeep;
 
-pub use caching::adapter::invalidation::PatternWalk;
-pub use caching::adapter::leases::{LeaseEnd, LeaseTerms, Lookup};
-pub use caching::copies::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
-pub use caching::leases::{Holder, LEASES_MAX};
-pub use caching::outbox::{Refused, Undelivered, outbox_name};
-pub use caching::state::{ClassCounts, Event};
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use loading::adapter::Unloadable;
 pub use loading::shards::{DatabaseChange, ShardWalk};
@@ -59,6 +52,14 @@ pub use loading::spilling::Spilling;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
+pub use ringlane_caching::copies::{
+    COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy,
+};
+pub use ringlane_caching::leases::{Holder, LEASES_MAX};
+pub use ringlane_caching::operations::invalidation::PatternWalk;
+pub use ringlane_caching::operations::leases::{LeaseEnd, LeaseTerms, Lookup};
+pub use ringlane_caching::outbox::{Refused, Undelivered, outbox_name};
+pub use ringlane_caching::state::{ClassCounts, Event};
 pub use ringlane_cold::in_flight::COLD_JOBS_MAX;
 pub use ringlane_cold::job::{ColdIo, ColdJob};
 pub use ringlane_cold::options::{

@@ -3,6 +3,8 @@
 use std::ops::Deref;
 
 use ringlane_base::{Due, Now, Slot};
+use ringlane_caching::Caching;
+use ringlane_caching::operations::writes::Plan;
 use ringlane_cold::Cold;
 use ringlane_compression::Compression;
 use ringlane_entries::memory::slab::Handle;
@@ -10,10 +12,8 @@ use ringlane_entries::metadata::Intent;
 use ringlane_entries::table::entry::Draft;
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::table::trailer::Trailer;
-use ringlane_entries::{Entries, Entry, Found, IfFull, NoticeClasses, Payload, Written};
+use ringlane_entries::{Detail, Entries, Entry, Found, IfFull, NoticeClasses, Payload, Written};
 
-use crate::caching::adapter::writes::Plan;
-use crate::caching::state::Caching;
 use crate::curve::Sampling;
 use crate::loading::Loading;
 use crate::marking::Marking;
@@ -150,8 +150,10 @@ impl Store {
             }
             Some((_, entry)) if !self.is_gone(entry) => {
                 let place = entry.place();
-                // SAFETY: it has just been found there.
-                unsafe { self.note_hit(key, place) };
+                // SAFETY: it has just been found there, and a new expiry does not move it.
+                if self.count_hit(unsafe { Entry::again(place) }) {
+                    self.slide(key);
+                }
                 place
             }
             other => {
@@ -685,6 +687,93 @@ impl Store {
         self.with_block(codec, |store, payload| {
             store.write_payload(key, found, payload, metadata, room)
         })
+    }
+
+    /// Runs a command again whose hits and misses have been counted.
+    pub fn repeating<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
+        let reads = self.reads();
+        let result = self.with_context(WriteContext { is_repeating: true, ..self.context() }, run);
+        self.entries.set_reads(reads);
+        result
+    }
+
+    /// Extends the expiry of a key that slides.
+    #[cold]
+    pub fn slide(&mut self, key: &Key<'_>) {
+        if self.extend_expiry(key)
+            && self.is_counter(key.bytes)
+            && self.classes().find(key.bytes).is_some_and(|it| self.foreign_home(it.1).is_none())
+        {
+            // Otherwise its expiry in another region would delete it here.
+            self.publish_annotation(key);
+        }
+    }
+
+    /// Notes that a command has written a key.
+    #[inline(always)]
+    pub(crate) fn note_written(&mut self, key: &Key<'_>) {
+        self.sample_write(key);
+        self.note_write(key);
+    }
+
+    /// Counts a miss of a command that waits, or that hides a stale value.
+    pub fn count_miss(&mut self, key: &Key<'_>) {
+        self.note_miss(key);
+        self.looked_up(key, false);
+    }
+
+    /// Ends a write whose own effect has been recorded, and does not carry the key's metadata.
+    #[inline]
+    pub(crate) fn follow_up(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
+        if follow_up.has_new_metadata
+            && self.log().detail() == Detail::Changes
+            && let Some(found) = self.place_of(key, written)
+        {
+            self.entries.record_metadata(key, found);
+        }
+        if let Some(publication) = follow_up.publication {
+            self.publish_written(key, written, publication);
+        }
+    }
+
+    /// Does what `set` does, with metadata.
+    pub fn set_with(
+        &mut self,
+        key: &Key<'_>,
+        value: NewValue<'_>,
+        expiry: Expiry,
+        intent: Intent<'_>,
+    ) -> Result<(), OutOfMemory> {
+        self.put_with(key, Payload::of(value), expiry, intent)
+    }
+
+    pub(crate) fn put_with(
+        &mut self,
+        key: &Key<'_>,
+        payload: Payload<'_>,
+        expiry: Expiry,
+        intent: Intent<'_>,
+    ) -> Result<(), OutOfMemory> {
+        let found = self.find_live(key);
+        let is_hash = payload.type_name() == TypeName::Hash;
+        let (written, follow_up) =
+            self.write_with(key, found, payload, (expiry, intent), IfFull::Asked)?;
+        if is_hash && written.is_there() {
+            self.entries.schedule_fields_of(key);
+        }
+        self.record_written(key, written, follow_up);
+        Ok(())
+    }
+
+    /// Renews the metadata of a key whose value has been changed in place.
+    #[inline]
+    pub(crate) fn renew_metadata(&mut self, key: &Key<'_>, found: Found) -> FollowUp {
+        if !self.needs_plan(Some(found)) || self.context().is_replaying {
+            return FollowUp::default();
+        }
+        let (expiry, trailer, follow_up) = self.plan(key, Some(found), Expiry::Keep, Intent::PLAIN);
+        self.rewrite(key, found, expiry, &trailer);
+        follow_up
     }
 }
 

@@ -1,5 +1,7 @@
 //! These tests cover several modules together and need access to private items.
 
+mod caching;
+mod caching_formats;
 mod cold;
 mod compression;
 mod notices;

@@ -1,7 +1,7 @@
 //! This module holds the methods of `Store` that record changes in the effect log and pass them to its listeners.
 
 use ringlane_entries::table::stored::PlainBuffer;
-use ringlane_entries::{Detail, Written};
+use ringlane_entries::{Detail, Removal, Written};
 
 use crate::store::FollowUp;
 use crate::{Effect, Effects, Key, Store};
@@ -80,6 +80,28 @@ impl Store {
         self.entries.record_value(key, found, decoded);
         if header.has_trailer() || has_new_metadata {
             self.entries.record_metadata(key, found);
+        }
+    }
+
+    /// Records an effect of a command that ran on a scratch store, and does what only the owner of its keys can do.
+    pub(crate) fn take_over_effect(&mut self, effect: &Effect<'_>) {
+        let is_for_owner = matches!(effect, Effect::Absent { .. } | Effect::Queue { .. });
+        if self.is_excerpt() && (is_for_owner || matches!(effect, Effect::Slide { .. })) {
+            return self.entries.log_mut().record_for_owner(effect);
+        }
+        if !is_for_owner {
+            self.entries.record(effect);
+        }
+        if let Effect::Absent { key } = *effect {
+            self.note_absent(&self.key(key.database, key.bytes));
+        } else if let Effect::Queue { key, write } = *effect {
+            self.put_into_outbox(&self.key(key.database, key.bytes), write);
+        } else if let Effect::Slide { key, .. } = *effect {
+            self.slide(&self.key(key.database, key.bytes));
+        } else if self.lease_count() > 0
+            && !matches!(effect, Effect::Remove { cause: Removal::Expired, .. })
+        {
+            effect.keys().for_each(|key| self.void_lease(&self.key(key.database, key.bytes)));
         }
     }
 }

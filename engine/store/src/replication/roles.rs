@@ -91,6 +91,17 @@ impl Store {
         }
         is_by_shard
     }
+
+    /// Notes that the store has become or has ceased to be the primary of a shard, or of all.
+    pub(crate) fn note_role(&mut self, shard: Option<Shard>, is_primary: bool) {
+        self.regions.note_role(shard);
+        if is_primary {
+            self.note_promotion();
+            self.begin_marking(shard);
+        } else {
+            self.note_demotion(shard);
+        }
+    }
 }
 
 #[cfg(test)]

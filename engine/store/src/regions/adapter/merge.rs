@@ -10,7 +10,7 @@ use ringlane_base::wire::Reader;
 use ringlane_entries::classes::class::RegionMode;
 use ringlane_entries::effects::regions::Subject;
 use ringlane_entries::metadata::{Attributes, Dot, Stamp};
-use ringlane_entries::{Found, Payload, Written};
+use ringlane_entries::{Found, IfFull, Payload, Written};
 
 use crate::regions::format::{Content, CopiedValue, Data, State, are_valid_tags};
 use crate::regions::rule::{Rule, holds};
@@ -22,7 +22,6 @@ use crate::{
     Asked, Effect, Expiry, Key, NewValue, NoticeClasses, OutOfMemory, OwnedCollection, Policy,
     Removal, TypeName,
 };
-use ringlane_entries::IfFull;
 
 /// A stamp that is further ahead of the wall clock is refused, because all later stamps would have to exceed it.
 pub const CLOCK_AHEAD_MS_MAX: u64 = 86_400_000;

@@ -2,11 +2,11 @@
 //! counts as evicted, so nothing travels back.
 
 use ringlane_base::{Shard, Slot};
-use ringlane_entries::Entry;
 use ringlane_entries::classes::class::RegionMode;
 use ringlane_entries::cursor::Walk;
 use ringlane_entries::effects::regions::Step;
 use ringlane_entries::metadata::{Stamp, split_tags};
+use ringlane_entries::{Entries, Entry};
 
 use crate::regions::format::{Content, State};
 use crate::regions::invalidations::round::{Item, JobProgress, Round, RoundReply};
@@ -78,8 +78,8 @@ impl RoundJob {
                 }
             }
             Stage::Leases(cursor) => {
-                let is_stale = |store: &Store, database, key: &[u8]| {
-                    store.region_mode(key) != RegionMode::Local
+                let is_stale = |entries: &Entries, database, key: &[u8]| {
+                    entries.region_mode(key) != RegionMode::Local
                         && items.iter().any(|it| it.is_new && it.target.matches_name(database, key))
                 };
                 if store.void_matching_leases(cursor, STEP_UNITS, is_stale) {

@@ -2,7 +2,6 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `metadata.rs` | reading, replacing and replicating the metadata of a key |
 //! | `writes.rs` | the expiry and the metadata that a write gives a key |
 //! | `changes.rs` | what reads, writes, flushes and new roles do to leases, copies and counters |
 //! | `classes.rs` | new classes, their shares and their numbers |
@@ -11,11 +10,10 @@
 //! | `outbox.rs` | writes that wait for an origin |
 //! | `copies.rs` | lending hot copies |
 
-mod changes;
-mod classes;
-mod copies;
+pub mod changes;
+pub mod classes;
+pub mod copies;
 pub mod invalidation;
 pub mod leases;
-mod metadata;
-mod outbox;
-pub(crate) mod writes;
+pub mod outbox;
+pub mod writes;

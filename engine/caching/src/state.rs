@@ -49,22 +49,22 @@ pub enum Event {
 #[derive(Default)]
 
 pub struct Caching {
-    pub(super) leases: Leases,
-    pub(super) lent: Lent,
+    pub(crate) leases: Leases,
+    pub(crate) lent: Lent,
     /// Removes invalidated entries.
-    pub(super) sweep: Walk,
+    pub(crate) sweep: Walk,
     /// The entries that the latest sweep has removed.
-    pub(super) swept: usize,
+    pub(crate) swept: usize,
 
     /// The lane takes them in every turn.
-    pub(super) events: VecDeque<Event>,
-    pub(super) counts: Vec<ClassCounts>,
+    pub(crate) events: VecDeque<Event>,
+    pub(crate) counts: Vec<ClassCounts>,
 
     /// There may be enough invalidated entries for a sweep.
-    pub(super) may_need_sweep: bool,
+    pub(crate) may_need_sweep: bool,
 
     /// A read at a replica has found a key whose expiry the primary should extend.
-    pub(super) renewals: Vec<OwnedKey>,
+    pub(crate) renewals: Vec<OwnedKey>,
 }
 
 impl Caching {
@@ -75,5 +75,14 @@ impl Caching {
 
     pub fn reset_counts(&mut self) {
         self.counts.fill(ClassCounts::default());
+    }
+
+    /// Adds the hits and misses of a store with the same classes.
+    pub fn add_reads(&mut self, scratch: &Self) {
+        for (own, theirs) in self.counts.iter_mut().zip(&scratch.counts) {
+            own.hits += theirs.hits;
+            own.misses += theirs.misses;
+            own.stale_hits += theirs.stale_hits;
+        }
     }
 }

@@ -36,11 +36,11 @@ pub fn outbox_name(slot: Slot) -> Vec<u8> {
 }
 
 /// The key of a slot's refused writes.
-pub(super) fn refused_name(slot: Slot) -> Vec<u8> {
+pub(crate) fn refused_name(slot: Slot) -> Vec<u8> {
     name(REFUSED, slot)
 }
 
-pub(super) fn is_refused_name(key: &[u8]) -> bool {
+pub(crate) fn is_refused_name(key: &[u8]) -> bool {
     key.strip_prefix(OUTBOX_PREFIX).is_some_and(|rest| rest.starts_with(REFUSED))
 }
 

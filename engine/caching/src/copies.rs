@@ -22,11 +22,11 @@ pub const COPY_MS: u64 = 1000;
 pub struct HotCopy {
     pub key: OwnedKey,
     pub value: Bytes,
-    pub(super) class: Option<ClassIndex>,
-    pub(super) has_tags: bool,
+    pub(crate) class: Option<ClassIndex>,
+    pub(crate) has_tags: bool,
     /// On the steady clock.
-    pub(super) end: Millis,
-    pub(super) is_revoked: AtomicBool,
+    pub(crate) end: Millis,
+    pub(crate) is_revoked: AtomicBool,
 }
 
 impl HotCopy {

@@ -4,11 +4,11 @@
 use fastrand::Rng;
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Slot};
+use ringlane_caching::outbox::{Undelivered, outbox_name};
 use ringlane_entries::classes::CLASSES_MAX;
 use ringlane_values::types::Hash;
 
-use super::outbox::{Undelivered, outbox_name};
-use super::simulation::{TERMS, node};
+use super::caching::{TERMS, node};
 use crate::{Class, Classes, Expiry, NewValue, Removal, Role, Stamp};
 
 const SEEDS: u64 = 20_000;

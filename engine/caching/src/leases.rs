@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use ringlane_base::{ClientId, Database, Millis, SHARD_COUNT, Shard};
 use ringlane_entries::metadata::Stamp;
+use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::{Key, OwnedKey};
 use ringlane_values::types::member_hash;
-
-use ringlane_entries::rule::{Rule, holds};
 
 /// Beyond either limit, the oldest lease is dropped.
 pub const LEASES_MAX: usize = 65_536;

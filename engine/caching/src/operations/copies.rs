@@ -1,0 +1,89 @@
+//! This module lends copies of hot keys to other lanes, and revokes them.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use ringlane_base::Slot;
+use ringlane_entries::rule::{Rule, holds};
+use ringlane_entries::table::stored::PlainBuffer;
+use ringlane_entries::{Entries, Key, Value};
+
+use crate::copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
+use crate::operations::changes::is_stale;
+use crate::{Caching, Host};
+
+/// A copy ends this long before its value is stale or expires, because the lanes read their clocks at different times.
+const MARGIN_MS: u64 = 20;
+
+impl Caching {
+    /// Counts a hit on a copy that another lane has lent to this one.
+    #[inline]
+    pub fn count_copy_hit(&mut self, entries: &mut Entries, copy: &HotCopy) {
+        entries.stats_mut().reads.hits += 1;
+        if let Some(counts) = copy.class.and_then(|class| self.counts.get_mut(class)) {
+            counts.hits += 1;
+        }
+    }
+
+    #[inline]
+    pub fn revoke_copy(&mut self, key: &Key<'_>) {
+        self.lent.revoke(key);
+    }
+
+    /// Revokes the copies of a slot that is being locked.
+    #[inline]
+    pub fn revoke_copies_in(&mut self, slot: Slot) {
+        if holds(Rule::RevokeAtLock) {
+            self.lent.revoke_in(slot);
+        }
+    }
+
+    pub fn revoke_copies(&mut self) {
+        self.lent.revoke_if(|_| true);
+    }
+
+    pub fn forget_ended_copies(&mut self, entries: &Entries) {
+        self.lent.revoke_if(|copy| !copy.is_valid(entries.now().steady));
+    }
+}
+
+/// Returns a copy of a short string that does not slide. The key's slot must not be locked.
+pub fn lend(store: &mut impl Host, key: &Key<'_>) -> Option<Arc<HotCopy>> {
+    let now = store.now();
+    let found =
+        store.find_live(key).filter(|it| store.is_own(it.slot()) && !store.is_pinned(it.slot()))?;
+    store.entries_mut().mark(found);
+    if let Some(copy) =
+        store.caching().lent.get(key).filter(|it| it.is_valid(now.steady.plus(MARGIN_MS)))
+    {
+        return Some(Arc::clone(copy));
+    }
+    let entry = store.entry(found);
+    let class = store.class_of(entry);
+    let margin_ms = MARGIN_MS + class.map_or(0, |it| store.classes().all()[it].stale_ms);
+    if entry.extras().sliding_ms().is_some() || is_stale(store, entry, margin_ms) {
+        return None;
+    }
+    if entry.stored().text_len()? > COPY_BYTES_MAX {
+        return None;
+    }
+    let value = match store.value_of(entry, &mut PlainBuffer::default())? {
+        Value::Text(text) => Bytes::copy_from_slice(text),
+        Value::Integer(integer) => integer.to_string().into(),
+        Value::Blob(blob) => blob.clone(),
+        Value::Collection(_) => return None,
+    };
+    let end = now
+        .steady
+        .plus(entry.expiry().map_or(COPY_MS, |at| COPY_MS.min(at.left_ms(now) - margin_ms)));
+    let has_tags = entry.extras().records().len() > 0;
+    store.caching_mut().lent.add(HotCopy {
+        key: (*key).into(),
+        value,
+        class,
+        has_tags,
+        end,
+        is_revoked: AtomicBool::new(false),
+    })
+}
