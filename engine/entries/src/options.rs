@@ -124,3 +124,19 @@ pub struct Sharing {
     /// A node that holds keys of the store has no room until values have been spilled.
     pub waits_for_disk: bool,
 }
+
+/// How a slice of a load or a snapshot has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskStatus {
+    Done,
+    /// The next slice can follow at once.
+    Busy,
+    /// Another thread has to finish a job first, so the lane may sleep.
+    Waiting,
+}
+
+impl TaskStatus {
+    pub fn busy_if(has_more: bool) -> Self {
+        if has_more { Self::Busy } else { Self::Done }
+    }
+}

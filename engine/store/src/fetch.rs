@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use ringlane_base::Shard;
+use ringlane_cold::state::COPY_STALL_TIMEOUTS_MAX;
+use ringlane_entries::read_ahead::Fetcher;
 use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, Stored, StoredBytes};
-use ringlane_entries::tickets::{FetchTicket, TicketId};
+use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 use ringlane_entries::{Entry, Found, Key, Removal, Value};
 
 use crate::Store;
@@ -152,5 +154,38 @@ impl Store {
             self.cold.note_lost_shard(shard);
             self.replaying(|store| store.take_found(found, Removal::Evicted));
         }
+    }
+
+    /// Whether a save has to fail, because the disk is stalled and its fetches would soon evict every cold key.
+    pub fn is_too_stalled_to_save(&self) -> bool {
+        self.has_cold_values()
+            && self.cold_stall_timeouts().is_some_and(|it| it >= COPY_STALL_TIMEOUTS_MAX / 2)
+    }
+
+    /// Whether a key's value is only on disk. Unlike commands, copiers also read the keys that have expired.
+    pub(crate) fn needs_fetch(&self, key: &Key<'_>) -> bool {
+        self.find_entry(key).is_some_and(|(_, entry)| !self.is_entry_readable(entry))
+    }
+}
+
+impl Fetcher for Store {
+    fn open_ticket(&mut self, purpose: FetchFor) -> FetchTicket {
+        self.open_ticket(purpose)
+    }
+
+    fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool {
+        self.fetch_found(ticket, found)
+    }
+
+    fn is_fetched(&self, ticket: &FetchTicket) -> bool {
+        self.is_fetched(ticket)
+    }
+
+    fn release_ticket(&mut self, ticket: FetchTicket) {
+        self.release_ticket(ticket);
+    }
+
+    fn has_fetch_room_in(&self, parts: usize) -> bool {
+        self.has_fetch_room_in(parts)
     }
 }

@@ -35,7 +35,7 @@ mod marking;
 mod metadata;
 mod operations;
 mod pace;
-mod read_ahead;
+
 pub mod regions;
 mod replication;
 mod store;
@@ -103,11 +103,11 @@ pub use test_disk::{DiskFaults, TestDisk};
 
 pub use pace::pacer::{HolderId, Lag, Pacer};
 pub use pace::{Demand, LAP, Laps, Ledger, Outlook, SpillState, Supply};
-pub use read_ahead::TaskStatus;
 pub use replication::full_sync::{Copied, SyncId};
 pub use replication::plain_strings::PlainStrings;
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
+pub use ringlane_entries::TaskStatus;
 pub use ringlane_entries::Traces;
 pub use ringlane_entries::effects::groups::{
     GROUP_FORMAT_VERSION, GROUP_HEAD_BYTES, begin_group_in,

@@ -7,19 +7,22 @@ use ringlane_caching::Caching;
 use ringlane_caching::operations::writes::Plan;
 use ringlane_cold::Cold;
 use ringlane_compression::Compression;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::effects::regions::Change;
 use ringlane_entries::memory::slab::Handle;
 use ringlane_entries::metadata::Intent;
 use ringlane_entries::table::entry::Draft;
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::table::trailer::Trailer;
 use ringlane_entries::{Detail, Entries, Entry, Found, IfFull, NoticeClasses, Payload, Written};
+use ringlane_regions::Regions;
+use ringlane_regions::state::Publication;
+use ringlane_regions::{Rule, holds};
 
 use crate::curve::Sampling;
 use crate::loading::Loading;
 use crate::marking::Marking;
 use crate::pace::state::Dials;
-use crate::regions::rule::{Rule, holds};
-use crate::regions::state::{Publication, Regions};
 use crate::replication::spills::Spills;
 use crate::{
     Effect, Expiry, Exported, KEY_BYTES_MAX, Key, NewValue, Options, OutOfMemory, Removal, Stats,
@@ -774,6 +777,32 @@ impl Store {
         let (expiry, trailer, follow_up) = self.plan(key, Some(found), Expiry::Keep, Intent::PLAIN);
         self.rewrite(key, found, expiry, &trailer);
         follow_up
+    }
+
+    /// Keeps the changes from other regions if `is_quiet` is true. They must then leave copied values and counters equal.
+    ///
+    /// This suits a write that derives the same value from the old one. An assignment must travel even if it changes
+    /// nothing here, because it has to replace the concurrent writes of other regions.
+    #[inline]
+    pub fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
+        self.with_context(
+            WriteContext { is_quiet: is_quiet | self.context().is_quiet, ..self.context() },
+            change,
+        )
+    }
+
+    /// Removes an entry for a command, and publishes that.
+    #[inline]
+    pub(crate) fn delete_found(&mut self, key: &Key<'_>, found: Found, cause: Removal) {
+        let mode = if self.publishes() {
+            self.region_mode_of(self.entry(found))
+        } else {
+            RegionMode::Local
+        };
+        self.remove_found(found, cause);
+        if mode != RegionMode::Local {
+            self.publish_in(mode, key, Change::Deleted);
+        }
     }
 }
 

@@ -5,6 +5,9 @@ mod caching_formats;
 mod cold;
 mod compression;
 mod notices;
+mod read_ahead;
+mod region_counters;
+mod region_invalidations;
 mod tidy;
 
 use std::collections::HashSet;

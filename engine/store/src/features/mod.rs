@@ -2,3 +2,4 @@
 mod caching;
 mod cold;
 mod compression;
+mod regions;

@@ -21,9 +21,8 @@ pub mod spilling;
 
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::eviction::LEVEL;
+use ringlane_entries::read_ahead::ReadAhead;
 use skipped::Skipped;
-
-use crate::read_ahead::ReadAhead;
 
 /// The heat of a key says how much it deserves to stay in memory.
 const HEAT_MAX: u8 = 1 + LEVEL;

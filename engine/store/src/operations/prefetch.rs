@@ -124,6 +124,11 @@ impl Store {
         self.fetch_near(asked, keys, place, |_| true);
     }
 
+    /// Prefetches all that a search for these keys looks at.
+    pub(crate) fn prefetch_keys(&self, places: &[(Slot, KeyHash)]) {
+        self.fetch_rest(&mut Asked::default(), places, |place| *place);
+    }
+
     /// Asks for each part of the next few keys whose part before it was asked for by an earlier step.
     #[inline(never)]
     fn fetch_step<K>(&self, asked: &mut Asked, keys: &[K], place: impl Fn(&K) -> (Slot, KeyHash)) {

@@ -5,11 +5,11 @@ use std::ops::Range;
 use ringlane_base::{Database, Due, Now, Shard};
 use ringlane_entries::Entry;
 use ringlane_entries::eviction::MAIN;
+use ringlane_entries::read_ahead::ReadAhead;
 use ringlane_entries::table::slot_table::Position;
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_values::memory::prefetch;
 
-use crate::read_ahead::ReadAhead;
 use crate::store::Store;
 use crate::{
     Expiry, Intent, Key, Metadata, Misfit, NewValue, OwnedKey, Removal, Role, TaskStatus, Value,

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use ringlane_entries::table::entry::charge_of;
 use ringlane_entries::{Found, IfFull, Payload, Written};
+use ringlane_regions::state::Publication;
 
-use crate::regions::state::Publication;
 use crate::store::{FollowUp, Store};
 use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, NewValue, OutOfMemory, Value, integer_text_len};
 

@@ -6,7 +6,7 @@ use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_entries::effects::groups::open_group;
 
 use crate::replication::whole::EFFECTS_TOGETHER;
-use crate::{Asked, Effect, Key, Misfit, Role, Store};
+use crate::{Effect, Key, Misfit, Role, Store};
 
 impl Store {
     /// Applies a group to a shard of which the store is a replica. `made_at` is what the local steady clock showed when
@@ -76,7 +76,7 @@ impl Store {
             }
             keys.push(key);
         }
-        self.fetch_rest(&mut Asked::default(), &places, |place| *place);
+        self.prefetch_keys(&places);
         for ((shard, effect), key) in effects.iter().zip(&keys) {
             if self.replay_in(*shard, effect, key.as_ref()).is_err() {
                 misfits.insert(*shard);

@@ -17,10 +17,10 @@ use ringlane_base::{Database, Shard, Slot};
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::effects::PART_BYTES;
 use ringlane_entries::effects::log::Observer;
+use ringlane_entries::read_ahead::ReadAhead;
+use ringlane_regions::slices::RecordCursor;
 use ringlane_values::types::rebuild::LiveCopy;
 
-use crate::read_ahead::ReadAhead;
-use crate::regions::slices::RecordCursor;
 use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
 
 /// The scan pauses while the names of the keys that wait to be sent separately take this many bytes.

@@ -7,10 +7,11 @@ use ringlane_base::wire::Reader;
 use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 use ringlane_entries::Payload;
 use ringlane_entries::metadata::{Attributes, Stamp};
+use ringlane_regions::Content;
+use ringlane_regions::format::State;
 use ringlane_values::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 
 use crate::operations::strings::Patch;
-use crate::regions::format::{Content, State};
 use crate::{
     BLOB_BYTES_MIN, Effect, Expiry, Key, Misfit, Name, NewValue, Removal, Store, TypeName,
 };

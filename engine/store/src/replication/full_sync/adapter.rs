@@ -8,13 +8,13 @@ use ringlane_entries::Entry;
 use ringlane_entries::effects::groups::{GROUP_HEAD_BYTES, begin_group};
 use ringlane_entries::effects::{PART_BYTES, write_entry, write_part};
 use ringlane_entries::eviction::FRESH;
+use ringlane_entries::read_ahead::{READS_AHEAD_MAX, ReadAhead};
+use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, PlainBuffer};
 use ringlane_values::types::Changes;
 
 use super::{Copied, FullSync, Long, NAME_BYTES, NAMES_BYTES_CROWDED, SyncId};
-use crate::read_ahead::{READS_AHEAD_MAX, ReadAhead};
 use crate::{Effect, Listener, Name, Policy, Removal, Store, Value};
-use ringlane_entries::rule::{Rule, holds};
 
 impl Store {
     /// Starts a full sync of a shard, in any role, to a replica that has none of its keys. The replica must also get every

@@ -1,0 +1,517 @@
+//! This module connects `engine/regions` to the store. It lists all that the feature may ask of the store, and the methods
+//! that the store passes on to it.
+
+use arrayvec::ArrayVec;
+use ringlane_base::{Database, Due, KeyHash, Now, Shard, ShardSet, Slot};
+use ringlane_entries::classes::ClassIndex;
+use ringlane_entries::classes::class::RegionMode;
+use ringlane_entries::cursor::Cursor;
+use ringlane_entries::effects::regions::{Change, Step, Subject};
+use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
+use ringlane_entries::table::stored::PlainBuffer;
+use ringlane_entries::table::trailer::Trailer;
+use ringlane_entries::tags::Invalidated;
+use ringlane_entries::{
+    Effect, Entries, Entry, Expiry, Found, IfFull, Key, Misfit, OutOfMemory, Payload, Removal,
+    Value, Written,
+};
+use ringlane_regions::Target;
+use ringlane_regions::format::State;
+use ringlane_regions::invalidations::broadcast::Broadcast;
+use ringlane_regions::rooms::Room;
+use ringlane_regions::slices::RecordCursor;
+use ringlane_regions::state::Publication;
+use ringlane_regions::{
+    Allowance, Announcement, Comparison, Content, Merged, RecentCursor, Refusal, RegionStats,
+    Regions, Round, RoundId, RoundReply, Scan, Sent, Summaries, VersionVector,
+};
+
+use crate::replication::whole::EFFECTS_TOGETHER;
+use crate::{Asked, Store};
+
+impl ringlane_regions::Host for Store {
+    #[inline(always)]
+    fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
+    #[inline(always)]
+    fn parts(&mut self) -> (&mut Regions, &mut Entries) {
+        (&mut self.regions, &mut self.entries)
+    }
+
+    fn make_room(
+        &mut self,
+        cell: usize,
+        outside: usize,
+        entries: usize,
+    ) -> Result<(), OutOfMemory> {
+        self.make_room(cell, outside, entries)
+    }
+
+    fn refuses_writes(&mut self) -> bool {
+        self.refuses_writes()
+    }
+
+    fn awaits_plain_fill(&self, key: &Key<'_>) -> bool {
+        self.awaits_plain_fill(key)
+    }
+
+    fn invalidate_older(
+        &mut self,
+        tag: &[u8],
+        below: Stamp,
+        released: Option<Shard>,
+    ) -> Invalidated {
+        self.invalidate_older(tag, below, released)
+    }
+
+    fn invalidate_unversioned(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
+        self.invalidate_unversioned(tag, released)
+    }
+
+    fn void_leases_and_copies(&mut self, shard: Option<Shard>) {
+        self.void_leases_and_copies(shard);
+    }
+
+    fn void_matching_leases(
+        &mut self,
+        tokens: &mut (Stamp, Stamp),
+        count: usize,
+        matches: impl Fn(&Entries, Database, &[u8]) -> bool,
+    ) -> bool {
+        self.void_matching_leases(tokens, count, matches)
+    }
+
+    fn has_cold_file(&self) -> bool {
+        self.has_cold_file()
+    }
+
+    fn is_cold_lagging(&self) -> bool {
+        self.is_cold_lagging()
+    }
+
+    fn is_entry_readable(&self, entry: Entry<'_>) -> bool {
+        self.is_entry_readable(entry)
+    }
+
+    fn confirm_classes(&mut self) {
+        self.confirm_classes();
+    }
+
+    fn is_marking(&self) -> bool {
+        self.is_marking()
+    }
+
+    fn rewrite(&mut self, key: &Key<'_>, found: Found, expiry: Option<Due>, trailer: &Trailer) {
+        self.rewrite(key, found, expiry, trailer);
+    }
+
+    fn stamp(&mut self, key: &Key<'_>) -> Option<Option<Stamp>> {
+        self.stamp(key)
+    }
+
+    fn prefetch_keys(&self, places: &[(Slot, KeyHash)]) {
+        self.prefetch_keys(places);
+    }
+
+    fn value_of<'a>(&self, entry: Entry<'a>, buffer: &'a mut PlainBuffer) -> Option<Value<'a>> {
+        self.value_of(entry, buffer)
+    }
+
+    fn quietly_if<R>(&mut self, is_quiet: bool, change: impl FnOnce(&mut Self) -> R) -> R {
+        self.quietly_if(is_quiet, change)
+    }
+
+    fn record_merged(&mut self, key: &Key<'_>, written: Written) {
+        self.record_merged(key, written);
+    }
+
+    fn find_live(&mut self, key: &Key<'_>) -> Option<Found> {
+        self.find_live(key)
+    }
+
+    fn note_written(&mut self, key: &Key<'_>) {
+        self.note_written(key);
+    }
+
+    fn remove(&mut self, key: &Key<'_>, cause: Removal) -> bool {
+        self.remove(key, cause)
+    }
+
+    fn take_found(&mut self, found: Found, cause: Removal) {
+        self.take_found(found, cause);
+    }
+
+    fn write_entry(
+        &mut self,
+        key: &Key<'_>,
+        found: Option<Found>,
+        payload: Payload<'_>,
+        metadata: (Expiry, Option<&Trailer>),
+        room: IfFull,
+    ) -> Result<Written, OutOfMemory> {
+        self.write_entry(key, found, payload, metadata, room)
+    }
+
+    fn visit_segment(
+        &mut self,
+        place: (usize, Cursor),
+        visit: impl FnMut(&mut Self, Found),
+    ) -> (Option<(usize, Cursor)>, usize) {
+        self.visit_segment(place, visit)
+    }
+}
+
+impl Store {
+    /// Begins to load the memory that merging the first few of these states needs.
+    pub fn prefetch_states(&self, states: &[State<'_>]) {
+        let keys =
+            states.iter().take(EFFECTS_TOGETHER).map(|it| self.key(it.key.database, it.key.bytes));
+        let keys: ArrayVec<_, EFFECTS_TOGETHER> =
+            keys.filter(|it| self.slot_range().contains(&it.slot.index())).collect();
+        self.fetch_rest(&mut Asked::default(), &keys, |key| (key.slot, key.hash));
+    }
+
+    /// Covers the writes that the shard has applied.
+    #[inline]
+    pub fn seen(&self, shard: Shard) -> &VersionVector {
+        self.regions.seen(shard)
+    }
+
+    /// Covers the writes whose tombstones may be gone.
+    #[inline]
+    pub fn forgotten(&self, shard: Shard) -> &VersionVector {
+        self.regions.forgotten(shard)
+    }
+
+    #[inline]
+    pub fn summaries(&self, shard: Shard) -> &Summaries {
+        self.regions.summaries(shard)
+    }
+
+    #[inline]
+    pub(crate) fn retire_counter(&mut self, found: Found) {
+        ringlane_regions::retire_counter(self, found);
+    }
+
+    pub(crate) fn adopt_counter(&mut self, found: Found) -> bool {
+        ringlane_regions::adopt_counter(self, found)
+    }
+
+    pub fn is_too_far_ahead(&self, stamp: Stamp) -> bool {
+        ringlane_regions::is_too_far_ahead(&self.entries, stamp)
+    }
+
+    pub(crate) fn is_news(&self, shard: Shard, state: &State<'_>) -> bool {
+        self.regions.is_news(shard, state)
+    }
+
+    pub fn merge_above(
+        &mut self,
+        floor: Option<Stamp>,
+        state: &State<'_>,
+        sender_seen: &VersionVector,
+        allowance: &mut Allowance,
+    ) -> Result<Merged, Refusal> {
+        ringlane_regions::merge_above(self, floor, state, sender_seen, allowance)
+    }
+
+    pub(crate) fn begin_orphan_search(&mut self, shard: Option<Shard>) {
+        self.regions.begin_orphan_search(shard);
+    }
+
+    pub(crate) fn replay_summary(&mut self, shard: Shard, page: &[u8]) -> Result<(), Misfit> {
+        ringlane_regions::replay_summary(self, shard, page)
+    }
+
+    pub(crate) fn replay_step(&mut self, shard: Shard, step: Step) {
+        self.regions.replay_step(&mut self.entries, shard, step);
+    }
+
+    pub(crate) fn replay_record(&mut self, shard: Shard, state: &State<'_>) -> Result<(), Misfit> {
+        ringlane_regions::replay_record(self, shard, state)
+    }
+
+    pub fn clear_region_state(&mut self, shard: Shard) {
+        self.regions.clear_region_state(&mut self.entries, shard);
+    }
+
+    pub(crate) fn progress_effects(&self, shard: Shard) -> impl Iterator<Item = Effect<'static>> {
+        self.regions.progress_effects(shard)
+    }
+
+    pub(crate) fn write_records(
+        &self,
+        shard: Shard,
+        cursor: RecordCursor,
+        bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<RecordCursor> {
+        self.regions.write_records(shard, cursor, bytes, out)
+    }
+
+    pub(crate) fn tombstone_effect<'a>(&self, entry: Entry<'a>) -> Option<Effect<'a>> {
+        ringlane_regions::tombstone_effect(&self.entries, entry)
+    }
+
+    pub fn saved_region_shards(&self) -> impl Iterator<Item = Shard> {
+        self.regions.saved_region_shards(&self.entries)
+    }
+
+    pub fn visit_region_effects<E>(
+        &self,
+        shard: Shard,
+        now: Now,
+        visit: impl FnMut(&Effect<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.regions.visit_region_effects(&self.entries, shard, now, visit)
+    }
+
+    pub fn begin_reset(
+        &mut self,
+        comparison: Comparison,
+        horizon: Stamp,
+        forgotten: &VersionVector,
+    ) {
+        ringlane_regions::begin_reset(self, comparison, horizon, forgotten);
+    }
+
+    #[inline]
+    pub fn is_resetting(&self, shard: Shard) -> bool {
+        self.regions.is_resetting(shard)
+    }
+
+    pub fn work_on_resets(&mut self, budget: usize) -> usize {
+        ringlane_regions::work_on_resets(self, budget)
+    }
+
+    pub(crate) fn publish_flush(&mut self, database: Option<Database>) {
+        ringlane_regions::publish_flush(self, database);
+    }
+
+    pub fn send_recent(
+        &mut self,
+        shard: Shard,
+        cursor: &mut RecentCursor,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+    ) -> Option<Sent> {
+        ringlane_regions::send_recent(self, shard, cursor, allowance, out)
+    }
+
+    pub fn send_scan(
+        &mut self,
+        scan: &mut Scan,
+        wants: impl Fn(Dot) -> bool,
+        allowance: &mut Allowance,
+        out: &mut Vec<u8>,
+    ) -> Sent {
+        ringlane_regions::send_scan(self, scan, wants, allowance, out)
+    }
+
+    pub fn set_region_shards(&mut self, shards: ShardSet) {
+        self.regions.set_region_shards(shards);
+    }
+
+    pub fn forgotten_or_summarized(&self, shard: Shard) -> VersionVector {
+        self.regions.forgotten_or_summarized(shard)
+    }
+
+    pub fn raise_seen(&mut self, shard: Shard, dot: Dot) {
+        ringlane_regions::raise_seen(self, shard, dot);
+    }
+
+    #[inline]
+    pub fn has_changed_shards(&self) -> bool {
+        self.regions.has_changed_shards()
+    }
+
+    pub fn take_changed_shards(&mut self) -> ShardSet {
+        self.regions.take_changed_shards()
+    }
+
+    #[inline]
+    pub fn incarnation(&self, shard: Shard) -> Option<Incarnation> {
+        self.regions.incarnation(shard)
+    }
+
+    pub fn end_incarnation(&mut self, shard: Shard) {
+        self.regions.end_incarnation(&mut self.entries, shard);
+    }
+
+    pub fn continue_incarnation(&mut self, shard: Shard) {
+        self.regions.continue_incarnation(&mut self.entries, shard);
+    }
+
+    pub(crate) fn excess_bytes(&self, room: Room) -> usize {
+        self.regions.excess_bytes(&self.entries, room)
+    }
+
+    pub fn set_region_memory(&mut self, bytes: Option<usize>) {
+        self.regions.set_region_memory(bytes);
+    }
+
+    pub fn set_summarizes(&mut self, summarizes: bool) {
+        self.regions.set_summarizes(summarizes);
+    }
+
+    pub fn summarizes(&self) -> bool {
+        self.regions.summarizes()
+    }
+
+    pub fn set_region_syncing(&mut self, is_syncing: bool) {
+        self.regions.set_region_syncing(is_syncing);
+    }
+
+    pub fn region_stats(&self) -> RegionStats {
+        self.regions.region_stats(&self.entries)
+    }
+
+    pub fn has_tombstones(&self, shard: Shard) -> bool {
+        self.regions.has_tombstones(shard)
+    }
+
+    pub fn forget_up_to(&mut self, shard: Shard, vector: &VersionVector) {
+        self.regions.forget_up_to(&mut self.entries, shard, vector);
+    }
+
+    #[inline]
+    pub(crate) fn has_region_work(&self) -> bool {
+        ringlane_regions::has_region_work(self)
+    }
+
+    pub(crate) fn work_on_regions(&mut self, budget: usize) -> usize {
+        ringlane_regions::work_on_regions(self, budget)
+    }
+
+    pub fn publish(
+        &mut self,
+        subject: Subject,
+        key: &Key<'_>,
+        content: Content<'_>,
+    ) -> Option<Dot> {
+        ringlane_regions::publish(self, subject, key, content)
+    }
+
+    #[inline]
+    pub(crate) fn plan_publication(
+        &mut self,
+        key: &Key<'_>,
+        class: ClassIndex,
+        exists: bool,
+    ) -> Publication {
+        ringlane_regions::plan_publication(self, key, class, exists)
+    }
+
+    pub(crate) fn plan_for_regions(
+        &mut self,
+        key: &Key<'_>,
+        class: ClassIndex,
+        old: Option<&Trailer>,
+        trailer: &mut Trailer,
+    ) -> Option<Publication> {
+        ringlane_regions::plan_for_regions(self, key, class, old, trailer)
+    }
+
+    pub(crate) fn publish_written(
+        &mut self,
+        key: &Key<'_>,
+        written: Written,
+        publication: Publication,
+    ) {
+        ringlane_regions::publish_written(self, key, written, publication);
+    }
+
+    #[inline]
+    pub(crate) fn publishes(&self) -> bool {
+        ringlane_regions::publishes(&self.entries)
+    }
+
+    #[inline]
+    pub(crate) fn publish_annotation(&mut self, key: &Key<'_>) {
+        ringlane_regions::publish_annotation(self, key);
+    }
+
+    #[inline]
+    pub(crate) fn publish_expiry(&mut self, key: &Key<'_>, expiries: (Option<Due>, Option<Due>)) {
+        ringlane_regions::publish_expiry(self, key, expiries);
+    }
+
+    #[inline]
+    pub(crate) fn publish_deletion(&mut self, key: &Key<'_>) {
+        ringlane_regions::publish_deletion(self, key);
+    }
+
+    pub(crate) fn publish_reported(&mut self, key: &Key<'_>, change: Change) {
+        ringlane_regions::publish_reported(self, key, change);
+    }
+
+    pub(crate) fn publish_in(&mut self, mode: RegionMode, key: &Key<'_>, change: Change) {
+        ringlane_regions::publish_in(self, mode, key, change);
+    }
+
+    pub(crate) fn record_of(&self, subject: Subject, key: &Key<'_>) -> Option<State<'_>> {
+        self.regions.record_of(subject, key)
+    }
+
+    #[inline]
+    pub(crate) fn note_region_removal(&mut self, found: Found, cause: Removal) {
+        ringlane_regions::note_region_removal(self, found, cause);
+    }
+
+    pub(crate) fn retire_dot(&mut self, found: Found) {
+        ringlane_regions::retire_dot(self, found);
+    }
+
+    pub fn reaches_other_regions(&self, target: &Target) -> bool {
+        ringlane_regions::reaches_other_regions(&self.entries, target)
+    }
+
+    pub fn announcement(&self, targets: impl IntoIterator<Item = Target>) -> Option<Announcement> {
+        self.regions.announcement(&self.entries, targets)
+    }
+
+    pub(crate) fn broadcast(&mut self) -> Option<&mut Broadcast> {
+        self.regions.broadcast(&mut self.entries)
+    }
+
+    pub fn review_broadcast(&mut self) {
+        self.regions.review_broadcast(&mut self.entries);
+    }
+
+    pub fn hurry_broadcast(&mut self) {
+        self.regions.hurry_broadcast(&mut self.entries);
+    }
+
+    #[inline]
+    pub fn is_round_due(&self) -> bool {
+        self.regions.is_round_due(&self.entries)
+    }
+
+    pub fn next_round(&mut self) -> Option<(RoundId, Round)> {
+        self.regions.next_round(&mut self.entries)
+    }
+
+    pub fn on_round_reply(&mut self, round: RoundId, reply: Option<RoundReply>) {
+        self.regions.on_round_reply(&mut self.entries, round, reply);
+    }
+
+    #[inline]
+    pub fn knows_invalidations(&self) -> bool {
+        self.regions.knows_invalidations()
+    }
+
+    pub fn applied_invalidations(&self) -> &VersionVector {
+        self.regions.applied_invalidations()
+    }
+
+    #[inline]
+    pub fn is_outdated(&mut self, state: &State<'_>, sender: &VersionVector) -> bool {
+        self.regions.is_outdated(&self.entries, state, sender)
+    }
+
+    pub fn take_refill_request(&mut self) -> bool {
+        self.regions.take_refill_request()
+    }
+}
