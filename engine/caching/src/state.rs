@@ -6,7 +6,7 @@ use ringlane_entries::OwnedKey;
 use ringlane_entries::cursor::Walk;
 use ringlane_entries::metadata::Stamp;
 
-use super::copies::Lent;
+use super::hot_copies::HotCopies;
 use super::leases::Leases;
 
 /// The numbers of one class on one lane.
@@ -50,7 +50,7 @@ pub enum Event {
 
 pub struct Caching {
     pub(crate) leases: Leases,
-    pub(crate) lent: Lent,
+    pub(crate) hot_copies: HotCopies,
     /// Removes invalidated entries.
     pub(crate) sweep: Walk,
     /// The entries that the latest sweep has removed.

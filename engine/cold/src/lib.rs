@@ -1,4 +1,4 @@
-//! This module keeps cold values: strings that were spilled to a file instead of being evicted. Their keys stay in
+//! This crate keeps cold values: strings that were spilled to a file instead of being evicted. Their keys stay in
 //! memory. The store does no I/O itself; it hands out jobs and takes them back between commands.
 //!
 //! ```text
@@ -20,25 +20,29 @@
 //! | `promotion.rs` | which values return to memory |
 //! | `hand.rs` | the search for spillable values |
 //! | `state.rs` | these parts together |
-//! | `operations` | the methods of `Store` |
+//! | `operations/` | what the store calls |
+//! | `host.rs` | what the crate may ask of the store |
 
 mod compaction;
-pub mod extents;
-pub mod fetches;
+mod extents;
+mod fetches;
 mod hand;
 mod host;
-pub mod in_flight;
-pub mod job;
+mod in_flight;
+mod job;
 mod operations;
-pub mod options;
+mod options;
 mod overdraft;
-pub mod promotion;
+mod promotion;
 pub mod record;
-pub mod state;
-pub mod status;
-pub mod writer;
+mod state;
+mod status;
+mod writer;
 
+pub use extents::Extents;
 pub use host::Host;
+pub use in_flight::{COLD_JOBS_MAX, READS_MAX};
+pub use job::{ColdIo, ColdJob};
 pub use operations::compact::work_on_cold;
 pub use operations::evict::{
     evict_cold, import_waits_for_disk, spill_all, spill_any, spill_or_evict, write_waits_for_disk,
@@ -46,4 +50,15 @@ pub use operations::evict::{
 pub use operations::fetch::{fetch_cold, release_fetches};
 pub use operations::file::{finish_cold_job, next_cold_job};
 pub use operations::spill::{promote, promote_found, spill, spill_found};
+pub use options::{
+    COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
+    COLD_VALUE_BYTES_MIN, ColdOptions,
+};
+pub use promotion::BUDGET_BYTES_MAX;
+pub use record::{Parsed, Place, Record};
 pub use state::Cold;
+pub use state::{
+    BACKGROUND_STALL_TIMEOUTS_MAX, FAULT_SHOWN_MS, GROWTH_PAUSE_MS, WRITE_PAUSE_MS, record_of,
+};
+pub use status::{ColdHealth, ColdUsage, Spill, SpillRoom, VictimFate};
+pub use writer::{BUFFERS_MAX, IDLE_MS};

@@ -31,7 +31,7 @@ const STORED_BYTES_MIN: usize = 4 * ColdValue::BYTES;
 
 /// Fetches for which no client waits fail only when a stall has lasted this many read timeouts. Otherwise a short stall
 /// during a snapshot would evict every cold key.
-pub const COPY_STALL_TIMEOUTS_MAX: u64 = 10;
+pub const BACKGROUND_STALL_TIMEOUTS_MAX: u64 = 10;
 
 /// Nothing is written for this long after a write error.
 pub const WRITE_PAUSE_MS: u64 = 1000;
@@ -222,14 +222,14 @@ impl Cold {
     pub fn reconsider(&mut self, slots: Range<usize>) {
         if self.is_on() {
             slots.for_each(|slot| self.hand.mark(slot));
-            self.compactor.note_news();
+            self.compactor.note_change();
         }
     }
 
     /// Counts the record of a cold entry that has been made, or is about to be freed.
     pub fn count(&mut self, entry: Entry<'_>, value: ColdValue, is_live: bool) {
         self.extents.count(value.offset, record_of(entry, value.len as usize).bytes(), is_live);
-        self.compactor.note_news();
+        self.compactor.note_change();
         if is_live {
             self.keys += 1;
         } else {
@@ -271,7 +271,7 @@ impl Cold {
     }
 
     /// The initial value of the checksum of a value.
-    pub fn seed(&self, record: Record<'_>, value: ColdValue) -> u32 {
+    pub(crate) fn seed(&self, record: Record<'_>, value: ColdValue) -> u32 {
         self.extents.place(value.offset - record.value_start() as u64).seed(record.key)
     }
 
@@ -286,7 +286,7 @@ impl Cold {
 
     /// Whether reads are stalled, and fetches for which no client waits may still wait for the disk.
     pub(crate) fn is_stall_short(&self) -> bool {
-        self.stall_timeouts().is_some_and(|it| it < COPY_STALL_TIMEOUTS_MAX)
+        self.stall_timeouts().is_some_and(|it| it < BACKGROUND_STALL_TIMEOUTS_MAX)
     }
 
     fn is_stalled(&self) -> bool {
@@ -295,7 +295,7 @@ impl Cold {
     }
 
     /// Whether there is room for a record like the last one.
-    pub fn room(&self) -> SpillRoom {
+    pub(crate) fn room(&self) -> SpillRoom {
         let has_space = self.extents.has_room(self.last_record_bytes.max(1), Source::Spill);
         if has_space && self.writer.has_room(&self.options) && !self.refuses_appends() {
             SpillRoom::Ready
@@ -331,7 +331,7 @@ impl Cold {
 
     pub(crate) fn end_write(&mut self, offset: u64, result: Result<(), Failure>) {
         self.in_flight.end_write();
-        self.compactor.note_news();
+        self.compactor.note_change();
         let Err(failure) = result else {
             return self.writer.remove(offset, &mut self.extents, &self.options);
         };
@@ -348,7 +348,7 @@ impl Cold {
     }
 
     /// Moves all timers on to `now`, which is on the steady clock.
-    pub fn advance(&mut self, now: Millis) {
+    pub(crate) fn advance(&mut self, now: Millis) {
         let elapsed_ms = now.since(std::mem::replace(&mut self.now, now));
         let Countdowns { write_pause, growth_pause, failing, out_of_space, written } =
             &mut self.countdowns;

@@ -29,7 +29,7 @@ pub enum Spill {
 
 /// What became of a victim of eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Relief {
+pub enum VictimFate {
     /// Eviction has made progress, with this entry or with another in its place.
     Freed,
     /// Nothing changed, because the disk lags.

@@ -16,7 +16,7 @@ pub enum Cause {
     /// A client has written it, and it is long.
     WrittenLong,
     /// It has come from a file or from a primary.
-    Copied,
+    Replayed,
     /// The walk has found it, and it is long.
     Found,
 }

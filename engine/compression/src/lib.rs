@@ -1,4 +1,4 @@
-//! This module compresses the strings of classes with zstd. The lanes of a process train one dictionary for each class
+//! This crate compresses the strings of classes with zstd. The lanes of a process train one dictionary for each class
 //! together. Neither dictionaries nor compressed values leave the process, except for the cold file.
 //!
 //! ```text
@@ -23,24 +23,32 @@
 //! | `reads.rs` | the long values that are decompressed for tickets |
 //! | `owned.rs` | a compressed value on its way to a scratch store and back |
 //! | `state.rs` | all that one store keeps |
-//! | `operations` | writes, reads, upkeep and scratch stores |
+//! | `operations/` | what the store calls |
+//! | `host.rs` | what the crate may ask of the store |
 
 mod blocks;
-pub mod deferred;
-pub mod dictionary;
+mod deferred;
+mod dictionary;
 mod host;
 mod long;
-pub mod numbers;
+mod numbers;
 mod operations;
-pub mod owned;
-pub mod ratio;
-pub mod reads;
-pub mod shared;
-pub mod state;
+mod owned;
+mod ratio;
+mod reads;
+mod shared;
+mod state;
 mod training;
 
+pub use deferred::QUEUE_BYTES_MAX;
+pub use dictionary::Dictionary;
 pub use host::Host;
+pub use numbers::Numbers;
 pub use operations::compressing_class;
 pub use operations::upkeep::{end_compression_turn, is_compression_lagging, work_on_compression};
 pub use operations::writes::with_block;
+pub use owned::OwnedCompressed;
+pub use ratio::{compressed_bytes, stored_bytes};
+pub use shared::{Dictionaries, FIRST_SAMPLE_BYTES, LONG_BACKLOG_BYTES_MAX, SAMPLE_BYTES_MAX};
 pub use state::{Compression, decompression_units};
+pub use state::{CompressionStats, TURN_UNITS, compression_units};

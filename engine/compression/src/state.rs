@@ -215,7 +215,7 @@ impl Compression {
 
     /// Compresses a text into `block`. Returns None if it is empty or long.
     #[inline]
-    pub fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
+    pub(crate) fn compress(&mut self, number: NonZeroU8, text: &[u8]) -> Option<Codec> {
         let codec = Codec::new(number, text.len()).filter(|it| !it.is_long())?;
         self.spend(compression_units(text.len()));
         self.written_codec = None;
@@ -238,7 +238,7 @@ impl Compression {
     pub(crate) fn pop_deferred(&mut self) -> Option<Deferred> {
         let first = self.deferred.pop()?;
         match (first.cause, &self.shared) {
-            (Cause::Copied, _) => self.backlog_bytes -= first.plain_bytes,
+            (Cause::Replayed, _) => self.backlog_bytes -= first.plain_bytes,
             (Cause::WrittenLong, Some(shared)) => {
                 self.has_made_room |= shared.take_from_long_backlog(first.plain_bytes);
             }
@@ -248,7 +248,7 @@ impl Compression {
     }
 
     #[inline]
-    pub fn spend(&self, units: usize) {
+    pub(crate) fn spend(&self, units: usize) {
         self.turn_units.set(self.turn_units.get() + units);
     }
 
@@ -269,7 +269,7 @@ impl Compression {
     }
 
     /// Follows a change of the classes. The values of a class that has lost the option stay as they are.
-    pub fn set_classes(&mut self, classes: &Classes) {
+    pub(crate) fn set_classes(&mut self, classes: &Classes) {
         let Some(shared) = self.shared.as_ref().filter(|_| self.for_everything.is_none()) else {
             return;
         };
@@ -306,7 +306,7 @@ impl Compression {
 
     /// Takes a value, or the first block of a long one, as a sample if its class wants some.
     #[inline]
-    pub fn sample(&mut self, class: ClassIndex, text: &[u8]) {
+    pub(crate) fn sample(&mut self, class: ClassIndex, text: &[u8]) {
         let has_room = self.unsent_bytes < UNSENT_BYTES_MAX;
         let class = self.class(class);
         if class.phase == Phase::Sampling && (has_room || !class.has_sampled) {
@@ -348,11 +348,11 @@ impl Compression {
     pub(crate) fn exchange(&mut self, now: Millis) -> Exchanged {
         let Some(shared) = &self.shared else { return Exchanged::default() };
         self.seen_version = shared.version();
-        let (mut all, mut has_news) = (shared.lock(), false);
+        let (mut all, mut has_request) = (shared.lock(), false);
         for class in self.classes.iter_mut().flatten() {
             // A wish that is older than the latest training has been fulfilled.
             let common = all.get(&class.handle);
-            has_news |= std::mem::take(&mut class.wants_training)
+            has_request |= std::mem::take(&mut class.wants_training)
                 && class.trainings == common.trainings
                 && common.retrain(now);
             if !class.samples.is_empty() {
@@ -371,7 +371,7 @@ impl Compression {
             exchanged.has_new_dictionary |= class.adopt(&trained.dictionary, &mut self.numbers);
         }
         (self.next_exchange, self.unsent_bytes) = (all.next_due(), 0);
-        if has_news || exchanged.needs_trainer {
+        if has_request || exchanged.needs_trainer {
             shared.announce();
         }
         exchanged

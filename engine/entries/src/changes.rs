@@ -12,7 +12,7 @@ use crate::shards::Counted;
 use crate::table::entry::{self, Draft, Header};
 use crate::table::found::handle_at;
 use crate::table::hashing::Hashing;
-use crate::table::slot_table::{Piece, Rehash};
+use crate::table::slot_table::{Rehash, SegmentId};
 use crate::table::trailer::Trailer;
 use crate::{
     Effect, Entries, Entry, Expiry, Found, Key, Name, NoticeClasses, OutOfMemory, Payload, Removal,
@@ -22,12 +22,12 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfFull {
     /// It is refused.
-    Asked,
+    Refuse,
     /// The same, but what the key holds is not evicted for it: the write depends on it.
-    Beside,
+    RefuseAndKeepKey,
     /// It is made all the same, since its caller has made room for what it adds. Nor is what the key
     /// holds evicted.
-    Forced,
+    Exceed,
 }
 
 /// Where a value is after a write.
@@ -50,8 +50,8 @@ impl Written {
 impl IfFull {
     pub fn or(self, refusal: OutOfMemory) -> Result<(), OutOfMemory> {
         match self {
-            Self::Asked | Self::Beside => Err(refusal),
-            Self::Forced => Ok(()),
+            Self::Refuse | Self::RefuseAndKeepKey => Err(refusal),
+            Self::Exceed => Ok(()),
         }
     }
 }
@@ -131,8 +131,8 @@ impl Entries {
     /// # Errors
     /// Its segment is full, and needs `grow_segment`. Nothing changed.
     pub fn insert(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), Handle> {
-        let (_, slot, piece, hash) = self.sought(key);
-        let segment = self.slots[slot].segment_mut(piece);
+        let (_, slot, segment_id, hash) = self.sought(key);
+        let segment = self.slots[slot].segment_mut(segment_id);
         if segment.is_full() {
             return Err(handle);
         }
@@ -148,23 +148,23 @@ impl Entries {
 
     /// The number of entries in the key's segment.
     pub fn segment_len(&self, key: &Key<'_>) -> usize {
-        let (_, slot, piece, _) = self.sought(key);
-        self.slots[slot].segment(piece).table.len()
+        let (_, slot, segment_id, _) = self.sought(key);
+        self.slots[slot].segment(segment_id).table.len()
     }
 
     /// Makes room in the key's segment. A slot's only segment grows to the `expected` capacity at once.
     #[cold]
     pub fn grow_segment(&mut self, key: &Key<'_>, expected: Option<usize>) {
-        let (_, slot, piece, _) = self.sought(key);
+        let (_, slot, segment_id, _) = self.sought(key);
         let table = &mut self.slots[slot];
         let before = table.wide_bytes();
         let rehash = Rehash { slab: &self.slab, hashing: &self.hashing };
-        if let (Piece::First, Some(capacity)) = (piece, expected) {
+        if let (SegmentId::First, Some(capacity)) = (segment_id, expected) {
             return table.grow_first(capacity, rehash);
         }
         let number = Slot::new(slot as u16 + self.first_slot).expect("within this lane's range");
         let wheels = &mut self.wheels;
-        table.grow(piece, rehash, &mut |handle, hash| {
+        table.grow(segment_id, rehash, &mut |handle, hash| {
             // Its timers can no longer find it by the old hash.
             wheels.schedule_each(soonest(Entry::of(&self.slab, handle)), Item::new(number, hash));
         });
@@ -211,7 +211,7 @@ impl Entries {
     #[inline]
     pub fn detach(&mut self, found: Found) -> Handle {
         self.uncount(found);
-        let table = &mut self.slots[found.slot()].segment_mut(found.piece()).table;
+        let table = &mut self.slots[found.slot()].segment_mut(found.segment_id()).table;
         let Ok(occupied) = table.get_bucket_entry(found.bucket()) else {
             unreachable!("an entry was found there");
         };
@@ -295,11 +295,11 @@ impl Entries {
 
     /// Makes a segment smaller that has become sparse.
     #[inline]
-    pub fn tidy(&mut self, slot: usize, piece: Piece) {
-        let segment = self.slots[slot].segment(piece);
+    pub fn shrink_if_sparse(&mut self, slot: usize, segment_id: SegmentId) {
+        let segment = self.slots[slot].segment(segment_id);
         let empty = segment.table.is_empty();
         if empty || segment.is_sparse() {
-            self.shrink(slot, piece);
+            self.shrink(slot, segment_id);
         }
         if empty && self.slots[slot].len() == 0 {
             self.occupied[slot / 64] &= !(1 << (slot % 64));
@@ -307,10 +307,10 @@ impl Entries {
     }
 
     #[cold]
-    fn shrink(&mut self, slot: usize, piece: Piece) {
+    fn shrink(&mut self, slot: usize, segment_id: SegmentId) {
         let table = &mut self.slots[slot];
         let before = table.wide_bytes();
-        table.shrink(piece, Rehash { slab: &self.slab, hashing: &self.hashing });
+        table.shrink(segment_id, Rehash { slab: &self.slab, hashing: &self.hashing });
         self.wide_bytes += table.wide_bytes();
         self.wide_bytes -= before;
     }

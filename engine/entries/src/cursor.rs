@@ -84,8 +84,8 @@ impl Entries {
     /// The entry at or after the cursor, unless its segment has no more.
     #[inline]
     pub fn peek_entry(&self, slot: usize, cursor: &mut Cursor) -> Option<Found> {
-        let piece = self.slots[slot].at(cursor.position)?;
-        let segment = self.slots[slot].segment(piece);
+        let segment_id = self.slots[slot].at(cursor.position)?;
+        let segment = self.slots[slot].segment(segment_id);
         if std::mem::replace(&mut cursor.generation, segment.generation) != segment.generation {
             (cursor.position.bucket, cursor.prefetched) = (0, 0);
         }
@@ -95,7 +95,7 @@ impl Entries {
         while cursor.prefetched < (cursor.position.bucket + BUCKETS_AHEAD).min(buckets.end as u32) {
             cursor.prefetched = self.fetch_buckets(segment, cursor.prefetched);
         }
-        Some(Found::new(slot, piece, bucket))
+        Some(Found::new(slot, segment_id, bucket))
     }
 
     /// Returns that entry, and moves past it.
@@ -135,9 +135,9 @@ impl Entries {
         (slot, cursor): (usize, Cursor),
     ) -> (Option<(usize, Cursor)>, usize) {
         let next = self.next_place((slot, cursor));
-        let Some(piece) = self.slots[slot].at(cursor.position) else { return (next, 1) };
-        let buckets = self.slots[slot].segment(piece).table.num_buckets();
-        self.tidy(slot, piece);
+        let Some(segment_id) = self.slots[slot].at(cursor.position) else { return (next, 1) };
+        let buckets = self.slots[slot].segment(segment_id).table.num_buckets();
+        self.shrink_if_sparse(slot, segment_id);
         (next, 1 + buckets / 8)
     }
 

@@ -1,4 +1,20 @@
-//! Entries.
+//! This crate is the core of a store: its entries, and all that must stay in step with them. It knows no feature.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `entries` | the type `Entries`, whose fields are private to this crate |
+//! | `lookup`, `changes`, `large`, `keys` | finding and changing one entry, and whole databases |
+//! | `cursor`, `scan` | walking through the tables, for the store and for clients |
+//! | `table`, `memory` | the layout of an entry, the hash tables and the slab |
+//! | `expiry`, `eviction`, `maintenance` | the timer wheels, the CLOCK hands, and giving memory back |
+//! | `metadata`, `trailers`, `tags`, `classes`, `policy` | what an entry has besides its value, and what decides that |
+//! | `effects`, `notices` | the effect log and keyspace notifications |
+//! | `shards`, `databases` | roles and accounts |
+//! | `context`, `options`, `stats`, `value` | the types that callers pass in and get back |
+//! | `tickets`, `read_ahead` | waiting for values that cannot be read at once |
+//!
+//! An entry may refer to a dictionary or to the cold file, so only the store inserts, exchanges and frees entries. A feature
+//! asks its `Host` for that.
 
 mod changes;
 pub mod classes;

@@ -9,7 +9,7 @@ use crate::eviction::weight_of;
 use crate::expiry::has_only_due_fields;
 use crate::memory::slab::Handle;
 use crate::table::hashing::Hashing;
-use crate::table::slot_table::Piece;
+use crate::table::slot_table::SegmentId;
 use crate::{Entries, Entry, Found, Key, Removal};
 
 impl Entries {
@@ -41,13 +41,13 @@ impl Entries {
     }
 
     /// Where the key would be: its physical database, the index of its slot, the segment, and the hash that finds it there.
-    pub fn sought(&self, key: &Key<'_>) -> (u8, usize, Piece, u64) {
+    pub fn sought(&self, key: &Key<'_>) -> (u8, usize, SegmentId, u64) {
         let physical = self.databases.physical(key.database);
         let slot = self.slot_index(key.slot);
         let hash = Hashing::placed(key.hash, physical);
         let hardened = || self.hashing.hardened(physical, key.bytes);
-        let (piece, hash) = self.slots[slot].piece(hash, hardened);
-        (physical, slot, piece, hash)
+        let (segment_id, hash) = self.slots[slot].segment_id(hash, hardened);
+        (physical, slot, segment_id, hash)
     }
 
     /// The key's entry and its place, be its time past or not. Nearly always it is the first whose tag matches.
@@ -55,11 +55,11 @@ impl Entries {
     pub fn find_entry(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
         let physical = self.databases.physical(key.database);
         let (slot, hash) = (self.slot_index(key.slot), Hashing::placed(key.hash, physical));
-        let (piece, segment) = self.slots[slot].plain(hash);
+        let (segment_id, segment) = self.slots[slot].plain(hash);
         if let Some((bucket, handle)) = segment.likely(hash) {
             let entry = Entry::of(&self.slab, handle);
             if entry.is(physical, key.bytes) {
-                return Some((Found::new(slot, piece, bucket), entry));
+                return Some((Found::new(slot, segment_id, bucket), entry));
             }
         } else if !segment.closed {
             return None;
@@ -70,16 +70,16 @@ impl Entries {
     /// The same among all entries whose tags match, in whichever directory.
     #[cold]
     fn search(&self, key: &Key<'_>) -> Option<(Found, Entry<'_>)> {
-        let (physical, slot, piece, hash) = self.sought(key);
+        let (physical, slot, segment_id, hash) = self.sought(key);
         let is_it = |handle: &Handle| Entry::of(&self.slab, handle).is(physical, key.bytes);
-        let bucket = self.slots[slot].segment(piece).table.find_bucket_index(hash, is_it)?;
-        let found = Found::new(slot, piece, bucket);
+        let bucket = self.slots[slot].segment(segment_id).table.find_bucket_index(hash, is_it)?;
+        let found = Found::new(slot, segment_id, bucket);
         Some((found, self.entry(found)))
     }
 
     #[inline(always)]
     pub fn entry(&self, found: Found) -> Entry<'_> {
-        let table = &self.slots[found.slot()].segment(found.piece()).table;
+        let table = &self.slots[found.slot()].segment(found.segment_id()).table;
         let handle = table.get_bucket(found.bucket()).expect("an entry was found there");
         Entry::of(&self.slab, handle)
     }

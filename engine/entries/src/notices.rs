@@ -7,7 +7,7 @@ use ringlane_base::Database;
 
 use crate::{Entries, Key};
 
-/// The most notices that are kept between two calls of `Store::take_notices`; further ones are counted as dropped. A
+/// The most notices that are kept between two calls of `Entries::take_notices`; further ones are counted as dropped. A
 /// lane takes them every turn, so only a single huge command can come near the limit.
 pub const NOTICES_MAX: usize = 1 << 16;
 /// Bytes of their keys.

@@ -148,11 +148,11 @@ impl Entries {
                 continue;
             }
             let table = &self.slots[slot];
-            let Some(piece) = table.at(position) else {
+            let Some(segment_id) = table.at(position) else {
                 (slot, position, generation) = (slot + 1, Position::default(), None);
                 continue;
             };
-            let segment = table.segment(piece);
+            let segment = table.segment(segment_id);
             if generation.take().is_some_and(|of| of != short(segment.generation)) {
                 position.bucket = 0;
             }
@@ -182,7 +182,7 @@ impl Entries {
                 bucket += 1;
                 left = left.saturating_sub(1);
             }
-            if let Some(next) = table.after(piece) {
+            if let Some(next) = table.after(segment_id) {
                 position = next;
             } else {
                 (slot, position) = (slot + 1, Position::default());

@@ -14,7 +14,7 @@ pub const KEY_BYTES_MAX: usize = (1 << 24) - 1;
 pub const BLOB_BYTES_MIN: usize = 16 * 1024;
 
 /// A key with everything that finds it. `slot` and `hash` must be those of `bytes` under the
-/// store's seed (`Store::key` computes them; the network path computes them once a request).
+/// store's seed (`Entries::key` computes them; the network path computes them once a request).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key<'a> {
     pub bytes: &'a [u8],
@@ -92,7 +92,7 @@ pub enum Expiry {
     /// Leaves what the key has; none for a new key.
     Keep,
     Never,
-    /// Absolute. A time that is not after `Store::now` removes the key at once.
+    /// Absolute. A time that is not after `Entries::now` removes the key at once.
     At(Due),
 }
 

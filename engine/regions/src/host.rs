@@ -37,7 +37,7 @@ pub trait Host: Fetcher + Sized {
 
     fn invalidate_unversioned(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated;
 
-    fn void_leases_and_copies(&mut self, shard: Option<Shard>);
+    fn void_leases_and_hot_copies(&mut self, shard: Option<Shard>);
 
     fn void_matching_leases(
         &mut self,
@@ -95,7 +95,7 @@ pub trait Host: Fetcher + Sized {
         found: Option<Found>,
         payload: Payload<'_>,
         metadata: (Expiry, Option<&Trailer>),
-        room: IfFull,
+        if_full: IfFull,
     ) -> Result<Written, OutOfMemory>;
 
     /// Visits the segment at a walker's place and moves the place to the next one; None for a new round.

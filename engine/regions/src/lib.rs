@@ -1,4 +1,4 @@
-//! This module holds what a store needs to exchange keys with other regions. It knows nothing about links.
+//! This crate holds what a store needs to exchange keys with other regions. It knows nothing about links.
 //!
 //! Each write of a key that travels gets a *dot*: its stamp and the shard's *incarnation*. A shard has two version
 //! vectors. `seen` covers the writes that it has applied, and `forgotten` those whose tombstones may be gone.
@@ -16,27 +16,28 @@
 //! | `slices.rs` | cursors, and large collections that are encoded or built in slices |
 //! | `invalidations/` | invalidations of tags, classes and patterns |
 //! | `state.rs` | all of these as one part of the store |
-//! | `operations/` | the methods of `Store` |
+//! | `operations/` | what the store calls |
+//! | `host.rs` | what the crate may ask of the store |
 //! | `rule.rs` | the rules that convergence depends on |
 //!
 //! The reasons are in `docs/decisions/regions.md`.
 
 mod comparison;
-pub mod counters;
-pub mod format;
+mod counters;
+mod format;
 mod host;
-pub mod invalidations;
+mod invalidations;
 mod listing;
 mod operations;
 mod recent;
 mod records;
-pub mod rooms;
-pub mod rule;
-pub mod slices;
-pub mod state;
-pub mod summaries;
+mod rooms;
+mod rule;
+mod slices;
+mod state;
+mod summaries;
 mod sweep;
-pub mod vector;
+mod vector;
 
 pub use comparison::Comparison;
 pub use format::{
@@ -58,8 +59,12 @@ pub use state::RegionStats;
 pub use summaries::Summaries;
 pub use vector::{INCARNATIONS_MAX, VersionVector};
 
+pub use counters::{CELLS_MAX, TAGS_BYTES_MAX};
 pub use host::Host;
+pub use invalidations::broadcast::{Broadcast, QUEUED_BYTES_MAX};
+pub use invalidations::filter::COMPARISONS_MAX;
 pub use invalidations::operations::announcement::reaches_other_regions;
+pub use invalidations::target::first_shard;
 pub use operations::counters::{adopt_counter, retire_counter};
 pub use operations::merge::{is_too_far_ahead, merge_above};
 pub use operations::replication::{replay_record, replay_summary, tombstone_effect};
@@ -72,4 +77,7 @@ pub use operations::writes::{
     publish_deletion, publish_expiry, publish_in, publish_reported, publish_written, publishes,
     retire_dot,
 };
+pub use rooms::Room;
+pub use slices::RecordCursor;
+pub use state::Publication;
 pub use state::Regions;

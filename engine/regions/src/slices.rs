@@ -152,7 +152,7 @@ impl Building {
     }
 
     /// Applies the next of these changes, and returns whether the collection is complete.
-    pub fn go_on(
+    pub fn apply_next(
         &mut self,
         type_name: TypeName,
         all: Reader<'_>,

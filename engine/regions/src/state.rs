@@ -207,12 +207,12 @@ impl Regions {
     }
 
     /// The shards for which the store has room.
-    pub fn all(&self) -> impl Iterator<Item = Shard> + use<> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = Shard> + use<> {
         self.range.clone().filter_map(|index| Shard::new(index as u16))
     }
 
     #[inline]
-    pub fn shard(&self, shard: Shard) -> Option<&ShardState> {
+    pub(crate) fn shard(&self, shard: Shard) -> Option<&ShardState> {
         self.shards.get(shard.index().wrapping_sub(self.range.start))
     }
 

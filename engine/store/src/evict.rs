@@ -1,6 +1,15 @@
-//! This module chooses the entries to evict and makes room for a write.
+//! This module is the path of an eviction, from top to bottom.
+//!
+//! 1. `make_room` compares what a write needs with the limit.
+//! 2. `make_bytes` first frees what costs no key: spare pages, flushed and invalidated entries, and holes in the slab.
+//! 3. `victim` has the policy choose an entry. The hands pass kept keys, and prefer classes that exceed their shares.
+//! 4. `free_victim` lets the cold file spill that value or another, if there is a file.
+//! 5. `evict` leaves a ghost and removes the entry (`remove.rs`).
+//!
+//! Only a primary evicts. Stores that share a limit mostly evict ahead of need (`pace`), and then join this path at step 4.
 
-use ringlane_cold::status::{Relief, Spill};
+use ringlane_cold as cold;
+use ringlane_cold::{Spill, VictimFate};
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::SPARED_MAX;
 use ringlane_entries::eviction::{LEVEL, Queues, USES};
@@ -17,7 +26,7 @@ const REPAID_TIMES: usize = 2;
 
 /// A running script or transaction may exceed the limit by this fraction before anything is evicted for it, because the
 /// victim might be a key that it has just written.
-const GOES_ON_SHARE: usize = 8;
+const RUNNING_SHARE: usize = 8;
 
 /// Upkeep keeps this fraction of the limit free, up to `RESERVE_BYTES_MAX`, for writes that need a new page.
 pub(crate) const RESERVE_SHARE: usize = 128;
@@ -33,12 +42,6 @@ const DEBT_UNITS: usize = 500;
 const PINNED_TRIES_MAX: u32 = 256;
 
 impl Store {
-    /// Bytes that count against the limit.
-    #[inline]
-    pub(crate) fn used_bytes(&self) -> usize {
-        self.resident_bytes() + self.fixed_bytes()
-    }
-
     /// Whether what `make_room` makes room for fits as it is.
     #[inline]
     pub(crate) fn has_room(&self, cell: usize, outside: usize, entries: usize) -> bool {
@@ -124,6 +127,248 @@ impl Store {
         made
     }
 
+    fn make_place(&mut self, entries: usize) -> Result<(), OutOfMemory> {
+        while let Some(max) = self.limits().entries_max
+            && self.database_table().entries() + entries > max
+        {
+            if !self.evict_one() && !cold::evict_cold(self, None) {
+                return Err(OutOfMemory);
+            }
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn make_bytes(&mut self, cell: usize, outside: usize, max: usize) -> Result<(), OutOfMemory> {
+        if self.loading.overflows() && !self.has_spillable() {
+            return Ok(());
+        }
+        let alone_max = self.alone_max(max);
+        if outside + cell > alone_max && !self.context().passes_limit {
+            return Err(OutOfMemory);
+        }
+        if self.context().passes_limit
+            && self.used_bytes() + self.needed(cell, outside) <= max + max / RUNNING_SHARE
+        {
+            return Ok(());
+        }
+        let over_before = self.used_bytes().saturating_sub(max);
+        let repaid = self.occupied_bytes().saturating_sub(REPAID_TIMES * (cell + outside));
+        self.cold.take_spill_units();
+        let mut units = if outside == 0 && !self.has_flushed() { self.free_cell(cell) } else { 0 };
+        let debt_max = max / DEBT_SHARE;
+        let mut has_swept = false;
+        loop {
+            let over = (self.used_bytes() + self.needed(cell, outside)).saturating_sub(max);
+            if over == 0 || (over <= debt_max && units >= DEBT_UNITS) {
+                return Ok(());
+            }
+            let released = self.slab().release(0, over.div_ceil(PAGE_BYTES));
+            if released > 0 {
+                units += released * RELEASE_UNITS;
+                continue;
+            }
+            if self.has_flushed() {
+                // Before eviction: what was flushed or deleted is no loss.
+                units += self.drain(DEBT_UNITS / 4).max(1);
+                continue;
+            }
+            if self.free_space_is_due(true, self.has_cold_values()) {
+                let moved = self.entries.compact(DEBT_UNITS / 4);
+                if moved > 0 {
+                    units += moved;
+                    continue;
+                }
+            }
+            // A write leaves the rest to a lagging disk if it can go into debt, or has reduced an older excess.
+            let is_urgent =
+                over > debt_max && (over > over_before || self.occupied_bytes() > repaid);
+            match self.free_next_victim(is_urgent) {
+                VictimFate::Freed => {
+                    units += 2 + self.cold.take_spill_units();
+                    continue;
+                }
+                VictimFate::Waits if !is_urgent => return Ok(()),
+                VictimFate::Waits | VictimFate::Stays => {}
+            }
+            if !std::mem::replace(&mut has_swept, true) && self.begin_sweep() {
+                continue;
+            }
+            let moved = self.entries.compact(DEBT_UNITS);
+            units += moved;
+            if moved == 0 {
+                if self.shared_limit().is_some_and(|sharing| over <= sharing.overdraft) {
+                    return Ok(());
+                }
+                if self.whole_max().is_some() && self.database_table().entries() == 0 {
+                    // Nothing is left but this write, which fits the whole.
+                    return Ok(());
+                }
+                if self.context().passes_limit {
+                    self.entries.stats_mut().forced += 1;
+                    return Ok(());
+                }
+                return Err(OutOfMemory);
+            }
+        }
+    }
+
+    /// Takes a few victims, because as a rule one of them leaves a cell of the right class. Returns the units that spills used.
+    #[inline]
+    fn free_cell(&mut self, cell: usize) -> usize {
+        let mut units = 0;
+        for _ in 0..VICTIMS_AT_ONCE {
+            if self.slab().has_cell(cell)
+                || units >= DEBT_UNITS
+                || self.free_next_victim(false) != VictimFate::Freed
+            {
+                break;
+            }
+            units += self.cold.take_spill_units();
+        }
+        units
+    }
+
+    /// Spills or evicts the policy's next victim. `is_urgent` means that a write cannot wait for the disk.
+    pub(crate) fn free_next_victim(&mut self, is_urgent: bool) -> VictimFate {
+        if !self.cold.is_on() {
+            return if self.evict_one() { VictimFate::Freed } else { VictimFate::Stays };
+        }
+        if self.is_passive() || self.is_loading() {
+            return VictimFate::Stays;
+        }
+        if self.import_mode() {
+            return match cold::spill_any(self) {
+                Some(Spill::Done) | None => VictimFate::Freed,
+                Some(Spill::Lagging) => VictimFate::Waits,
+                Some(Spill::Unfit | Spill::NoRoom) => VictimFate::Stays,
+            };
+        }
+        let policy = match self.limits().policy {
+            Policy::NoEviction if self.has_spillable() => Policy::Adaptive,
+            policy => policy,
+        };
+        // A search that is bound to end in waiting would only age the entries that it passes.
+        if !is_urgent && self.is_cold_lagging() && self.has_spillable() {
+            self.cold.refuse_spill();
+            return VictimFate::Waits;
+        }
+        if let Some(victim) = self.unpinned_victim(policy) {
+            self.cold.forget_spill_credit();
+            return self.free_victim(victim, is_urgent);
+        }
+        // Victims in pinned slots will soon free far more than cold keys do.
+        let victims = if policy.is_volatile() {
+            self.volatile_entries()
+        } else {
+            self.eviction().queues().evictable().entries
+        };
+        if (victims == 0 || is_urgent) && cold::evict_cold(self, None) {
+            VictimFate::Freed
+        } else {
+            VictimFate::Stays
+        }
+    }
+
+    /// Evicts the policy's next victim. Returns false if there is none.
+    pub(crate) fn evict_one(&mut self) -> bool {
+        if self.is_passive() || self.holds_keys() {
+            return false;
+        }
+        self.unpinned_victim(self.limits().policy).map(|found| self.evict(found)).is_some()
+    }
+
+    pub(crate) fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
+        for _ in 0..PINNED_TRIES_MAX {
+            let found = self.victim(policy)?;
+            if !self.is_pinned(found.slot()) {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    fn victim(&mut self, policy: Policy) -> Option<Found> {
+        if policy == Policy::NoEviction || self.eviction().queues().evictable().entries == 0 {
+            return None;
+        }
+        if policy.is_volatile() {
+            return self.volatile_victim(policy);
+        }
+        match policy {
+            Policy::Adaptive => self.entries.adaptive_victim(),
+            Policy::AllkeysRandom => self.entries.random_victim(),
+            Policy::AllkeysLru => self.entries.aged_victim(USES, false),
+            Policy::AllkeysLfu | Policy::AllkeysFifo => self.entries.aged_victim(LEVEL, false),
+            Policy::VolatileLru
+            | Policy::VolatileLfu
+            | Policy::VolatileRandom
+            | Policy::VolatileFifo
+            | Policy::VolatileTtl
+            | Policy::NoEviction => unreachable!("handled above"),
+        }
+    }
+
+    pub(crate) fn volatile_victim(&mut self, policy: Policy) -> Option<Found> {
+        if self.volatile_entries() == 0 {
+            return None;
+        }
+        if self.are_expiries_frequent() {
+            let found = match policy {
+                Policy::VolatileLru => self.entries.aged_victim(USES, true),
+                Policy::VolatileLfu | Policy::VolatileFifo => self.entries.aged_victim(LEVEL, true),
+                _ => None,
+            };
+            if found.is_some() {
+                return found;
+            }
+        }
+        // The wheel names cold keys too, which may be nearly all.
+        if self.cold.is_on()
+            && let Some(found) = self.cold.spillable_victim(&mut self.entries)
+        {
+            return Some(found);
+        }
+        if let Some(found) = self.entries.sampled_victim(
+            policy,
+            |shard| self.sectors.spares(shard),
+            self.cold.is_on(),
+        ) {
+            return Some(found);
+        }
+        // The wheel is being rebuilt, or has named only kept keys.
+        let mut kept = 0;
+        while kept < SPARED_MAX {
+            let found = self.entries.step(false)?;
+            let entry = self.entry(found);
+            if entry.header().has_expiry() && !entry.is_kept() {
+                return Some(found);
+            }
+            kept += usize::from(entry.is_kept());
+        }
+        None
+    }
+
+    /// Frees memory for a victim, whose slot is not pinned. `is_urgent` means that a write cannot wait for the disk.
+    #[inline]
+    pub(crate) fn free_victim(&mut self, victim: Found, is_urgent: bool) -> VictimFate {
+        if self.cold.is_on() {
+            return cold::spill_or_evict(self, victim, is_urgent);
+        }
+        self.evict(victim);
+        VictimFate::Freed
+    }
+
+    pub(crate) fn evict(&mut self, found: Found) {
+        self.entries.remember_victim(found);
+        let cause = self.why_gone(found).unwrap_or(Removal::Evicted);
+        let outside = self.entry(found).charged();
+        self.take_found(found, cause);
+        self.entries.shrink_if_sparse(found.slot(), found.segment_id());
+        // Eviction creates fragmentation, so defragmentation keeps pace with it.
+        self.entries.defrag_slice(outside / DEFRAG_BYTES_UNIT);
+    }
+
     /// Whether a write would be refused: the memory limit is reached and nothing can be evicted.
     /// It evicts to find out, and counts no refusal.
     pub fn is_full(&mut self) -> bool {
@@ -166,116 +411,9 @@ impl Store {
             })
     }
 
-    /// Whether flushed, deleted or invalidated data still takes memory.
-    pub(crate) fn has_flushed(&self) -> bool {
-        self.has_garbage() || self.caching.is_sweeping()
-    }
-
-    fn make_place(&mut self, entries: usize) -> Result<(), OutOfMemory> {
-        while let Some(max) = self.limits().entries_max
-            && self.database_table().entries() + entries > max
-        {
-            if !self.evict_one() && !self.evict_cold(None) {
-                return Err(OutOfMemory);
-            }
-        }
-        Ok(())
-    }
-
     /// Whether so many bytes would not fit even if all keys were evicted.
     pub fn can_never_hold(&self, bytes: usize) -> bool {
         self.limits().bytes_max.is_some_and(|max| bytes > self.alone_max(max))
-    }
-
-    #[cold]
-    fn make_bytes(&mut self, cell: usize, outside: usize, max: usize) -> Result<(), OutOfMemory> {
-        if self.loading.overflows() && !self.has_spillable() {
-            return Ok(());
-        }
-        let alone_max = self.alone_max(max);
-        if outside + cell > alone_max && !self.context().passes_limit {
-            return Err(OutOfMemory);
-        }
-        if self.context().passes_limit
-            && self.used_bytes() + self.needed(cell, outside) <= max + max / GOES_ON_SHARE
-        {
-            return Ok(());
-        }
-        let over_before = self.used_bytes().saturating_sub(max);
-        let repaid = self.occupied_bytes().saturating_sub(REPAID_TIMES * (cell + outside));
-        self.take_spill_units();
-        let mut units = if outside == 0 && !self.has_flushed() { self.free_cell(cell) } else { 0 };
-        let debt_max = max / DEBT_SHARE;
-        let mut has_swept = false;
-        loop {
-            let over = (self.used_bytes() + self.needed(cell, outside)).saturating_sub(max);
-            if over == 0 || (over <= debt_max && units >= DEBT_UNITS) {
-                return Ok(());
-            }
-            let released = self.slab().release(0, over.div_ceil(PAGE_BYTES));
-            if released > 0 {
-                units += released * RELEASE_UNITS;
-                continue;
-            }
-            if self.has_flushed() {
-                // Before eviction: what was flushed or deleted is no loss.
-                units += self.drain(DEBT_UNITS / 4).max(1);
-                continue;
-            }
-            if self.free_space_is_due(true, self.has_cold_values()) {
-                let moved = self.entries.compact(DEBT_UNITS / 4);
-                if moved > 0 {
-                    units += moved;
-                    continue;
-                }
-            }
-            // A write leaves the rest to a lagging disk if it can go into debt, or has reduced an older excess.
-            let is_urgent =
-                over > debt_max && (over > over_before || self.occupied_bytes() > repaid);
-            match self.relieve_one(is_urgent) {
-                Relief::Freed => {
-                    units += 2 + self.take_spill_units();
-                    continue;
-                }
-                Relief::Waits if !is_urgent => return Ok(()),
-                Relief::Waits | Relief::Stays => {}
-            }
-            if !std::mem::replace(&mut has_swept, true) && self.begin_sweep() {
-                continue;
-            }
-            let moved = self.entries.compact(DEBT_UNITS);
-            units += moved;
-            if moved == 0 {
-                if self.shared_limit().is_some_and(|sharing| over <= sharing.overdraft) {
-                    return Ok(());
-                }
-                if self.whole_max().is_some() && self.database_table().entries() == 0 {
-                    // Nothing is left but this write, which fits the whole.
-                    return Ok(());
-                }
-                if self.context().passes_limit {
-                    self.entries.stats_mut().forced += 1;
-                    return Ok(());
-                }
-                return Err(OutOfMemory);
-            }
-        }
-    }
-
-    /// Takes a few victims, because as a rule one of them leaves a cell of the right class. Returns the units that spills used.
-    #[inline]
-    fn free_cell(&mut self, cell: usize) -> usize {
-        let mut units = 0;
-        for _ in 0..VICTIMS_AT_ONCE {
-            if self.slab().has_cell(cell)
-                || units >= DEBT_UNITS
-                || self.relieve_one(false) != Relief::Freed
-            {
-                break;
-            }
-            units += self.take_spill_units();
-        }
-        units
     }
 
     /// The largest write that is accepted. Under a policy that evicts, this is not bounded by the store's own share,
@@ -285,141 +423,14 @@ impl Store {
         whole.saturating_sub(self.fixed_bytes())
     }
 
-    /// Spills or evicts the policy's next victim. `is_urgent` means that a write cannot wait for the disk.
-    pub(crate) fn relieve_one(&mut self, is_urgent: bool) -> Relief {
-        if !self.cold.is_on() {
-            return if self.evict_one() { Relief::Freed } else { Relief::Stays };
-        }
-        if self.is_passive() || self.is_loading() {
-            return Relief::Stays;
-        }
-        if self.import_mode() {
-            return match self.spill_any() {
-                Some(Spill::Done) | None => Relief::Freed,
-                Some(Spill::Lagging) => Relief::Waits,
-                Some(Spill::Unfit | Spill::NoRoom) => Relief::Stays,
-            };
-        }
-        let policy = match self.limits().policy {
-            Policy::NoEviction if self.has_spillable() => Policy::Adaptive,
-            policy => policy,
-        };
-        // A search that is bound to end in waiting would only age the entries that it passes.
-        if !is_urgent && self.is_cold_lagging() && self.has_spillable() {
-            self.refuse_spill();
-            return Relief::Waits;
-        }
-        if let Some(victim) = self.unpinned_victim(policy) {
-            self.forget_spill_credit();
-            return self.relieve(victim, is_urgent);
-        }
-        // Victims in pinned slots will soon free far more than cold keys do.
-        let victims = if policy.is_volatile() {
-            self.volatile_entries()
-        } else {
-            self.eviction().queues().evictable().entries
-        };
-        if (victims == 0 || is_urgent) && self.evict_cold(None) {
-            Relief::Freed
-        } else {
-            Relief::Stays
-        }
-    }
-
-    /// Evicts the policy's next victim. Returns false if there is none.
-    pub(crate) fn evict_one(&mut self) -> bool {
-        if self.is_passive() || self.holds_keys() {
-            return false;
-        }
-        self.unpinned_victim(self.limits().policy).map(|found| self.evict(found)).is_some()
-    }
-
-    pub(crate) fn unpinned_victim(&mut self, policy: Policy) -> Option<Found> {
-        for _ in 0..PINNED_TRIES_MAX {
-            let found = self.victim(policy)?;
-            if !self.is_pinned(found.slot()) {
-                return Some(found);
-            }
-        }
-        None
-    }
-
-    pub(crate) fn evict(&mut self, found: Found) {
-        self.entries.remember_victim(found);
-        let cause = self.why_gone(found).unwrap_or(Removal::Evicted);
-        let outside = self.entry(found).charged();
-        self.take_found(found, cause);
-        self.entries.tidy(found.slot(), found.piece());
-        // Eviction creates fragmentation, so defragmentation keeps pace with it.
-        self.entries.defrag_slice(outside / DEFRAG_BYTES_UNIT);
-    }
-
-    fn victim(&mut self, policy: Policy) -> Option<Found> {
-        if policy == Policy::NoEviction || self.eviction().queues().evictable().entries == 0 {
-            return None;
-        }
-        if policy.is_volatile() {
-            return self.volatile_victim(policy);
-        }
-        match policy {
-            Policy::Adaptive => self.entries.adaptive_victim(),
-            Policy::AllkeysRandom => self.entries.random_victim(),
-            Policy::AllkeysLru => self.entries.aged_victim(USES, false),
-            Policy::AllkeysLfu | Policy::AllkeysFifo => self.entries.aged_victim(LEVEL, false),
-            Policy::VolatileLru
-            | Policy::VolatileLfu
-            | Policy::VolatileRandom
-            | Policy::VolatileFifo
-            | Policy::VolatileTtl
-            | Policy::NoEviction => unreachable!("handled above"),
-        }
-    }
-
-    pub(crate) fn volatile_victim(&mut self, policy: Policy) -> Option<Found> {
-        if self.volatile_entries() == 0 {
-            return None;
-        }
-        if self.are_expiries_frequent() {
-            let found = match policy {
-                Policy::VolatileLru => self.entries.aged_victim(USES, true),
-                Policy::VolatileLfu | Policy::VolatileFifo => self.entries.aged_victim(LEVEL, true),
-                _ => None,
-            };
-            if found.is_some() {
-                return found;
-            }
-        }
-        // The wheel names cold keys too, which may be nearly all.
-        if self.cold.is_on()
-            && let Some(found) = self.spillable_victim()
-        {
-            return Some(found);
-        }
-        if let Some(found) =
-            self.entries.sampled_victim(policy, |shard| self.dials.spares(shard), self.cold.is_on())
-        {
-            return Some(found);
-        }
-        // The wheel is being rebuilt, or has named only kept keys.
-        let mut kept = 0;
-        while kept < SPARED_MAX {
-            let found = self.entries.step(false)?;
-            let entry = self.entry(found);
-            if entry.header().has_expiry() && !entry.is_kept() {
-                return Some(found);
-            }
-            kept += usize::from(entry.is_kept());
-        }
-        None
-    }
-
-    /// Frees memory for a victim, whose slot is not pinned. `is_urgent` means that a write cannot wait for the disk.
+    /// Bytes that count against the limit.
     #[inline]
-    pub(crate) fn relieve(&mut self, victim: Found, is_urgent: bool) -> Relief {
-        if self.cold.is_on() {
-            return self.spill_or_evict(victim, is_urgent);
-        }
-        self.evict(victim);
-        Relief::Freed
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.resident_bytes() + self.fixed_bytes()
+    }
+
+    /// Whether flushed, deleted or invalidated data still takes memory.
+    pub(crate) fn has_flushed(&self) -> bool {
+        self.has_garbage() || self.caching.is_sweeping()
     }
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringlane_base::Due;
-use ringlane_entries::metadata::Metadata;
+use ringlane_entries::metadata::{Intent, Metadata};
 use ringlane_entries::table::entry::charge_of;
 use ringlane_entries::table::stored::Stored;
-use ringlane_entries::{BLOB_BYTES_MIN, Found, Key, NewValue, Payload, Value};
+use ringlane_entries::{BLOB_BYTES_MIN, Expiry, Found, Key, NewValue, OutOfMemory, Payload, Value};
 use ringlane_values::OwnedCollection;
 use ringlane_values::types::{Body, Collection};
 
@@ -119,10 +119,10 @@ impl Store {
         if let OwnedValue::Compressed(value) = value
             && (self.is_excerpt()
                 || (value.as_stored().codec.is_long() && self.has_had_long_values()))
-            && let Some(stored) = self.hold_dictionary(value)
+            && let Some(stored) = self.compression.hold_dictionary(value)
         {
             let result = write(self, Payload::compressed(stored));
-            self.release_dictionary(stored.codec);
+            self.compression.release_dictionary(stored.codec);
             return result;
         }
         write(self, Payload::of(value.as_new()))
@@ -133,12 +133,29 @@ impl Store {
             Stored::Plain(value) => value.into(),
             stored @ Stored::Compressed(value) => match self.decompressed(stored) {
                 Some(text) => OwnedValue::Blob(text.clone()),
-                None => OwnedValue::Compressed(Box::new(self.export_compressed(value))),
+                None => OwnedValue::Compressed(Box::new(self.compression.export_compressed(value))),
             },
             Stored::Cold(_) => self.read(key, found)?.into(),
         };
         let entry = self.entry(found);
         let metadata = entry.header().has_trailer().then(|| Box::new(self.metadata_of(entry)));
         Some(Exported { value, expiry: entry.expiry(), metadata })
+    }
+
+    /// A copy of value and times; a blob is shared.
+    pub fn export(&mut self, key: &Key<'_>) -> Option<Exported> {
+        let found = self.find_live(key)?;
+        self.exported(key, found)
+    }
+
+    /// Sets value and times to those of `exported`, whatever was there.
+    pub fn import(&mut self, key: &Key<'_>, exported: &Exported) -> Result<(), OutOfMemory> {
+        let expiry = exported.expiry.map_or(Expiry::Never, Expiry::At);
+        let intent = Intent::Exact(exported.metadata.as_deref());
+        self.with_hidden_keys(|store| {
+            store.with_payload(&exported.value, |store, payload| {
+                store.put_with(key, payload, expiry, intent)
+            })
+        })
     }
 }

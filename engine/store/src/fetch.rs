@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use ringlane_base::Shard;
-use ringlane_cold::state::COPY_STALL_TIMEOUTS_MAX;
+use ringlane_cold::BACKGROUND_STALL_TIMEOUTS_MAX;
 use ringlane_entries::read_ahead::Fetcher;
-use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, Stored, StoredBytes};
+use ringlane_entries::table::stored::Stored;
 use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
-use ringlane_entries::{Entry, Found, Key, Removal, Value};
+use ringlane_entries::{Entry, Found, Key, Removal};
+use {ringlane_cold as cold, ringlane_compression as compression};
 
 use crate::Store;
 
@@ -52,8 +53,7 @@ impl Store {
         let entry = self.find_entry(key).map(|it| it.1);
         let entry = entry.filter(|it| self.decompressed(it.stored()).is_none());
         let compression = entry.and_then(|it| it.stored().compression());
-        compression
-            .map_or(0, |(codec, _)| ringlane_compression::decompression_units(codec.plain_len()))
+        compression.map_or(0, |(codec, _)| compression::decompression_units(codec.plain_len()))
     }
 
     /// Whether some value of this node may need a ticket. Once true, it stays so.
@@ -77,7 +77,7 @@ impl Store {
 
     #[inline]
     pub(crate) fn is_entry_readable(&self, entry: Entry<'_>) -> bool {
-        if self.is_decompressed_in_slices(entry) {
+        if self.compression.is_decompressed_in_slices(&self.entries, entry) {
             return self.decompressed(entry.stored()).is_some();
         }
         entry.cold().is_none_or(|value| self.cold.is_readable(value))
@@ -86,7 +86,7 @@ impl Store {
     /// Whether an entry's value is cold, or long and compressed.
     #[inline]
     pub(crate) fn needs_ticket(&self, entry: Entry<'_>) -> bool {
-        entry.header().is_cold() || self.is_decompressed_in_slices(entry)
+        entry.header().is_cold() || self.compression.is_decompressed_in_slices(&self.entries, entry)
     }
 
     /// Adds the key's value to the ticket if it needs one, and returns whether the key is readable now. A ticket holds
@@ -97,7 +97,7 @@ impl Store {
             Some((found, entry)) if self.needs_ticket(entry) && !self.is_gone(entry) => {
                 let is_readable = self.fetch_found(ticket, found);
                 if self.cold.are_reads_stalled() {
-                    self.entries.tidy(found.slot(), found.piece());
+                    self.entries.shrink_if_sparse(found.slot(), found.segment_id());
                 }
                 is_readable
             }
@@ -107,7 +107,7 @@ impl Store {
 
     /// Does the same for an entry. The table's layout stays the same, even if the entry is removed.
     pub(crate) fn fetch_found(&mut self, ticket: &FetchTicket, found: Found) -> bool {
-        if !self.fetch_cold(ticket, found) {
+        if !cold::fetch_cold(self, ticket, found) {
             return true;
         }
         self.decompress_for(ticket.id(), found);
@@ -121,26 +121,13 @@ impl Store {
 
     /// The same for a reader that may use only one of this many parts of that memory.
     pub(crate) fn has_fetch_room_in(&self, parts: usize) -> bool {
-        self.cold.has_fetch_room(parts) && self.may_decompress_ahead(parts)
+        self.cold.has_fetch_room(parts) && self.compression.may_decompress_ahead(parts)
     }
 
     /// Ends a ticket, whether it is fetched or not. This may promote and spill values, but removes no key.
     pub fn release_ticket(&mut self, ticket: FetchTicket) {
         self.release_decompressed(ticket.id());
-        self.release_fetches(ticket);
-    }
-
-    /// Puts the plain form of a cold value into the buffer, if it is readable.
-    pub(crate) fn decode_cold<'a>(
-        &self,
-        value: ColdValue,
-        buffer: &'a mut PlainBuffer,
-    ) -> Option<Value<'a>> {
-        if let Some(codec) = value.codec {
-            let blocks = StoredBytes::Whole(self.cold.get(value)?);
-            return self.compression.decompress(Compressed { codec, blocks }, buffer);
-        }
-        self.cold.read_plain(value, buffer)
+        cold::release_fetches(self, ticket);
     }
 
     /// Removes an entry whose value cannot be read. The table's layout stays the same.
@@ -159,7 +146,7 @@ impl Store {
     /// Whether a save has to fail, because the disk is stalled and its fetches would soon evict every cold key.
     pub fn is_too_stalled_to_save(&self) -> bool {
         self.has_cold_values()
-            && self.cold_stall_timeouts().is_some_and(|it| it >= COPY_STALL_TIMEOUTS_MAX / 2)
+            && self.cold_stall_timeouts().is_some_and(|it| it >= BACKGROUND_STALL_TIMEOUTS_MAX / 2)
     }
 
     /// Whether a key's value is only on disk. Unlike commands, copiers also read the keys that have expired.

@@ -1,4 +1,4 @@
-//! This module lists the methods that a store passes on to one of its parts unchanged.
+//! This module lists the methods that a store passes on to its entries unchanged, because no feature needs to know of them.
 
 use std::sync::Arc;
 

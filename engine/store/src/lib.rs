@@ -1,27 +1,19 @@
-//! This crate holds the keyspace of one lane. It is single-threaded, never awaits and never reads a clock.
+//! This crate is the keyspace of one lane. It decides in which order the entries (`engine/entries`) and the features
+//! (`engine/caching`, `engine/cold`, `engine/compression` and `engine/regions`) take part in each operation.
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `store` | the `Store` type, and how one key is found, read, written and removed |
-//! | `value`, `options`, `stats` | the types that callers pass in and get back |
-//! | `operations` | the other operations on keys: collections, strings, SCAN, RENAME, flushes |
-//! | `types` | hashes, lists, sets, sorted sets and streams as pure data |
-//! | `table` | the layout of an entry, and the hash tables that index entries |
-//! | `memory` | the slab allocator and memory accounting |
-//! | `expiry` | the timer wheels |
-//! | `eviction`, `pace`, `curve` | eviction, its coordination across lanes and nodes, and hit-ratio estimates |
-//! | `cold` | values that are spilled to a file instead of being evicted |
-//! | `metadata`, `caching` | versions, tags, leases, classes, outboxes and hot copies |
-//! | `compression` | compressed strings, and the training of their dictionaries |
-//! | `maintenance` | background work, done in bounded steps |
-//! | `replication` | the effect log, replay on replicas, full sync and shard roles |
-//! | `regions` | dots, version vectors and tombstones, and the states that regions exchange |
-//! | `loading` | loading a file, also with less memory or other lanes than its writer had |
-//! | `read_ahead` | the fetches of cold values for full syncs, snapshots, loads and other regions |
-//! | `databases`, `notices` | the mapping of database numbers, and keyspace notifications |
+//! | `read`, `write`, `remove`, `evict` | the paths of a GET, a SET, a removal and an eviction |
+//! | `operations`, `metadata` | the other operations on keys: collections, strings, RENAME, expiry, flushes |
+//! | `features`, `forward` | what each feature may ask of the store, and the methods that the store only passes on |
+//! | `fetch`, `reshape`, `marking` | the work that several features share |
+//! | `exported` | values on their way to another store |
+//! | `upkeep` | background work, done in bounded slices |
+//! | `pace`, `curve` | the coordination of eviction across lanes and nodes, and hit-ratio estimates |
+//! | `replication` | replay on replicas, full syncs and the roles of shards |
+//! | `loading`, `import_mode` | loading a file, and importing another server |
 //!
-//! A file that defines a part of `Store` never imports `Store`. The methods that connect a part to the rest are in
-//! another file, such as the part's `adapter` module, which sees its private fields.
+//! Only the lane that owns a slot touches its entries. A store is not `Sync`, never awaits and never reads a clock.
 
 mod curve;
 mod evict;
@@ -36,13 +28,17 @@ mod metadata;
 mod operations;
 mod pace;
 
+mod read;
 pub mod regions;
+mod remove;
 mod replication;
+mod reshape;
 mod store;
 mod test_disk;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod write;
 
 pub use curve::{Curve, MEMORY_FACTORS, PRESENT, SampledReads};
 pub use loading::adapter::Unloadable;
@@ -52,27 +48,25 @@ pub use loading::spilling::Spilling;
 pub use operations::prefetch::{Asked, KEYS_AHEAD, Trace, follow};
 pub use operations::snapshot::{KeyState, SnapshotWalk};
 pub use operations::strings::bytes_to_patch;
-pub use ringlane_caching::copies::{
-    COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy,
-};
-pub use ringlane_caching::leases::{Holder, LEASES_MAX};
-pub use ringlane_caching::operations::invalidation::PatternWalk;
-pub use ringlane_caching::operations::leases::{LeaseEnd, LeaseTerms, Lookup};
-pub use ringlane_caching::outbox::{Refused, Undelivered, outbox_name};
-pub use ringlane_caching::state::{ClassCounts, Event};
-pub use ringlane_cold::in_flight::COLD_JOBS_MAX;
-pub use ringlane_cold::job::{ColdIo, ColdJob};
-pub use ringlane_cold::options::{
+pub use ringlane_caching::PatternWalk;
+pub use ringlane_caching::{COPIES_BYTES_MAX, COPIES_MAX, COPY_BYTES_MAX, COPY_MS, HotCopy};
+pub use ringlane_caching::{ClassCounts, Event};
+pub use ringlane_caching::{Holder, LEASES_MAX};
+pub use ringlane_caching::{LeaseEnd, LeaseTerms, Lookup};
+pub use ringlane_caching::{Refused, Undelivered, outbox_name};
+pub use ringlane_cold::BACKGROUND_STALL_TIMEOUTS_MAX;
+pub use ringlane_cold::COLD_JOBS_MAX;
+pub use ringlane_cold::record as cold_record;
+pub use ringlane_cold::{
     COLD_FILE_BYTES_MAX, COLD_FILE_BYTES_MIN, COLD_KEY_BYTES_MAX, COLD_VALUE_BYTES_MAX,
     COLD_VALUE_BYTES_MIN, ColdOptions,
 };
-pub use ringlane_cold::record as cold_record;
-pub use ringlane_cold::state::COPY_STALL_TIMEOUTS_MAX;
-pub use ringlane_cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
-pub use ringlane_compression::owned::OwnedCompressed;
-pub use ringlane_compression::ratio::compressed_bytes;
-pub use ringlane_compression::shared::Dictionaries;
-pub use ringlane_compression::state::CompressionStats;
+pub use ringlane_cold::{ColdHealth, ColdUsage, Spill, SpillRoom};
+pub use ringlane_cold::{ColdIo, ColdJob};
+pub use ringlane_compression::CompressionStats;
+pub use ringlane_compression::Dictionaries;
+pub use ringlane_compression::OwnedCompressed;
+pub use ringlane_compression::compressed_bytes;
 pub use ringlane_entries::ColdStats;
 pub use ringlane_entries::CompressedSizes;
 pub use ringlane_entries::DATABASES_MAX;
@@ -107,6 +101,7 @@ pub use replication::full_sync::{Copied, SyncId};
 pub use replication::plain_strings::PlainStrings;
 pub use replication::whole::{Scope, visit_effects};
 pub use ringlane_base::wire;
+pub use ringlane_entries::KEY_BYTES_MAX;
 pub use ringlane_entries::TaskStatus;
 pub use ringlane_entries::Traces;
 pub use ringlane_entries::effects::groups::{
@@ -117,7 +112,6 @@ pub use ringlane_entries::table::entry::{
     cold_entry_bytes, compressed_entry_bytes, string_entry_bytes,
 };
 pub use ringlane_entries::table::stored::{COMPRESSED_BLOCK_BYTES, COMPRESSED_VALUE_BYTES_MAX};
-pub use ringlane_entries::value::KEY_BYTES_MAX;
 pub use ringlane_entries::{
     BLOB_BYTES_MIN, EditError, Expiry, Key, Misfit, NewValue, ObjectInfo, OutOfMemory, OwnedKey,
     Removal, Shape, Value, WrongType,
@@ -138,4 +132,4 @@ pub use ringlane_values::types::{
 pub use ringlane_values::{CollectionView, OwnedCollection, TypeName, integer_text_len};
 pub use store::Store;
 
-pub use crate::exported::{Exported, OwnedValue};
+pub use exported::{Exported, OwnedValue};

@@ -1,10 +1,12 @@
 //! This module gives existing keys the tags and dots of their classes, after the classes, the region or a role has changed.
 
 use ringlane_base::Shard;
+use ringlane_caching as caching;
 use ringlane_entries::classes::class::RegionMode;
 use ringlane_entries::classes::{ClassSet, ClassUses, Classes, OUTBOX_PREFIX};
 use ringlane_entries::cursor::Walk;
 use ringlane_entries::{Effects, Found, Key, Removal};
+use ringlane_regions as regions;
 
 use crate::Store;
 
@@ -69,7 +71,7 @@ impl Store {
 
     /// Begins to mark the keys of one shard, or of all. A new primary does so because its predecessor may not have finished.
     pub fn begin_marking(&mut self, shard: Option<Shard>) {
-        self.begin_orphan_search(shard);
+        self.regions.begin_orphan_search(shard);
         if !self.has_had_classes() || self.is_excerpt() {
             return;
         }
@@ -86,7 +88,7 @@ impl Store {
         {
             let (next, units) = if self.is_own(place.0) {
                 self.visit_segment(place, |store, found| {
-                    used += usize::from(store.adopt_counter(found)) * ADOPTION_UNITS;
+                    used += usize::from(regions::adopt_counter(store, found)) * ADOPTION_UNITS;
                     used += store.mark_entry(found);
                 })
             } else {
@@ -103,7 +105,7 @@ impl Store {
         let Some(database) = self.database_of(entry) else { return 0 };
         if entry.key().starts_with(OUTBOX_PREFIX) {
             let name = entry.key().to_vec();
-            return self.announce_outbox(self.slot_at(found.slot()), &name);
+            return self.caching.announce_outbox(&self.entries, self.slot_at(found.slot()), &name);
         }
         // If this region alone has changed a class and changes it back, its old values must not count as new writes.
         let keeps_dot = !self.marking.are_classes_confirmed
@@ -124,9 +126,9 @@ impl Store {
         let key = self.key(database, &bytes);
         self.entries.classify(&key, &mut trailer);
         let needs_dot = has_wrong_dot && trailer.attributes.incarnation.take().is_none();
-        self.replace_metadata(&key, found, expiry, &trailer);
+        caching::replace_metadata(self, &key, found, expiry, &trailer);
         if needs_dot {
-            self.publish_annotation(&key);
+            regions::publish_annotation(self, &key);
         }
         MARKING_UNITS
     }

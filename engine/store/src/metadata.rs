@@ -4,7 +4,8 @@ use ringlane_base::{Due, Millis};
 use ringlane_entries::classes::{ClassUses, Classes};
 use ringlane_entries::metadata::{Annotations, Metadata, Stamp};
 use ringlane_entries::table::trailer::Trailer;
-use ringlane_entries::{Found, Key, WritePolicy};
+use ringlane_entries::{Effect, Found, Key, Removal, WritePolicy};
+use {ringlane_caching as caching, ringlane_regions as regions};
 
 use crate::Store;
 
@@ -15,8 +16,8 @@ impl Store {
             return;
         }
         let old = self.entries.replace_classes(new);
-        self.follow_classes(&old);
-        self.update_compressed_classes(&old);
+        self.caching.follow_classes(&self.entries, &old);
+        self.compression.update_compressed_classes(&self.entries, &old);
         self.mark_changed_classes(&old);
     }
 
@@ -85,11 +86,53 @@ impl Store {
             trailer.stamp = Some(self.entries.next_stamp(key.slot));
         }
         if trailer != before {
-            self.replace_metadata(key, found, expiry, &trailer);
+            caching::replace_metadata(self, key, found, expiry, &trailer);
         }
         if trailer.records != before.records || trailer.attributes != before.attributes {
-            self.publish_annotation(key);
+            regions::publish_annotation(self, key);
         }
         trailer.records.len() - before.records.len()
+    }
+
+    /// Sets, changes or (None) removes the expiry; whether there was such a key. One that is due
+    /// already removes the key.
+    pub fn set_expiry(&mut self, key: &Key<'_>, expiry: Option<Due>) -> bool {
+        let Some(found) = self.find_live(key) else { return false };
+        let entry = self.entry(found);
+        let (header, old) = (entry.header(), entry.expiry());
+
+        match (old, expiry) {
+            (_, Some(at)) if at.is_due(self.now()) && !self.context().traces.imports => {
+                self.delete_found(key, found, Removal::Deleted);
+                self.note_written(key);
+                return true;
+            }
+            (None, None) => return true,
+            _ if header.has_extras() && !self.context().is_replaying => {
+                caching::set_expiry_with_extras(self, key, found, expiry);
+                regions::publish_expiry(self, key, (old, expiry));
+                self.sample_write(key);
+                return true;
+            }
+            (Some(_), Some(at)) => self.entries.move_expiry(key, found, at),
+            (Some(_), None) => self.reshape(found, None, &entry.trailer()),
+            (None, Some(at)) => {
+                let bytes = entry.bytes() + size_of::<u64>();
+                // The key is smaller than the limit. If nothing can be evicted, it may exceed the limit by these few
+                // bytes.
+                let _ = self.make_room(bytes, 0, 0);
+                // Making room may have evicted this very key, which is already recorded.
+                let Some(found) = self.find(key) else { return true };
+                self.reshape(found, expiry, &self.entry(found).trailer());
+                self.entries.schedule(key, at);
+            }
+        }
+        self.caching.revoke_hot_copy(key);
+        self.sample_write(key);
+        if self.log().is_read() {
+            self.entries.log_mut().record(&Effect::Expire { key: (*key).into(), expiry });
+        }
+        regions::publish_expiry(self, key, (old, expiry));
+        true
     }
 }

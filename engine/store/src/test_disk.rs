@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind};
 
-use ringlane_cold::job::{ColdIo, ColdJob};
+use ringlane_cold::{ColdIo, ColdJob};
 
 use crate::{Budget, Store};
 

@@ -1,15 +1,16 @@
-//! This module does upkeep in bounded slices. It removes expired keys, frees flushed data, evicts ahead of need and
-//! compacts the slab.
+//! This module divides a slice of upkeep among expiry, the features, eviction ahead of need and the entries, and adds up
+//! their memory.
 
 use ringlane_base::Clock;
-use ringlane_cold::status::Relief;
+use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::expiry::wheel::Item;
 use ringlane_entries::maintenance::upkeep::OUTSIDE_BYTES_UNIT;
+use {ringlane_caching as caching, ringlane_cold as cold, ringlane_regions as regions};
 
 use crate::evict::{RESERVE_BYTES_MAX, RESERVE_SHARE};
-use crate::operations::values::count_references;
+use crate::reshape::count_references;
 use crate::store::Store;
 use crate::{Budget, Limits, Memory, Removal, Work};
 
@@ -84,10 +85,11 @@ impl Store {
     fn has_backlog(&self) -> bool {
         self.has_own_backlog()
             || (self.reserve_is_low() && !self.is_eviction_stuck())
-            || self.has_region_work()
-            || self.has_cold_work()
+            || regions::has_region_work(self)
+            || self.cold.has_cold_work(&self.entries)
             || self.is_spill_backlog_due()
-            || ((self.has_caching_work() || self.has_marking_work()) && !self.is_loading())
+            || ((self.caching.has_caching_work(&self.entries) || self.has_marking_work())
+                && !self.is_loading())
             || self.lacks_spare_slots()
     }
 
@@ -102,17 +104,17 @@ impl Store {
         let budget = budget.units as usize;
         let mut used = if self.holds_keys() { 0 } else { self.expire_due(budget) };
         if used < budget && !self.is_loading() {
-            used += self.work_on_caching(budget - used);
+            used += self.caching.work_on_caching(&mut self.entries, budget - used);
             used += self.mark_some(budget.saturating_sub(used));
         }
-        if used < budget && self.has_region_work() {
-            used += self.work_on_regions(budget - used);
+        if used < budget && regions::has_region_work(self) {
+            used += regions::work_on_regions(self, budget - used);
         }
         if used < budget {
             used += self.drain(budget - used);
         }
-        if used < budget && self.has_cold_work() {
-            used += self.work_on_cold(budget - used);
+        if used < budget && self.cold.has_cold_work(&self.entries) {
+            used += cold::work_on_cold(self, budget - used);
         }
         if used < budget && self.is_spill_backlog_due() {
             used += self.work_on_spill_backlog(budget - used);
@@ -187,7 +189,7 @@ impl Store {
             used += self.sweep_segment();
         }
         while used < budget && self.caching.is_sweeping() && !self.context().is_replaying {
-            used += self.sweep_invalidated();
+            used += caching::sweep_invalidated(self);
         }
         used
     }
@@ -237,7 +239,7 @@ impl Store {
 
     /// Evicts and gathers until there is room for the next writes.
     fn evict_ahead(&mut self, budget: usize) -> usize {
-        self.take_spill_units();
+        self.cold.take_spill_units();
         let mut used = 0;
         while used < budget && self.reserve_is_low() {
             self.is_restoring_reserve = true;
@@ -248,12 +250,12 @@ impl Store {
             };
             used += moved;
             if moved == 0 {
-                if self.relieve_one(false) != Relief::Freed {
+                if self.free_next_victim(false) != VictimFate::Freed {
                     // Nothing may go. Until something comes there is nothing to do.
                     self.entries.set_eviction_stuck(true);
                     break;
                 }
-                used += 2 + self.take_spill_units();
+                used += 2 + self.cold.take_spill_units();
             }
         }
         if used < budget {

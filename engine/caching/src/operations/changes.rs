@@ -73,15 +73,15 @@ impl Caching {
     /// Voids the lease and revokes the hot copy of a key that has been written.
     #[inline(always)]
     pub fn note_write(&mut self, entries: &Entries, key: &Key<'_>) {
-        if !self.leases.is_empty() | !self.lent.is_empty() {
-            self.end_lease_and_copy(entries, key);
+        if !self.leases.is_empty() | !self.hot_copies.is_empty() {
+            self.void_lease_and_hot_copy(entries, key);
         }
     }
 
     #[inline(never)]
-    fn end_lease_and_copy(&mut self, entries: &Entries, key: &Key<'_>) {
+    fn void_lease_and_hot_copy(&mut self, entries: &Entries, key: &Key<'_>) {
         if holds(Rule::RevokeAtWrite) {
-            self.lent.revoke(key);
+            self.hot_copies.revoke(key);
         }
         if !entries.context().is_replaying && holds(Rule::WriteVoidsLease) {
             self.void_lease(entries, key);
@@ -110,20 +110,20 @@ impl Caching {
         {
             self.counts[class].evictions += 1;
         }
-        if !self.lent.is_empty()
-            && self.lent.may_have(entries.slot_at(found.slot()))
+        if !self.hot_copies.is_empty()
+            && self.hot_copies.may_have(entries.slot_at(found.slot()))
             && holds(Rule::RevokeAtEviction)
         {
             let entry = entries.entry(found);
             if let Some(database) = entries.database_of(entry) {
-                self.lent.revoke(&entries.key(database, entry.key()));
+                self.hot_copies.revoke(&entries.key(database, entry.key()));
             }
         }
     }
 
     /// Notes that a database, or all of them, is flushed.
     pub fn note_flush(&mut self, entries: &Entries, database: Option<Database>) {
-        self.void_leases_and_copies(entries, None);
+        self.void_leases_and_hot_copies(entries, None);
         if entries.has_had_classes()
             && !entries.context().is_replaying
             && !entries.is_excerpt()
@@ -141,14 +141,14 @@ impl Caching {
     /// Notes that the store has ceased to be the primary of a shard, or of all.
     pub fn note_demotion(&mut self, entries: &Entries, shard: Option<Shard>) {
         if holds(Rule::DemotionVoidsLeases) {
-            self.void_leases_and_copies(entries, shard);
+            self.void_leases_and_hot_copies(entries, shard);
         }
         if entries.has_had_classes() && self.events.back() != Some(&Event::Demoted) {
             self.events.push_back(Event::Demoted);
         }
     }
 
-    pub fn void_leases_and_copies(&mut self, entries: &Entries, shard: Option<Shard>) {
+    pub fn void_leases_and_hot_copies(&mut self, entries: &Entries, shard: Option<Shard>) {
         self.leases.void_all(shard, entries.clock());
         self.revoke_copies();
     }

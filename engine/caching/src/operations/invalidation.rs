@@ -167,7 +167,7 @@ impl Caching {
     fn finish_invalidation(&mut self, met: Invalidated) -> Invalidated {
         if met.shards > 0 {
             self.may_need_sweep = true;
-            self.lent.revoke_if(|copy| copy.has_tags && holds(Rule::RevokeAtTag));
+            self.hot_copies.revoke_if(|copy| copy.has_tags && holds(Rule::RevokeAtTag));
         }
         met
     }

@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` that connect the parts of `caching` to its entries.
+//! This module holds the operations that connect the parts of `caching` to its entries.
 //!
 //! | File | Contents |
 //! |---|---|
@@ -8,11 +8,11 @@
 //! | `invalidation.rs` | invalidation, and the removal of invalidated entries |
 //! | `leases.rs` | taking, filling and ending leases |
 //! | `outbox.rs` | writes that wait for an origin |
-//! | `copies.rs` | lending hot copies |
+//! | `hot_copies.rs` | lending hot copies |
 
 pub mod changes;
 pub mod classes;
-pub mod copies;
+pub mod hot_copies;
 pub mod invalidation;
 pub mod leases;
 pub mod outbox;

@@ -39,7 +39,7 @@ pub fn queue_for_origin(store: &mut impl Host, key: &Key<'_>, value: Option<NewV
 }
 
 #[inline(never)]
-pub fn queue(store: &mut impl Host, key: &Key<'_>, value: Option<NewValue<'_>>) {
+fn queue(store: &mut impl Host, key: &Key<'_>, value: Option<NewValue<'_>>) {
     let stamp =
         store.stamp(key).flatten().unwrap_or_else(|| store.entries_mut().next_stamp(key.slot));
     let mut digits = itoa::Buffer::new();

@@ -115,7 +115,7 @@ pub fn replace_metadata(
     trailer: &Trailer,
 ) {
     store.rewrite(key, found, expiry, trailer);
-    store.caching_mut().lent.revoke(key);
+    store.caching_mut().hot_copies.revoke(key);
     store.entries_mut().record(&Effect::Expire { key: (*key).into(), expiry });
     store.entries_mut().record_metadata(key, found);
 }
@@ -227,7 +227,7 @@ fn renew_version(
 }
 
 /// Applies a class's `ttl-max`, `jitter`, `sliding` and `stale` to a new expiry.
-pub fn expiry_in(
+fn expiry_in(
     entries: &mut Entries,
     class: ClassIndex,
     given: Option<Due>,

@@ -71,7 +71,7 @@ fn restore_record(store: &mut impl Host, unwritten: &Unwritten) {
         (!bytes.is_empty()).then(|| Record::parse(bytes, store.cold().extents.place(start)));
     let Some(Parsed::Record(record)) = parsed else {
         let cold = store.cold_mut();
-        cold.compactor.note_news();
+        cold.compactor.note_change();
         return cold.writer.remove(*offset, &mut cold.extents, &cold.options);
     };
     if let Some(found) = find_cold_anywhere(store, record, start + record.value_start() as u64)
@@ -126,7 +126,7 @@ fn compact_record(
                     };
                     rewrite_value(store, current, found, value);
                 }
-                store.entries_mut().tidy(found.slot(), found.piece());
+                store.entries_mut().shrink_if_sparse(found.slot(), found.segment_id());
             }
             if current.needs_buffer { 0 } else { record.bytes() }
         }

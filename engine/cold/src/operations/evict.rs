@@ -22,7 +22,7 @@ use ringlane_entries::{Entries, Entry, Found, Policy};
 
 use crate::hand::Stop;
 use crate::operations::fetch::free_bytes;
-use crate::status::{ColdHealth, Relief, Spill, SpillRoom};
+use crate::status::{ColdHealth, Spill, SpillRoom, VictimFate};
 use crate::{Cold, Host, spill_found};
 
 /// One search for a value to spill compares this many values at most, and ends after passing this many entries.
@@ -139,15 +139,15 @@ impl Cold {
 }
 
 #[inline(never)]
-pub fn spill_or_evict(store: &mut impl Host, victim: Found, is_urgent: bool) -> Relief {
+pub fn spill_or_evict(store: &mut impl Host, victim: Found, is_urgent: bool) -> VictimFate {
     let entry = store.entry(victim);
     if store.is_dead(entry) || entry.header().is_cold() {
         store.evict(victim);
-        return Relief::Freed;
+        return VictimFate::Freed;
     }
     let is_spillable = store.cold().is_spillable(entry);
     if store.cold().is_written() && evict_excess_cold(store, victim) {
-        return Relief::Freed;
+        return VictimFate::Freed;
     }
     let outside_bytes = store.outside_bytes();
     match if is_spillable { spill_found(store, victim) } else { spill_substitute(store, victim) } {
@@ -155,8 +155,8 @@ pub fn spill_or_evict(store: &mut impl Host, victim: Found, is_urgent: bool) -> 
             let freed_bytes = outside_bytes - store.outside_bytes();
             store.entries_mut().defrag_slice(freed_bytes / DEFRAG_BYTES_UNIT);
         }
-        Spill::Lagging if !is_urgent || !store.may_evict() => return Relief::Waits,
-        Spill::Unfit | Spill::NoRoom if !store.may_evict() => return Relief::Stays,
+        Spill::Lagging if !is_urgent || !store.may_evict() => return VictimFate::Waits,
+        Spill::Unfit | Spill::NoRoom if !store.may_evict() => return VictimFate::Stays,
         Spill::Unfit => store.evict(victim),
         refusal @ (Spill::Lagging | Spill::NoRoom) => {
             // A short delay of the disk should cost one long value rather than many small keys.
@@ -176,7 +176,7 @@ pub fn spill_or_evict(store: &mut impl Host, victim: Found, is_urgent: bool) -> 
             store.evict(substitute.unwrap_or(victim));
         }
     }
-    Relief::Freed
+    VictimFate::Freed
 }
 
 /// Spills another value in the place of a victim. One long value makes up for many short victims.
@@ -356,15 +356,15 @@ fn evict_oldest_cold(store: &mut impl Host, slots: Range<usize>, must_be_over_sh
 /// An unprotected cold entry from a random place in a slot, with the offset of its value.
 fn draw_cold(entries: &Entries, slot: usize, rng: &mut fastrand::Rng) -> Option<(Found, u64)> {
     let (table, field) = (&entries.slots()[slot], rng.u32(..FIELD_COUNT));
-    let mut pieces = [false, true]
+    let mut segment_ids = [false, true]
         .into_iter()
         .filter_map(|hardened| table.at(Position { hardened, field, bucket: 0 }));
-    let piece = pieces.find(|piece| !table.segment(*piece).table.is_empty())?;
-    let table = &table.segment(piece).table;
+    let segment_id = segment_ids.find(|segment_id| !table.segment(*segment_id).table.is_empty())?;
+    let table = &table.segment(segment_id).table;
     let start = rng.usize(..table.num_buckets());
     (start..table.num_buckets()).chain(0..start).find_map(|bucket| {
         let entry = Entry::of(entries.slab(), table.get_bucket(bucket)?);
         let value = entry.cold().filter(|_| !entries.is_protected(entry))?;
-        Some((Found::new(slot, piece, bucket), value.offset))
+        Some((Found::new(slot, segment_id, bucket), value.offset))
     })
 }

@@ -188,11 +188,11 @@ pub(crate) fn find_cold(entries: &Entries, record: Record<'_>, value_offset: u64
     let slot = Slot::of(key).index().checked_sub(usize::from(entries.first_slot()))?;
     let table = entries.slots().get(slot)?;
     let hash = Hashing::placed(entries.hashing().of_key(key), physical);
-    let (piece, hash) = table.piece(hash, || entries.hashing().hardened(physical, key));
-    let bucket = table.segment(piece).table.find_bucket_index(hash, |handle| {
+    let (segment_id, hash) = table.segment_id(hash, || entries.hashing().hardened(physical, key));
+    let bucket = table.segment(segment_id).table.find_bucket_index(hash, |handle| {
         Entry::of(entries.slab(), handle).cold().is_some_and(|value| value.offset == value_offset)
     })?;
-    Some(Found::new(slot, piece, bucket))
+    Some(Found::new(slot, segment_id, bucket))
 }
 
 /// Does the same in all databases, because loading a journal can move entries between them.
@@ -212,7 +212,7 @@ pub(crate) fn fail_fetch(store: &mut impl Host, id: FetchId) {
     let value = target.value;
     if let Some(found) = find_cold_anywhere(store, target.record(), value.offset) {
         store.lose_cold(found);
-        store.entries_mut().tidy(found.slot(), found.piece());
+        store.entries_mut().shrink_if_sparse(found.slot(), found.segment_id());
     } else {
         // The entry has been flushed, and is not freed yet.
         store.cold_mut().fetches.forget(value);

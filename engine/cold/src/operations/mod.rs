@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` for cold values.
+//! This module holds the operations for cold values.
 //!
 //! | File | Contents |
 //! |---|---|

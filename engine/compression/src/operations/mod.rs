@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` that turn compression on and report on it.
+//! This module holds the operations that turn compression on and report on it.
 
 pub mod long;
 pub mod reads;

@@ -17,7 +17,7 @@ use crate::{Compression, Host, compressing_class, with_block};
 /// that is free. So do the writes of clients while this many bytes of their short values are in the queue.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
 /// Clients' writes also pause for this backlog of replicated values, which is more than a full sync causes.
-const COPIED_BYTES_MAX: usize = 4 * BACKLOG_BYTES_MAX;
+const REPLAYED_BYTES_MAX: usize = 4 * BACKLOG_BYTES_MAX;
 /// A value keeps a former dictionary if the current one would make it longer by more than this fraction.
 const GROWTH_PART: usize = 4;
 /// Copying this many bytes counts as a unit of work.
@@ -42,7 +42,7 @@ impl Compression {
     pub fn do_writes_outrun_compression(&self, bytes: usize) -> bool {
         let deferred = &self.deferred;
         deferred.plain_bytes(Cause::Written) >= BACKLOG_BYTES_MAX
-            || deferred.plain_bytes(Cause::Copied) >= COPIED_BYTES_MAX
+            || deferred.plain_bytes(Cause::Replayed) >= REPLAYED_BYTES_MAX
             || self.is_compression_swamped()
             || (bytes > COMPRESSED_BLOCK_BYTES && self.do_long_writes_wait())
     }
@@ -54,9 +54,9 @@ impl Compression {
         key: &Key<'_>,
         plain_bytes: usize,
     ) -> bool {
-        let is_copy = entries.is_loading() || !entries.is_own(entries.slot_index(key.slot));
-        self.backlog_bytes += if is_copy { plain_bytes } else { 0 };
-        is_copy
+        let is_replayed = entries.is_loading() || !entries.is_own(entries.slot_index(key.slot));
+        self.backlog_bytes += if is_replayed { plain_bytes } else { 0 };
+        is_replayed
     }
 
     fn update_backlog(&mut self, entries: &Entries) {
@@ -64,7 +64,7 @@ impl Compression {
             && self.walk.next(entries.pinned()).is_none()
             && !self.classes.iter().flatten().any(LocalClass::awaits_dictionary)
         {
-            self.backlog_bytes = self.deferred.plain_bytes(Cause::Copied);
+            self.backlog_bytes = self.deferred.plain_bytes(Cause::Replayed);
         }
     }
 
@@ -76,7 +76,7 @@ impl Compression {
         plain_bytes: usize,
     ) {
         let cause = if self.add_to_backlog(entries, key, plain_bytes) {
-            Cause::Copied
+            Cause::Replayed
         } else if plain_bytes > COMPRESSED_BLOCK_BYTES {
             Cause::WrittenLong
         } else {

@@ -36,7 +36,7 @@ pub struct Hand {
 #[derive(Clone, Copy)]
 pub struct Tables<'a> {
     pub slots: &'a [SlotTable],
-    /// `Store::occupied`.
+    /// `Entries::occupied`.
     pub occupied: &'a [u64],
     /// The number of cold entries in each slot. The hand skips cold entries unless this is empty.
     pub cold: &'a [u32],
@@ -73,13 +73,13 @@ impl Hand {
             let cold = entries.cold.get(self.slot).map_or(0, |count| *count as usize);
             let is_all_cold =
                 cold > 0 && self.position == Position::default() && cold == slot_table.len();
-            let Some(piece) =
+            let Some(segment_id) =
                 slot_table.at(self.position).filter(|_| is_there == 1 && !is_all_cold)
             else {
                 words += self.leave(entries);
                 continue;
             };
-            let segment = slot_table.segment(piece);
+            let segment = slot_table.segment(segment_id);
             let table = &segment.table;
             let mut bucket = self.position.bucket as usize;
             while bucket < table.num_buckets() {
@@ -91,11 +91,11 @@ impl Hand {
                     .is_some_and(|it| cold == 0 || !Entry::of(entries.slab, it).header().is_cold())
                 {
                     self.position.bucket = bucket as u32 + 1;
-                    return Some(Found::new(self.slot, piece, bucket));
+                    return Some(Found::new(self.slot, segment_id, bucket));
                 }
                 bucket += 1;
             }
-            match slot_table.after(piece) {
+            match slot_table.after(segment_id) {
                 Some(position) => self.position = position,
                 None => words += self.leave(entries),
             }
@@ -155,9 +155,9 @@ impl Hand {
         self.jump(slot);
         for _ in 0..DRAWS_MAX {
             self.jump_bucket(slots, rng);
-            let Some(piece) = slots[slot].at(self.position) else { return };
+            let Some(segment_id) = slots[slot].at(self.position) else { return };
             let bucket = self.position.bucket as usize;
-            if slots[slot].segment(piece).table.get_bucket(bucket).is_some() {
+            if slots[slot].segment(segment_id).table.get_bucket(bucket).is_some() {
                 return;
             }
         }
@@ -166,8 +166,8 @@ impl Hand {
     /// Moves to another bucket of the slot it stands in.
     pub fn jump_bucket(&mut self, slots: &[SlotTable], rng: &mut fastrand::Rng) {
         self.position.field = rng.u32(..crate::table::segment::FIELD_COUNT);
-        if let Some(piece) = slots[self.slot].at(self.position) {
-            let buckets = slots[self.slot].segment(piece).table.num_buckets() as u32;
+        if let Some(segment_id) = slots[self.slot].at(self.position) {
+            let buckets = slots[self.slot].segment(segment_id).table.num_buckets() as u32;
             self.position.bucket = rng.u32(..buckets);
         }
     }

@@ -285,6 +285,6 @@ impl Entries {
             now: self.now.steady,
         };
         hand.next(entries)
-            .map(|found| Found::new(first + found.slot(), found.piece(), found.bucket()))
+            .map(|found| Found::new(first + found.slot(), found.segment_id(), found.bucket()))
     }
 }

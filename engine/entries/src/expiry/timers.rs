@@ -6,7 +6,7 @@ use ringlane_values::memory::prefetch;
 use crate::cursor::Cursor;
 use crate::expiry::wheel::Item;
 use crate::expiry::{next_field_expiry, soonest};
-use crate::table::slot_table::Piece;
+use crate::table::slot_table::SegmentId;
 use crate::{Entries, Entry, Found, Key};
 
 /// The wheels are rebuilt when they hold more than twice as many items as there are keys with an expiry, plus this
@@ -32,9 +32,9 @@ impl Entries {
         if soonest.is_none() || !self.shards.is_own(found.slot()) {
             return;
         }
-        let hash = match found.piece() {
-            Piece::Hardened(_) => self.hashing.hardened_of_entry(entry),
-            Piece::First | Piece::Plain(_) => self.hashing.of_entry(entry),
+        let hash = match found.segment_id() {
+            SegmentId::Hardened(_) => self.hashing.hardened_of_entry(entry),
+            SegmentId::First | SegmentId::Plain(_) => self.hashing.of_entry(entry),
         };
         let item = Item::new(self.slot_at(found.slot()), hash);
         self.wheels.schedule_each(soonest, item);
@@ -63,8 +63,8 @@ impl Entries {
             return None;
         }
         let table = &self.slots[slot];
-        for (index, piece) in table.pieces_of_cut(item.cut).into_iter().enumerate() {
-            let Some(piece) = piece else { continue };
+        for (index, segment_id) in table.segments_of_cut(item.cut).into_iter().enumerate() {
+            let Some(segment_id) = segment_id else { continue };
             let matches = |handle: &crate::memory::slab::Handle| {
                 let entry = Entry::of(&self.slab, handle);
                 let hash = if index == 0 {
@@ -74,8 +74,10 @@ impl Entries {
                 };
                 crate::expiry::wheel::cut(hash) == item.cut && soonest(entry).on(clock).is_some()
             };
-            if let Some(bucket) = table.segment(piece).table.find_bucket_index(item.cut, matches) {
-                let found = Found::new(slot, piece, bucket);
+            if let Some(bucket) =
+                table.segment(segment_id).table.find_bucket_index(item.cut, matches)
+            {
+                let found = Found::new(slot, segment_id, bucket);
                 return Some((found, soonest(self.entry(found)).on(clock)?));
             }
         }
@@ -85,8 +87,8 @@ impl Entries {
     /// Begins to load what an item will be looked up in.
     pub(crate) fn prefetch_item(&self, item: Item) {
         let table = &self.slots[self.slot_index(item.slot)];
-        if let [Some(piece), _] = table.pieces_of_cut(item.cut)
-            && let Some(handle) = table.segment(piece).table.find(item.cut, |_| true)
+        if let [Some(segment_id), _] = table.segments_of_cut(item.cut)
+            && let Some(handle) = table.segment(segment_id).table.find(item.cut, |_| true)
         {
             prefetch(self.slab.pointer(handle).as_ptr());
         }

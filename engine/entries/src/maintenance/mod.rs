@@ -3,7 +3,8 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `upkeep.rs` | expiry, freeing flushed data, eviction ahead of need, and compaction of the slab |
+//! | `upkeep.rs` | freeing flushed data and compacting the slab |
+//! | `memory.rs` | the limits and the memory account |
 //! | `defrag.rs` | defragmentation of large collections |
 //! | `tidy.rs` | the return of memory that the store has no use for |
 //! | `state.rs` | the progress of upkeep and defragmentation between two slices |

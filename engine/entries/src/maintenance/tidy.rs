@@ -136,10 +136,11 @@ impl Tidy {
             let entry = unsafe { Entry::at(parts.slab, moved.to) };
             let slot = Slot::of(entry.key()).index() - usize::from(parts.first_slot);
             let hardened = || parts.hashing.hardened_of_entry(entry);
-            let (piece, hash) = parts.slots[slot].piece(parts.hashing.of_entry(entry), hardened);
-            let table = &parts.slots[slot].segment(piece).table;
+            let (segment_id, hash) =
+                parts.slots[slot].segment_id(parts.hashing.of_entry(entry), hardened);
+            let table = &parts.slots[slot].segment(segment_id).table;
             let bucket = table.find_bucket_index(hash, |handle| handle.is_at(moved.from));
-            let found = Found::new(slot, piece, bucket.expect("every entry is in its table"));
+            let found = Found::new(slot, segment_id, bucket.expect("every entry is in its table"));
             moved.apply(handle_at(parts.slots, found));
         }
         let units = RELEASE_UNITS + count * 2 + count * class.bytes() / COPIED_BYTES_UNIT;
@@ -158,11 +159,13 @@ fn move_table(
         parts.slab.keep_tables(&pages);
         return (Some(Stage::Entries(0)), 0);
     };
-    let (piece, mut units) = (table.at(position), 1);
-    if let Some(piece) = piece.filter(|piece| table.segment(*piece).is_leaving()) {
-        units += table.segment_mut(piece).move_table() / COPIED_BYTES_UNIT * 4;
+    let (segment_id, mut units) = (table.at(position), 1);
+    if let Some(segment_id) =
+        segment_id.filter(|segment_id| table.segment(*segment_id).is_leaving())
+    {
+        units += table.segment_mut(segment_id).move_table() / COPIED_BYTES_UNIT * 4;
     }
-    let stage = match piece.and_then(|piece| table.after(piece)) {
+    let stage = match segment_id.and_then(|segment_id| table.after(segment_id)) {
         Some(position) => Stage::Tables(pages, slot, position),
         None => Stage::Tables(pages, slot + 1, Position::default()),
     };

@@ -267,11 +267,12 @@ impl Entries {
             let slot = self.slot_index(ringlane_base::Slot::of(bytes));
             let hash = self.hashing.of_entry(entry);
             let table = &self.slots[slot];
-            let (piece, hash) = table.piece(hash, || self.hashing.hardened(physical, bytes));
+            let (segment_id, hash) =
+                table.segment_id(hash, || self.hashing.hardened(physical, bytes));
             let is_it = |handle: &crate::memory::slab::Handle| handle.is_at(*place);
-            let bucket = table.segment(piece).table.find_bucket_index(hash, is_it);
+            let bucket = table.segment(segment_id).table.find_bucket_index(hash, is_it);
             let bucket = bucket.expect("every entry is in its table");
-            let handle = handle_at(&mut self.slots, Found::new(slot, piece, bucket));
+            let handle = handle_at(&mut self.slots, Found::new(slot, segment_id, bucket));
             if entry::relocate(&self.slab, handle) {
                 self.stats.relocated += 1;
             }

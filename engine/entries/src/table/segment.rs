@@ -95,7 +95,7 @@ unsafe impl Allocator for TableMemory {
 
 pub type Table = HashTable<Handle, TableMemory>;
 
-/// One piece of a slot table: the entries whose field begins with the same `depth` bits.
+/// One part of a slot table: the entries whose field begins with the same `depth` bits.
 pub struct Segment {
     pub table: Table,
     /// The first field value it covers.

@@ -41,7 +41,7 @@ struct Wide {
 
 /// Which segment of a slot. Good until the slot's layout changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Piece {
+pub enum SegmentId {
     First,
     Plain(u32),
     Hardened(u32),
@@ -82,20 +82,20 @@ impl Rehash<'_> {
 
 impl Wide {
     #[inline(never)]
-    fn segment(&self, piece: Piece) -> &Segment {
-        match piece {
-            Piece::First => unreachable!("the layout changed"),
-            Piece::Plain(number) => self.plain.segment(number),
-            Piece::Hardened(number) => self.hardened().segment(number),
+    fn segment(&self, segment_id: SegmentId) -> &Segment {
+        match segment_id {
+            SegmentId::First => unreachable!("the layout changed"),
+            SegmentId::Plain(number) => self.plain.segment(number),
+            SegmentId::Hardened(number) => self.hardened().segment(number),
         }
     }
 
     #[inline(never)]
-    fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
-        match (piece, &mut self.hardened) {
-            (Piece::Plain(number), _) => self.plain.segment_mut(number),
-            (Piece::Hardened(number), Some(hardened)) => hardened.segment_mut(number),
-            (Piece::First | Piece::Hardened(_), _) => unreachable!("the layout changed"),
+    fn segment_mut(&mut self, segment_id: SegmentId) -> &mut Segment {
+        match (segment_id, &mut self.hardened) {
+            (SegmentId::Plain(number), _) => self.plain.segment_mut(number),
+            (SegmentId::Hardened(number), Some(hardened)) => hardened.segment_mut(number),
+            (SegmentId::First | SegmentId::Hardened(_), _) => unreachable!("the layout changed"),
         }
     }
 
@@ -152,7 +152,7 @@ impl SlotTable {
         if matches!(self.0, Shape::Unused) {
             *self = Self::new(&TableMemory::new(rehash.slab));
         }
-        self.segment_mut(Piece::First)
+        self.segment_mut(SegmentId::First)
     }
 
     /// How many entries the slot has, those of flushed databases included.
@@ -175,9 +175,9 @@ impl SlotTable {
     pub fn segments(&self) -> Vec<&Segment> {
         let mut segments = Vec::new();
         let mut position = Some(Position::default());
-        while let Some(piece) = position.and_then(|position| self.at(position)) {
-            segments.push(self.segment(piece));
-            position = self.after(piece);
+        while let Some(segment_id) = position.and_then(|position| self.at(position)) {
+            segments.push(self.segment(segment_id));
+            position = self.after(segment_id);
         }
         segments
     }
@@ -192,25 +192,25 @@ impl SlotTable {
     /// The segment where an entry with this hash belongs, and the hash that finds it there.
     /// `hardened` computes its other hash if that is needed.
     #[inline]
-    pub fn piece(&self, hash: u64, hardened: impl FnOnce() -> u64) -> (Piece, u64) {
-        let Some(wide) = self.wide() else { return (Piece::First, hash) };
+    pub fn segment_id(&self, hash: u64, hardened: impl FnOnce() -> u64) -> (SegmentId, u64) {
+        let Some(wide) = self.wide() else { return (SegmentId::First, hash) };
         let number = wide.plain.find(hash);
         if !wide.plain.segment(number).closed {
-            return (Piece::Plain(number), hash);
+            return (SegmentId::Plain(number), hash);
         }
         let hash = hardened();
-        (Piece::Hardened(wide.hardened().find(hash)), hash)
+        (SegmentId::Hardened(wide.hardened().find(hash)), hash)
     }
 
     /// The segment for this hash outside of the hardened directory. It is empty if it is closed.
     #[inline(always)]
-    pub fn plain(&self, hash: u64) -> (Piece, &Segment) {
+    pub fn plain(&self, hash: u64) -> (SegmentId, &Segment) {
         let wide = match self.first() {
-            Ok(first) => return (Piece::First, first),
+            Ok(first) => return (SegmentId::First, first),
             Err(wide) => wide,
         };
         let number = wide.plain.find(hash);
-        (Piece::Plain(number), wide.plain.segment(number))
+        (SegmentId::Plain(number), wide.plain.segment(number))
     }
 
     /// Begins to load what stands between the slot's head and the segment for this hash, one step after the other.
@@ -225,18 +225,26 @@ impl SlotTable {
     }
 
     #[inline(always)]
-    pub fn segment(&self, piece: Piece) -> &Segment {
-        debug_assert_eq!(piece == Piece::First, self.wide().is_none(), "the layout changed");
-        self.first().unwrap_or_else(|wide| wide.segment(piece))
+    pub fn segment(&self, segment_id: SegmentId) -> &Segment {
+        debug_assert_eq!(
+            segment_id == SegmentId::First,
+            self.wide().is_none(),
+            "the layout changed"
+        );
+        self.first().unwrap_or_else(|wide| wide.segment(segment_id))
     }
 
     /// The segment must have entries, or room for one.
     #[inline(always)]
-    pub fn segment_mut(&mut self, piece: Piece) -> &mut Segment {
-        debug_assert_eq!(piece == Piece::First, self.wide().is_none(), "the layout changed");
+    pub fn segment_mut(&mut self, segment_id: SegmentId) -> &mut Segment {
+        debug_assert_eq!(
+            segment_id == SegmentId::First,
+            self.wide().is_none(),
+            "the layout changed"
+        );
         match &mut self.0 {
             Shape::Small(first) => first,
-            Shape::Wide(wide) => wide.segment_mut(piece),
+            Shape::Wide(wide) => wide.segment_mut(segment_id),
             Shape::Unused => unreachable!("an unused slot grows before it is changed"),
         }
     }
@@ -246,12 +254,12 @@ impl SlotTable {
     #[cold]
     pub fn grow(
         &mut self,
-        piece: Piece,
+        segment_id: SegmentId,
         rehash: Rehash<'_>,
         hardened: &mut dyn FnMut(&Handle, u64),
     ) {
-        match (piece, &mut self.0) {
-            (Piece::First, _) => match self.segment(piece).growth() {
+        match (segment_id, &mut self.0) {
+            (SegmentId::First, _) => match self.segment(segment_id).growth() {
                 Growth::Rebuild { capacity } => self.grow_first(capacity, rehash),
                 Growth::Split => {
                     let Shape::Small(first) = std::mem::replace(&mut self.0, Shape::Unused) else {
@@ -262,13 +270,13 @@ impl SlotTable {
                     self.grow_plain(0, rehash, hardened);
                 }
             },
-            (Piece::Plain(number), Shape::Wide(_)) => self.grow_plain(number, rehash, hardened),
-            (Piece::Hardened(number), Shape::Wide(wide)) => {
+            (SegmentId::Plain(number), Shape::Wide(_)) => self.grow_plain(number, rehash, hardened),
+            (SegmentId::Hardened(number), Shape::Wide(wide)) => {
                 let directory = wide.hardened.as_mut().expect("made when a segment closed");
                 // SipHash with a secret key cannot be made to skew.
                 directory.grow(number, |handle| rehash.hardened(handle));
             }
-            (Piece::Plain(_) | Piece::Hardened(_), Shape::Unused | Shape::Small(_)) => {
+            (SegmentId::Plain(_) | SegmentId::Hardened(_), Shape::Unused | Shape::Small(_)) => {
                 unreachable!("the layout changed")
             }
         }
@@ -300,11 +308,11 @@ impl SlotTable {
 
     /// Makes a sparse segment smaller.
     #[cold]
-    pub fn shrink(&mut self, piece: Piece, rehash: Rehash<'_>) {
-        match (piece, &mut self.0) {
-            (Piece::First, Shape::Unused) => {}
-            (Piece::First, Shape::Small(first)) => first.shrink(|handle| rehash.plain(handle)),
-            (Piece::Plain(number), Shape::Wide(wide)) => {
+    pub fn shrink(&mut self, segment_id: SegmentId, rehash: Rehash<'_>) {
+        match (segment_id, &mut self.0) {
+            (SegmentId::First, Shape::Unused) => {}
+            (SegmentId::First, Shape::Small(first)) => first.shrink(|handle| rehash.plain(handle)),
+            (SegmentId::Plain(number), Shape::Wide(wide)) => {
                 wide.plain.shrink(number, |handle| rehash.plain(handle));
                 if wide.hardened.is_none()
                     && wide.plain.is_single()
@@ -313,12 +321,12 @@ impl SlotTable {
                     self.0 = Shape::Small(wide.plain.into_single());
                 }
             }
-            (Piece::Hardened(number), Shape::Wide(wide)) => {
+            (SegmentId::Hardened(number), Shape::Wide(wide)) => {
                 let directory = wide.hardened.as_mut().expect("made when a segment closed");
                 directory.shrink(number, |handle| rehash.hardened(handle));
             }
-            (Piece::First, Shape::Wide(_))
-            | (Piece::Plain(_) | Piece::Hardened(_), Shape::Unused | Shape::Small(_)) => {
+            (SegmentId::First, Shape::Wide(_))
+            | (SegmentId::Plain(_) | SegmentId::Hardened(_), Shape::Unused | Shape::Small(_)) => {
                 unreachable!("the layout changed")
             }
         }
@@ -338,25 +346,25 @@ impl SlotTable {
     }
 
     /// The segment that covers a walker's position; None behind the last.
-    pub fn at(&self, position: Position) -> Option<Piece> {
+    pub fn at(&self, position: Position) -> Option<SegmentId> {
         if position.field >= FIELD_COUNT {
             return None;
         }
         match (self.wide(), position.hardened) {
-            (None, false) => Some(Piece::First),
+            (None, false) => Some(SegmentId::First),
             (None, true) => None,
-            (Some(wide), false) => Some(Piece::Plain(wide.plain.at_field(position.field))),
+            (Some(wide), false) => Some(SegmentId::Plain(wide.plain.at_field(position.field))),
             (Some(wide), true) => {
                 let directory = wide.hardened.as_ref()?;
-                Some(Piece::Hardened(directory.at_field(position.field)))
+                Some(SegmentId::Hardened(directory.at_field(position.field)))
             }
         }
     }
 
     /// The beginning of the segment after this one; None behind the last.
-    pub fn after(&self, piece: Piece) -> Option<Position> {
-        let hardened = matches!(piece, Piece::Hardened(_));
-        let field = self.segment(piece).end();
+    pub fn after(&self, segment_id: SegmentId) -> Option<Position> {
+        let hardened = matches!(segment_id, SegmentId::Hardened(_));
+        let field = self.segment(segment_id).end();
         if field < FIELD_COUNT {
             return Some(Position { hardened, field, bucket: 0 });
         }
@@ -366,12 +374,12 @@ impl SlotTable {
 
     /// Where a hash that was cut to its re-finding bits may be: the plain segment, then the
     /// hardened one.
-    pub fn pieces_of_cut(&self, hash: u64) -> [Option<Piece>; 2] {
+    pub fn segments_of_cut(&self, hash: u64) -> [Option<SegmentId>; 2] {
         match self.wide() {
-            None => [Some(Piece::First), None],
+            None => [Some(SegmentId::First), None],
             Some(wide) => [
-                Some(Piece::Plain(wide.plain.find(hash))),
-                wide.hardened.as_ref().map(|directory| Piece::Hardened(directory.find(hash))),
+                Some(SegmentId::Plain(wide.plain.find(hash))),
+                wide.hardened.as_ref().map(|directory| SegmentId::Hardened(directory.find(hash))),
             ],
         }
     }

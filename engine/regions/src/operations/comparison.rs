@@ -116,7 +116,7 @@ impl Comparison {
         store.entries_mut().raise_clock(newest);
         if self.summaries.is_empty() {
             // A fill that is under way may have missed an invalidation too.
-            store.void_leases_and_copies(Some(shard));
+            store.void_leases_and_hot_copies(Some(shard));
         }
         let blocks = store.regions().open_blocks(store);
         page.adopt(FILTER_RATIO_MAX * blocks);

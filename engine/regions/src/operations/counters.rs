@@ -284,7 +284,7 @@ fn write_total(
         found,
         Payload::Integer(total),
         (expiry, Some(&trailer)),
-        IfFull::Forced,
+        IfFull::Exceed,
     );
     let written = written.expect("the system is out of memory for a slab cell");
     store.record_merged(key, written);

@@ -59,7 +59,7 @@ pub enum Refusal {
 
 impl Regions {
     /// Whether a state is later than what the shard's records say. A value replaces a tombstone with its own dot.
-    pub fn is_news(&self, shard: Shard, state: &State<'_>) -> bool {
+    pub(crate) fn is_newer(&self, shard: Shard, state: &State<'_>) -> bool {
         if state.subject.is_per_incarnation() && self.seen(shard).covers(state.dot) {
             return false;
         }
@@ -90,7 +90,7 @@ impl Regions {
         let buildings = &mut self.buildings;
         let mut building = buildings.take(fingerprint).unwrap_or_else(Building::new);
         while !building
-            .go_on(type_name, changes, entries.pack_limits(), allowance)
+            .apply_next(type_name, changes, entries.pack_limits(), allowance)
             .map_err(|_| Refusal::Malformed)?
         {
             if buildings.has_room() {
@@ -165,7 +165,7 @@ fn waits_for_spills(store: &mut impl Host, state: &State<'_>) -> bool {
 }
 
 pub(crate) fn merge_record(store: &mut impl Host, shard: Shard, state: &State<'_>) -> Merged {
-    if !store.regions().is_news(shard, state) {
+    if !store.regions().is_newer(shard, state) {
         return Merged::Ignored;
     }
     keep_record(store, shard, state);
@@ -207,7 +207,7 @@ fn merge_key(
         return Ok(merge_record(store, shard, &tombstone));
     }
     let held = store.find_live(key).and_then(|found| store.entry(found).dot());
-    let wins = held.map_or_else(|| store.regions().is_news(shard, state), |held| held < state.dot);
+    let wins = held.map_or_else(|| store.regions().is_newer(shard, state), |held| held < state.dot);
     if let Content::Value(value) = &state.content {
         if wins && !merge_value(store, key, state.dot, value, allowance)? {
             return Ok(Merged::More);
@@ -219,13 +219,13 @@ fn merge_key(
             store.entries_mut().notify(NoticeClasses::GENERIC, "conflict", key);
         }
     } else if wins {
-        bury(store, key, state.dot);
+        replace_by_tombstone(store, key, state.dot);
     }
     Ok(if wins { Merged::Applied } else { Merged::Ignored })
 }
 
 /// Replaces what the key holds by a tombstone.
-fn bury(store: &mut impl Host, key: &Key<'_>, dot: Dot) {
+fn replace_by_tombstone(store: &mut impl Host, key: &Key<'_>, dot: Dot) {
     keep_record(store, Shard::of(key.slot), &State::tombstone(Subject::Key, (*key).into(), dot));
     if store.remove(key, Removal::Deleted) {
         store.entries_mut().notify(NoticeClasses::GENERIC, "del", key);
@@ -322,12 +322,12 @@ fn write_received(
         Err(OutOfMemory)
     } else {
         let expiry = value.expiry.map_or(Expiry::Never, Expiry::At);
-        store.write_entry(key, found, Payload::of(new), (expiry, Some(&trailer)), IfFull::Asked)
+        store.write_entry(key, found, Payload::of(new), (expiry, Some(&trailer)), IfFull::Refuse)
     };
     store.regions_mut().stats.dropped += u64::from(written.is_err());
     let found = store.place_of(key, written.unwrap_or(Written::Nowhere));
     if found.is_none() {
-        bury(store, key, dot);
+        replace_by_tombstone(store, key, dot);
     }
     found
 }

@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` that connect the parts of `regions` to its entries.
+//! This module holds the operations that connect the parts of `regions` to its entries.
 //!
 //! | File | Contents |
 //! |---|---|

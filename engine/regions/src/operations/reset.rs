@@ -62,7 +62,7 @@ pub fn begin_reset(
     let horizon = store.regions().reset_of(shard).map_or(horizon, |it| it.horizon.max(horizon));
     store.entries_mut().raise_clock(horizon.max(forgotten.newest()));
     // A fill that is under way may have missed an invalidation too.
-    store.void_leases_and_copies(Some(shard));
+    store.void_leases_and_hot_copies(Some(shard));
     let id = store.entries_mut().next_stamp(slot);
     store.with_regions(|regions, entries| {
         regions.take_step(entries, shard, Step::Reset { id, horizon })

@@ -96,7 +96,7 @@ fn prepare_scan(store: &mut impl Host, shard: Shard) -> bool {
 }
 
 #[inline]
-pub(crate) fn send<H: Host, R>(
+fn send<H: Host, R>(
     store: &mut H,
     allowance: &mut Allowance,
     out: &mut Vec<u8>,

@@ -30,7 +30,7 @@ impl Regions {
         sweep.cursor.is_some() || !sweep.due.is_empty() || self.full_room(entries).is_some()
     }
 
-    pub fn excess_bytes(&self, entries: &Entries, room: Room) -> usize {
+    pub(crate) fn excess_bytes(&self, entries: &Entries, room: Room) -> usize {
         let sizes = &self.sizes;
         sizes.used(room).saturating_sub(self.rooms(entries).limit(room, sizes))
     }

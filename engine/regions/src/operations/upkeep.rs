@@ -49,7 +49,7 @@ impl Regions {
     }
 
     #[inline]
-    pub fn rooms(&self, entries: &Entries) -> Rooms {
+    pub(crate) fn rooms(&self, entries: &Entries) -> Rooms {
         let bytes = self.region_memory(entries).map_or(ROOM_BYTES_MAX, |bytes| bytes / ROOM_PART);
         Rooms { bytes, is_syncing: self.is_syncing }
     }

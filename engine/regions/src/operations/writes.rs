@@ -30,7 +30,7 @@ impl Regions {
     }
 
     /// The tombstone of a copied key, or the record of a counter.
-    pub fn record_of(&self, subject: Subject, key: &Key<'_>) -> Option<State<'_>> {
+    pub(crate) fn record_of(&self, subject: Subject, key: &Key<'_>) -> Option<State<'_>> {
         self.records(Shard::of(key.slot))?.rival(&State::tombstone(
             subject,
             (*key).into(),

@@ -1,19 +1,16 @@
 //! This module connects `engine/cold` to the store. It lists all that the feature may ask of the store, and the methods
 //! that the store passes on to it.
 
-use ringlane_base::{Shard, ShardSet};
-use ringlane_cold::Cold;
-use ringlane_cold::job::ColdJob;
-use ringlane_cold::options::ColdOptions;
-use ringlane_cold::status::{ColdHealth, ColdUsage, Spill, SpillRoom};
+use ringlane_base::ShardSet;
+use ringlane_cold as cold;
+use ringlane_cold::{Cold, ColdHealth, ColdJob, ColdOptions, ColdUsage, Spill, SpillRoom};
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
-use ringlane_entries::{Entries, Entry, Found, Key, OutOfMemory, Payload, Removal};
+use ringlane_entries::{Entries, Found, Key, OutOfMemory, Payload, Removal};
 
 use crate::Store;
-use ringlane_cold::status::Relief;
 
-impl ringlane_cold::Host for Store {
+impl cold::Host for Store {
     #[inline(always)]
     fn cold(&self) -> &Cold {
         &self.cold
@@ -88,30 +85,8 @@ impl Store {
     }
 
     #[inline]
-    pub(crate) fn has_cold_work(&self) -> bool {
-        self.cold.has_cold_work(&self.entries)
-    }
-
-    pub(crate) fn work_on_cold(&mut self, budget: usize) -> usize {
-        ringlane_cold::work_on_cold(self, budget)
-    }
-
-    pub(crate) fn spill_or_evict(&mut self, victim: Found, is_urgent: bool) -> Relief {
-        ringlane_cold::spill_or_evict(self, victim, is_urgent)
-    }
-
-    #[inline]
-    pub(crate) fn forget_spill_credit(&mut self) {
-        self.cold.forget_spill_credit();
-    }
-
-    pub(crate) fn spill_any(&mut self) -> Option<Spill> {
-        ringlane_cold::spill_any(self)
-    }
-
-    #[inline]
     pub fn spill_all(&mut self) {
-        ringlane_cold::spill_all(self);
+        cold::spill_all(self);
     }
 
     pub fn has_spillable(&self) -> bool {
@@ -119,19 +94,11 @@ impl Store {
     }
 
     pub fn write_waits_for_disk(&self, bytes: usize) -> bool {
-        ringlane_cold::write_waits_for_disk(self, bytes)
+        cold::write_waits_for_disk(self, bytes)
     }
 
     pub fn import_waits_for_disk(&self, bytes: usize) -> bool {
-        ringlane_cold::import_waits_for_disk(self, bytes)
-    }
-
-    pub(crate) fn spillable_victim(&mut self) -> Option<Found> {
-        self.cold.spillable_victim(&mut self.entries)
-    }
-
-    pub(crate) fn evict_cold(&mut self, shard: Option<Shard>) -> bool {
-        ringlane_cold::evict_cold(self, shard)
+        cold::import_waits_for_disk(self, bytes)
     }
 
     pub fn count_hit_if_cold(&mut self, key: &Key<'_>) {
@@ -140,10 +107,6 @@ impl Store {
 
     pub fn open_ticket(&mut self, purpose: FetchFor) -> FetchTicket {
         self.cold.open_ticket(purpose)
-    }
-
-    pub(crate) fn fetch_cold(&mut self, ticket: &FetchTicket, found: Found) -> bool {
-        ringlane_cold::fetch_cold(self, ticket, found)
     }
 
     pub fn is_fetched(&self, ticket: &FetchTicket) -> bool {
@@ -157,10 +120,6 @@ impl Store {
 
     pub fn next_fetched(&mut self) -> Option<TicketId> {
         self.cold.next_fetched()
-    }
-
-    pub(crate) fn release_fetches(&mut self, ticket: FetchTicket) {
-        ringlane_cold::release_fetches(self, ticket);
     }
 
     #[inline]
@@ -191,7 +150,7 @@ impl Store {
 
     #[inline]
     pub fn next_cold_job(&mut self) -> Option<ColdJob> {
-        ringlane_cold::next_cold_job(self)
+        cold::next_cold_job(self)
     }
 
     #[inline]
@@ -200,7 +159,7 @@ impl Store {
     }
 
     pub fn finish_cold_job(&mut self, job: ColdJob) {
-        ringlane_cold::finish_cold_job(self, job);
+        cold::finish_cold_job(self, job);
     }
 
     pub fn note_cold_progress(&mut self) {
@@ -229,35 +188,10 @@ impl Store {
     }
 
     pub fn spill(&mut self, key: &Key<'_>) -> Spill {
-        ringlane_cold::spill(self, key)
-    }
-
-    pub(crate) fn is_spillable(&self, entry: Entry<'_>) -> bool {
-        self.cold.is_spillable(entry)
-    }
-
-    pub(crate) fn file_bytes_of(&self, entry: Entry<'_>) -> Option<usize> {
-        self.cold.file_bytes_of(entry)
-    }
-
-    pub(crate) fn spill_found(&mut self, found: Found) -> Spill {
-        ringlane_cold::spill_found(self, found)
-    }
-
-    pub(crate) fn refuse_spill(&mut self) -> Spill {
-        self.cold.refuse_spill()
+        cold::spill(self, key)
     }
 
     pub fn promote(&mut self, key: &Key<'_>) -> bool {
-        ringlane_cold::promote(self, key)
-    }
-
-    pub(crate) fn promote_found(&mut self, found: Found) -> bool {
-        ringlane_cold::promote_found(self, found)
-    }
-
-    #[inline]
-    pub(crate) fn take_spill_units(&mut self) -> usize {
-        self.cold.take_spill_units()
+        cold::promote(self, key)
     }
 }

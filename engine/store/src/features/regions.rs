@@ -3,33 +3,26 @@
 
 use arrayvec::ArrayVec;
 use ringlane_base::{Database, Due, KeyHash, Now, Shard, ShardSet, Slot};
-use ringlane_entries::classes::ClassIndex;
-use ringlane_entries::classes::class::RegionMode;
 use ringlane_entries::cursor::Cursor;
-use ringlane_entries::effects::regions::{Change, Step, Subject};
+use ringlane_entries::effects::regions::Subject;
 use ringlane_entries::metadata::{Dot, Incarnation, Stamp};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::table::trailer::Trailer;
 use ringlane_entries::tags::Invalidated;
 use ringlane_entries::{
-    Effect, Entries, Entry, Expiry, Found, IfFull, Key, Misfit, OutOfMemory, Payload, Removal,
-    Value, Written,
+    Effect, Entries, Entry, Expiry, Found, IfFull, Key, OutOfMemory, Payload, Removal, Value,
+    Written,
 };
-use ringlane_regions::Target;
-use ringlane_regions::format::State;
-use ringlane_regions::invalidations::broadcast::Broadcast;
-use ringlane_regions::rooms::Room;
-use ringlane_regions::slices::RecordCursor;
-use ringlane_regions::state::Publication;
+use ringlane_regions as regions;
 use ringlane_regions::{
     Allowance, Announcement, Comparison, Content, Merged, RecentCursor, Refusal, RegionStats,
-    Regions, Round, RoundId, RoundReply, Scan, Sent, Summaries, VersionVector,
+    Regions, Round, RoundId, RoundReply, Scan, Sent, State, Summaries, Target, VersionVector,
 };
 
 use crate::replication::whole::EFFECTS_TOGETHER;
 use crate::{Asked, Store};
 
-impl ringlane_regions::Host for Store {
+impl regions::Host for Store {
     #[inline(always)]
     fn regions(&self) -> &Regions {
         &self.regions
@@ -54,7 +47,7 @@ impl ringlane_regions::Host for Store {
     }
 
     fn awaits_plain_fill(&self, key: &Key<'_>) -> bool {
-        self.awaits_plain_fill(key)
+        self.caching.awaits_plain_fill(&self.entries, key)
     }
 
     fn invalidate_older(
@@ -63,15 +56,15 @@ impl ringlane_regions::Host for Store {
         below: Stamp,
         released: Option<Shard>,
     ) -> Invalidated {
-        self.invalidate_older(tag, below, released)
+        self.caching.invalidate_older(&mut self.entries, tag, below, released)
     }
 
     fn invalidate_unversioned(&mut self, tag: &[u8], released: Option<Shard>) -> Invalidated {
-        self.invalidate_unversioned(tag, released)
+        self.caching.invalidate_unversioned(&mut self.entries, tag, released)
     }
 
-    fn void_leases_and_copies(&mut self, shard: Option<Shard>) {
-        self.void_leases_and_copies(shard);
+    fn void_leases_and_hot_copies(&mut self, shard: Option<Shard>) {
+        self.caching.void_leases_and_hot_copies(&self.entries, shard);
     }
 
     fn void_matching_leases(
@@ -80,7 +73,7 @@ impl ringlane_regions::Host for Store {
         count: usize,
         matches: impl Fn(&Entries, Database, &[u8]) -> bool,
     ) -> bool {
-        self.void_matching_leases(tokens, count, matches)
+        self.caching.void_matching_leases(&self.entries, tokens, count, matches)
     }
 
     fn has_cold_file(&self) -> bool {
@@ -149,9 +142,9 @@ impl ringlane_regions::Host for Store {
         found: Option<Found>,
         payload: Payload<'_>,
         metadata: (Expiry, Option<&Trailer>),
-        room: IfFull,
+        if_full: IfFull,
     ) -> Result<Written, OutOfMemory> {
-        self.write_entry(key, found, payload, metadata, room)
+        self.write_entry(key, found, payload, metadata, if_full)
     }
 
     fn visit_segment(
@@ -190,21 +183,8 @@ impl Store {
         self.regions.summaries(shard)
     }
 
-    #[inline]
-    pub(crate) fn retire_counter(&mut self, found: Found) {
-        ringlane_regions::retire_counter(self, found);
-    }
-
-    pub(crate) fn adopt_counter(&mut self, found: Found) -> bool {
-        ringlane_regions::adopt_counter(self, found)
-    }
-
     pub fn is_too_far_ahead(&self, stamp: Stamp) -> bool {
-        ringlane_regions::is_too_far_ahead(&self.entries, stamp)
-    }
-
-    pub(crate) fn is_news(&self, shard: Shard, state: &State<'_>) -> bool {
-        self.regions.is_news(shard, state)
+        regions::is_too_far_ahead(&self.entries, stamp)
     }
 
     pub fn merge_above(
@@ -214,45 +194,11 @@ impl Store {
         sender_seen: &VersionVector,
         allowance: &mut Allowance,
     ) -> Result<Merged, Refusal> {
-        ringlane_regions::merge_above(self, floor, state, sender_seen, allowance)
-    }
-
-    pub(crate) fn begin_orphan_search(&mut self, shard: Option<Shard>) {
-        self.regions.begin_orphan_search(shard);
-    }
-
-    pub(crate) fn replay_summary(&mut self, shard: Shard, page: &[u8]) -> Result<(), Misfit> {
-        ringlane_regions::replay_summary(self, shard, page)
-    }
-
-    pub(crate) fn replay_step(&mut self, shard: Shard, step: Step) {
-        self.regions.replay_step(&mut self.entries, shard, step);
-    }
-
-    pub(crate) fn replay_record(&mut self, shard: Shard, state: &State<'_>) -> Result<(), Misfit> {
-        ringlane_regions::replay_record(self, shard, state)
+        regions::merge_above(self, floor, state, sender_seen, allowance)
     }
 
     pub fn clear_region_state(&mut self, shard: Shard) {
         self.regions.clear_region_state(&mut self.entries, shard);
-    }
-
-    pub(crate) fn progress_effects(&self, shard: Shard) -> impl Iterator<Item = Effect<'static>> {
-        self.regions.progress_effects(shard)
-    }
-
-    pub(crate) fn write_records(
-        &self,
-        shard: Shard,
-        cursor: RecordCursor,
-        bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<RecordCursor> {
-        self.regions.write_records(shard, cursor, bytes, out)
-    }
-
-    pub(crate) fn tombstone_effect<'a>(&self, entry: Entry<'a>) -> Option<Effect<'a>> {
-        ringlane_regions::tombstone_effect(&self.entries, entry)
     }
 
     pub fn saved_region_shards(&self) -> impl Iterator<Item = Shard> {
@@ -274,7 +220,7 @@ impl Store {
         horizon: Stamp,
         forgotten: &VersionVector,
     ) {
-        ringlane_regions::begin_reset(self, comparison, horizon, forgotten);
+        regions::begin_reset(self, comparison, horizon, forgotten);
     }
 
     #[inline]
@@ -283,11 +229,7 @@ impl Store {
     }
 
     pub fn work_on_resets(&mut self, budget: usize) -> usize {
-        ringlane_regions::work_on_resets(self, budget)
-    }
-
-    pub(crate) fn publish_flush(&mut self, database: Option<Database>) {
-        ringlane_regions::publish_flush(self, database);
+        regions::work_on_resets(self, budget)
     }
 
     pub fn send_recent(
@@ -297,7 +239,7 @@ impl Store {
         allowance: &mut Allowance,
         out: &mut Vec<u8>,
     ) -> Option<Sent> {
-        ringlane_regions::send_recent(self, shard, cursor, allowance, out)
+        regions::send_recent(self, shard, cursor, allowance, out)
     }
 
     pub fn send_scan(
@@ -307,7 +249,7 @@ impl Store {
         allowance: &mut Allowance,
         out: &mut Vec<u8>,
     ) -> Sent {
-        ringlane_regions::send_scan(self, scan, wants, allowance, out)
+        regions::send_scan(self, scan, wants, allowance, out)
     }
 
     pub fn set_region_shards(&mut self, shards: ShardSet) {
@@ -319,7 +261,7 @@ impl Store {
     }
 
     pub fn raise_seen(&mut self, shard: Shard, dot: Dot) {
-        ringlane_regions::raise_seen(self, shard, dot);
+        regions::raise_seen(self, shard, dot);
     }
 
     #[inline]
@@ -342,10 +284,6 @@ impl Store {
 
     pub fn continue_incarnation(&mut self, shard: Shard) {
         self.regions.continue_incarnation(&mut self.entries, shard);
-    }
-
-    pub(crate) fn excess_bytes(&self, room: Room) -> usize {
-        self.regions.excess_bytes(&self.entries, room)
     }
 
     pub fn set_region_memory(&mut self, bytes: Option<usize>) {
@@ -376,104 +314,21 @@ impl Store {
         self.regions.forget_up_to(&mut self.entries, shard, vector);
     }
 
-    #[inline]
-    pub(crate) fn has_region_work(&self) -> bool {
-        ringlane_regions::has_region_work(self)
-    }
-
-    pub(crate) fn work_on_regions(&mut self, budget: usize) -> usize {
-        ringlane_regions::work_on_regions(self, budget)
-    }
-
     pub fn publish(
         &mut self,
         subject: Subject,
         key: &Key<'_>,
         content: Content<'_>,
     ) -> Option<Dot> {
-        ringlane_regions::publish(self, subject, key, content)
-    }
-
-    #[inline]
-    pub(crate) fn plan_publication(
-        &mut self,
-        key: &Key<'_>,
-        class: ClassIndex,
-        exists: bool,
-    ) -> Publication {
-        ringlane_regions::plan_publication(self, key, class, exists)
-    }
-
-    pub(crate) fn plan_for_regions(
-        &mut self,
-        key: &Key<'_>,
-        class: ClassIndex,
-        old: Option<&Trailer>,
-        trailer: &mut Trailer,
-    ) -> Option<Publication> {
-        ringlane_regions::plan_for_regions(self, key, class, old, trailer)
-    }
-
-    pub(crate) fn publish_written(
-        &mut self,
-        key: &Key<'_>,
-        written: Written,
-        publication: Publication,
-    ) {
-        ringlane_regions::publish_written(self, key, written, publication);
-    }
-
-    #[inline]
-    pub(crate) fn publishes(&self) -> bool {
-        ringlane_regions::publishes(&self.entries)
-    }
-
-    #[inline]
-    pub(crate) fn publish_annotation(&mut self, key: &Key<'_>) {
-        ringlane_regions::publish_annotation(self, key);
-    }
-
-    #[inline]
-    pub(crate) fn publish_expiry(&mut self, key: &Key<'_>, expiries: (Option<Due>, Option<Due>)) {
-        ringlane_regions::publish_expiry(self, key, expiries);
-    }
-
-    #[inline]
-    pub(crate) fn publish_deletion(&mut self, key: &Key<'_>) {
-        ringlane_regions::publish_deletion(self, key);
-    }
-
-    pub(crate) fn publish_reported(&mut self, key: &Key<'_>, change: Change) {
-        ringlane_regions::publish_reported(self, key, change);
-    }
-
-    pub(crate) fn publish_in(&mut self, mode: RegionMode, key: &Key<'_>, change: Change) {
-        ringlane_regions::publish_in(self, mode, key, change);
-    }
-
-    pub(crate) fn record_of(&self, subject: Subject, key: &Key<'_>) -> Option<State<'_>> {
-        self.regions.record_of(subject, key)
-    }
-
-    #[inline]
-    pub(crate) fn note_region_removal(&mut self, found: Found, cause: Removal) {
-        ringlane_regions::note_region_removal(self, found, cause);
-    }
-
-    pub(crate) fn retire_dot(&mut self, found: Found) {
-        ringlane_regions::retire_dot(self, found);
+        regions::publish(self, subject, key, content)
     }
 
     pub fn reaches_other_regions(&self, target: &Target) -> bool {
-        ringlane_regions::reaches_other_regions(&self.entries, target)
+        regions::reaches_other_regions(&self.entries, target)
     }
 
     pub fn announcement(&self, targets: impl IntoIterator<Item = Target>) -> Option<Announcement> {
         self.regions.announcement(&self.entries, targets)
-    }
-
-    pub(crate) fn broadcast(&mut self) -> Option<&mut Broadcast> {
-        self.regions.broadcast(&mut self.entries)
     }
 
     pub fn review_broadcast(&mut self) {

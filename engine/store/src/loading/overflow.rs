@@ -3,7 +3,7 @@
 //! failing, and the loader evicts between them.
 
 use ringlane_base::Database;
-use ringlane_cold::status::Relief;
+use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 
 use crate::{Policy, Store, TaskStatus};
@@ -30,7 +30,9 @@ impl Store {
         let (target, mut used) = (self.used_bytes().saturating_sub(*bytes), 0);
         while self.used_bytes() > target && used < units {
             used += match self.reclaim(units - used) {
-                0 if self.relieve_overflow(evicted) => VICTIM_UNITS + self.take_spill_units(),
+                0 if self.spill_or_evict_overflow(evicted) => {
+                    VICTIM_UNITS + self.cold.take_spill_units()
+                }
                 0 => return TaskStatus::Done,
                 cost => cost,
             };
@@ -40,11 +42,11 @@ impl Store {
     }
 
     /// Spills or else evicts one key. Returns false if it can do neither.
-    fn relieve_overflow(&mut self, evicted: &mut Vec<(Database, Vec<u8>)>) -> bool {
-        match if self.has_spillable() { self.relieve_one(false) } else { Relief::Stays } {
-            Relief::Freed => return true,
-            Relief::Waits => return false,
-            Relief::Stays => {}
+    fn spill_or_evict_overflow(&mut self, evicted: &mut Vec<(Database, Vec<u8>)>) -> bool {
+        match if self.has_spillable() { self.free_next_victim(false) } else { VictimFate::Stays } {
+            VictimFate::Freed => return true,
+            VictimFate::Waits => return false,
+            VictimFate::Stays => {}
         }
         let victim = self.unpinned_victim(self.limits().policy).or_else(|| self.cold_victim());
         let Some(victim) = victim else { return false };

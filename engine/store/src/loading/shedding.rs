@@ -162,7 +162,7 @@ impl Store {
                     && let Some(found) = store.find(key)
                     && store.skip_unless_hotter(found, ceiling.heat, now)
                 {
-                    store.entries.tidy(found.slot(), found.piece());
+                    store.entries.shrink_if_sparse(found.slot(), found.segment_id());
                 }
             }
         });
@@ -209,7 +209,7 @@ impl Store {
 
     /// Whether an entry is or can become cold, so that its removal would free next to no memory.
     fn stays_for_disk(&self, entry: Entry<'_>) -> bool {
-        (entry.header().is_cold() || (self.expects_to_spill() && self.is_spillable(entry)))
+        (entry.header().is_cold() || (self.expects_to_spill() && self.cold.is_spillable(entry)))
             && self.eviction().queues().cold().bytes <= self.eviction().bytes() / COLD_KEYS_PART
     }
 

@@ -1,10 +1,11 @@
 //! This module spills the least used values while a file is loaded, and waits for the disk instead of leaving keys out.
 //! Like shedding, it goes by the heat of keys, and leaves their eviction bits as the file had them.
 
+use ringlane_cold as cold;
 use ringlane_entries::Found;
 
 use super::HEAT_MAX;
-use crate::{COPY_STALL_TIMEOUTS_MAX, Key, Spill, Store, TaskStatus};
+use crate::{BACKGROUND_STALL_TIMEOUTS_MAX, Key, Spill, Store, TaskStatus};
 
 /// A load keeps this fraction of the limit free by spilling, so that the first commands need not evict.
 const HEADROOM_PART: usize = 16;
@@ -51,7 +52,7 @@ impl Store {
     /// Whether the cold file takes values now, or is likely to soon.
     pub(super) fn expects_to_spill(&self) -> bool {
         self.can_spill()
-            || self.cold_stall_timeouts().is_some_and(|it| it < COPY_STALL_TIMEOUTS_MAX)
+            || self.cold_stall_timeouts().is_some_and(|it| it < BACKGROUND_STALL_TIMEOUTS_MAX)
     }
 
     /// The lowest heat up to which there is enough to spill.
@@ -79,7 +80,7 @@ impl Store {
     }
 
     fn heat_if_spillable(&self, found: Found) -> Option<u8> {
-        let entry = Some(self.entry(found)).filter(|it| self.is_spillable(*it))?;
+        let entry = Some(self.entry(found)).filter(|it| self.cold.is_spillable(*it))?;
         // In a cluster, the values that were cold before go first, because the other nodes expect them to be cold.
         if entry.header().is_spilled() { Some(0) } else { self.heat_of(found, self.now()) }
     }
@@ -120,11 +121,11 @@ impl Store {
                 let own_heat = if is_interrupted { None } else { store.heat_if_spillable(found) };
                 let Some(own_heat) = own_heat.filter(|it| *it <= heat) else { return };
                 let weight = store.weight(found);
-                match store.replaying(|store| store.spill_found(found)) {
+                match store.replaying(|store| cold::spill_found(store, found)) {
                     Spill::Done => {
                         store.loading.search.note_spilled(own_heat, weight);
                         bytes = bytes.saturating_sub(weight);
-                        used += store.take_spill_units();
+                        used += store.cold.take_spill_units();
                     }
                     Spill::Lagging => must_wait = true,
                     Spill::NoRoom => must_wait = !store.can_spill(),

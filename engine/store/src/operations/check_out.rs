@@ -2,6 +2,7 @@
 //! leaves a placeholder with its key, expiry and memory charge, so that counts, scans and the memory account do not
 //! change. The caller pins the slot and must prevent all access to the value meanwhile.
 
+use ringlane_regions as regions;
 use std::sync::Arc;
 
 use ringlane_entries::metadata::Intent;
@@ -55,8 +56,8 @@ impl Store {
             && let Some(found) = self.find(key)
         {
             // It may have expired there, which no effect publishes.
-            self.retire_dot(found);
-            self.retire_counter(found);
+            regions::retire_dot(self, found);
+            regions::retire_counter(self, found);
         }
         let was_spilled = self.is_spilled(key);
         let was_invalidated = self.replaying(|store| {
@@ -79,7 +80,7 @@ impl Store {
         self.has_values_to_fetch()
             && self.find_entry(key).is_some_and(|(_, entry)| self.needs_ticket(entry))
             && (state.is_stub()
-                || self.find(key).is_some_and(|found| self.stands_as(found, &state.value)))
+                || self.find(key).is_some_and(|found| self.holds_value(found, &state.value)))
     }
 
     /// Evicts enough for the value, beyond the memory that its placeholder is already charged.
@@ -119,7 +120,7 @@ impl Store {
             Intent::Exact(metadata.as_deref()),
         );
         if let Some(found) = found
-            && self.stands_as(found, &value)
+            && self.holds_value(found, &value)
         {
             let (expiry, trailer, _) = self.plan(key, Some(found), to, intent);
             return self.rewrite(key, found, expiry, &trailer);
@@ -128,9 +129,9 @@ impl Store {
         let written = self.with_payload(&value, |store, payload| {
             let payload = patched.unwrap_or(payload);
             if metadata.is_some() || store.needs_plan(found) {
-                store.write_with(key, found, payload, (to, intent), IfFull::Forced)
+                store.write_with(key, found, payload, (to, intent), IfFull::Exceed)
             } else {
-                store.write_over(key, found, payload, to, IfFull::Forced)
+                store.write_over(key, found, payload, to, IfFull::Exceed)
             }
         });
         if written.expect("the system is out of memory for a slab cell").0.is_there() {
@@ -139,14 +140,14 @@ impl Store {
     }
 
     /// Whether the entry holds this value, or does now: a large collection takes its old place.
-    fn stands_as(&mut self, found: Found, value: &OwnedValue) -> bool {
+    fn holds_value(&mut self, found: Found, value: &OwnedValue) -> bool {
         let entry = self.entry(found);
         if let (Some(_), OwnedValue::Blob(blob)) = (entry.stored().long_codec(), value) {
             let text = self.decompressed(entry.stored());
             return text.is_some_and(|it| std::ptr::eq(&raw const **it, &raw const **blob));
         }
         if let Stored::Compressed(stored) = entry.stored() {
-            return matches!(value, OwnedValue::Compressed(it) if self.is_export_of(stored, it));
+            return matches!(value, OwnedValue::Compressed(it) if self.compression.is_export_of(stored, it));
         }
         if entry.stored().long_codec().is_some() {
             return false;

@@ -10,7 +10,8 @@ use ringlane_entries::large::{Before, view_of};
 use ringlane_entries::{Found, IfFull, Payload, Written};
 use ringlane_values::types::{Body, Changes, Collection, CollectionType, Edit, Hash};
 
-use crate::store::{FollowUp, Store};
+use crate::store::Store;
+use crate::write::FollowUp;
 use crate::{EditError, Expiry, Key, NoticeClasses, OutOfMemory, Removal, TypeName, WrongType};
 
 /// Fields of a hash that go in one step of upkeep when their time has come.
@@ -163,7 +164,7 @@ impl Store {
                 return Ok(After { found, may_be_fielded, follow_up: FollowUp::default() });
             }
             let (written, follow_up) =
-                self.write_over(key, found, payload, Expiry::Keep, IfFull::Forced)?;
+                self.write_over(key, found, payload, Expiry::Keep, IfFull::Exceed)?;
             let found = match written {
                 Written::At(found) => Some(found),
                 Written::Nowhere | Written::Elsewhere => None,

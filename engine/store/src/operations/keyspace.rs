@@ -1,7 +1,8 @@
-//! This module implements operations on the whole keyspace (counting, flushing, swapping and random keys) and OBJECT.
+//! This module flushes and swaps databases, and implements OBJECT.
 
 use ringlane_base::Database;
 use ringlane_entries::eviction::{FRESH, LEVEL, MAIN, USES, weight_of};
+use ringlane_regions as regions;
 
 use crate::store::Store;
 use crate::{Effect, Key, ObjectInfo, Policy, Value};
@@ -18,9 +19,9 @@ impl Store {
             Some(database) => self.flush_one(database),
             None => self.flush_all(),
         }
-        self.note_flush(database);
+        self.caching.note_flush(&self.entries, database);
         self.entries.record(&Effect::Flush { database });
-        self.publish_flush(database);
+        regions::publish_flush(self, database);
     }
 
     fn flush_one(&mut self, database: Database) {
@@ -46,7 +47,7 @@ impl Store {
     /// Exchanges two databases.
     pub fn swap(&mut self, a: Database, b: Database) {
         self.entries.swap_databases(a, b);
-        self.void_leases_and_copies(None);
+        self.caching.void_leases_and_hot_copies(&self.entries, None);
         self.entries.record(&Effect::Swap { a, b });
     }
 
@@ -80,7 +81,7 @@ impl Store {
         let hands = self.hands_of(found.slot());
         let hand = if clock & MAIN == 0 { &hands.probation } else { &hands.main };
         let resting = clock & (USES | FRESH) == 0;
-        let table = &self.slots()[found.slot()].segment(found.piece()).table;
+        let table = &self.slots()[found.slot()].segment(found.segment_id()).table;
         let share = table.allocation_size() / table.len().max(1);
         Some(ObjectInfo {
             type_name: entry.header().type_name(),

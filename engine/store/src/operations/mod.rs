@@ -1,13 +1,12 @@
-//! This module holds the operations of a `Store` that go beyond the single-key primitives in `store.rs`. Each file
+//! This module holds the operations of a `Store` that go beyond reading, writing and removing one key. Each file
 //! adds methods to `Store`.
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `values.rs` | reading and re-encoding values that may be compressed or cold |
 //! | `edit.rs` | reading and changing collections in place |
 //! | `strings.rs` | APPEND, SETRANGE and counters |
 //! | `rename.rs` | RENAME, MOVE and COPY |
-//! | `keyspace.rs` | counting, flushing and swapping databases, random keys and OBJECT |
+//! | `keyspace.rs` | flushing and swapping databases, and OBJECT |
 //! | `check_out.rs` | handing a value to another thread and taking it back |
 //! | `stubs.rs` | doing so with a cold entry, without its value |
 //! | `snapshot.rs` | visiting all keys for a snapshot, and restoring them |
@@ -21,4 +20,3 @@ mod rename;
 pub mod snapshot;
 pub mod strings;
 mod stubs;
-pub(crate) mod values;

@@ -135,8 +135,8 @@ impl Store {
         for (index, table) in slots.clone().zip(&self.slots()[slots]) {
             let is_own = self.role(Shard::of(self.slot_at(index))) == Role::Own;
             let mut position = is_own.then(Position::default);
-            while let Some(piece) = position.and_then(|position| table.at(position)) {
-                for handle in &table.segment(piece).table {
+            while let Some(segment_id) = position.and_then(|position| table.at(position)) {
+                for handle in &table.segment(segment_id).table {
                     let entry = Entry::of(self.entries.slab(), handle);
                     entry.lines().into_iter().for_each(prefetch);
                     if let Some(loaded) = ahead[count % ENTRIES_AHEAD].replace(entry) {
@@ -144,7 +144,7 @@ impl Store {
                     }
                     count += 1;
                 }
-                position = table.after(piece);
+                position = table.after(segment_id);
             }
         }
         ahead.into_iter().flatten().try_for_each(show)

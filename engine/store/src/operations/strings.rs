@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use ringlane_entries::table::entry::charge_of;
 use ringlane_entries::{Found, IfFull, Payload, Written};
-use ringlane_regions::state::Publication;
+use ringlane_regions as regions;
+use ringlane_regions::Publication;
 
-use crate::store::{FollowUp, Store};
+use crate::store::Store;
+use crate::write::FollowUp;
 use crate::{BLOB_BYTES_MIN, Effect, Expiry, Key, NewValue, OutOfMemory, Value, integer_text_len};
 
 /// Text of an integer: 19 digits and a sign.
@@ -126,7 +128,7 @@ impl Store {
         };
         let payload = Payload::Integer(integer);
         let (written, mut follow_up) =
-            self.write_over(key, found, payload, Expiry::Keep, IfFull::Asked)?;
+            self.write_over(key, found, payload, Expiry::Keep, IfFull::Refuse)?;
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         Ok(Ok(integer))
@@ -143,11 +145,11 @@ impl Store {
         expiry: Expiry,
     ) -> Result<(), OutOfMemory> {
         let (written, mut follow_up) =
-            self.write(key, Payload::of(number), expiry, IfFull::Asked)?;
+            self.write(key, Payload::of(number), expiry, IfFull::Refuse)?;
         follow_up.publication = follow_up.publication.map(Publication::as_increment);
         self.record_written(key, written, follow_up);
         if expiry != Expiry::Keep && self.is_counter(key.bytes) {
-            self.publish_annotation(key);
+            regions::publish_annotation(self, key);
         }
         Ok(())
     }
@@ -187,7 +189,8 @@ impl Store {
             let charged = charge_of(text.capacity());
             Payload::Outside(Bytes::from(text), charged)
         };
-        let (written, follow_up) = self.write(key, payload, Expiry::Keep, IfFull::Beside)?;
+        let (written, follow_up) =
+            self.write(key, payload, Expiry::Keep, IfFull::RefuseAndKeepKey)?;
         if is_spilled {
             self.record_written(key, written, follow_up);
         } else {

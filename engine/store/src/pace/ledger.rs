@@ -174,7 +174,7 @@ impl Ledger {
                 waits_for_disk: room == 0 && freeable > evictable,
             },
         };
-        if self.is_news() {
+        if self.is_newer() {
             (self.announced, self.version) = (self.outlook, self.version + 1);
         }
     }
@@ -268,7 +268,7 @@ impl Ledger {
     }
 
     /// Whether the outlook has changed so much that the lanes must be notified before their next tick.
-    fn is_news(&self) -> bool {
+    fn is_newer(&self) -> bool {
         let facts = |it: &Outlook| {
             let Demand { laps, room, refuses_writes, refuses_syncs, over_share, .. } = it.demand;
             (

@@ -13,14 +13,14 @@
 //! | `pacer.rs` | a lane's answer to all nodes that hold its keys |
 //! | `files.rs`, `survey.rs` | the cold files of a node, and how much of them its data can use |
 //! | `state.rs` | the hands of each shard |
-//! | `dials.rs` | what the hands do to the entries that they pass |
+//! | `sectors.rs` | what the hands do to the entries that they pass |
 //!
 //! The reasons are in `docs/decisions/eviction-pace.md`.
 
-mod dials;
 mod files;
 mod ledger;
 pub mod pacer;
+mod sectors;
 pub mod state;
 mod survey;
 

@@ -5,8 +5,8 @@
 use ringlane_base::{Millis, ShardSet};
 use ringlane_entries::classes::ClassSet;
 
-use super::dials::{LEAD_MAX, Urgency};
 use super::ledger::scale;
+use super::sectors::{LEAD_MAX, Urgency};
 use super::{Account, COLD, Demand, HANDS, LAP, Laps, Ledger, Outlook, SpillState, Supply};
 use crate::evict::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::{Budget, Store};
@@ -90,7 +90,7 @@ pub struct Pacer {
     step_bytes: usize,
     settled_at: Millis,
     is_compressing: bool,
-    has_news: bool,
+    has_request: bool,
     /// The bytes of the lane's keys at the last look at the ceilings.
     looked_bytes: usize,
     over_since: Option<Millis>,
@@ -118,8 +118,8 @@ fn bytes_at(store: &Store, shards: Option<&ShardSet>, spilling: SpillState) -> u
 impl Pacer {
     /// Whether the lane's account has to be settled, with so many bytes in its buffers.
     #[inline]
-    pub fn has_news(&self, store: &Store, buffers: usize) -> bool {
-        self.has_news
+    pub fn has_request(&self, store: &Store, buffers: usize) -> bool {
+        self.has_request
             || (kept_bytes(store) + buffers).abs_diff(self.settled_bytes) >= self.step_bytes
             || store.used_bytes().abs_diff(self.settled_total) >= self.step_bytes
             || (store.has_cold_file()
@@ -130,12 +130,12 @@ impl Pacer {
     /// Whether it has to be settled whatever the lane's memory is.
     #[inline]
     pub fn must_update_account(&self) -> bool {
-        self.has_news
+        self.has_request
     }
 
     /// Has the account settled at the next opportunity.
-    pub fn note_news(&mut self) {
-        self.has_news = true;
+    pub fn note_change(&mut self) {
+        self.has_request = true;
     }
 
     /// Enters the memory of lane `lane` in the ledger of a node whose lanes may take `pool` bytes together, and takes
@@ -201,7 +201,7 @@ impl Pacer {
         self.settled_total = total;
         self.settled_at = store.now().steady;
         self.step_bytes = (pool / STEP_PART).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        self.has_news = false;
+        self.has_request = false;
         self.admit_imports(store);
         self.imports.is_recent = false;
         if !sharing.is_short {
@@ -236,7 +236,7 @@ impl Pacer {
         for holder in self.holders.iter_mut().filter(|holder| holder.id == HolderId::OWN_NODE) {
             holder.ceiling += bytes;
         }
-        self.has_news = true;
+        self.has_request = true;
     }
 
     /// Notes that an import is about to run. It has waited for the cold file, so no key should be evicted for it.
@@ -290,7 +290,7 @@ impl Pacer {
         });
         let holder = &mut self.holders[at];
         let has_new_state = holder.demand.spilling != demand.spilling;
-        self.has_news |= has_new_state;
+        self.has_request |= has_new_state;
         let is_renewed =
             holder.shards != shards || has_new_state || (demand.room > 0 && lag == Lag::None);
         holder.ceiling = if is_renewed { ceiling } else { ceiling.min(holder.ceiling) };
@@ -379,7 +379,7 @@ impl Pacer {
             }
             holder.over = bytes.saturating_sub(holder.ceiling);
             // Its own node gives it more room at once, if there is any.
-            self.has_news |=
+            self.has_request |=
                 holder.id == HolderId::OWN_NODE && holder.over > 0 && holder.demand.room > 0;
         }
         self.sum_up(now);
@@ -388,7 +388,7 @@ impl Pacer {
     /// Whether `work` has something to do.
     #[inline]
     pub fn is_due(&self, store: &Store) -> bool {
-        if store.dials.is_due() {
+        if store.sectors.is_due() {
             return !store.do_hands_wait() || self.overdue_bytes(store) > 0;
         }
         self.holders.iter().any(|holder| {
@@ -412,7 +412,7 @@ impl Pacer {
         if store.has_flushed() && store.drain(budget) >= budget {
             return;
         }
-        if !store.dials.is_due() {
+        if !store.sectors.is_due() {
             if self.holders.iter().any(|holder| holder.begun != holder.demand.laps) {
                 self.keep_pace(store);
             } else {
@@ -423,31 +423,31 @@ impl Pacer {
             budget,
             Urgency { do_writes_wait: self.must_wait(), overdue_bytes: self.overdue_bytes(store) },
         );
-        if !store.dials.is_due() {
+        if !store.sectors.is_due() {
             for holder in &mut self.holders {
                 let done = std::mem::replace(&mut holder.done, holder.begun);
-                self.has_news |= holder.id == HolderId::OWN_NODE && done != holder.begun;
+                self.has_request |= holder.id == HolderId::OWN_NODE && done != holder.begun;
             }
         }
         self.look(store);
     }
 
     fn keep_pace(&mut self, store: &mut Store) {
-        let mut paces = vec![Laps::default(); store.dial_count()];
+        let mut paces = vec![Laps::default(); store.sector_count()];
         for holder in self.holders.iter_mut().filter(|holder| holder.begun != holder.demand.laps) {
             let begun = std::mem::replace(&mut holder.begun, holder.demand.laps);
             let laps = HANDS.map(|hand| (holder.begun[hand] - begun[hand]).min(BEHIND_MAX));
-            for dial in store.dials_of(holder.shards.as_ref()) {
-                paces[dial] = HANDS.map(|hand| paces[dial][hand].max(laps[hand]));
+            for sector in store.sectors_of(holder.shards.as_ref()) {
+                paces[sector] = HANDS.map(|hand| paces[sector][hand].max(laps[hand]));
                 if holder.cannot_spill() && laps[..COLD] != [0; COLD] {
-                    store.remove_victims_of(dial);
+                    store.remove_victims_of(sector);
                 }
             }
         }
-        for (dial, laps) in
+        for (sector, laps) in
             paces.into_iter().enumerate().filter(|(_, laps)| *laps != Laps::default())
         {
-            store.keep_pace(dial, laps);
+            store.keep_pace(sector, laps);
         }
         self.is_ahead = false;
     }
@@ -479,8 +479,8 @@ impl Pacer {
             self.lag_laps += if is_for_lag { laps } else { 0 };
             // A node that lags, or counts on its disk, asks for no laps that would make up for these.
             let is_lead = !is_for_lag && spilling != SpillState::Lags;
-            for dial in store.dials_of(shards) {
-                has_moved |= evictable > 0 && store.run_ahead(dial, laps, spilling, is_lead);
+            for sector in store.sectors_of(shards) {
+                has_moved |= evictable > 0 && store.run_ahead(sector, laps, spilling, is_lead);
             }
         }
         self.is_ahead = !has_moved;

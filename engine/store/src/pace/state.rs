@@ -1,4 +1,4 @@
-//! This module holds a store's dials: the position of their hands, and what those have freed lately.
+//! This module holds a store's sectors: the position of their hands, and what those have freed lately.
 
 use ringlane_base::{Millis, Shard, ShardSet};
 use ringlane_entries::eviction::Hands;
@@ -8,8 +8,8 @@ use super::Laps;
 /// What a lap frees is measured over about so many entries.
 const YIELD_ENTRIES: u64 = 2048;
 
-pub(super) struct Dial {
-    /// Those of a shard. The dial of a whole store moves the store's own.
+pub(super) struct Sector {
+    /// Those of a shard. The sector of a whole store moves the store's own.
     pub(super) hands: Hands,
     /// The entries that each hand has yet to pass, in parts of `LAP`.
     pub(super) due: Laps,
@@ -37,10 +37,10 @@ pub(super) struct Yield {
 }
 
 #[derive(Default)]
-pub(crate) struct Dials {
+pub(crate) struct Sectors {
     /// Each is created when it is first needed, because a lane is the primary of only a few of the shards.
-    pub(super) all: Vec<Option<Box<Dial>>>,
-    /// The dials and hands that have an entry to pass.
+    pub(super) all: Vec<Option<Box<Sector>>>,
+    /// The sectors and hands that have an entry to pass.
     pub(super) pending: Vec<(usize, usize)>,
     /// The shards that are to give up keys now.
     pub(super) asked: ShardSet,
@@ -50,7 +50,7 @@ pub(crate) struct Dials {
     pub(super) survey: Survey,
 }
 
-impl Dials {
+impl Sectors {
     pub fn is_due(&self) -> bool {
         !self.pending.is_empty()
     }

@@ -42,7 +42,7 @@ impl Store {
         } else {
             SpillState::Fails
         };
-        let (all, survey) = (self.queues_of_all_roles(), self.dials.survey);
+        let (all, survey) = (self.queues_of_all_roles(), self.sectors.survey);
         let spillable =
             survey.spillable_bytes / survey.entries.max(1.0) * all.resident_entries() as f64;
         let tables = scale(
@@ -67,7 +67,7 @@ impl Store {
 
     /// Samples some more entries, if it is time.
     pub(crate) fn survey_values(&mut self) {
-        let mut survey = self.dials.survey;
+        let mut survey = self.sectors.survey;
         if !self.has_cold_file() || self.now().steady.since(survey.at) < INTERVAL_MS {
             return;
         }
@@ -76,7 +76,7 @@ impl Store {
             survey.slot = (survey.slot + 1) % self.slot_count();
             let Some(entry) = self.draw_entry(survey.slot, &mut rng) else { continue };
             if !entry.header().is_cold() {
-                let may_spill = self.is_spillable(entry) && !self.is_protected(entry);
+                let may_spill = self.cold.is_spillable(entry) && !self.is_protected(entry);
                 let bytes = if may_spill { weight_of(entry) - entry.key().len() } else { 0 };
                 let entries = self.slots()[survey.slot].len() as f64;
                 survey.entries = survey.entries * DECAY + entries;
@@ -88,7 +88,7 @@ impl Store {
             }
         }
         survey.at = self.now().steady;
-        self.dials.survey = survey;
+        self.sectors.survey = survey;
     }
 
     fn draw_entry(&self, slot: usize, rng: &mut fastrand::Rng) -> Option<Entry<'_>> {

@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` that hand out groups on a primary and apply them on a replica.
+//! This module applies the groups of a primary to the shards of a replica.
 
 use arrayvec::ArrayVec;
 use ringlane_base::wire::Wire;

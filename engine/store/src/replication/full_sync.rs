@@ -3,7 +3,7 @@
 //! apply concerns a key that has not arrived yet, and will be included in that key's value. The sync holds no reference
 //! to a value between two parts, and it waits for pinned slots, whose values may be checked out.
 //!
-//! Short values are sent as their slots are scanned. Long values follow, each in parts (`LiveCopy`), and so do the
+//! Short values are sent as their slots are scanned. Long values follow, each in parts (`PartialSend`), and so do the
 //! targets of renames and copies whose sources the replica may have lacked. Cold values follow too, and are fetched ahead
 //! across the slots of the shard.
 
@@ -18,8 +18,8 @@ use ringlane_entries::cursor::Cursor;
 use ringlane_entries::effects::PART_BYTES;
 use ringlane_entries::effects::log::Observer;
 use ringlane_entries::read_ahead::ReadAhead;
-use ringlane_regions::slices::RecordCursor;
-use ringlane_values::types::rebuild::LiveCopy;
+use ringlane_regions::RecordCursor;
+use ringlane_values::types::rebuild::PartialSend;
 
 use crate::{Effect, KEY_BYTES_MAX, Name, TypeName};
 
@@ -77,7 +77,7 @@ struct Walk {
 struct Long {
     database: Database,
     key: Box<[u8]>,
-    copy: LiveCopy,
+    sent: PartialSend,
     /// Its type, once the first part has been sent.
     begun: Option<TypeName>,
     /// An effect has replaced or removed it. That effect may be held back for as long as the slot is pinned.
@@ -181,7 +181,7 @@ impl FullSync {
 
 impl Long {
     fn new((database, key): (Database, Box<[u8]>)) -> Self {
-        Self { database, key, copy: LiveCopy::new(PART_BYTES), begun: None, is_replaced: false }
+        Self { database, key, sent: PartialSend::new(PART_BYTES), begun: None, is_replaced: false }
     }
 
     fn is(&self, name: Name<'_>) -> bool {
@@ -194,18 +194,18 @@ impl Long {
         }
         if matches!(*effect, Effect::Spill { key } if self.is(key)) {
             // The replica spills the portion that it has, and cannot patch it then.
-            self.copy.restart();
+            self.sent.restart();
         }
         // The last key of a rename is its target.
         if !effect.keys().last().is_some_and(|key| self.is(key)) {
             return;
         }
         if let Effect::Edit { type_name, changes, .. } = *effect {
-            self.copy.observe_edit(type_name, changes);
+            self.sent.observe_edit(type_name, changes);
         } else if let Effect::Patch { bytes, .. } = *effect {
-            self.copy.observe_patch(bytes.len());
+            self.sent.observe_patch(bytes.len());
         } else if let Effect::Touch { .. } = effect {
-            self.copy.restart();
+            self.sent.restart();
         } else {
             self.is_replaced = !matches!(effect, Effect::Expire { .. });
         }
@@ -214,8 +214,8 @@ impl Long {
     /// The replica renames the portion that it has. If edits have left it nothing, it keeps the target's old value.
     fn rename(&mut self, to: Name<'_>) {
         (self.database, self.key) = (to.database, to.bytes.into());
-        if self.copy.is_edited() && !matches!(self.begun, Some(TypeName::List | TypeName::Stream)) {
-            self.copy.restart();
+        if self.sent.is_edited() && !matches!(self.begun, Some(TypeName::List | TypeName::Stream)) {
+            self.sent.restart();
         }
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! | File | Contents |
 //! |---|---|
+//! | `record.rs` | the effects of encoded values and of scratch stores |
+//! | `follow.rs` | applying groups of effects |
+//! | `roles.rs` | promotion and demotion |
 //! | `replay.rs` | how a replica applies one effect |
 //! | `full_sync.rs` | how a whole shard is sent to a replica while it is in use |
 //! | `plain_strings.rs` | which effects a snapshot need not replay |

@@ -1,16 +1,20 @@
-//! This module holds the methods of `Store` that record changes in the effect log and pass them to its listeners.
+//! This module records the effects that need more than the entries: those of encoded values and of scratch stores.
 
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Detail, Removal, Written};
+use {ringlane_caching as caching, ringlane_regions as regions};
 
-use crate::store::FollowUp;
 use crate::{Effect, Effects, Key, Store};
 
 impl Store {
     /// The most that the store or any listener wants to know of changes that are made elsewhere.
     #[inline]
     pub fn listening(&self) -> Detail {
-        self.log().detail().max(if self.needs_effects() { Detail::Keys } else { Detail::Nothing })
+        self.log().detail().max(if self.caching.needs_effects(&self.entries) {
+            Detail::Keys
+        } else {
+            Detail::Nothing
+        })
     }
 
     /// Records the effects of changes that were made elsewhere and whose results have been given back.
@@ -35,7 +39,7 @@ impl Store {
         }
         // The keys have their final values, so their dots must follow all other effects.
         for (key, change) in published {
-            self.publish_reported(&self.key(key.database, key.bytes), change);
+            regions::publish_reported(self, &self.key(key.database, key.bytes), change);
         }
         self.mark_unreported(effects);
     }
@@ -43,23 +47,6 @@ impl Store {
 
 /// How the store's primitives record their changes. Without a listener, each call costs one branch.
 impl Store {
-    /// Records the value that has just been written to the key.
-    #[inline]
-    pub(crate) fn record_written(&mut self, key: &Key<'_>, written: Written, follow_up: FollowUp) {
-        self.note_written(key);
-        if self.log().is_read() {
-            self.log_written(key, written, follow_up.has_new_metadata);
-        }
-        if let Some(publication) = follow_up.publication {
-            self.publish_written(key, written, publication);
-        }
-    }
-
-    /// Does the same for a value that has come from another region.
-    pub(crate) fn record_merged(&mut self, key: &Key<'_>, written: Written) {
-        self.record_written(key, written, FollowUp::default());
-    }
-
     #[inline(never)]
     pub(crate) fn log_written(&mut self, key: &Key<'_>, written: Written, has_new_metadata: bool) {
         if self.log().detail() == Detail::Keys && !matches!(written, Written::Nowhere) {
@@ -93,15 +80,18 @@ impl Store {
             self.entries.record(effect);
         }
         if let Effect::Absent { key } = *effect {
-            self.note_absent(&self.key(key.database, key.bytes));
+            let key = self.key(key.database, key.bytes);
+            self.caching.note_absent(&mut self.entries, &key);
         } else if let Effect::Queue { key, write } = *effect {
-            self.put_into_outbox(&self.key(key.database, key.bytes), write);
+            caching::put_into_outbox(self, &self.key(key.database, key.bytes), write);
         } else if let Effect::Slide { key, .. } = *effect {
             self.slide(&self.key(key.database, key.bytes));
         } else if self.lease_count() > 0
             && !matches!(effect, Effect::Remove { cause: Removal::Expired, .. })
         {
-            effect.keys().for_each(|key| self.void_lease(&self.key(key.database, key.bytes)));
+            effect.keys().for_each(|key| {
+                self.caching.void_lease(&self.entries, &self.key(key.database, key.bytes))
+            });
         }
     }
 }

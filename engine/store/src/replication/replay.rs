@@ -1,6 +1,7 @@
 //! This module applies the effects that another store has recorded. It makes no decisions: neither the clocks nor the
 //! limits of this store affect the result.
 
+use ringlane_regions as regions;
 use std::ops::Range;
 
 use ringlane_base::wire::Reader;
@@ -8,7 +9,7 @@ use ringlane_base::{Database, SLOTS_PER_SHARD, Shard};
 use ringlane_entries::Payload;
 use ringlane_entries::metadata::{Attributes, Stamp};
 use ringlane_regions::Content;
-use ringlane_regions::format::State;
+use ringlane_regions::State;
 use ringlane_values::types::{CollectionType, Edit, Hash, List, Set, SortedSet, Stream};
 
 use crate::operations::strings::Patch;
@@ -169,14 +170,20 @@ impl Store {
             Effect::Cutoff { shard, tag, below }
                 if slots.contains(&(shard.index() * SLOTS_PER_SHARD)) =>
             {
-                self.invalidate_older_in(tag, below, shard);
+                self.caching.invalidate_older_in(&mut self.entries, tag, below, shard);
             }
-            Effect::Invalidate { shard, tag } => _ = self.invalidate_in(tag, checked(shard)?),
-            Effect::Progress { shard, step } => self.replay_step(checked(shard)?, step),
-            Effect::Summary { shard, page } => self.replay_summary(checked(shard)?, page)?,
+            Effect::Invalidate { shard, tag } => {
+                _ = self.caching.invalidate_in(&mut self.entries, tag, checked(shard)?)
+            }
+            Effect::Progress { shard, step } => {
+                self.regions.replay_step(&mut self.entries, checked(shard)?, step)
+            }
+            Effect::Summary { shard, page } => {
+                regions::replay_summary(self, checked(shard)?, page)?
+            }
             Effect::Record { key, subject, dot, content } => {
                 let state = State { subject, key, dot, content: Content::of_record(content) };
-                self.replay_record(checked(state.shard())?, &state)?;
+                regions::replay_record(self, checked(state.shard())?, &state)?;
             }
             _ => return Err(Misfit::Differs),
         }
@@ -214,7 +221,8 @@ impl Store {
         if !is_text || end.is_none_or(|end| end > TEXT_BYTES_MAX) {
             return Err(Misfit::Differs);
         }
-        if !(bytes.is_empty() && self.end_patches(key, offset as usize)) {
+        if !(bytes.is_empty() && self.compression.end_patches(&self.entries, key, offset as usize))
+        {
             self.patch(key, Patch { offset: offset as usize, bytes })?;
         }
         Ok(())

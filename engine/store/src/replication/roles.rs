@@ -1,4 +1,4 @@
-//! This module holds the methods of `Store` that change its role for a shard and keep the counts of its entries.
+//! This module changes the store's role for a shard, and tells the features.
 
 use ringlane_base::{Database, Shard, ShardSet};
 use ringlane_entries::Role;
@@ -96,10 +96,10 @@ impl Store {
     pub(crate) fn note_role(&mut self, shard: Option<Shard>, is_primary: bool) {
         self.regions.note_role(shard);
         if is_primary {
-            self.note_promotion();
+            self.caching.note_promotion(&self.entries);
             self.begin_marking(shard);
         } else {
-            self.note_demotion(shard);
+            self.caching.note_demotion(&self.entries, shard);
         }
     }
 }

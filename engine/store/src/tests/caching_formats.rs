@@ -4,7 +4,7 @@
 use fastrand::Rng;
 use ringlane_base::wire::{bytes_of, read_whole};
 use ringlane_base::{Database, Slot};
-use ringlane_caching::outbox::{Undelivered, outbox_name};
+use ringlane_caching::{Undelivered, outbox_name};
 use ringlane_entries::classes::CLASSES_MAX;
 use ringlane_values::types::Hash;
 

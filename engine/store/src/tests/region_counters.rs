@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ringlane_base::wire::{Reader, Wire};
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, SLOTS_PER_SHARD, Shard, Slot};
-use ringlane_regions::counters::{CELLS_MAX, TAGS_BYTES_MAX};
+use ringlane_regions::{CELLS_MAX, TAGS_BYTES_MAX};
 
 use crate::regions::{Allowance, Merged, Scan, Sent, State, VersionVector};
 use crate::{

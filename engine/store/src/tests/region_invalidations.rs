@@ -1,10 +1,10 @@
 //! These tests pass rounds to stores by hand. `cluster/sim` tests the rules with several regions.
 
 use ringlane_base::{Database, HashSeed, Millis, Now, SLOT_COUNT, Shard};
-use ringlane_regions::invalidations::Target;
-use ringlane_regions::invalidations::broadcast::QUEUED_BYTES_MAX;
-use ringlane_regions::invalidations::filter::COMPARISONS_MAX;
-use ringlane_regions::invalidations::target::first_shard;
+use ringlane_regions::COMPARISONS_MAX;
+use ringlane_regions::QUEUED_BYTES_MAX;
+use ringlane_regions::Target;
+use ringlane_regions::first_shard;
 use ringlane_regions::{JobProgress, PATTERN_BYTES_MAX, Pattern, Round, RoundJob, RoundReply};
 
 use crate::regions::{

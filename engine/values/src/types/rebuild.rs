@@ -3,7 +3,7 @@
 
 mod live;
 
-pub use live::LiveCopy;
+pub use live::PartialSend;
 
 use std::borrow::Cow;
 
@@ -40,7 +40,7 @@ impl Progress {
 
 /// Writes changes until `out` has at least `bytes_max` bytes, and returns whether those were the last. A hash, set or
 /// sorted set may change between two parts if the receiver also gets those changes; an element may then arrive twice. A
-/// list or stream that changes needs a `LiveCopy`.
+/// list or stream that changes needs a `PartialSend`.
 pub fn part(
     view: CollectionView<'_>,
     from: &mut Progress,

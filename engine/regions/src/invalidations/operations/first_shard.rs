@@ -24,7 +24,7 @@ fn marker(dot: Dot) -> State<'static> {
 
 impl Regions {
     /// The broadcast, if this store is responsible for it.
-    pub fn broadcast(&mut self, entries: &mut Entries) -> Option<&mut Broadcast> {
+    pub(crate) fn broadcast(&mut self, entries: &mut Entries) -> Option<&mut Broadcast> {
         if entries.region().is_none()
             || entries.is_loading()
             || !self.owns_region_state(entries, first_shard())

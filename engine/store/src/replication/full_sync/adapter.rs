@@ -1,5 +1,7 @@
 //! This module holds the methods of `Store` that run a full sync, and the scan that writes its parts.
 
+use ringlane_compression as compression;
+use ringlane_regions as regions;
 use std::collections::{BTreeMap, VecDeque};
 
 use ringlane_base::wire::Wire;
@@ -61,11 +63,11 @@ impl Store {
             Effect::Clock { shard: sync.shard, stamp: self.clock() }.write(&mut group);
         }
         if !std::mem::replace(&mut sync.has_vectors, true) {
-            self.progress_effects(sync.shard).for_each(|effect| effect.write(&mut group));
+            self.regions.progress_effects(sync.shard).for_each(|effect| effect.write(&mut group));
         }
         sync.walks.retain(|walk| self.slot_range().contains(&walk.slot.index()));
         let bytes_max = group.len().saturating_add(sync.part_bytes(bytes));
-        let mut how_far = sync.go_on(self, bytes_max, &mut group);
+        let mut how_far = sync.write_next(self, bytes_max, &mut group);
         let was_blocked = sync.needs_fetch(self);
         if how_far != Copied::All && self.has_values_to_fetch() {
             sync.read_ahead(self);
@@ -96,7 +98,12 @@ impl Store {
 }
 
 impl FullSync {
-    fn go_on(&mut self, store: &mut Store, mut bytes_max: usize, group: &mut Vec<u8>) -> Copied {
+    fn write_next(
+        &mut self,
+        store: &mut Store,
+        mut bytes_max: usize,
+        group: &mut Vec<u8>,
+    ) -> Copied {
         let mut changes = Changes::default();
         while group.len() < bytes_max {
             // The scan comes first, because renames add no keys once it has ended.
@@ -112,7 +119,7 @@ impl FullSync {
             } else if let Some(long) =
                 self.long.as_mut().filter(|it| is_free(store, Slot::of(&it.key)))
             {
-                if long.go_on(store, &mut changes, group) {
+                if long.write_next(store, &mut changes, group) {
                     self.long = None;
                 }
             } else if self.long.is_none()
@@ -122,8 +129,9 @@ impl FullSync {
                 self.long = Some(Long::new(key));
             } else if self.long.is_none() && self.keys.is_empty() && self.walks.is_empty() {
                 let bytes = bytes_max - group.len();
-                self.records =
-                    self.records.and_then(|it| store.write_records(self.shard, it, bytes, group));
+                self.records = self
+                    .records
+                    .and_then(|it| store.regions.write_records(self.shard, it, bytes, group));
                 if self.records.is_none() {
                     return Copied::All;
                 }
@@ -204,7 +212,8 @@ impl FullSync {
                     long.push(key);
                 }
                 Some(key)
-                    if entry.charged() > PART_BYTES || store.is_decompressed_in_slices(entry) =>
+                    if entry.charged() > PART_BYTES
+                        || store.compression.is_decompressed_in_slices(&store.entries, entry) =>
                 {
                     names_bytes += key.bytes.len() + NAME_BYTES;
                     long.push(key);
@@ -233,7 +242,7 @@ impl FullSync {
 
 impl Long {
     /// Writes the next part; whether it was the last.
-    fn go_on(&mut self, store: &Store, changes: &mut Changes, group: &mut Vec<u8>) -> bool {
+    fn write_next(&mut self, store: &Store, changes: &mut Changes, group: &mut Vec<u8>) -> bool {
         let Some(found) = store.find(&store.key(self.database, &self.key)) else { return true };
         let entry = store.entry(found);
         let type_name = entry.header().type_name();
@@ -248,11 +257,11 @@ impl Long {
         let mut buffer = PlainBuffer::default();
         let Some(value) = store.value_of(entry, &mut buffer) else { return true };
         write_usage(store, entry, group);
-        let (is_first, expiry) = (self.copy.is_beginning(), entry.expiry());
+        let (is_first, expiry) = (self.sent.is_beginning(), entry.expiry());
         let is_last = match value {
             Value::Blob(blob) if is_for_compression(store, entry) => {
                 // The replica would compress a first part that came as a value. The empty patch tells it when to begin.
-                let (bytes, offset) = self.copy.next_bytes(blob);
+                let (bytes, offset) = self.sent.next_bytes(blob);
                 if is_first {
                     Effect::Text { key, text: b"", expiry }.write(group);
                 }
@@ -265,7 +274,7 @@ impl Long {
             }
             // Any other encoded value is sent at once, because each part would have to decode all of it.
             Value::Blob(blob) if !entry.header().is_encoded() => {
-                let (bytes, offset) = self.copy.next_bytes(blob);
+                let (bytes, offset) = self.sent.next_bytes(blob);
                 if is_first {
                     Effect::Text { key, text: bytes, expiry }.write(group);
                 } else {
@@ -278,7 +287,7 @@ impl Long {
                 true
             }
             Value::Collection(view) => {
-                let is_last = self.copy.next_changes(view, changes);
+                let is_last = self.sent.next_changes(view, changes);
                 write_part(key, entry, is_first, changes, group);
                 if is_last && !is_first && expiry.is_some() {
                     // If every element that the replica had was removed meanwhile, it lost the key and its expiry.
@@ -297,9 +306,10 @@ impl Long {
 /// Whether an entry has a long string that is compressed, or that is plain in memory and in a class that compresses.
 fn is_for_compression(store: &Store, entry: Entry<'_>) -> bool {
     let is_compressible = |bytes: usize| {
-        bytes > COMPRESSED_BLOCK_BYTES && store.compressing_class(entry.key(), bytes).is_some()
+        bytes > COMPRESSED_BLOCK_BYTES
+            && compression::compressing_class(&store.entries, entry.key(), bytes).is_some()
     };
-    store.is_decompressed_in_slices(entry)
+    store.compression.is_decompressed_in_slices(&store.entries, entry)
         || entry.plain().and_then(|it| it.text_len()).is_some_and(is_compressible)
 }
 
@@ -317,7 +327,7 @@ fn write_if_invalidated(
     let is_invalidated = store.is_invalidated(entry) && holds(Rule::SyncSkipsInvalidated);
     if is_invalidated {
         Effect::Remove { key, cause: Removal::Invalidated }.write(group);
-        if let Some(tombstone) = store.tombstone_effect(entry) {
+        if let Some(tombstone) = regions::tombstone_effect(&store.entries, entry) {
             tombstone.write(group);
         }
     }

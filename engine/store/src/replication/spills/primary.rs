@@ -44,7 +44,7 @@ impl Store {
         let entry = self.entry(found);
         let is_cold = entry.header().is_cold();
         // A replica may have compressed the value so well that it stays in memory.
-        if let Some(bytes) = self.file_bytes_of(entry) {
+        if let Some(bytes) = self.cold.file_bytes_of(entry) {
             self.spills.count(found.slot(), is_cold, bytes, has_come);
             self.spills.may_have_backlog |= !is_cold && !self.is_own(found.slot());
         }

@@ -1,6 +1,7 @@
 //! This module holds the methods of `Store` that spill the marked values of replicas, at once or when the disk allows.
 
 use ringlane_base::SLOTS_PER_SHARD;
+use ringlane_cold as cold;
 use ringlane_entries::Found;
 use ringlane_entries::cursor::Cursor;
 
@@ -22,8 +23,8 @@ impl Store {
         self.set_spilled(found, true);
         // A cold value is never compressed, so one that is about to be has to wait for that.
         if self.can_spill_replicas()
-            && (self.awaits_compression(self.entry(found))
-                || self.spill_found(found) == Spill::Lagging)
+            && (self.compression.awaits_compression(self.entry(found))
+                || cold::spill_found(self, found) == Spill::Lagging)
         {
             self.spills.push(key.database, key.bytes);
         }
@@ -36,7 +37,7 @@ impl Store {
         if self.has_cold_values()
             && let Some(found) = self.find(key)
             && self.entry(found).header().is_cold()
-            && !self.promote_found(found)
+            && !cold::promote_found(self, found)
         {
             self.lose_cold(found);
             return Err(Misfit::Differs);
@@ -65,7 +66,7 @@ impl Store {
     /// Spills marked values of replicas, and returns the units used.
     pub(crate) fn work_on_spill_backlog(&mut self, budget: usize) -> usize {
         let mut used = 0;
-        self.take_spill_units();
+        self.cold.take_spill_units();
         while used < budget && self.is_spill_backlog_due() {
             used += if let Some((database, key)) = self.spills.pop() {
                 1 + self
@@ -103,9 +104,9 @@ impl Store {
     fn spill_if_marked(&mut self, found: Found) -> usize {
         let header = self.entry(found).header();
         let is_wanted = header.is_spilled() && !header.is_cold() && !self.is_own(found.slot());
-        if is_wanted && !self.awaits_compression(self.entry(found)) {
-            self.spill_found(found);
+        if is_wanted && !self.compression.awaits_compression(self.entry(found)) {
+            cold::spill_found(self, found);
         }
-        self.take_spill_units()
+        self.cold.take_spill_units()
     }
 }

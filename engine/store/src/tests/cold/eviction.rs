@@ -85,14 +85,14 @@ fn a_search_among_small_keys_is_bounded_and_not_repeated() {
     lane.store.set_limits(Limits { policy: Policy::AllkeysLru, ..Limits::default() });
     let mut calls = 0;
     while lane.store.has_spillable() {
-        lane.store.relieve_one(false);
-        assert!(lane.store.take_spill_units() < 1100);
+        lane.store.free_next_victim(false);
+        assert!(lane.store.cold.take_spill_units() < 1100);
         calls += 1;
     }
     assert_eq!((calls, lane.store.stats().evicted), (3, 1));
     lane.fill(0..1, VALUE_BYTES);
-    assert_eq!(lane.store.spill_any(), Some(Spill::Done));
-    assert!(lane.store.take_spill_units() < 100, "only one slot is searched");
+    assert_eq!(ringlane_cold::spill_any(&mut lane.store), Some(Spill::Done));
+    assert!(lane.store.cold.take_spill_units() < 100, "only one slot is searched");
 }
 
 #[test]
@@ -100,11 +100,11 @@ fn imports_and_substitutions_also_search_in_slices() {
     let mut lane = Lane::new(4 * MIB);
     lane.fill(0..9000, 10);
     lane.store.set_limits(Limits { policy: Policy::AllkeysLru, ..Limits::default() });
-    assert!(lane.store.spillable_victim().is_none());
-    assert!(lane.store.take_spill_units() < 1100);
-    assert_eq!(lane.store.spill_any(), None);
-    assert!(lane.store.take_spill_units() < 1100);
-    assert_eq!(lane.store.spill_any(), Some(Spill::Unfit));
+    assert!(lane.store.cold.spillable_victim(&mut lane.store.entries).is_none());
+    assert!(lane.store.cold.take_spill_units() < 1100);
+    assert_eq!(ringlane_cold::spill_any(&mut lane.store), None);
+    assert!(lane.store.cold.take_spill_units() < 1100);
+    assert_eq!(ringlane_cold::spill_any(&mut lane.store), Some(Spill::Unfit));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_class_over_its_share_gives_up_small_and_cold_keys() {
     lane.fill(5..10, 10);
     lane.fill(10..30, VALUE_BYTES);
     lane.store.set_class_limits(ClassSet(1), ClassSet(0));
-    (0..10).for_each(|_| _ = lane.store.relieve_one(false));
+    (0..10).for_each(|_| _ = lane.store.free_next_victim(false));
     assert_eq!((lane.existing(0..10), lane.existing(10..30), lane.cold(10..30)), (0, 20, 0));
 }
 

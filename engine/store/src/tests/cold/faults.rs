@@ -1,11 +1,13 @@
 //! These tests check what a disk causes that is slow, full, failing or corrupt.
 
 use ringlane_base::Shard;
-use ringlane_cold::record::{Parsed, Place, Record};
-use ringlane_cold::state::{FAULT_SHOWN_MS, GROWTH_PAUSE_MS, WRITE_PAUSE_MS};
+use ringlane_cold::{FAULT_SHOWN_MS, GROWTH_PAUSE_MS, WRITE_PAUSE_MS};
+use ringlane_cold::{Parsed, Place, Record};
 
 use super::*;
-use crate::{COLD_JOBS_MAX, COPY_STALL_TIMEOUTS_MAX, ColdHealth, DiskFaults, Role, SpillRoom};
+use crate::{
+    BACKGROUND_STALL_TIMEOUTS_MAX, COLD_JOBS_MAX, ColdHealth, DiskFaults, Role, SpillRoom,
+};
 
 #[test]
 fn the_stored_record_is_valid_only_unchanged_and_in_its_place() {
@@ -121,7 +123,7 @@ fn a_full_file_system_leaves_a_smaller_file_that_grows_again() {
 
 #[test]
 fn a_stall_ends_the_fetches_of_clients_first_and_those_of_copies_later() {
-    for timeouts in [2, COPY_STALL_TIMEOUTS_MAX] {
+    for timeouts in [2, BACKGROUND_STALL_TIMEOUTS_MAX] {
         let mut lane = Lane::new(2 * MIB);
         lane.fill_cold(0..300);
         lane.disk.faults.is_stalled = true;
@@ -135,7 +137,7 @@ fn a_stall_ends_the_fetches_of_clients_first_and_those_of_copies_later() {
         );
         assert_eq!((lane.store.cold_health(), lane.stats().timeouts), (ColdHealth::Stalled, 191));
         lane.pass(timeouts * TIMEOUT_MS);
-        assert_eq!(lane.store.is_fetched(&copy), timeouts == COPY_STALL_TIMEOUTS_MAX);
+        assert_eq!(lane.store.is_fetched(&copy), timeouts == BACKGROUND_STALL_TIMEOUTS_MAX);
         lane.disk.faults.is_stalled = false;
         lane.settle();
         assert_eq!(lane.read(FetchFor::Client, 0..300), if timeouts == 2 { 109 } else { 99 });

@@ -9,7 +9,7 @@ mod space;
 use std::ops::Range;
 
 use ringlane_base::{Database, Due, HashSeed, Millis, Now, SLOT_COUNT};
-use ringlane_cold::state::record_of;
+use ringlane_cold::record_of;
 use ringlane_entries::Entry;
 
 use crate::{

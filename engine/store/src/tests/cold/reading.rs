@@ -1,7 +1,7 @@
 //! These tests check tickets, fetches and promotions.
 
-use ringlane_cold::in_flight::READS_MAX;
-use ringlane_cold::promotion::BUDGET_BYTES_MAX;
+use ringlane_cold::BUDGET_BYTES_MAX;
+use ringlane_cold::READS_MAX;
 use ringlane_entries::Sharing;
 
 use super::*;

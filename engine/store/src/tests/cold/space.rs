@@ -1,8 +1,8 @@
 //! These tests check the use of the file's space, and compaction.
 
 use ringlane_base::Shard;
-use ringlane_cold::extents::Extents;
-use ringlane_cold::writer::{BUFFERS_MAX, IDLE_MS};
+use ringlane_cold::Extents;
+use ringlane_cold::{BUFFERS_MAX, IDLE_MS};
 
 use super::*;
 use crate::{
@@ -177,6 +177,6 @@ fn evictions_beside_a_full_file_are_not_blamed_on_the_disk() {
     }
     let victim = lane.store.find(&lane.key(399).as_key()).unwrap();
     lane.store.set_limits(Limits { policy: Policy::Adaptive, ..*lane.store.limits() });
-    lane.store.relieve(victim, true);
+    lane.store.free_victim(victim, true);
     assert_eq!((lane.stats().evicted_for_space, lane.stats().evicted_unspilled), (1, 0));
 }

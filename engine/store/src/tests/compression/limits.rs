@@ -1,11 +1,11 @@
 //! These tests cover the bounds on sizes, memory and time.
 
-use ringlane_compression::deferred::QUEUE_BYTES_MAX;
-use ringlane_compression::dictionary::Dictionary;
-use ringlane_compression::numbers::Numbers;
-use ringlane_compression::ratio::stored_bytes;
-use ringlane_compression::shared::{FIRST_SAMPLE_BYTES, SAMPLE_BYTES_MAX};
-use ringlane_compression::state::{TURN_UNITS, compression_units};
+use ringlane_compression::Dictionary;
+use ringlane_compression::Numbers;
+use ringlane_compression::QUEUE_BYTES_MAX;
+use ringlane_compression::stored_bytes;
+use ringlane_compression::{FIRST_SAMPLE_BYTES, SAMPLE_BYTES_MAX};
+use ringlane_compression::{TURN_UNITS, compression_units};
 
 use super::*;
 use crate::{CLASSES_MAX, Detail, Ledger, Listener, Pacer};

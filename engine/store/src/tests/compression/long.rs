@@ -1,9 +1,9 @@
 //! These tests cover the values that have several blocks.
 
 use ringlane_base::Shard;
+use ringlane_compression::LONG_BACKLOG_BYTES_MAX;
+use ringlane_compression::TURN_UNITS;
 use ringlane_compression::decompression_units;
-use ringlane_compression::shared::LONG_BACKLOG_BYTES_MAX;
-use ringlane_compression::state::TURN_UNITS;
 
 use super::*;
 use crate::{

@@ -16,7 +16,7 @@ use crate::{CollectionView, TypeName};
 /// How many times larger the parts become when a change has undone progress, so that the copy eventually ends.
 const PART_GROWTH: usize = 2;
 
-pub struct LiveCopy {
+pub struct PartialSend {
     progress: Progress,
     part_bytes: usize,
     /// The fields below describe the time since the last part.
@@ -30,7 +30,7 @@ pub struct LiveCopy {
     received: u64,
 }
 
-impl LiveCopy {
+impl PartialSend {
     pub fn new(part_bytes: usize) -> Self {
         Self {
             progress: Progress::default(),

@@ -1,15 +1,16 @@
-//! This module moves the eviction hands at the common pace. In a cluster each shard has a dial with its own hands;
-//! otherwise the whole store is one dial. A fraction of a lap covers that fraction of the dial's entries, and
+//! This module moves the eviction hands at the common pace. In a cluster each shard is a *sector* with its own hands;
+//! otherwise the whole store is one sector. A fraction of a lap covers that fraction of the sector's entries, and
 //! remainders are carried over.
 
 use ringlane_base::{SLOTS_PER_SHARD, Shard, ShardSet};
-use ringlane_cold::status::Relief;
+use ringlane_cold as cold;
+use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 use ringlane_entries::eviction::victims::LOOKS_MAX;
 use ringlane_entries::eviction::{self, Eviction, Hands, LEVEL, Queue, Queues, USES, weight_of};
 
 use super::ledger::scale;
-use super::state::{Dial, Yield};
+use super::state::{Sector, Yield};
 use super::{COLD, LAP, Laps, MAIN, PROBATION, SpillState, Supply};
 use crate::{Policy, Role, Store};
 
@@ -132,7 +133,7 @@ impl Store {
     }
 
     fn supply_in_memory(&self, method: Method, queues: &Queues, expiring: usize) -> Supply {
-        let (bytes, yields) = (queues.evictable().bytes as u64, self.dials.yields);
+        let (bytes, yields) = (queues.evictable().bytes as u64, self.sectors.yields);
         let expected = |hand: usize, bytes_max: u64| {
             let Yield { bytes, freed_bytes, .. } = yields[hand];
             scale(bytes_max, freed_bytes, bytes).max(bytes_max.div_ceil(YIELD_PART_MIN))
@@ -161,33 +162,33 @@ impl Store {
         Supply { lap_bytes, lap_bytes_max, evictable_bytes, ..Supply::default() }
     }
 
-    /// The dials of the store's own keys in these shards, or of all.
-    pub(super) fn dials_of(&self, shards: Option<&ShardSet>) -> Vec<usize> {
+    /// The sectors of the store's own keys in these shards, or of all.
+    pub(super) fn sectors_of(&self, shards: Option<&ShardSet>) -> Vec<usize> {
         let Some(first) = self.first_shard() else { return vec![0] };
-        let all = Shard::all().skip(first.index()).take(self.dial_count());
+        let all = Shard::all().skip(first.index()).take(self.sector_count());
         let own =
             all.filter(|it| shards.is_none_or(|set| set.has(*it)) && self.role(*it) == Role::Own);
         own.map(|shard| shard.index() - first.index()).collect()
     }
 
-    pub(super) fn dial_count(&self) -> usize {
+    pub(super) fn sector_count(&self) -> usize {
         if self.first_shard().is_some() { self.slot_count() / SLOTS_PER_SHARD } else { 1 }
     }
 
-    fn shard_of_dial(&self, dial: usize) -> Option<Shard> {
-        self.first_shard().map(|_| Shard::of(self.slot_at(dial * SLOTS_PER_SHARD)))
+    fn shard_of_sector(&self, sector: usize) -> Option<Shard> {
+        self.first_shard().map(|_| Shard::of(self.slot_at(sector * SLOTS_PER_SHARD)))
     }
 
-    fn dial(&mut self, dial: usize) -> &mut Dial {
-        let count = self.dial_count();
-        if self.dials.all.len() != count {
-            self.dials.pending.clear();
-            self.dials.all = (0..count).map(|_| None).collect();
+    fn sector(&mut self, sector: usize) -> &mut Sector {
+        let count = self.sector_count();
+        if self.sectors.all.len() != count {
+            self.sectors.pending.clear();
+            self.sectors.all = (0..count).map(|_| None).collect();
         }
-        self.dials.all[dial].get_or_insert_with(|| {
+        self.sectors.all[sector].get_or_insert_with(|| {
             // Each starts at another fraction, or all shards with one entry would pass it at the same time.
             let (probation, main) = (self.entries.rng().u64(..LAP), self.entries.rng().u64(..LAP));
-            Box::new(Dial {
+            Box::new(Sector {
                 hands: Hands::new(SLOTS_PER_SHARD),
                 due: [probation, main, main],
                 lead: Laps::default(),
@@ -196,28 +197,28 @@ impl Store {
         })
     }
 
-    /// Has the hands of a dial move on at the common pace, less what they are ahead.
-    pub(super) fn keep_pace(&mut self, dial: usize, laps: Laps) {
+    /// Has the hands of a sector move on at the common pace, less what they are ahead.
+    pub(super) fn keep_pace(&mut self, sector: usize, laps: Laps) {
         let has_two = self.method() == Some(Method::Queues);
         let laps = if has_two { laps } else { [laps[PROBATION] + laps[MAIN], 0, laps[COLD]] };
         for (hand, laps) in laps.into_iter().enumerate().filter(|(_, laps)| *laps > 0) {
-            let lead = &mut self.dial(dial).lead[hand];
+            let lead = &mut self.sector(sector).lead[hand];
             let ahead = laps.min(*lead);
             *lead -= ahead;
-            self.advance(dial, hand, laps - ahead);
+            self.advance(sector, hand, laps - ahead);
         }
     }
 
-    /// Has the victims of a dial removed instead of spilled, until its hands have passed what is due.
-    pub(super) fn remove_victims_of(&mut self, dial: usize) {
-        self.dial(dial).removes = true;
+    /// Has the victims of a sector removed instead of spilled, until its hands have passed what is due.
+    pub(super) fn remove_victims_of(&mut self, sector: usize) {
+        self.sector(sector).removes = true;
     }
 
-    /// Has a hand of a dial move ahead of the pace, for a holder in this state. False if it is as far ahead as it may be.
+    /// Has a hand of a sector move ahead of the pace, for a holder in this state. False if it is as far ahead as it may be.
     /// With `is_lead`, the hand moves that much less for later demands.
     pub(super) fn run_ahead(
         &mut self,
-        dial: usize,
+        sector: usize,
         laps: u64,
         spilling: SpillState,
         is_lead: bool,
@@ -230,20 +231,20 @@ impl Store {
         } else {
             PROBATION
         };
-        self.dial(dial).removes |= matches!(spilling, SpillState::Lags | SpillState::Fails);
+        self.sector(sector).removes |= matches!(spilling, SpillState::Lags | SpillState::Fails);
         if !is_lead {
-            self.advance(dial, hand, laps);
+            self.advance(sector, hand, laps);
             return true;
         }
-        let lead = &mut self.dial(dial).lead[hand];
+        let lead = &mut self.sector(sector).lead[hand];
         let laps = laps.min(LEAD_MAX - *lead);
         *lead += laps;
-        self.advance(dial, hand, laps);
+        self.advance(sector, hand, laps);
         laps > 0
     }
 
-    fn advance(&mut self, dial: usize, hand: usize, laps: u64) {
-        let (Some(method), shard) = (self.method(), self.shard_of_dial(dial)) else { return };
+    fn advance(&mut self, sector: usize, hand: usize, laps: u64) {
+        let (Some(method), shard) = (self.method(), self.shard_of_sector(sector)) else { return };
         let (queues, expiring) = match shard {
             Some(shard) => self.own_account(shard).unwrap_or_default(),
             None => self.own_keys_in(None),
@@ -255,57 +256,57 @@ impl Store {
         } else {
             queues.resident_entries()
         };
-        let due = &mut self.dial(dial).due[hand];
+        let due = &mut self.sector(sector).due[hand];
         let was_due = *due >= LAP;
         *due += laps * entries as u64;
         if *due >= LAP && !was_due {
-            self.dials.pending.push((dial, hand));
+            self.sectors.pending.push((sector, hand));
         }
-        self.dials.asked.extend(shard);
+        self.sectors.asked.extend(shard);
     }
 
     /// Whether the hand that is next has to wait until the disk takes values again.
     #[inline]
     pub(super) fn do_hands_wait(&self) -> bool {
-        let spills = |&(dial, hand): &(usize, usize)| hand != COLD && !self.removes_from(dial);
+        let spills = |&(sector, hand): &(usize, usize)| hand != COLD && !self.removes_from(sector);
         self.is_cold_lagging()
-            && self.dials.pending.last().is_some_and(spills)
+            && self.sectors.pending.last().is_some_and(spills)
             && self.has_spillable()
     }
 
-    fn removes_from(&self, dial: usize) -> bool {
-        self.dials.all[dial].as_ref().is_some_and(|it| it.removes) && self.may_evict()
+    fn removes_from(&self, sector: usize) -> bool {
+        self.sectors.all[sector].as_ref().is_some_and(|it| it.removes) && self.may_evict()
     }
 
     /// Passes entries that are due. Returns the units used.
     pub(super) fn move_hands(&mut self, budget: usize, urgency: Urgency) -> usize {
         let (mut used, enough) = (0, self.eviction().bytes().saturating_sub(urgency.overdue_bytes));
-        self.take_spill_units();
+        self.cold.take_spill_units();
         while used < budget
-            && let Some(&(dial, hand)) = self.dials.pending.last()
+            && let Some(&(sector, hand)) = self.sectors.pending.last()
         {
             let overdue_bytes = self.eviction().bytes().saturating_sub(enough);
             if overdue_bytes == 0 && self.do_hands_wait() {
                 break;
             }
             let passed = if hand == COLD {
-                self.evict_cold(self.shard_of_dial(dial)).then_some(EVICTION_UNITS)
+                cold::evict_cold(self, self.shard_of_sector(sector)).then_some(EVICTION_UNITS)
             } else {
                 self.method().and_then(|method| {
-                    self.pass((dial, hand), method, Urgency { overdue_bytes, ..urgency })
+                    self.pass((sector, hand), method, Urgency { overdue_bytes, ..urgency })
                 })
             };
-            used += passed.unwrap_or(1) + self.take_spill_units();
-            let due = &mut self.dial(dial).due[hand];
+            used += passed.unwrap_or(1) + self.cold.take_spill_units();
+            let due = &mut self.sector(sector).due[hand];
             *due = if passed.is_some() { *due - LAP } else { *due % LAP };
             if *due < LAP {
-                self.dials.pending.pop();
+                self.sectors.pending.pop();
             }
         }
-        if !self.dials.is_due() {
-            self.dials.asked = ShardSet::default();
+        if !self.sectors.is_due() {
+            self.sectors.asked = ShardSet::default();
             if self.has_cold_file() {
-                self.dials.all.iter_mut().flatten().for_each(|dial| dial.removes = false);
+                self.sectors.all.iter_mut().flatten().for_each(|sector| sector.removes = false);
             }
         }
         used
@@ -314,14 +315,14 @@ impl Store {
     /// Moves a hand over one entry, and returns the units used. None: it has none to pass.
     fn pass(
         &mut self,
-        (dial, hand): (usize, usize),
+        (sector, hand): (usize, usize),
         method: Method,
         urgency: Urgency,
     ) -> Option<usize> {
         let found = match method {
             Method::Wheel => self.volatile_victim(self.limits().policy)?,
-            Method::Random => self.next_of_dial(dial, MAIN, true)?,
-            Method::Queues | Method::Counter { .. } => self.next_of_dial(dial, hand, false)?,
+            Method::Random => self.next_of_sector(sector, MAIN, true)?,
+            Method::Queues | Method::Counter { .. } => self.next_of_sector(sector, hand, false)?,
         };
         let is_spared = method != Method::Wheel && self.entries.is_spared(found);
         let entry = self.entry(found);
@@ -331,7 +332,7 @@ impl Store {
             _ if self.is_dead(entry) => None,
             _ if is_spared => {
                 if !entry.is_kept() {
-                    self.dials.yields[hand].note(weight, false);
+                    self.sectors.yields[hand].note(weight, false);
                 }
                 return Some(1);
             }
@@ -349,14 +350,14 @@ impl Store {
         let spared =
             spared.filter(|(_, level)| !self.is_last_resort(*level, urgency.do_writes_wait));
         let goes = spared.is_none() && !self.is_pinned(found.slot());
-        self.dials.yields[hand].note(weight, goes);
+        self.sectors.yields[hand].note(weight, goes);
         if goes {
-            self.dials.spared = (0, LEVEL);
-            if self.removes_from(dial) {
+            self.sectors.spared = (0, LEVEL);
+            if self.removes_from(sector) {
                 self.entries.stats_mut().cold.evicted_unspilled +=
-                    u64::from(self.is_spillable(self.entry(found)));
+                    u64::from(self.cold.is_spillable(self.entry(found)));
                 self.evict(found);
-            } else if self.relieve(found, urgency.overdue_bytes > 0) != Relief::Freed {
+            } else if self.free_victim(found, urgency.overdue_bytes > 0) != VictimFate::Freed {
                 return Some(1);
             }
             return Some(EVICTION_UNITS);
@@ -375,7 +376,7 @@ impl Store {
     /// Whether an entry goes although it was used: writes wait, the hand has long found nothing else, and none of the
     /// entries since then was used less. A store with few keys does not wait long for a lap.
     fn is_last_resort(&mut self, level: u8, is_urgent: bool) -> bool {
-        let (count, least) = &mut self.dials.spared;
+        let (count, least) = &mut self.sectors.spared;
         (*count, *least) = (*count + 1, level.min(*least));
         is_urgent
             && *count > LOOKS_MAX
@@ -384,7 +385,7 @@ impl Store {
     }
 
     /// The next entry of a hand, after a jump to a random place if `jumps`.
-    fn next_of_dial(&mut self, dial: usize, hand: usize, jumps: bool) -> Option<Found> {
+    fn next_of_sector(&mut self, sector: usize, hand: usize, jumps: bool) -> Option<Found> {
         if self.first_shard().is_none() {
             return if jumps {
                 self.entries.random_entry()
@@ -392,14 +393,15 @@ impl Store {
                 self.entries.step(hand == MAIN)
             };
         }
-        let hands = &mut self.dials.all[dial].as_mut().expect("a hand of it is due").hands;
+        let hands = &mut self.sectors.all[sector].as_mut().expect("a hand of it is due").hands;
         let hand = if hand == MAIN { &mut hands.main } else { &mut hands.probation };
-        self.entries.step_in_shard(dial * SLOTS_PER_SHARD, hand, jumps)
+        self.entries.step_in_shard(sector * SLOTS_PER_SHARD, hand, jumps)
     }
 
     /// The hands that pass the entries of a slot.
     pub(crate) fn hands_of(&self, slot: usize) -> &Hands {
-        let dial = self.dials.all.get(slot / SLOTS_PER_SHARD).filter(|_| self.dials.all.len() > 1);
-        dial.and_then(Option::as_deref).map_or(self.entries.hands(), |dial| &dial.hands)
+        let sector =
+            self.sectors.all.get(slot / SLOTS_PER_SHARD).filter(|_| self.sectors.all.len() > 1);
+        sector.and_then(Option::as_deref).map_or(self.entries.hands(), |sector| &sector.hands)
     }
 }

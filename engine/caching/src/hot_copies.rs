@@ -41,14 +41,14 @@ impl HotCopy {
 }
 
 #[derive(Default)]
-pub struct Lent {
+pub struct HotCopies {
     copies: BTreeMap<(Slot, u64, Database), Arc<HotCopy>>,
     /// A bit for each slot that may have a copy.
     slots: Vec<u64>,
     bytes: usize,
 }
 
-impl Lent {
+impl HotCopies {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.copies.is_empty()

@@ -9,7 +9,7 @@ use ringlane_entries::rule::{Rule, holds};
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Entries, Key, Value};
 
-use crate::copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
+use crate::hot_copies::{COPY_BYTES_MAX, COPY_MS, HotCopy};
 use crate::operations::changes::is_stale;
 use crate::{Caching, Host};
 
@@ -27,24 +27,24 @@ impl Caching {
     }
 
     #[inline]
-    pub fn revoke_copy(&mut self, key: &Key<'_>) {
-        self.lent.revoke(key);
+    pub fn revoke_hot_copy(&mut self, key: &Key<'_>) {
+        self.hot_copies.revoke(key);
     }
 
     /// Revokes the copies of a slot that is being locked.
     #[inline]
     pub fn revoke_copies_in(&mut self, slot: Slot) {
         if holds(Rule::RevokeAtLock) {
-            self.lent.revoke_in(slot);
+            self.hot_copies.revoke_in(slot);
         }
     }
 
     pub fn revoke_copies(&mut self) {
-        self.lent.revoke_if(|_| true);
+        self.hot_copies.revoke_if(|_| true);
     }
 
     pub fn forget_ended_copies(&mut self, entries: &Entries) {
-        self.lent.revoke_if(|copy| !copy.is_valid(entries.now().steady));
+        self.hot_copies.revoke_if(|copy| !copy.is_valid(entries.now().steady));
     }
 }
 
@@ -55,7 +55,7 @@ pub fn lend(store: &mut impl Host, key: &Key<'_>) -> Option<Arc<HotCopy>> {
         store.find_live(key).filter(|it| store.is_own(it.slot()) && !store.is_pinned(it.slot()))?;
     store.entries_mut().mark(found);
     if let Some(copy) =
-        store.caching().lent.get(key).filter(|it| it.is_valid(now.steady.plus(MARGIN_MS)))
+        store.caching().hot_copies.get(key).filter(|it| it.is_valid(now.steady.plus(MARGIN_MS)))
     {
         return Some(Arc::clone(copy));
     }
@@ -78,7 +78,7 @@ pub fn lend(store: &mut impl Host, key: &Key<'_>) -> Option<Arc<HotCopy>> {
         .steady
         .plus(entry.expiry().map_or(COPY_MS, |at| COPY_MS.min(at.left_ms(now) - margin_ms)));
     let has_tags = entry.extras().records().len() > 0;
-    store.caching_mut().lent.add(HotCopy {
+    store.caching_mut().hot_copies.add(HotCopy {
         key: (*key).into(),
         value,
         class,

@@ -1,0 +1,268 @@
+//! This module is the path of a GET, from top to bottom.
+//!
+//! 1. `find_used` finds the entry. One that has expired or been invalidated is removed, and is a miss.
+//! 2. Caching counts the hit or miss for the key's class, and extends a sliding expiry. Regions may publish that.
+//! 3. The entry's eviction bits record the use.
+//! 4. `decode` makes a compressed or cold value plain. The caller has waited for it, if that was needed (`fetch.rs`).
+//!
+//! Handlers, effects and files see only plain values.
+
+use std::ptr::NonNull;
+
+use ringlane_base::Due;
+use ringlane_entries::table::stored::{ColdValue, Compressed, PlainBuffer, Stored, StoredBytes};
+use ringlane_entries::{Entry, Found, Key, NoticeClasses, Shape, Value};
+use ringlane_regions as regions;
+
+use crate::Store;
+
+impl Store {
+    /// The value; a use, counted as a hit or a miss.
+    #[inline]
+    pub fn get(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
+        let place = self.find_used(key)?.place();
+        // SAFETY: it has just been found there.
+        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded_hit(key, place)) }
+    }
+
+    /// Finds the key, marks that it was used, counts the hit or miss.
+    #[inline(always)]
+    pub(crate) fn find_used(&mut self, key: &Key<'_>) -> Option<Entry<'_>> {
+        let place = match self.find_entry(key) {
+            Some((_, entry)) if !entry.header().has_extras() && !entry.is_due(self.now()) => {
+                entry.place()
+            }
+            Some((_, entry)) if !self.is_gone(entry) => {
+                let place = entry.place();
+                // SAFETY: it has just been found there, and a new expiry does not move it.
+                if self.caching.count_hit(&self.entries, unsafe { Entry::again(place) }) {
+                    self.slide(key);
+                }
+                place
+            }
+            other => {
+                self.miss(key, other.map(|(due, _)| due));
+                return None;
+            }
+        };
+        self.looked_up(key, true);
+        // SAFETY: it has just been found there.
+        Some(unsafe {
+            if self.context().traces.used {
+                self.entries.mark_at(place)
+            } else {
+                Entry::again(place)
+            }
+        })
+    }
+
+    /// Counts a miss, and removes the key's expired entry if there is one.
+    fn miss(&mut self, key: &Key<'_>, due: Option<Found>) {
+        if let Some(found) = due {
+            self.remove_gone(found);
+        }
+        self.count_miss(key);
+    }
+
+    /// Counts a miss of a command that waits, or that hides a stale value.
+    pub fn count_miss(&mut self, key: &Key<'_>) {
+        self.caching.note_miss(&self.entries, key);
+        self.looked_up(key, false);
+    }
+
+    /// Counts a hit or a miss, of a command that has asked for the key without using its value.
+    #[inline]
+    pub fn looked_up(&mut self, key: &Key<'_>, found: bool) {
+        self.sample_read(key, found);
+        if found {
+            self.entries.stats_mut().reads.hits += 1;
+        } else {
+            self.entries.stats_mut().reads.misses += 1;
+            self.entries.notify(NoticeClasses::KEY_MISS, "keymiss", key);
+        }
+    }
+
+    /// Extends the expiry of a key that slides.
+    #[cold]
+    pub fn slide(&mut self, key: &Key<'_>) {
+        if self.caching.extend_expiry(&mut self.entries, key)
+            && self.is_counter(key.bytes)
+            && self.classes().find(key.bytes).is_some_and(|it| self.foreign_home(it.1).is_none())
+        {
+            // Otherwise its expiry in another region would delete it here.
+            regions::publish_annotation(self, key);
+        }
+    }
+
+    /// Does `read_encoded` for a hit, and counts it if the value came from the cold file.
+    ///
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[cold]
+    pub(crate) unsafe fn read_encoded_hit(
+        &mut self,
+        key: &Key<'_>,
+        place: NonNull<u8>,
+    ) -> Option<Value<'_>> {
+        // SAFETY: the caller guarantees it.
+        unsafe {
+            self.entries.stats_mut().cold.hits +=
+                u64::from(Entry::again(place).cold().is_some_and(|it| self.cold.is_on_disk(it)));
+            self.read_encoded(key, place)
+        }
+    }
+
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[cold]
+    unsafe fn read_encoded(&mut self, key: &Key<'_>, place: NonNull<u8>) -> Option<Value<'_>> {
+        let mut buffer = std::mem::take(&mut self.plain_buffer);
+        // SAFETY: the caller guarantees it.
+        let entry = unsafe { Entry::again(place) };
+        debug_assert!(
+            self.context().is_replaying
+                || entry.header().is_cold()
+                || self.is_entry_readable(entry),
+            "a command has not waited for the long value of {}",
+            key.bytes.escape_ascii()
+        );
+        let len = self.decode(entry, &mut buffer).and_then(|it| it.text_len());
+        self.plain_buffer = buffer;
+        if len.is_none() {
+            self.evict_unreadable(key);
+        }
+        Some(self.plain_buffer.value(len?))
+    }
+
+    /// Puts the plain form of an encoded value into the buffer.
+    #[inline(never)]
+    fn decode<'a>(&self, entry: Entry<'a>, buffer: &'a mut PlainBuffer) -> Option<Value<'a>> {
+        let stored = entry.stored();
+        if let Some(text) = self.decompressed(stored) {
+            return (Some(text.len()) == stored.text_len()).then(|| buffer.share(text));
+        }
+        match stored {
+            Stored::Plain(value) => Some(value),
+            Stored::Compressed(compressed) => self.compression.decompress(compressed, buffer),
+            Stored::Cold(value) => self.decode_cold(value, buffer),
+        }
+    }
+
+    /// Puts the plain form of a cold value into the buffer, if it is readable.
+    pub(crate) fn decode_cold<'a>(
+        &self,
+        value: ColdValue,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        if let Some(codec) = value.codec {
+            let blocks = StoredBytes::Whole(self.cold.get(value)?);
+            return self.compression.decompress(Compressed { codec, blocks }, buffer);
+        }
+        self.cold.read_plain(value, buffer)
+    }
+
+    /// Removes a key whose value should have been readable.
+    #[cold]
+    pub(crate) fn evict_unreadable(&mut self, key: &Key<'_>) {
+        debug_assert!(false, "the value of {} is not readable", key.bytes.escape_ascii());
+        if let Some(found) = self.find(key) {
+            self.lose_cold(found);
+            self.entries.shrink_if_sparse(found.slot(), found.segment_id());
+        }
+    }
+
+    /// Finds the key. An expired or invalidated key is removed and not found.
+    pub(crate) fn find_live(&mut self, key: &Key<'_>) -> Option<Found> {
+        let (found, entry) = self.find_entry(key)?;
+        if self.is_gone(entry) {
+            self.remove_gone(found);
+            return None;
+        }
+        Some(found)
+    }
+
+    /// Does the same for a key that has just been found.
+    #[inline(always)]
+    pub(crate) fn read(&mut self, key: &Key<'_>, found: Found) -> Option<Value<'_>> {
+        // SAFETY: the entry is there.
+        unsafe { self.read_at(key, self.entry(found).place()) }
+    }
+
+    /// The plain value of a key, in the store's own buffer if it is encoded. A key whose value cannot be read is evicted.
+    ///
+    /// # Safety
+    /// The key's entry is at `place`.
+    #[inline(always)]
+    pub(crate) unsafe fn read_at(
+        &mut self,
+        key: &Key<'_>,
+        place: NonNull<u8>,
+    ) -> Option<Value<'_>> {
+        // SAFETY: the caller guarantees it, and entries stay where they are while the store is borrowed.
+        unsafe { Entry::again(place).plain().or_else(|| self.read_encoded(key, place)) }
+    }
+
+    /// The plain value of an entry, or None if it is cold and not readable.
+    #[inline(always)]
+    pub(crate) fn value_of<'a>(
+        &self,
+        entry: Entry<'a>,
+        buffer: &'a mut PlainBuffer,
+    ) -> Option<Value<'a>> {
+        entry.plain().or_else(|| self.decode(entry, buffer))
+    }
+
+    /// The value that is about to be changed; a use, but as in Redis no hit and no miss.
+    #[inline]
+    pub fn get_to_change(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
+        let found = self.find_live(key)?;
+        let place = self.entries.use_entry(found).place();
+        // SAFETY: it has just been found there.
+        unsafe { self.read_at(key, place) }
+    }
+
+    /// The value, leaving no trace.
+    #[inline]
+    pub fn peek(&mut self, key: &Key<'_>) -> Option<Value<'_>> {
+        let found = self.find_live(key)?;
+        self.read(key, found)
+    }
+
+    /// Does the same as a use, counted as a hit or a miss.
+    #[inline]
+    pub fn get_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
+        self.find_used(key).map(shape_of)
+    }
+
+    /// The type and length of a value, which is neither decompressed nor fetched. It leaves no trace.
+    #[inline]
+    pub fn peek_shape(&mut self, key: &Key<'_>) -> Option<Shape> {
+        self.find_live(key).map(|found| shape_of(self.entry(found)))
+    }
+
+    /// Whether the key exists; a use, counted as a hit or a miss.
+    #[inline]
+    pub fn contains(&mut self, key: &Key<'_>) -> bool {
+        self.find_used(key).is_some() && !self.has_emptied_hash(key)
+    }
+
+    /// Marks a use; whether the key exists.
+    pub fn touch(&mut self, key: &Key<'_>) -> bool {
+        let Some(found) = self.find_live(key) else { return false };
+        if self.entries.mark(found).header().has_extras() {
+            self.slide(key);
+        }
+        true
+    }
+
+    /// The key's expiry, if it has one; None if there is no such key.
+    pub fn expiry(&mut self, key: &Key<'_>) -> Option<Option<Due>> {
+        let found = self.find_live(key).filter(|_| !self.has_emptied_hash(key))?;
+        Some(self.entry(found).expiry())
+    }
+}
+
+#[inline]
+fn shape_of(entry: Entry<'_>) -> Shape {
+    Shape { type_name: entry.header().type_name(), text_len: entry.stored().text_len() }
+}
