@@ -211,7 +211,8 @@ stage_asan() {
 sanitizer_tests() {
     export RUSTFLAGS=-Zsanitizer=address ASAN_OPTIONS=detect_leaks=1 CARGO_TARGET_DIR=$target/asan
     local cargo_test=(cargo +nightly test --locked --no-fail-fast --target "$(rustc -vV | sed -n 's/^host: //p')")
-    "${cargo_test[@]}" --profile "$profile" -p ringlane-store -p ringlane-resp --lib &&
+    "${cargo_test[@]}" --profile "$profile" -p ringlane-values -p ringlane-entries -p ringlane-cold -p ringlane-compression \
+        -p ringlane-caching -p ringlane-regions -p ringlane-store -p ringlane-resp --lib &&
         # These run the interpreter over a store, including Lua errors that jump over our frames.
         "${cargo_test[@]}" --profile "$profile" -p ringlane-script --features sanitizer --tests &&
         "${cargo_test[@]}" --manifest-path net/message/loom/Cargo.toml
@@ -221,7 +222,7 @@ sanitizer_tests() {
 valgrind_tests() {
     local binary binaries
     binaries=$(cargo test --locked "${workspace[@]}" --tests --profile "$profile" --no-run --message-format=json |
-        sed -nE '/"name":"ringlane_(store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
+        sed -nE '/"name":"ringlane_(values|entries|caching|cold|compression|regions|store|resp|script)".*"test":true/s/.*"executable":"([^"]+)".*/\1/p')
     [ -n "$binaries" ] || fail "error: no test binaries were found"
     for binary in $binaries; do
         PROPTEST_CASES=4 valgrind --quiet --error-exitcode=9 --leak-check=full \

@@ -6,9 +6,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Which crates of ours each imports, tests apart.
-const ALLOWED: [(&str, &[&str]); 38] = [
+const ALLOWED: [(&str, &[&str]); 44] = [
     ("engine/base", &[]),
-    ("engine/store", &["base"]),
+    ("engine/values", &["base"]),
+    ("engine/entries", &["base", "values"]),
+    ("engine/caching", &["base", "values", "entries"]),
+    ("engine/cold", &["base", "entries"]),
+    ("engine/compression", &["base", "entries"]),
+    ("engine/regions", &["base", "values", "entries"]),
+    ("engine/store", &["base", "values", "entries", "caching", "cold", "compression", "regions"]),
     ("engine/command", &["base", "store"]),
     ("engine/script", &["base", "store", "command", "resp", "access"]),
     ("engine/access", &["base", "store", "command"]),
@@ -156,11 +162,17 @@ const ALLOWED: [(&str, &[&str]); 38] = [
 ];
 
 /// Crates that do not know of sockets, threads, clocks or async, and what would bring them in.
-const PURE: [&str; 11] = [
+const PURE: [&str; 17] = [
     "engine/codec",
     "engine/access",
     "engine/journal",
     "engine/base",
+    "engine/values",
+    "engine/entries",
+    "engine/caching",
+    "engine/cold",
+    "engine/compression",
+    "engine/regions",
     "engine/store",
     "engine/command",
     "engine/script",
@@ -443,27 +455,6 @@ fn few_files_of_the_server_import_each_other_in_a_circle() {
         let others = reached(&imports, file).into_iter();
         let circle: Vec<_> = others.filter(|it| reached(&imports, it).contains(file)).collect();
         assert!(circle.len() <= CIRCLE_FILES_MAX, "{circle:?}");
-    }
-}
-
-#[test]
-fn no_part_of_the_store_imports_the_store() {
-    let imports = imports_of("engine/store");
-    let parts = reached(&imports, "store");
-    assert!(parts.len() > 20, "hardly an import was found: {parts:?}");
-    for part in parts {
-        assert!(!imports[part].contains("store"), "store.rs and {part} import each other");
-        // The type can also be imported from the root of the crate.
-        let path = root().join("engine/store/src").join(part);
-        let text = fs::read_to_string(path.with_extension("rs"))
-            .or_else(|_| fs::read_to_string(path.join("mod.rs")))
-            .expect("readable");
-        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-        let imports_store = paths(code).contains(&vec!["crate", "Store"]);
-        assert!(
-            !imports_store,
-            "{part} is a part of `Store`: move what needs the whole to an adapter"
-        );
     }
 }
 

@@ -13,7 +13,7 @@ use ringlane_values::types::member_hash;
 
 /// Beyond either limit, the oldest lease is dropped.
 pub const LEASES_MAX: usize = 65_536;
-pub const KEY_BYTES_MAX: usize = 16 << 20;
+const KEY_BYTES_MAX: usize = 16 << 20;
 /// The size of the table of recent invalidations. A collision costs one more computation of a value.
 const RECENT_TAGS: usize = 16_384;
 

@@ -14,7 +14,7 @@
 
 mod host;
 mod hot_copies;
-pub mod leases;
+mod leases;
 mod operations;
 mod outbox;
 mod state;

@@ -73,6 +73,7 @@ impl Caching {
         !self.sweep.is_finished()
     }
 
+    #[inline]
     pub fn reset_counts(&mut self) {
         self.counts.fill(ClassCounts::default());
     }

@@ -251,11 +251,13 @@ impl Cold {
     }
 
     /// The stored bytes of a value, if it is readable.
+    #[inline]
     pub fn get(&self, value: ColdValue) -> Option<&[u8]> {
         self.fetches.get(value).map(|bytes| &bytes[..]).or_else(|| self.writer.get(value))
     }
 
     /// Whether a value is no longer in a write buffer.
+    #[inline]
     pub fn is_on_disk(&self, value: ColdValue) -> bool {
         self.writer.get(value).is_none()
     }
@@ -280,6 +282,7 @@ impl Cold {
         self.countdowns.write_pause > 0 || self.in_flight.are_reads_stalled()
     }
 
+    #[inline]
     pub fn stall_timeouts(&self) -> Option<u64> {
         self.in_flight.stalled_ms().map(|ms| 1 + ms / self.options.read_timeout_ms)
     }
@@ -477,6 +480,7 @@ impl Cold {
             && !self.are_reads_stalled()
     }
 
+    #[inline]
     pub fn are_reads_stalled(&self) -> bool {
         self.in_flight.are_reads_stalled()
     }
@@ -495,6 +499,7 @@ impl Cold {
     }
 
     /// Notes that the replica of a shard has lost a value.
+    #[inline]
     pub fn note_lost_shard(&mut self, shard: Shard) {
         self.lost_shards.get_or_insert_default().insert(shard);
     }

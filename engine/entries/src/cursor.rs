@@ -22,6 +22,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
+    #[inline]
     pub fn is_at_start(self) -> bool {
         self.position == Position::default()
     }
@@ -57,6 +58,7 @@ impl Walk {
         }
     }
 
+    #[inline]
     pub fn add(&mut self, slot: usize) {
         self.add_word(slot / 64, 1 << (slot % 64));
     }

@@ -112,10 +112,12 @@ impl Databases {
         &self.counts[usize::from(self.physical(database))]
     }
 
+    #[inline]
     pub fn keys(&self, database: Database) -> usize {
         self.counts(database).keys
     }
 
+    #[inline]
     pub fn outboxes(&self, database: Database) -> usize {
         self.counts(database).outboxes
     }
@@ -226,6 +228,7 @@ impl Databases {
     }
 
     /// Whether `flush` has a number to give.
+    #[inline]
     pub fn can_flush(&self) -> bool {
         self.spare().is_some()
     }
@@ -264,6 +267,7 @@ impl Databases {
         self.logical[usize::from(self.physical(b))] = Some(b);
     }
 
+    #[inline]
     pub fn count(&self) -> u8 {
         self.physical.len() as u8
     }

@@ -159,6 +159,7 @@ impl Entries {
     }
 
     /// Begins to count the cold entries of each slot, of which there must be none yet.
+    #[inline]
     pub fn count_cold_entries(&mut self) {
         self.cold_counts = vec![0; self.slots.len()];
     }
@@ -315,6 +316,7 @@ impl Entries {
         self.now
     }
 
+    #[inline]
     pub fn hash_seed(&self) -> HashSeed {
         self.hashing.seed()
     }
@@ -355,6 +357,7 @@ impl Entries {
     }
 
     /// A separate random generator for a command that chooses at random.
+    #[inline]
     pub fn fork_rng(&mut self) -> fastrand::Rng {
         self.rng.fork()
     }

@@ -14,6 +14,7 @@ const RANDOM_TRIES: usize = 64;
 
 impl Entries {
     /// How many keys the database has, those that are due but not yet gone included.
+    #[inline]
     pub fn len(&self, database: Database) -> usize {
         self.databases.keys(database)
     }
@@ -30,11 +31,13 @@ impl Entries {
     }
 
     /// Whether no database has a key.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.databases.entries() == self.databases.dead()
     }
 
     /// How many of them have an expiry.
+    #[inline]
     pub fn expires(&self, database: Database) -> usize {
         self.databases.expiring(database)
     }
@@ -89,6 +92,7 @@ impl Entries {
     }
 
     /// A key of the database by chance; None if it is empty.
+    #[inline]
     pub fn random_key(&mut self, database: Database) -> Option<Vec<u8>> {
         self.random_key_where(database, usize::MAX, &|_| true)
     }
@@ -155,6 +159,7 @@ impl Entries {
     }
 
     /// How many databases there are.
+    #[inline]
     pub fn databases(&self) -> u8 {
         self.databases.count()
     }
@@ -184,10 +189,12 @@ impl Entries {
     }
 
     /// Hides the entries of a database at once. Upkeep finds and frees them.
+    #[inline]
     pub fn flush_database(&mut self, database: Database) {
         self.databases.flush(database);
     }
 
+    #[inline]
     pub fn swap_databases(&mut self, a: Database, b: Database) {
         self.databases.swap(a, b);
     }

@@ -36,6 +36,7 @@ impl Entries {
         first..first + self.slots.len()
     }
 
+    #[inline]
     pub fn find(&self, key: &Key<'_>) -> Option<Found> {
         self.find_entry(key).map(|(found, _)| found)
     }
@@ -85,6 +86,7 @@ impl Entries {
     }
 
     /// Whether the key exists, even if it has expired. This has no side effects.
+    #[inline]
     pub fn exists(&self, key: &Key<'_>) -> bool {
         self.find(key).is_some()
     }
@@ -151,10 +153,12 @@ impl Entries {
     }
 
     /// What the entry counts for: its cell and its value outside.
+    #[inline]
     pub fn weight(&self, found: Found) -> usize {
         weight_of(self.entry(found))
     }
 
+    #[inline]
     pub fn unpin(&mut self, slot: Slot) {
         self.set_pinned(self.slot_index(slot), false);
     }
@@ -169,6 +173,7 @@ impl Entries {
         self.pinned[slot_index / 64] >> (slot_index % 64) & 1 == 1
     }
 
+    #[inline]
     pub fn is_cold(&self, key: &Key<'_>) -> bool {
         self.find_entry(key).is_some_and(|(_, entry)| entry.header().is_cold())
     }

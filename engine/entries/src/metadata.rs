@@ -19,11 +19,13 @@ pub const CLASS_TAG_PREFIX: &str = "class:";
 pub const UNVERSIONED_PREFIX: &[u8] = b" ";
 
 /// A stored tag as clients know it.
+#[inline]
 pub fn plain_tag(stored: &[u8]) -> &[u8] {
     &stored[stored.iter().take_while(|byte| UNVERSIONED_PREFIX.contains(byte)).count()..]
 }
 
 /// Whether these bytes may be the name of a tag.
+#[inline]
 pub fn is_valid_tag(name: &[u8]) -> bool {
     (1..=TAG_BYTES_MAX).contains(&name.len()) && !name.iter().any(|byte| b" ,".contains(byte))
 }
@@ -43,15 +45,18 @@ const STAMP_MAX: u64 = i64::MAX as u64;
 
 impl Stamp {
     /// The first stamp of this millisecond.
+    #[inline]
     pub fn at(wall: Millis) -> Self {
         Self(wall.0.min(STAMP_MAX >> TIME_SHIFT) << TIME_SHIFT)
     }
 
     /// Reads a decimal number.
+    #[inline]
     pub fn parse(text: &[u8]) -> Option<Self> {
         u64::try_from(number::parse_integer(text)?).ok().map(Self)
     }
 
+    #[inline]
     pub fn time(self) -> Millis {
         Millis(self.0 >> TIME_SHIFT)
     }
@@ -139,11 +144,13 @@ pub struct Metadata {
 }
 
 impl Metadata {
+    #[inline]
     pub fn class(&self) -> Option<&[u8]> {
         split_tags(&self.tags).next()?.strip_prefix(CLASS_TAG_PREFIX.as_bytes())
     }
 
     /// The tags other than that of the class.
+    #[inline]
     pub fn tags(&self) -> impl Iterator<Item = &[u8]> {
         split_tags(&self.tags).skip(usize::from(self.class().is_some())).map(plain_tag)
     }
@@ -153,6 +160,7 @@ impl Metadata {
     }
 }
 
+#[inline]
 pub fn split_tags(tags: &[u8]) -> impl Iterator<Item = &[u8]> {
     tags.split(|byte| *byte == b',').filter(|name| !name.is_empty()).take(ENTRY_TAGS_MAX)
 }

@@ -78,6 +78,7 @@ impl Policy {
     }
 
     /// The policy of this name, case ignored.
+    #[inline]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|policy| policy.name().eq_ignore_ascii_case(name))
     }

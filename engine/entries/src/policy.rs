@@ -198,6 +198,7 @@ impl Entries {
     }
 
     /// Takes over the policy of another store, which has the same classes. The clock does not go back.
+    #[inline]
     pub fn adopt_policy(&mut self, policy: WritePolicy) {
         self.policy = WritePolicy { clock: policy.clock.max(self.clock()), ..policy };
     }

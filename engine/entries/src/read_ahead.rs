@@ -46,10 +46,12 @@ impl ReadAhead {
         self.reads.is_empty()
     }
 
+    #[inline]
     pub fn first(&self) -> Option<&OwnedKey> {
         self.reads.front().map(|read| &read.key)
     }
 
+    #[inline]
     pub fn position(&self, name: Name<'_>) -> Option<usize> {
         self.reads.iter().position(|read| Name::from(read.key.as_key()) == name)
     }
@@ -60,6 +62,7 @@ impl ReadAhead {
         self.reads.iter().position(|read| now.since(read.asked_at) > ABANDONED_MS)
     }
 
+    #[inline]
     pub fn has_room(&self, store: &impl Fetcher) -> bool {
         self.reads.len() < READS_AHEAD_MAX && store.has_fetch_room_in(FETCH_MEMORY_PART)
     }
@@ -89,6 +92,7 @@ impl ReadAhead {
     }
 
     /// Whether a value that has been required is still being read.
+    #[inline]
     pub fn is_waiting(&self, store: &impl Fetcher) -> bool {
         self.reads.iter().any(|read| read.is_needed && !store.is_fetched(&read.ticket))
     }
@@ -106,6 +110,7 @@ impl ReadAhead {
         }
     }
 
+    #[inline]
     pub fn release_all(self, store: &mut impl Fetcher) {
         self.reads.into_iter().for_each(|read| store.release_ticket(read.ticket));
     }

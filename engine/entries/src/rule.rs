@@ -2,64 +2,50 @@
 //! follows a rule, and in a server the answer is always yes. The simulation leaves out one rule at a time and must then
 //! find the fault.
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
-    /// A stamp contains its shard's epoch, so a new primary does not repeat a stamp that was lost.
-    EpochInStamp,
-    /// A replica raises its clock to each stamp that it receives.
-    StampsRaiseClock,
-    /// A full sync begins with the primary's clock.
-    SyncBringsClock,
-    /// An invalidation is replicated.
-    ReplicateInvalidation,
-    /// A full sync leaves out invalidated keys.
-    SyncSkipsInvalidated,
-    /// An invalidation runs again when a checked-out value has come back.
-    InvalidateAgain,
-    /// A primary's leases end when it is demoted.
-    DemotionVoidsLeases,
-    /// A write voids its key's lease.
-    WriteVoidsLease,
-    /// So does a deletion that finds no key.
-    AbsentDeletionVoidsLease,
-    /// A fill is refused if one of its tags was invalidated after its lease began.
-    RecentTagsRefuseFill,
-    /// A key has one load at a time, even if that is void.
-    OneLoadAtATime,
-    /// A lease ends when its holder leaves.
-    DepartureEndsLease,
-    /// A stale value is hidden only from the holder of its lease.
-    OnlyHolderMissesStale,
-    /// The end of a remembered absence is reported.
-    ReportEndedAbsence,
-    /// Locks and outboxes are not evicted.
-    NeverEvictKept,
-    /// A miss looks into the outbox before it asks the origin.
-    OutboxBeforeOrigin,
-    /// A delivery clears only the write that it has delivered.
-    ClearSameStamp,
-    /// A hot copy is revoked when its key is written, ...
-    RevokeAtWrite,
-    /// ... is evicted, ...
-    RevokeAtEviction,
-    /// ... is invalidated by a tag, ...
-    RevokeAtTag,
-    /// ... or has its slot locked.
-    RevokeAtLock,
-}
-
-#[cfg(feature = "testing")]
-thread_local! {
-    pub static LEFT_OUT: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
-}
-
-#[cfg(feature = "testing")]
-pub fn holds(rule: Rule) -> bool {
-    LEFT_OUT.get() != Some(rule)
-}
-
-#[cfg(not(feature = "testing"))]
-#[inline(always)]
-pub const fn holds(_: Rule) -> bool {
-    true
+ringlane_base::planted_rules! {
+    can_be_left_out_if(feature = "testing");
+    pub enum Rule {
+        /// A stamp contains its shard's epoch, so a new primary does not repeat a stamp that was lost.
+        EpochInStamp,
+        /// A replica raises its clock to each stamp that it receives.
+        StampsRaiseClock,
+        /// A full sync begins with the primary's clock.
+        SyncBringsClock,
+        /// An invalidation is replicated.
+        ReplicateInvalidation,
+        /// A full sync leaves out invalidated keys.
+        SyncSkipsInvalidated,
+        /// An invalidation runs again when a checked-out value has come back.
+        InvalidateAgain,
+        /// A primary's leases end when it is demoted.
+        DemotionVoidsLeases,
+        /// A write voids its key's lease.
+        WriteVoidsLease,
+        /// So does a deletion that finds no key.
+        AbsentDeletionVoidsLease,
+        /// A fill is refused if one of its tags was invalidated after its lease began.
+        RecentTagsRefuseFill,
+        /// A key has one load at a time, even if that is void.
+        OneLoadAtATime,
+        /// A lease ends when its holder leaves.
+        DepartureEndsLease,
+        /// A stale value is hidden only from the holder of its lease.
+        OnlyHolderMissesStale,
+        /// The end of a remembered absence is reported.
+        ReportEndedAbsence,
+        /// Locks and outboxes are not evicted.
+        NeverEvictKept,
+        /// A miss looks into the outbox before it asks the origin.
+        OutboxBeforeOrigin,
+        /// A delivery clears only the write that it has delivered.
+        ClearSameStamp,
+        /// A hot copy is revoked when its key is written, ...
+        RevokeAtWrite,
+        /// ... is evicted, ...
+        RevokeAtEviction,
+        /// ... is invalidated by a tag, ...
+        RevokeAtTag,
+        /// ... or has its slot locked.
+        RevokeAtLock,
+    }
 }

@@ -73,6 +73,7 @@ pub struct CompressedSizes {
 
 impl CompressedSizes {
     /// The ratio of no values is 1.
+    #[inline]
     pub fn ratio(self) -> f64 {
         self.plain_bytes.max(1) as f64 / self.stored_bytes.max(1) as f64
     }

@@ -361,6 +361,7 @@ impl Tags {
     }
 
     /// Invalidates a tag in one shard. If it had a record there, returns whether that was tracked.
+    #[inline]
     pub fn invalidate_in(&mut self, name: &[u8], shard: Shard) -> Option<bool> {
         self.detach_one(name, shard).map(|id| self.kill(id))
     }
@@ -426,11 +427,13 @@ impl Tags {
     }
 
     /// Whether a sweep may find something.
+    #[inline]
     pub fn may_have_invalid(&self) -> bool {
         self.has_dead() || !self.outdated.is_empty()
     }
 
     /// The shards that should be swept however few of their entries are invalid.
+    #[inline]
     pub fn urgent(&self, has_counters: bool) -> impl Iterator<Item = Shard> {
         self.outdated_classes.iter().chain(self.dead_kept.iter().take_while(move |_| has_counters))
     }
@@ -494,10 +497,12 @@ impl Tags {
         Some(usize::from(self.states[id.0 as usize])).filter(|index| *index < CLASSES_MAX)
     }
 
+    #[inline]
     pub fn name(&self, id: RecordId) -> &[u8] {
         &self.record(id).name
     }
 
+    #[inline]
     pub fn note_tracked(&mut self, id: RecordId) {
         self.record_mut(id).is_tracked = true;
     }
@@ -546,6 +551,7 @@ impl Tags {
     }
 
     /// The number of tags that have live records.
+    #[inline]
     pub fn len(&self) -> usize {
         self.by_name.len()
     }

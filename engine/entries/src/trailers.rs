@@ -118,6 +118,7 @@ impl Entries {
     }
 
     /// The dot of the key's value. This has no side effects.
+    #[inline]
     pub fn dot(&self, key: &Key<'_>) -> Option<Dot> {
         self.entry(self.find(key)?).dot()
     }
@@ -131,6 +132,7 @@ impl Entries {
     }
 
     /// The number of different tags in use.
+    #[inline]
     pub fn tag_count(&self) -> usize {
         self.tags.len()
     }
@@ -216,11 +218,13 @@ impl Entries {
     }
 
     /// Kills the records of a tag in the shards of which the store is the primary, as `Tags::invalidate` does.
+    #[inline]
     pub fn kill_own_records(&mut self, tag: &[u8]) -> Vec<(Shard, bool)> {
         self.tags.invalidate(tag, |shard| self.shards.owns(shard, self.first_slot))
     }
 
     /// Does the same for the copied values with lower versions.
+    #[inline]
     pub fn cut_off_own_records(&mut self, tag: &[u8], below: Stamp) -> Vec<(Shard, bool)> {
         self.tags.cut_off(tag, below, |shard| self.shards.owns(shard, self.first_slot))
     }

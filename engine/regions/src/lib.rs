@@ -52,7 +52,7 @@ pub use listing::Listing;
 pub use operations::merge::{CLOCK_AHEAD_MS_MAX, Merged, Refusal};
 pub use recent::RecentCursor;
 pub use rule::{Rule, holds};
-#[cfg(any(test, feature = "planted"))]
+#[cfg(feature = "planted")]
 pub use rule::{leave_out, left_out};
 pub use slices::{Allowance, Scan, Sent};
 pub use state::RegionStats;

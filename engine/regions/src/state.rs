@@ -198,6 +198,7 @@ impl Regions {
         self.sizes.bytes + self.recent.bytes() + self.invalidation_bytes()
     }
 
+    #[inline]
     pub fn reset_counts(&mut self) {
         self.stats = RegionStats::default();
     }

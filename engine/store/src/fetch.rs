@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use ringlane_base::Shard;
+use ringlane_cold as cold;
 use ringlane_cold::BACKGROUND_STALL_TIMEOUTS_MAX;
+use ringlane_compression as compression;
 use ringlane_entries::read_ahead::Fetcher;
 use ringlane_entries::table::stored::Stored;
 use ringlane_entries::tickets::{FetchFor, FetchTicket, TicketId};
 use ringlane_entries::{Entry, Found, Key, Removal};
-use {ringlane_cold as cold, ringlane_compression as compression};
 
 use crate::Store;
 

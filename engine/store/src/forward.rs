@@ -218,4 +218,8 @@ impl Store {
     pub fn take_groups(&mut self, take: &mut dyn FnMut(Shard, &mut Vec<u8>)) {
         self.entries.take_groups(take);
     }
+
+    pub fn next_stamp(&mut self, slot: Slot) -> Stamp {
+        self.entries.next_stamp(slot)
+    }
 }

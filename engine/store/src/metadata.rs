@@ -1,11 +1,12 @@
 //! This module reads and changes the metadata of keys, and installs the classes and the region that decide it.
 
 use ringlane_base::{Due, Millis};
+use ringlane_caching as caching;
 use ringlane_entries::classes::{ClassUses, Classes};
 use ringlane_entries::metadata::{Annotations, Metadata, Stamp};
 use ringlane_entries::table::trailer::Trailer;
 use ringlane_entries::{Effect, Found, Key, Removal, WritePolicy};
-use {ringlane_caching as caching, ringlane_regions as regions};
+use ringlane_regions as regions;
 
 use crate::Store;
 

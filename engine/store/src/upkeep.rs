@@ -2,12 +2,14 @@
 //! their memory.
 
 use ringlane_base::Clock;
+use ringlane_caching as caching;
+use ringlane_cold as cold;
 use ringlane_cold::VictimFate;
 use ringlane_entries::Found;
 use ringlane_entries::cursor::Cursor;
 use ringlane_entries::expiry::wheel::Item;
 use ringlane_entries::maintenance::upkeep::OUTSIDE_BYTES_UNIT;
-use {ringlane_caching as caching, ringlane_cold as cold, ringlane_regions as regions};
+use ringlane_regions as regions;
 
 use crate::evict::{RESERVE_BYTES_MAX, RESERVE_SHARE};
 use crate::reshape::count_references;

@@ -9,8 +9,10 @@
 //! Every write records its effect here, so handlers need no code for replication. A write that fails is not published.
 
 use ringlane_base::Due;
+use ringlane_caching as caching;
 use ringlane_caching::Plan;
-use ringlane_caching::leases::KEY_BYTES_MAX;
+use ringlane_compression as compression;
+use ringlane_entries::KEY_BYTES_MAX;
 use ringlane_entries::memory::slab::Handle;
 use ringlane_entries::metadata::Intent;
 use ringlane_entries::table::entry::Draft;
@@ -19,11 +21,9 @@ use ringlane_entries::{
     Detail, Entry, Expiry, Found, IfFull, Key, NewValue, NoticeClasses, OutOfMemory, Payload,
     Removal, Written,
 };
+use ringlane_regions as regions;
 use ringlane_regions::Publication;
 use ringlane_values::TypeName;
-use {
-    ringlane_caching as caching, ringlane_compression as compression, ringlane_regions as regions,
-};
 
 use crate::Store;
 /// What a write has left to be done once its own effect has been recorded.

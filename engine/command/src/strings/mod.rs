@@ -199,7 +199,7 @@ pub fn getset(context: &mut Context<'_>) -> Result<(), CommandError> {
 fn owned_string(value: Option<Value<'_>>) -> Result<Option<OwnedValue>, CommandError> {
     match value {
         Some(Value::Collection(_)) => Err(CommandError::WrongType),
-        value => Ok(value.map(Value::to_owned)),
+        value => Ok(value.map(OwnedValue::from)),
     }
 }
 

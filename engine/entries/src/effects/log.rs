@@ -202,6 +202,7 @@ impl Log {
         }
     }
 
+    #[inline]
     pub fn add_observer(&mut self, observer: Box<dyn Observer>) {
         self.observers.push(observer);
     }

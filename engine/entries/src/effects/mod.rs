@@ -285,10 +285,12 @@ impl Effects {
         write_entry(key, entry, value, changes, &mut self.0);
     }
 
+    #[inline]
     pub fn append(&mut self, others: &Self) {
         self.0.extend_from_slice(&others.0);
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -299,6 +301,7 @@ impl Effects {
         self.0.len()
     }
 
+    #[inline]
     pub fn iter(&self) -> EffectsIter<'_> {
         self.since(0)
     }
@@ -308,11 +311,13 @@ impl Effects {
     }
 
     /// The effects from this byte offset on.
+    #[inline]
     pub fn since(&self, bytes: usize) -> EffectsIter<'_> {
         EffectsIter(&self.0[bytes..])
     }
 
     /// Removes and returns the effects from this byte offset on.
+    #[inline]
     pub fn split_off(&mut self, bytes: usize) -> Self {
         Self(self.0.split_off(bytes))
     }

@@ -52,6 +52,7 @@ impl Ghosts {
         self.buckets * size_of::<Bucket>() + self.blocks.capacity() * size_of::<Box<[Bucket]>>()
     }
 
+    #[inline]
     pub fn clear(&mut self) {
         *self = Self::new();
     }

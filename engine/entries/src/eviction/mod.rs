@@ -113,11 +113,13 @@ impl Queues {
         }
     }
 
+    #[inline]
     pub fn entries(&self) -> usize {
         self.resident_entries() + self.cold().entries
     }
 
     /// The entries that a hand passes in one lap.
+    #[inline]
     pub fn resident_entries(&self) -> usize {
         self.evictable().entries + self.kept.entries + self.kept_expiring.entries
     }
@@ -281,6 +283,7 @@ impl Eviction {
         }
     }
 
+    #[inline]
     pub fn entries(&self) -> usize {
         self.queues.entries()
     }
@@ -290,6 +293,7 @@ impl Eviction {
     }
 
     /// How many of so many bytes the probation queue should hold.
+    #[inline]
     pub fn probation_share_of(&self, bytes: u64) -> u64 {
         ((u128::from(bytes) * u128::from(self.share)) >> 16) as u64
     }
@@ -325,6 +329,7 @@ impl Eviction {
     }
 
     /// Every entry has been taken away at once.
+    #[inline]
     pub fn forget_all(&mut self) {
         self.queues = Queues::default();
     }

@@ -24,11 +24,13 @@ const PASSED_FOR_SHARE_MAX: usize = 512;
 
 impl Entries {
     /// Whether the store may remove any live key now.
+    #[inline]
     pub fn may_evict(&self) -> bool {
         self.limits.policy != Policy::NoEviction && !self.holds_keys() && !self.is_passive()
     }
 
     /// Whether an entry is never a victim under the present policy.
+    #[inline]
     pub fn is_protected(&self, entry: Entry<'_>) -> bool {
         entry.is_kept() || (self.limits.policy.is_volatile() && !entry.header().has_expiry())
     }
@@ -53,6 +55,7 @@ impl Entries {
             && self.class_of(self.entry(found)).is_some_and(|class| over_share.has(class))
     }
 
+    #[inline]
     pub fn has_class_over_share(&self) -> bool {
         !self.over_share.is_empty()
     }
@@ -162,10 +165,12 @@ impl Entries {
     }
 
     /// A random entry that is not cold.
+    #[inline]
     pub fn random_entry(&mut self) -> Option<Found> {
         self.jump_at_random().then(|| self.step(true))?
     }
 
+    #[inline]
     pub fn random_entry_or_cold(&mut self) -> Option<Found> {
         self.jump_at_random().then(|| self.next_entry())?
     }
@@ -182,6 +187,7 @@ impl Entries {
     }
 
     /// Whether so many keys have an expiry that a hand finds them faster than the wheel.
+    #[inline]
     pub fn are_expiries_frequent(&self) -> bool {
         self.volatile_entries() * VOLATILE_SHARE >= self.eviction.queues().resident_entries()
     }
@@ -265,6 +271,7 @@ impl Entries {
         }
     }
 
+    #[inline]
     pub fn random_victim(&mut self) -> Option<Found> {
         self.candidate(Self::random_entry)
     }

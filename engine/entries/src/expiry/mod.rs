@@ -27,6 +27,7 @@ pub fn next_field_expiry(entry: Entry<'_>) -> Soonest {
 }
 
 /// When the wheels must look at the entry: at its expiry or at that of its first fields.
+#[inline]
 pub fn soonest(entry: Entry<'_>) -> Soonest {
     Soonest::of(entry.expiry().into_iter().chain(next_field_expiry(entry).each()))
 }

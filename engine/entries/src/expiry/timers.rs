@@ -135,10 +135,12 @@ impl Entries {
     }
 
     /// Notes a hash with fields that are due.
+    #[inline]
     pub fn push_due_fields(&mut self, clock: Clock, item: Item) {
         self.upkeep.due_fields.push((clock, item));
     }
 
+    #[inline]
     pub fn pop_due_fields(&mut self) -> Option<(Clock, Item)> {
         self.upkeep.due_fields.pop()
     }

@@ -53,6 +53,7 @@ pub fn cut(hash: u64) -> u64 {
 
 impl Item {
     /// To fill arrays with.
+    #[inline]
     pub fn none() -> Self {
         Self { slot: Slot::new(0).expect("the first slot"), cut: 0 }
     }
@@ -133,6 +134,7 @@ impl Wheel {
     }
 
     /// Heap bytes of the items.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.chunks * size_of::<Chunk>()
     }
@@ -219,6 +221,7 @@ impl Wheel {
     }
 
     /// Whether items wait to be popped.
+    #[inline]
     pub fn has_pending(&self) -> bool {
         !self.due.is_empty() || !self.cascading.is_empty()
     }

@@ -52,16 +52,19 @@ impl Wheels {
     }
 
     /// How many items there are, those of no use included.
+    #[inline]
     pub fn len(&self) -> usize {
         self.wall.len() + self.steady.len()
     }
 
     /// Heap bytes of the items.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.wall.bytes() + self.steady.bytes()
     }
 
     /// Whether items wait to be popped.
+    #[inline]
     pub fn has_pending(&self) -> bool {
         self.wall.has_pending() || self.steady.has_pending()
     }
@@ -72,6 +75,7 @@ impl Wheels {
     }
 
     /// The milliseconds until something is due, unless the wall clock is set.
+    #[inline]
     pub fn next_due_ms(&self, now: Now) -> Option<u64> {
         Clock::ALL.into_iter().filter_map(|clock| self.left_ms(clock, now)).min()
     }

@@ -66,6 +66,7 @@ impl Entries {
         }
     }
 
+    #[inline]
     pub fn return_group_buffers(&mut self) {
         self.groups.return_memory();
     }
@@ -90,6 +91,7 @@ impl Entries {
     }
 
     /// Whether the store shares a limit that has nearly been reached.
+    #[inline]
     pub fn is_crowded(&self) -> bool {
         self.sharing.is_some_and(|sharing| sharing.free_bytes_max < usize::MAX)
     }
@@ -116,6 +118,7 @@ impl Entries {
         self.slab.live_bytes() + self.slab.large_bytes() + self.outside_bytes
     }
 
+    #[inline]
     pub fn has_pages_ahead_to_return(&self) -> bool {
         self.is_crowded() && self.slab.ahead_bytes() > 0
     }
@@ -125,6 +128,7 @@ impl Entries {
         self.slab.scattered_bytes() > bytes_max && self.slab.gatherable_bytes() > bytes_max
     }
 
+    #[inline]
     pub fn pool_pages_max(&self) -> usize {
         self.sharing.map_or(POOL_PAGES, |it| POOL_PAGES.min(it.free_bytes_max / PAGE_BYTES))
     }

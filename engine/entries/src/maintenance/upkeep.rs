@@ -112,11 +112,13 @@ impl Entries {
     }
 
     /// Whether entries that are in no table wait to be freed.
+    #[inline]
     pub fn has_detached(&self) -> bool {
         self.upkeep.has_deferred_free()
     }
 
     /// Takes a collection that no key has, and frees it in slices if it is large.
+    #[inline]
     pub fn bury_large(&mut self, large: Arc<Collection>) {
         self.upkeep.bury_large(large);
     }
@@ -127,6 +129,7 @@ impl Entries {
     }
 
     /// The empty slots that are ready for the next FLUSHALL.
+    #[inline]
     pub fn spare_slot_count(&self) -> usize {
         self.upkeep.spare.len()
     }

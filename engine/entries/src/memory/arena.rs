@@ -139,6 +139,7 @@ impl Arena {
     }
 
     /// Whether another thread should back more.
+    #[inline]
     pub fn is_short(&self) -> bool {
         self.units.is_none() && self.ahead() < AHEAD_PAGES_MIN as usize
     }
@@ -194,6 +195,7 @@ impl Arena {
 
     /// Backs a page with memory, if it is not yet. Backing the whole page at once costs a quarter
     /// of sixteen faults. Where the kernel is too old for it, the faults come one by one.
+    #[inline]
     pub fn back(&self, page: u32) {
         self.advise(page, PAGE_BYTES, libc::MADV_POPULATE_WRITE);
     }

@@ -111,6 +111,7 @@ impl Class {
     }
 
     /// Every class, smallest entries first.
+    #[inline]
     pub fn all() -> impl Iterator<Item = Self> {
         (0..CLASS_COUNT as u8).map(Self)
     }

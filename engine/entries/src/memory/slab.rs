@@ -369,6 +369,7 @@ impl Slab {
     }
 
     /// Of the live bytes, those of tables.
+    #[inline]
     pub fn table_bytes(&self) -> usize {
         self.metadata.borrow().table_bytes
     }
@@ -395,11 +396,13 @@ impl Slab {
     }
 
     /// Free pages that are still backed.
+    #[inline]
     pub fn pool_pages(&self) -> usize {
         self.metadata.borrow().pool.len()
     }
 
     /// The backed bytes of those pages.
+    #[inline]
     pub fn pool_bytes(&self) -> usize {
         self.metadata.borrow().pool_bytes
     }

@@ -75,6 +75,7 @@ impl Shards {
     }
 
     /// Resets the counts after all entries have been detached.
+    #[inline]
     pub fn forget_all(&mut self) {
         self.accounts.fill(None);
     }

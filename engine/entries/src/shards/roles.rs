@@ -25,6 +25,7 @@ impl Entries {
     }
 
     /// For a shard before the store's first, the index is beyond the last.
+    #[inline]
     pub fn shard_index(&self, shard: Shard) -> usize {
         shard.index().wrapping_sub(usize::from(self.first_slot) / SLOTS_PER_SHARD)
     }
@@ -37,6 +38,7 @@ impl Entries {
         self.shards.roles.get(self.shard_index(shard)).copied().unwrap_or(Role::Absent)
     }
 
+    #[inline]
     pub fn is_primary_of(&self, shard: Shard) -> bool {
         self.role(shard) == Role::Own && !self.is_passive()
     }
@@ -48,6 +50,7 @@ impl Entries {
     }
 
     /// The first shard, if the store has shards.
+    #[inline]
     pub fn first_shard(&self) -> Option<Shard> {
         (!self.shards.roles.is_empty()).then(|| Shard::of(self.slot_at(0)))
     }

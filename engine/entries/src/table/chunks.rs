@@ -15,6 +15,7 @@ pub const CHUNK_BYTES: usize = 8 << 10;
 pub struct Chunks(Arc<[Box<[u8]>]>);
 
 impl Chunks {
+    #[inline]
     pub fn of(bytes: &[u8]) -> Self {
         Self(bytes.chunks(CHUNK_BYTES).map(Box::from).collect())
     }
@@ -25,6 +26,7 @@ impl Chunks {
     }
 
     /// The memory that it takes.
+    #[inline]
     pub fn charged(&self) -> usize {
         Self::charge_of(self.bytes())
     }
@@ -36,6 +38,7 @@ impl Chunks {
     }
 
     /// A number that only its clones have, for as long as one of them exists.
+    #[inline]
     pub fn address(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
     }

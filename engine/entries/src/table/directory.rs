@@ -26,6 +26,7 @@ impl Directory {
         Self { depth: 0, index: vec![0], segments: vec![segment] }
     }
 
+    #[inline]
     pub fn empty(memory: &TableMemory) -> Self {
         Self::of(Segment::new(memory, 0, 0, 0))
     }
@@ -64,11 +65,13 @@ impl Directory {
         &mut self.segments[number as usize]
     }
 
+    #[inline]
     pub fn len(&self) -> usize {
         self.segments.iter().map(|segment| segment.table.len()).sum()
     }
 
     /// Bytes of the index and the segments' heads.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.index.capacity() * size_of::<u32>() + self.segments.capacity() * size_of::<Segment>()
     }

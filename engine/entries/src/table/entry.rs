@@ -187,6 +187,7 @@ impl Header {
         Self(self.0 & !CLOCK_MASK | u64::from(clock) << CLOCK_SHIFT)
     }
 
+    #[inline]
     pub fn with_physical(self, physical: u8) -> Self {
         Self(self.0 & !(0xFF << DATABASE_SHIFT) | u64::from(physical) << DATABASE_SHIFT)
     }
@@ -404,6 +405,7 @@ fn cell_bytes(content_bytes: usize, has_expiry: bool) -> usize {
 }
 
 /// What a value outside is charged with when its allocation has this capacity.
+#[inline]
 pub fn charge_of(capacity: usize) -> usize {
     size_class(capacity) + SHARED_BYTES
 }
@@ -967,6 +969,7 @@ pub fn put_large(slab: &Slab, handle: &mut Handle, large: Arc<Collection>, charg
 }
 
 /// Changes what a value outside is charged.
+#[inline]
 pub fn recharge(slab: &Slab, handle: &mut Handle, charged: usize) {
     outside_mut(slab, handle).expect("it is outside").charged = charged;
 }

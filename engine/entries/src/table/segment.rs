@@ -58,6 +58,7 @@ impl TableMemory {
         Self { slab: Some(slab.clone()), controls: Cell::new(std::ptr::null()) }
     }
 
+    #[inline]
     pub fn slab(&self) -> &Slab {
         self.slab.as_ref().expect("the unused segment never changes")
     }
@@ -150,6 +151,7 @@ impl Segment {
     }
 
     /// The first field value behind it.
+    #[inline]
     pub fn end(&self) -> u32 {
         self.start + (FIELD_COUNT >> self.depth)
     }

@@ -229,6 +229,7 @@ impl PlainBuffer {
     }
 
     /// Returns a long string without copying it.
+    #[inline]
     pub fn share(&mut self, blob: &Bytes) -> Value<'_> {
         Value::Blob(self.blob.insert(blob.clone()))
     }
@@ -240,6 +241,7 @@ impl PlainBuffer {
     }
 
     /// Returns a copy of a string.
+    #[inline]
     pub fn hold(&mut self, text: &[u8]) -> Value<'_> {
         self.fill(text.len(), |out| out.extend_from_slice(text))
     }

@@ -90,7 +90,7 @@ pub struct Pacer {
     step_bytes: usize,
     settled_at: Millis,
     is_compressing: bool,
-    has_request: bool,
+    has_news: bool,
     /// The bytes of the lane's keys at the last look at the ceilings.
     looked_bytes: usize,
     over_since: Option<Millis>,
@@ -118,8 +118,8 @@ fn bytes_at(store: &Store, shards: Option<&ShardSet>, spilling: SpillState) -> u
 impl Pacer {
     /// Whether the lane's account has to be settled, with so many bytes in its buffers.
     #[inline]
-    pub fn has_request(&self, store: &Store, buffers: usize) -> bool {
-        self.has_request
+    pub fn has_news(&self, store: &Store, buffers: usize) -> bool {
+        self.has_news
             || (kept_bytes(store) + buffers).abs_diff(self.settled_bytes) >= self.step_bytes
             || store.used_bytes().abs_diff(self.settled_total) >= self.step_bytes
             || (store.has_cold_file()
@@ -130,12 +130,12 @@ impl Pacer {
     /// Whether it has to be settled whatever the lane's memory is.
     #[inline]
     pub fn must_update_account(&self) -> bool {
-        self.has_request
+        self.has_news
     }
 
     /// Has the account settled at the next opportunity.
-    pub fn note_change(&mut self) {
-        self.has_request = true;
+    pub fn note_news(&mut self) {
+        self.has_news = true;
     }
 
     /// Enters the memory of lane `lane` in the ledger of a node whose lanes may take `pool` bytes together, and takes
@@ -201,7 +201,7 @@ impl Pacer {
         self.settled_total = total;
         self.settled_at = store.now().steady;
         self.step_bytes = (pool / STEP_PART).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        self.has_request = false;
+        self.has_news = false;
         self.admit_imports(store);
         self.imports.is_recent = false;
         if !sharing.is_short {
@@ -236,7 +236,7 @@ impl Pacer {
         for holder in self.holders.iter_mut().filter(|holder| holder.id == HolderId::OWN_NODE) {
             holder.ceiling += bytes;
         }
-        self.has_request = true;
+        self.has_news = true;
     }
 
     /// Notes that an import is about to run. It has waited for the cold file, so no key should be evicted for it.
@@ -290,7 +290,7 @@ impl Pacer {
         });
         let holder = &mut self.holders[at];
         let has_new_state = holder.demand.spilling != demand.spilling;
-        self.has_request |= has_new_state;
+        self.has_news |= has_new_state;
         let is_renewed =
             holder.shards != shards || has_new_state || (demand.room > 0 && lag == Lag::None);
         holder.ceiling = if is_renewed { ceiling } else { ceiling.min(holder.ceiling) };
@@ -379,7 +379,7 @@ impl Pacer {
             }
             holder.over = bytes.saturating_sub(holder.ceiling);
             // Its own node gives it more room at once, if there is any.
-            self.has_request |=
+            self.has_news |=
                 holder.id == HolderId::OWN_NODE && holder.over > 0 && holder.demand.room > 0;
         }
         self.sum_up(now);
@@ -426,7 +426,7 @@ impl Pacer {
         if !store.sectors.is_due() {
             for holder in &mut self.holders {
                 let done = std::mem::replace(&mut holder.done, holder.begun);
-                self.has_request |= holder.id == HolderId::OWN_NODE && done != holder.begun;
+                self.has_news |= holder.id == HolderId::OWN_NODE && done != holder.begun;
             }
         }
         self.look(store);

@@ -1,8 +1,9 @@
 //! This module records the effects that need more than the entries: those of encoded values and of scratch stores.
 
+use ringlane_caching as caching;
 use ringlane_entries::table::stored::PlainBuffer;
 use ringlane_entries::{Detail, Removal, Written};
-use {ringlane_caching as caching, ringlane_regions as regions};
+use ringlane_regions as regions;
 
 use crate::{Effect, Effects, Key, Store};
 

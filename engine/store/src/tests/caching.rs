@@ -14,8 +14,8 @@ use crate::{
     Annotations, Budget, Class, Classes, Copied, Detail, Expiry, Holder, HotCopy, Intent, Key,
     LeaseTerms, Listener, Lookup, NewValue, Options, Removal, Role, Stamp, Store, Value,
 };
-use ringlane_entries::rule::LEFT_OUT;
 use ringlane_entries::rule::Rule;
+use ringlane_entries::rule::leave_out;
 
 const SEEDS: u64 = 300;
 const STEPS: usize = 300;
@@ -302,7 +302,7 @@ fn each_rule_is_needed() {
         (Rule::RevokeAtTag, "a hot copy is stale"),
         (Rule::RevokeAtLock, "a locked key can be read"),
     ] {
-        LEFT_OUT.set(Some(rule));
+        leave_out(Some(rule));
         assert!((0..SEEDS).any(|seed| run(seed) == Err(fault)), "no seed misses {rule:?}");
     }
 }

@@ -8,8 +8,8 @@ use crate::{
     Annotations, Class, Classes, Expiry, Holder, Key, LeaseEnd, LeaseTerms, Lookup, NewValue,
     PatternWalk, Role, Stamp, Store,
 };
-use ringlane_entries::rule::LEFT_OUT;
 use ringlane_entries::rule::Rule;
+use ringlane_entries::rule::leave_out;
 
 const LOAD: LeaseTerms = LeaseTerms { holder: Holder::Origin, ..TERMS };
 
@@ -175,7 +175,7 @@ fn each_rule_is_needed() {
         (Rule::OnlyHolderMissesStale, "the wrong client misses a value"),
         (Rule::ReportEndedAbsence, "an absence stays cached"),
     ] {
-        LEFT_OUT.set(Some(rule));
+        leave_out(Some(rule));
         assert!((0..SEEDS).any(|seed| run(seed) == Err(fault)), "no seed misses {rule:?}");
     }
 }

@@ -152,7 +152,7 @@ fn save_host(host: &Threads, path: &Path) -> u64 {
 #[test]
 fn nothing_expires_or_is_delivered_until_loading_is_ended() {
     let mut writer = sample();
-    let clock = writer.stores.iter().map(ringlane_store::Store::clock).max().unwrap();
+    let clock = writer.stores.iter().map(|it| it.clock()).max().unwrap();
     for is_journal in [true, false] {
         let host = Threads::new(Owners::in_runs(3));
         let loaded = if is_journal {
