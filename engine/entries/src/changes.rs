@@ -132,14 +132,13 @@ impl Entries {
     /// Its segment is full, and needs `grow_segment`. Nothing changed.
     pub fn insert(&mut self, key: &Key<'_>, handle: Handle) -> Result<(), Handle> {
         let (_, slot, segment_id, hash) = self.sought(key);
-        let segment = self.slots[slot].segment_mut(segment_id);
-        if segment.is_full() {
+        if self.slots[slot].segment(segment_id).is_full() {
             return Err(handle);
         }
         let entry = Entry::of(&self.slab, &handle);
         self.tags.count_entry(entry, 1, || weight_of(entry) as isize);
         let counted = Counted::of(entry);
-        segment.insert(hash, handle);
+        self.slots[slot].segment_mut(segment_id).insert(hash, handle);
         let is_own = self.count_in(slot, counted);
         self.occupied[slot / 64] |= u64::from(is_own) << (slot % 64);
         self.upkeep.stuck = false;

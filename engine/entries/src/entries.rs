@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use ringlane_base::{HashSeed, KeyHash, Now, SLOT_COUNT};
+use ringlane_base::{HashSeed, Now, SLOT_COUNT};
 use ringlane_values::types::PackLimits;
 
 use crate::classes::ClassSet;
@@ -172,7 +172,7 @@ impl Entries {
 
     /// Replaces the hash function, so that a test can make keys collide.
     #[cfg(feature = "testing")]
-    pub fn force_hash(&mut self, hash: fn(&[u8]) -> KeyHash) {
+    pub fn force_hash(&mut self, hash: fn(&[u8]) -> ringlane_base::KeyHash) {
         self.hashing.forced = Some(hash);
     }
 
