@@ -344,14 +344,46 @@ fn the_seeds_of_every_fuzz_target_are_replayed_by_a_test() {
 /// The modules of the server, lowest first. A file may import from its own module and from those before it. Each
 /// module has two layers. Files of the lower layer define a part of a lane's state and do not know the lane.
 /// `LANE_STATE` assembles those parts, and files of the upper layer work on it.
-const STATE_MODULES: [&str; 18] = [
-    "io", "metrics", "message", "cold", "access", "disk", "caching", "nodes", "regions", "execute",
-    "pubsub", "tracking", "wait", "offload", "multi", "clients", "memory", "lane",
+const STATE_MODULES: [&str; 19] = [
+    "io",
+    "metrics",
+    "message",
+    "cold",
+    "access",
+    "documents",
+    "disk",
+    "caching",
+    "nodes",
+    "regions",
+    "execute",
+    "pubsub",
+    "tracking",
+    "wait",
+    "offload",
+    "multi",
+    "clients",
+    "memory",
+    "lane",
 ];
 const LANE_STATE: &str = "lane/state";
-const WORK_MODULES: [&str; 16] = [
-    "access", "nodes", "execute", "metrics", "memory", "regions", "multi", "offload", "wait",
-    "pubsub", "tracking", "caching", "disk", "cold", "admin", "lane",
+const WORK_MODULES: [&str; 17] = [
+    "access",
+    "documents",
+    "nodes",
+    "execute",
+    "metrics",
+    "memory",
+    "regions",
+    "multi",
+    "offload",
+    "wait",
+    "pubsub",
+    "tracking",
+    "caching",
+    "disk",
+    "cold",
+    "admin",
+    "lane",
 ];
 
 /// Files that import each other in a circle. What a lane keeps of its work may name the lane itself.

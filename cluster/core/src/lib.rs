@@ -11,7 +11,7 @@
 //! | `layout.rs`, `layout_driver.rs` | the layouts `spread` and `single`, and the steps from one to the other |
 //! | `address.rs` | a node's host and ports |
 //! | `zones.rs` | availability zones, and what the loss of one would cost |
-//! | `classes.rs`, `users.rs`, `throttle.rs` | changes of the cache classes and the ACL users |
+//! | `documents.rs`, `classes.rs`, `users.rs`, `throttle.rs` | the versioned documents that clients change |
 //! | `losses.rs` | which changes of primaries may have lost writes |
 //! | `census.rs` | counts of primaries and replicas, in total and per node |
 //! | `usage.rs` | what nodes report about their memory and links |
@@ -44,6 +44,7 @@ pub mod capacity;
 pub mod census;
 pub mod classes;
 pub mod control;
+pub mod documents;
 pub mod durable;
 pub mod election;
 pub mod failover;

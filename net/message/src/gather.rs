@@ -30,6 +30,8 @@ pub enum Kind<L> {
     /// Confirmations of other lanes or nodes that they know what the command with this answer has changed, or their
     /// answers to WAIT, which are combined elsewhere.
     Told(ReplyBuffer),
+    /// The same confirmations, after which this command runs on all primaries and gives the answer.
+    Then(Box<Spread>),
     /// Confirmations of lanes that they watch keys for the client.
     Watched(WatchId),
 }
@@ -110,7 +112,7 @@ impl<L> Gather<L> {
                     return;
                 }
             }
-            Kind::Answers { .. } | Kind::Told(_) | Kind::Watched(_) => {
+            Kind::Answers { .. } | Kind::Told(_) | Kind::Then(_) | Kind::Watched(_) => {
                 unreachable!("a reply came for a question")
             }
         }
@@ -127,7 +129,10 @@ impl<L> Gather<L> {
         if let Kind::Answers { answers, .. } = &mut self.kind {
             answers[part as usize].push(answer);
         } else {
-            assert!(matches!(self.kind, Kind::Told(_)), "an answer came for a command");
+            assert!(
+                matches!(self.kind, Kind::Told(_) | Kind::Then(_)),
+                "an answer came for a command"
+            );
         }
         self.remaining -= usize::from(last);
     }

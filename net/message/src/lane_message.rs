@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use ringlane_base::{LaneId, Shard};
 use ringlane_cluster_core::Epoch;
+use ringlane_cluster_core::documents::Document;
 use ringlane_command::slow::SlowCommand;
 use ringlane_io::ring::ConnectionId;
 use ringlane_io::socket::Socket;
@@ -168,9 +169,10 @@ pub enum LaneMessage {
     News(Bytes),
     /// A client has set `notify-keyspace-events` to this value in the layout `single`.
     KeyspaceEvents(Box<[u8]>),
-    /// It is answered with `Awaited` once the node enforces this version of the users.
-    AwaitUsers {
+    /// It is answered with `Awaited` once the node enforces this version of a document.
+    AwaitDocument {
         gather: u32,
+        document: Document,
         version: u64,
     },
     /// The answer to this request of the receiver will take its time.

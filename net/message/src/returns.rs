@@ -1,5 +1,6 @@
 //! This module defines the results that helper threads and the disk thread send back to a lane.
 
+use ringlane_cluster_core::documents::Document;
 use ringlane_command::{CommandError, CommandSpec, Lookups};
 use ringlane_io::reply_buffer::ReplyBuffer;
 use ringlane_io::ring::ConnectionId;
@@ -56,10 +57,15 @@ pub enum Finished {
     },
     /// The settings have changed, but are not saved. The reply is this text.
     Unsaved(&'static str),
-    /// The Raft log has a change of users, in this version at the latest.
+    /// The Raft log has a change of a document, in this version at the latest.
     Committed {
+        document: Document,
         version: u64,
         count: Option<usize>,
+    },
+    /// The same for the name of the region, which is in the catalog.
+    RegionNamed {
+        version: u64,
     },
 }
 

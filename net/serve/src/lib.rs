@@ -29,6 +29,7 @@ mod caching;
 mod clients;
 mod cold;
 mod disk;
+mod documents;
 mod execute;
 mod held_output;
 mod io;

@@ -1,7 +1,6 @@
-//! This module applies ACL users to connections, and changes them. The rules themselves are in `engine/access`, and the
+//! This module applies ACL users to connections. The rules themselves are in `engine/access`, and the
 //! current table is in the settings.
 
-pub mod changes;
 pub mod check;
 pub mod credentials;
 pub mod for_threads;

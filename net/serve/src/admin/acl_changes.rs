@@ -1,12 +1,10 @@
 //! This module implements the subcommands of ACL that change users or use the ACL file.
 
-use ringlane_base::Millis;
 use ringlane_command::{Args, CommandError, table};
 
-use crate::access::changes::change::Change;
-use crate::access::changes::{acknowledgement, proposal};
+use crate::documents::barrier::{self, deadline};
+use crate::documents::users::{self, Change};
 use crate::execute::served::{Served, Step};
-use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::returns::Finished;
@@ -34,27 +32,22 @@ pub fn delete_users(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> 
 /// `ACL LOAD`
 pub fn load(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
     let deadline = deadline(state);
-    let job = DiskJob::on_users(move |shared, settings| {
+    let job = DiskJob::on_documents(move |shared, settings| {
         let declared = settings.read_acl_file().map_err(|reason| format!("ERR {reason}"))?;
-        proposal::commit(&Change::Load(declared), deadline, shared, settings)
+        users::commit(Change::Load(declared), deadline, shared, settings)
     });
     offload(state, id, "acl|load", job)
 }
 
 /// `ACL SAVE`
 pub fn save(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {
-    let job = DiskJob::on_users(|_, settings| {
+    let job = DiskJob::on_documents(|_, settings| {
         settings
             .write_acl_file()
             .map(|()| Finished::Written)
             .map_err(|reason| format!("ERR {reason}"))
     });
     offload(state, id, "acl|save", job)
-}
-
-/// The time until which a change that begins now may wait for the Raft log.
-pub fn deadline(state: &LaneState) -> Millis {
-    clock::since_boot().plus(state.nodes.as_ref().map_or(0, |nodes| nodes.wait_ms_max()))
 }
 
 /// Leaves the rest of a command to another thread.
@@ -73,15 +66,15 @@ fn commit(
     let deadline = deadline(state);
     // The commands of a transaction do not wait for each other, so a change must queue behind earlier ones.
     if state.nodes.is_some() || bytes > ON_LANE_BYTES_MAX || state.disk_jobs.has_job_of(id) {
-        let job = DiskJob::on_users(move |shared, settings| {
-            proposal::commit(&change, deadline, shared, settings)
+        let job = DiskJob::on_documents(move |shared, settings| {
+            users::commit(change, deadline, shared, settings)
         });
         return offload(state, id, command, job);
     }
-    let finished = proposal::commit(&change, deadline, &state.shared, &state.settings)
+    let finished = users::commit(change, deadline, &state.shared, &state.settings)
         .map_err(CommandError::Text)?;
     let to = state.reserve(id, true);
-    acknowledgement::begin(state, to, finished);
+    barrier::begin(state, to, finished);
     Ok(Step::Done)
 }
 

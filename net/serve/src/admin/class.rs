@@ -5,19 +5,21 @@ use ringlane_command::{Args, CommandError, Reply};
 use ringlane_settings::{OriginKind, OriginSettings};
 use ringlane_store::{Class, CompressedSizes, WriteMode};
 
-use crate::caching::adapter::classes;
-use crate::caching::class_changes::{Change, refusal};
+use crate::admin::acl_changes::offload;
+use crate::documents::barrier;
+use crate::documents::catalog::Change;
 use crate::execute::rights::reads_all_keys;
-use crate::execute::served::{Served, Step, Subcommand, done, session};
+use crate::execute::served::{Served, Step, Subcommand, done};
 use crate::io::reply::RespReply;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answers, Question, reports};
 use crate::message::origins::OriginState;
 use crate::metrics::report::{self, CLASS_FIELDS};
+use crate::offload::disk_jobs::DiskJob;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
-    ("del", |state, id, args| Ok(change(state, id, Change::Delete(args[2].to_vec())))),
+    ("del", |state, id, args| commit(state, id, "class|del", Change::Delete(args[2].to_vec()))),
     ("list", list),
     ("origins", origins),
     ("set", set),
@@ -37,7 +39,7 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
     if let Some(name) = &class.origin {
         check_origin(&state.settings.start().origins, name, class.write)?;
     }
-    Ok(change(state, id, Change::Set(Box::new(class))))
+    commit(state, id, "class|set", Change::Set(Box::new(class)))
 }
 
 fn check_origin(
@@ -58,10 +60,29 @@ fn check_origin(
     }
 }
 
-pub(super) fn change(state: &mut LaneState, id: ConnectionId, change: Change) -> Step {
-    let (protocol, to) = (session(state, id).version, state.reserve(id, true));
-    classes::change(state, change, to, protocol);
-    Step::Done
+/// Changes the catalog, and answers once the change applies to all keys.
+pub(super) fn commit(
+    state: &mut LaneState,
+    id: ConnectionId,
+    command: &str,
+    change: Change,
+) -> Served {
+    if state.nodes.is_some() {
+        let proposal = change.into_proposal(barrier::deadline(state));
+        return offload(state, id, command, DiskJob::commit(proposal));
+    }
+    let mut count = None;
+    state
+        .settings
+        .update_catalog(|catalog| change.apply(catalog, &mut count))
+        .map_err(|reason| refusal(&reason))?;
+    let to = state.reserve(id, true);
+    state.run_on_primaries(barrier::class_wait(to, 0, count));
+    Ok(Step::Done)
+}
+
+pub(super) fn refusal(reason: &str) -> CommandError {
+    CommandError::Text(format!("ERR {}", reason.replace(['\r', '\n'], " ")))
 }
 
 fn list(state: &mut LaneState, id: ConnectionId, _: Args<'_>) -> Served {

@@ -4,11 +4,10 @@ use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Reply};
 use ringlane_settings::{Id, SetError, Settings, row_named};
 
-use crate::access::changes::change::Change;
-use crate::access::changes::proposal;
-use crate::admin::acl_changes::{deadline, offload};
+use crate::admin::acl_changes::offload;
 use crate::admin::class;
-use crate::caching::class_changes;
+use crate::documents::barrier::deadline;
+use crate::documents::{catalog, users};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -77,7 +76,12 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         if pairs.len() > 1 {
             return Err(SEPARATE_CHANGES);
         }
-        return Ok(class::change(state, id, class_changes::Change::NameRegion(name.to_owned())));
+        return class::commit(
+            state,
+            id,
+            "config|set",
+            catalog::Change::NameRegion(name.to_owned()),
+        );
     }
     let events =
         value_of(Id::NotifyKeyspaceEvents).filter(|_| state.nodes.is_some() && !state.is_spread);
@@ -112,9 +116,9 @@ fn set_off_lane(
         settings.set(&pairs).map_err(|error| error.to_string())
     };
     let deadline = deadline(state);
-    let job = match password.map(|password| Change::Requirepass(password.to_owned())) {
-        Some(change) => DiskJob::on_users(move |shared, settings| {
-            let finished = proposal::commit(&change, deadline, shared, settings)?;
+    let job = match password.map(|password| users::Change::Requirepass(password.to_owned())) {
+        Some(change) => DiskJob::on_documents(move |shared, settings| {
+            let finished = users::commit(change, deadline, shared, settings)?;
             set(settings)?;
             shared.ring_doorbells();
             Ok(finished)

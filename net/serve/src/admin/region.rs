@@ -5,8 +5,8 @@ use ringlane_command::Args;
 use ringlane_settings::{RegionLink, RewriteError, Settings};
 
 use crate::admin::acl_changes::offload;
-use crate::admin::class;
-use crate::caching::class_changes::{Change, refusal};
+use crate::admin::class::{self, refusal};
+use crate::documents::catalog::Change;
 use crate::execute::served::{Served, Subcommand};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -33,7 +33,7 @@ fn remove(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
 
 fn commit(state: &mut LaneState, id: ConnectionId, command: &str, change: Change) -> Served {
     if state.nodes.is_some() {
-        return Ok(class::change(state, id, change));
+        return class::commit(state, id, command, change);
     }
     offload(state, id, command, DiskJob::on_settings(move |settings| save(&change, settings)))
 }

@@ -6,7 +6,7 @@
 //! | `state.rs` | holds the parts below |
 //! | `policy.rs` | what the classes of its keys mean for the route and the level of a command |
 //! | `jobs.rs` | invalidations in progress |
-//! | `class_changes.rs` | changes of classes that wait for the Raft log |
+//! | `catalog.rs` | the classes and links of the lane's shard table |
 //! | `shares.rs` | the classes that are over their shares of memory |
 //! | `deliveries.rs` | when each write in an outbox is sent to its origin |
 //! | `history.rs` | the writes of a key that newer ones have replaced in its outbox |
@@ -17,7 +17,7 @@
 //! | `adapter/` | drives the parts in each turn and each tick |
 
 pub mod adapter;
-pub mod class_changes;
+pub mod catalog;
 mod deliveries;
 mod held_calls;
 mod history;

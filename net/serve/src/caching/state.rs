@@ -6,7 +6,7 @@ use ringlane_base::Millis;
 use ringlane_store::regions::{RoundId, RoundReply};
 use ringlane_store::{OwnedKey, Store};
 
-use crate::caching::class_changes::ClassChanges;
+use crate::caching::catalog::LaneCatalog;
 use crate::caching::deliveries::Deliveries;
 use crate::caching::held_calls::HeldCalls;
 use crate::caching::hot_copies::HotCopies;
@@ -27,7 +27,7 @@ pub(super) enum Task {
 #[derive(Default)]
 pub struct Caching {
     pub(super) jobs: Jobs,
-    pub(super) class_changes: ClassChanges,
+    pub(super) catalog: LaneCatalog,
     pub(super) deliveries: Deliveries,
     pub(super) held_calls: HeldCalls,
     pub(super) refused_writes: RefusedWrites,
@@ -53,7 +53,6 @@ impl Caching {
     pub(super) fn is_idle(&self) -> bool {
         !self.is_due
             && self.jobs.is_empty()
-            && self.class_changes.is_empty()
             && self.tasks.is_empty()
             && self.deliveries.count() == 0
             && self.refused_writes.is_idle()
@@ -72,8 +71,8 @@ impl Caching {
         !self.jobs.is_empty()
     }
 
-    pub fn class_changes(&mut self) -> &mut ClassChanges {
-        &mut self.class_changes
+    pub fn catalog(&mut self) -> &mut LaneCatalog {
+        &mut self.catalog
     }
 
     pub fn write_waits(&mut self) -> &mut WriteWaits {

@@ -166,7 +166,7 @@ fn run_task(state: &mut LaneState) {
         state.disk.is_task_waiting = status == TaskStatus::Waiting;
         if is_forwarding && state.nodes.as_ref().is_some_and(|it| it.topology().is_some()) {
             // The task may have set the journal's classes, but commands are checked against those of the cluster.
-            state.store.set_classes(&state.caching.class_changes().catalog().classes);
+            state.store.set_classes(&state.caching.catalog().decoded().classes);
         }
     }
 }

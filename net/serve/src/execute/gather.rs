@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use ringlane_base::LaneId;
-use ringlane_command::{Merge, Reply};
+use ringlane_command::{Args, Merge, Reply};
 use ringlane_resp::Version;
 
 use crate::clients::parked::Reason;
@@ -12,7 +12,7 @@ use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::{Answer, Answers};
-use crate::message::gather::{Gather, Kind, Merger, Recipient};
+use crate::message::gather::{Gather, Kind, Merger, Recipient, Spread};
 use crate::message::lane_message::LaneMessage;
 use crate::message::merge::{greatest_integer, merge_replies};
 use crate::message::{refused_reply, region_reply};
@@ -114,6 +114,10 @@ impl LaneState {
                 finish(self, answers, &mut RespReply::new(&mut out, gather.version));
             }
             Kind::Told(mut reply) => out.append_all(&mut reply),
+            Kind::Then(command) => {
+                self.outbox.recycle_buffer(out);
+                return self.run_on_primaries(command);
+            }
             Kind::Watched(watch) => {
                 RespReply::new(&mut out, gather.version).simple("OK");
                 self.watching_began(gather.to, watch);
@@ -122,6 +126,16 @@ impl LaneState {
         let stretch = Stretch { from, to: out.mark() };
         self.fill(gather.to, &out, stretch);
         self.outbox.recycle_buffer(out);
+    }
+
+    /// Sends a command of the server's own to all lanes that are primaries.
+    pub fn run_on_primaries(&mut self, command: Box<Spread>) {
+        if self.is_spread {
+            return self.run_everywhere(command);
+        }
+        let words: Vec<&[u8]> = command.args.iter().map(Vec::as_slice).collect();
+        let (args, lanes) = (Args::new(&words, &[]), self.lanes_concerned(false));
+        self.spread(command.to, command.spec, command.options, args, lanes);
     }
 
     /// Gives a whole answer to whatever waits for it.

@@ -14,7 +14,6 @@ use ringlane_script::{Clocks, LaneScripts, Observed, ScriptLimits, TimeLimits};
 use ringlane_settings::{LiveSettings, OriginKind, OriginSettings, Settings};
 use ringlane_store::{ColdOptions, DATABASES_MAX, Options, Store, UrlPath};
 
-use crate::access::changes::waits::UserWaits;
 use crate::access::logins::Logins;
 use crate::caching::state::Caching;
 use crate::clients::connection::{Connection, Connections, Lists, Phase};
@@ -24,6 +23,7 @@ use crate::cold::fetches::Fetches;
 use crate::cold::replies::cold_bytes_max;
 use crate::cold::writers::Writers;
 use crate::disk::state::LaneDisk;
+use crate::documents::waits::DocumentWaits;
 use crate::execute::openings::Openings;
 use crate::io::address::SpeaksFor;
 use crate::io::clock;
@@ -128,7 +128,7 @@ pub(crate) struct LaneState {
     pub backer: Option<Backer>,
     /// Work that waits for a disk.
     pub disk_jobs: DiskJobs,
-    pub user_waits: UserWaits,
+    pub document_waits: DocumentWaits,
     pub locks: Locks,
     /// Blocked commands, such as BLPOP.
     pub blocked: crate::wait::queues::Blocked,
@@ -329,7 +329,7 @@ impl LaneState {
             offloads: Offloads::new(None),
             backer: None,
             disk_jobs: DiskJobs::new(None),
-            user_waits: UserWaits::default(),
+            document_waits: DocumentWaits::default(),
             locks,
             blocked: crate::wait::queues::Blocked::default(),
             key_watchers: KeyWatchers::default(),

@@ -48,7 +48,6 @@ use sources::Arrival;
 use spare_memory::SpareMemory;
 use tls::TlsWork;
 
-use crate::access::changes::acknowledgement;
 use crate::access::login;
 use crate::admin::config;
 use crate::clients::connection::{Lists, Phase};
@@ -57,6 +56,7 @@ use crate::clients::parked::{Reason, Wait};
 use crate::clients::replies::SendState;
 use crate::clients::role_port;
 use crate::disk::waits::HeldSend;
+use crate::documents::barrier;
 use crate::execute::batch::Batch;
 use crate::execute::unfinished::Unfinished;
 use crate::io::clock::{self, WorkClock};
@@ -663,8 +663,8 @@ impl Lane {
             LaneMessage::KeyspaceEvents(value) => {
                 config::on_keyspace_events(&mut self.state, envelope.from, &value);
             }
-            LaneMessage::AwaitUsers { gather, version } => {
-                acknowledgement::on_await(&mut self.state, envelope.from, gather, version);
+            LaneMessage::AwaitDocument { gather, document, version } => {
+                barrier::on_await(&mut self.state, envelope.from, gather, document, version);
             }
             LaneMessage::Carried(carried) => self.on_carried(*carried),
             LaneMessage::News(_) => unreachable!("the lanes of a node know the same scripts"),

@@ -12,8 +12,8 @@ use ringlane_cluster_core::capacity::load::Work;
 use ringlane_cluster_core::interface::{Published, REPORTS_MAX, Report};
 
 use crate::io::clock;
-use crate::message::cluster_users::SharedUsers;
 use crate::message::directory::Directory;
+use crate::message::documents::SharedDocuments;
 use crate::message::stream_queues::StreamQueues;
 
 /// A lane that has had no turn for so long is taken for stuck.
@@ -71,7 +71,7 @@ pub struct SharedClusterState {
     nodes_wanted: AtomicU16,
     stream_queues: StreamQueues,
     freshness: Arc<Board>,
-    users: SharedUsers,
+    documents: SharedDocuments,
 }
 
 fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -96,7 +96,7 @@ impl SharedClusterState {
             nodes_wanted: AtomicU16::new(0),
             stream_queues: StreamQueues::new(lanes),
             freshness: Arc::new(Board::new(lanes)),
-            users: SharedUsers::new(lanes),
+            documents: SharedDocuments::new(lanes),
         }
     }
 
@@ -114,7 +114,7 @@ impl SharedClusterState {
 
     pub fn publish(&self, table: Arc<Published>) {
         let version = table.version;
-        self.users.follow(&table);
+        self.documents.follow(&table);
         self.confirm_users(self.writes_until());
         *lock(&self.newest) = Some(Arc::new(Directory::new(table)));
         // The version is stored after the table, so a reader that sees it finds at least this table.
@@ -128,7 +128,7 @@ impl SharedClusterState {
 
     fn confirm_users(&self, lease_until: Millis) {
         if clock::since_boot() < lease_until {
-            self.users.confirm();
+            self.documents.confirm();
         }
     }
 
@@ -207,8 +207,8 @@ impl SharedClusterState {
         &self.stream_queues
     }
 
-    pub fn users(&self) -> &SharedUsers {
-        &self.users
+    pub fn documents(&self) -> &SharedDocuments {
+        &self.documents
     }
 
     pub fn freshness(&self) -> &Arc<Board> {

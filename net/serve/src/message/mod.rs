@@ -3,9 +3,9 @@
 
 pub mod alerts;
 pub mod cluster_state;
-pub mod cluster_users;
 pub mod denials;
 pub mod directory;
+pub mod documents;
 pub mod http_numbers;
 pub mod inbox;
 pub mod origins;

@@ -164,12 +164,12 @@ pub struct Shared {
 impl Shared {
     /// It is false from the start of a node whose cluster has users until its first lease.
     pub fn may_authenticate(&self) -> bool {
-        self.cluster_state.as_ref().is_none_or(|it| it.users().may_authenticate())
+        self.cluster_state.as_ref().is_none_or(|it| it.documents().may_authenticate())
     }
 
     /// The version of the cluster's users that this node found at its start.
     pub fn users_version_at_start(&self) -> u64 {
-        self.cluster_state.as_ref().map_or(0, |it| it.users().version_at_start())
+        self.cluster_state.as_ref().map_or(0, |it| it.documents().users_version_at_start())
     }
 
     /// The shared state of a server that is about to start.

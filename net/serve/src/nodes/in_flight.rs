@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use ringlane_base::{Database, LaneId, Millis};
+use ringlane_cluster_core::documents::Document;
 
 use crate::io::reply_buffer::{ReplyBuffer, Stretch};
 use crate::io::ring::ConnectionId;
@@ -228,9 +229,13 @@ impl InFlight {
                 self.waits.insert(wanted.gather);
                 PeerMessage::Await(*wanted)
             }
-            LaneMessage::AwaitUsers { gather, version } => {
+            LaneMessage::AwaitDocument { gather, document, version } => {
                 self.waits.insert(gather);
-                PeerMessage::AwaitUsers { gather, version }
+                if document == Document::Users {
+                    PeerMessage::AwaitUsers { gather, version }
+                } else {
+                    PeerMessage::AwaitDocument { gather, document, version }
+                }
             }
             LaneMessage::Enough { gather } => PeerMessage::Enough { gather },
             LaneMessage::Awaited { gather, replicas } => PeerMessage::Awaited { gather, replicas },
@@ -320,7 +325,10 @@ impl InFlight {
             PeerMessage::Unwatch(id) => LaneMessage::Unwatch(with_peer(from, id)),
             PeerMessage::Await(wanted) => LaneMessage::Await(Box::new(wanted)),
             PeerMessage::AwaitUsers { gather, version } => {
-                LaneMessage::AwaitUsers { gather, version }
+                LaneMessage::AwaitDocument { gather, document: Document::Users, version }
+            }
+            PeerMessage::AwaitDocument { gather, document, version } => {
+                LaneMessage::AwaitDocument { gather, document, version }
             }
             PeerMessage::Enough { gather } => LaneMessage::Enough { gather },
             PeerMessage::Awaited { gather, replicas } => {

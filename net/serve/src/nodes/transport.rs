@@ -157,7 +157,7 @@ impl Transport {
                 LaneMessage::Await(it) => {
                     outputs.push(Output::Awaited { gather: it.gather, replicas: 0 });
                 }
-                LaneMessage::AwaitUsers { gather, .. } => {
+                LaneMessage::AwaitDocument { gather, .. } => {
                     outputs.push(Output::Awaited { gather, replicas: 0 });
                 }
                 LaneMessage::Answers(parcel) => outbox.recycle(parcel),

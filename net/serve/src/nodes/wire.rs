@@ -6,6 +6,7 @@ use ringlane_access::UserId;
 use ringlane_base::{ClientId, HashSeed, KeyHash, Slot};
 use ringlane_cluster_copies::Level;
 use ringlane_cluster_copies::fresh::FloorAge;
+use ringlane_cluster_core::documents::Document;
 use ringlane_cluster_core::wire::{Malformed, Reader, Wire, choices, fields, write_bytes};
 use ringlane_command::{CommandError, CommandSpec, Keys, RoutedKey, Run, renames, table};
 use ringlane_resp::Version;
@@ -97,6 +98,12 @@ pub enum PeerMessage {
     /// It is answered with `Awaited`.
     AwaitUsers {
         gather: u32,
+        version: u64,
+    },
+    /// The same for the other documents. It requires protocol 4.
+    AwaitDocument {
+        gather: u32,
+        document: Document,
         version: u64,
     },
     /// The client of this request has left.
@@ -198,6 +205,7 @@ choices! {
         81 LeaseOrder(order)
         48 Note(note)
         65 UsersVersion(version)
+        66 AwaitDocument { gather, document, version }
     }
 }
 

@@ -3,8 +3,8 @@
 
 use ringlane_command::{CommandError, CommandSpec};
 
-use crate::access::changes::acknowledgement;
 use crate::clients::parked::Reason;
+use crate::documents::barrier;
 use crate::io::reply::RespReply;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
@@ -51,7 +51,7 @@ impl LaneState {
             barrier: !self.disk_jobs.has_job_of(connection),
         };
         match result {
-            Ok(finished) => acknowledgement::begin(self, to, finished),
+            Ok(finished) => barrier::begin(self, to, finished),
             Err(text) => {
                 let version = self.connections.get(connection).map(|it| it.session.version);
                 let mut out = ReplyBuffer::default();

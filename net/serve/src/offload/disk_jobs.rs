@@ -1,5 +1,5 @@
 //! Two threads do the work that waits for a disk or for the Raft log, so that no lane has to. One of them has the jobs
-//! on users, in their order. A lane hands a job over and continues, and the result comes back through its inbox.
+//! on documents, in their order. A lane hands a job over and continues, and the result comes back through its inbox.
 
 use std::io;
 use std::sync::Arc;
@@ -7,33 +7,41 @@ use std::sync::Arc;
 use ringlane_base::LaneId;
 use ringlane_settings::Settings;
 
+use crate::documents::proposal::{Outcome, Proposal};
 use crate::io::ring::ConnectionId;
 use crate::message::inbox::Message;
-use crate::message::returns::{Finished, Ticket, Written};
+use crate::message::returns::{Ticket, Written};
 use crate::message::shared::Shared;
 
 /// The most jobs on settings, of all lanes together, that may wait for their thread.
 const WAITING_MAX: usize = 64;
-/// The same for jobs on users.
-const WAITING_ON_USERS_MAX: usize = 256;
+/// The same for jobs on documents.
+const WAITING_ON_DOCUMENTS_MAX: usize = 256;
 
-/// The error is the client's reply.
-type Outcome = Result<Finished, String>;
-type Work = Box<dyn FnOnce(&Shared, &Settings) -> Outcome + Send>;
+type Task = Box<dyn FnOnce(&Shared, &Settings) -> Outcome + Send>;
+
+enum Work {
+    Run(Task),
+    Commit(Proposal),
+}
 
 /// Work that may wait.
 pub struct DiskJob {
-    is_on_users: bool,
+    is_on_documents: bool,
     work: Work,
 }
 
 impl DiskJob {
     pub fn on_settings(work: impl FnOnce(&Settings) -> Outcome + Send + 'static) -> Self {
-        Self { is_on_users: false, work: Box::new(|_, settings| work(settings)) }
+        Self { is_on_documents: false, work: Work::Run(Box::new(|_, settings| work(settings))) }
     }
 
-    pub fn on_users(work: impl FnOnce(&Shared, &Settings) -> Outcome + Send + 'static) -> Self {
-        Self { is_on_users: true, work: Box::new(work) }
+    pub fn on_documents(work: impl FnOnce(&Shared, &Settings) -> Outcome + Send + 'static) -> Self {
+        Self { is_on_documents: true, work: Work::Run(Box::new(work)) }
+    }
+
+    pub fn commit(proposal: Proposal) -> Self {
+        Self { is_on_documents: true, work: Work::Commit(proposal) }
     }
 }
 
@@ -47,17 +55,17 @@ struct Order {
 #[derive(Clone)]
 pub struct DiskThread {
     on_settings: flume::Sender<Order>,
-    on_users: flume::Sender<Order>,
+    on_documents: flume::Sender<Order>,
 }
 
 impl DiskThread {
-    /// Starts the threads. From now on, a node of a cluster follows the users in the Raft log.
+    /// Starts the threads. From now on, a node of a cluster follows the documents in the Raft log.
     ///
     /// # Errors
     /// The system gives no further thread.
     pub fn start(shared: Arc<Shared>, settings: Arc<Settings>) -> io::Result<Self> {
         if let Some(cluster_state) = &shared.cluster_state {
-            cluster_state.users().attach(Arc::clone(&settings));
+            cluster_state.documents().attach(Arc::clone(&settings));
         }
         Ok(Self {
             on_settings: spawn(
@@ -66,7 +74,7 @@ impl DiskThread {
                 Arc::clone(&shared),
                 Arc::clone(&settings),
             )?,
-            on_users: spawn("user-jobs", WAITING_ON_USERS_MAX, shared, settings)?,
+            on_documents: spawn("document-jobs", WAITING_ON_DOCUMENTS_MAX, shared, settings)?,
         })
     }
 }
@@ -80,47 +88,86 @@ fn spawn(
     let (sender, orders) = flume::bounded(waiting_max);
     std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         for Order { work, lane, ticket } in orders {
-            let written = Written { ticket, result: work(&shared, &settings) };
+            let result = match work {
+                Work::Run(task) => task(&shared, &settings),
+                Work::Commit(proposal) => {
+                    proposal.commit(shared.cluster_state.as_ref().expect("only nodes propose"))
+                }
+            };
+            let written = Written { ticket, result };
             shared.send_back(lane, Message::Written(Box::new(written)));
         }
     })?;
     Ok(sender)
 }
 
+/// Stands in for the threads in a simulated node, whose jobs are all proposals.
+#[cfg(test)]
+pub struct SteppedProposer {
+    orders: flume::Receiver<Order>,
+    current: Option<Order>,
+}
+
+#[cfg(test)]
+impl SteppedProposer {
+    pub fn new() -> (Self, DiskThread) {
+        let (queue, orders) = flume::bounded(WAITING_ON_DOCUMENTS_MAX);
+        (
+            Self { orders, current: None },
+            DiskThread { on_settings: queue.clone(), on_documents: queue },
+        )
+    }
+
+    pub fn step(&mut self, shared: &Shared) {
+        let Some(mut order) = self.current.take().or_else(|| self.orders.try_recv().ok()) else {
+            return;
+        };
+        let Work::Commit(proposal) = &mut order.work else { panic!("this job needs a thread") };
+        match proposal.attempt(shared.cluster_state.as_ref().unwrap(), std::time::Duration::ZERO) {
+            None => self.current = Some(order),
+            Some(result) => {
+                let written = Written { ticket: order.ticket, result };
+                shared.send_back(order.lane, Message::Written(Box::new(written)));
+            }
+        }
+    }
+}
+
 /// A lane's access to the threads.
 pub struct DiskJobs {
     disk_thread: Option<DiskThread>,
-    /// This lane's unfinished jobs in the queue for users.
-    on_users: Vec<Ticket>,
+    /// This lane's unfinished jobs in the queue for documents.
+    on_documents: Vec<Ticket>,
 }
 
 impl DiskJobs {
     /// Without the threads, every job is refused.
     pub fn new(disk_thread: Option<DiskThread>) -> Self {
-        Self { disk_thread, on_users: Vec::new() }
+        Self { disk_thread, on_documents: Vec::new() }
     }
 
     /// The jobs of all lanes that wait for their thread.
     pub fn waiting(&self) -> usize {
-        self.disk_thread.as_ref().map_or(0, |it| it.on_settings.len() + it.on_users.len())
+        self.disk_thread.as_ref().map_or(0, |it| it.on_settings.len() + it.on_documents.len())
     }
 
-    /// Whether a connection has an unfinished job on users. Its further jobs queue behind that one.
+    /// Whether a connection has an unfinished job on documents. Its further jobs queue behind that one.
     pub fn has_job_of(&self, id: ConnectionId) -> bool {
-        self.on_users.iter().any(|ticket| ticket.connection == id)
+        self.on_documents.iter().any(|ticket| ticket.connection == id)
     }
 
     /// Hands a job over. Returns false if too many wait.
     pub(super) fn send(&mut self, job: DiskJob, lane: LaneId, ticket: Ticket) -> bool {
         let Some(threads) = &self.disk_thread else { return false };
-        let is_on_users = job.is_on_users || self.has_job_of(ticket.connection);
-        let queue = if is_on_users { &threads.on_users } else { &threads.on_settings };
+        let is_on_documents = job.is_on_documents || self.has_job_of(ticket.connection);
+        let queue = if is_on_documents { &threads.on_documents } else { &threads.on_settings };
         let is_sent = queue.try_send(Order { work: job.work, lane, ticket }).is_ok();
-        self.on_users.extend((is_sent && is_on_users).then_some(ticket));
+        self.on_documents.extend((is_sent && is_on_documents).then_some(ticket));
         is_sent
     }
 
     pub(super) fn note_done(&mut self, done: Ticket) {
-        self.on_users.retain(|it| (it.connection, it.sequence) != (done.connection, done.sequence));
+        self.on_documents
+            .retain(|it| (it.connection, it.sequence) != (done.connection, done.sequence));
     }
 }

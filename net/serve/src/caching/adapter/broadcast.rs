@@ -4,7 +4,6 @@ use ringlane_base::wire::bytes_of;
 use ringlane_cluster_copies::Level;
 use ringlane_command::table;
 
-use super::jobs;
 use crate::lane::state::LaneState;
 use crate::message::exec_options::ExecOptions;
 use crate::message::gather::{Recipient, Spread};
@@ -16,5 +15,11 @@ pub(super) fn send_round(state: &mut LaneState) {
     let level = if state.is_spread && round.has_items() { Level::Quorum } else { Level::Async };
     let options = ExecOptions { level, ..ExecOptions::default() };
     let args = vec![b"region".to_vec(), b"invalidate".to_vec(), bytes_of(&round)];
-    jobs::start(state, Spread { to: Recipient::Round(id), spec, options, args, since: None });
+    state.run_on_primaries(Box::new(Spread {
+        to: Recipient::Round(id),
+        spec,
+        options,
+        args,
+        since: None,
+    }));
 }

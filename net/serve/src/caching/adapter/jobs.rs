@@ -5,13 +5,12 @@ use std::sync::Arc;
 use ringlane_base::Shard;
 use ringlane_cluster_copies::{Kept, Level};
 use ringlane_cluster_core::Epoch;
-use ringlane_command::{Args, Reply};
+use ringlane_command::Reply;
 use ringlane_store::regions::JobProgress;
 
 use crate::caching::jobs::Running;
 use crate::io::reply::RespReply;
 use crate::lane::state::LaneState;
-use crate::message::gather::Spread;
 use crate::nodes::outputs::Failure;
 use crate::nodes::work::Work;
 use crate::rule::{Rule, holds};
@@ -22,21 +21,6 @@ enum Status {
     WaitsForNodes,
     Done,
     Moved,
-}
-
-/// Sends a job of the server's own to all lanes that are primaries.
-pub fn start(state: &mut LaneState, job: Spread) {
-    if state.is_spread {
-        return state.run_everywhere(Box::new(job));
-    }
-    let words: Vec<&[u8]> = job.args.iter().map(Vec::as_slice).collect();
-    state.spread(
-        job.to,
-        job.spec,
-        job.options,
-        Args::new(&words, &[]),
-        state.lanes_concerned(false),
-    );
 }
 
 /// Does one step of the next job. Returns whether that job can go on at once.
@@ -79,7 +63,7 @@ fn advance(state: &mut LaneState, job: &mut Running) -> Status {
         }
         // A primary in `single` finishes its jobs before it hands over.
         if !(state.gate.is_open() || state.stream.is_draining())
-            || job.classes_version() > Some(state.caching.class_changes.version())
+            || job.classes_version() > Some(state.caching.catalog.version())
         {
             return Status::WaitsForNodes;
         }

@@ -3,7 +3,7 @@
 mod answers;
 mod broadcast;
 mod calls;
-pub mod classes;
+mod classes;
 mod jobs;
 mod loads;
 mod origins;
@@ -41,7 +41,6 @@ pub fn turn(state: &mut LaneState) {
 #[inline(never)]
 fn work(state: &mut LaneState) {
     state.caching.is_due = false;
-    classes::propose_changes(state);
     if is_round_due(state) {
         broadcast::send_round(state);
     }

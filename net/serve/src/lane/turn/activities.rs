@@ -15,13 +15,13 @@ use ringlane_store::{Budget, COLD_JOBS_MAX, NOTICES_MAX};
 
 use super::inbox::MESSAGES_A_SLICE;
 use super::{CLOSED_A_TURN, LISTENERS_A_TURN_MAX, Lane, TURN_BUDGET_US, UPKEEP_UNITS};
-use crate::access::changes::acknowledgement;
 use crate::access::review;
 use crate::admin::client::CONNECTIONS_A_SLICE;
 use crate::admin::mrc::REFERENCES_A_SLICE;
 use crate::caching::adapter::{self as caching, CACHING_SLICE_US};
 use crate::cold::adapter as cold;
 use crate::disk::adapter as disk;
+use crate::documents::barrier;
 use crate::execute::stale_reads;
 use crate::lane::clients::{HANDED_OVER_A_TICK, IDLE_CHECKS_A_TICK};
 use crate::lane::state::SLICE_US;
@@ -192,7 +192,7 @@ activities! {
         "inbox" within MESSAGES_A_SLICE "messages", slice Lane::read_inbox;
         "settings" within 1 "check", slice |lane| { lane.state.refresh_settings(); false };
         "user_changes" within CONNECTIONS_A_SLICE "connections",
-            slice |lane| review_sent(&mut lane.state) || acknowledgement::tick(&mut lane.state);
+            slice |lane| review_sent(&mut lane.state) || barrier::tick(&mut lane.state);
         "refused_waits" within SLICE_US "microseconds", slice |lane| {
             review::repeat_unblocking(&mut lane.state);
             revoked::end_reads(&mut lane.state)

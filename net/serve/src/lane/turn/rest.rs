@@ -171,7 +171,7 @@ impl Lane {
             && !state.shared.memory.is_defragmenting()
             && self.resting_listeners.is_empty()
             && state.pause.is_none()
-            && state.user_waits.is_empty()
+            && state.document_waits.is_empty()
             && !state.locks.any()
             && state.offloads.len() == 0
             && state.fetches.is_idle()

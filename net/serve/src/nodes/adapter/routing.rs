@@ -11,6 +11,7 @@ use ringlane_store::Store;
 
 use crate::access::check;
 use crate::clients::connection::Phase;
+use crate::documents::barrier;
 use crate::io::clock;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
@@ -88,7 +89,7 @@ impl LaneState {
 
     /// Routes by a table from now on. Unless the lane `replicates`, it leaves the keys of its store alone.
     fn adopt_table(&mut self, new: Arc<Published>, replicates: bool) {
-        let has_new_catalog = self.caching.class_changes().adopt(new.table.classes());
+        let has_new_catalog = self.caching.catalog().adopt(new.table.classes());
         if has_new_catalog {
             share_catalog(self);
         }
@@ -111,7 +112,7 @@ impl LaneState {
         let has_new_layout = has_single && (is_new_identity || old_layout != Some(new_layout));
         adopt_write_policy(&nodes.table, &mut self.store);
         // They also replace those that a journal has left.
-        self.store.set_classes(&self.caching.class_changes().catalog().classes);
+        self.store.set_classes(&self.caching.catalog().decoded().classes);
         if has_new_layout {
             nodes.unconfirmed = Default::default();
         }
@@ -141,6 +142,7 @@ impl LaneState {
         if let Some(cluster_state) = &self.shared.cluster_state {
             cluster_state.adopt(lane, version);
         }
+        barrier::on_table_adopted(self);
     }
 
     pub(super) fn update_owners(&mut self) {

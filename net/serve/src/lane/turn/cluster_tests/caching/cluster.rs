@@ -17,6 +17,7 @@ use crate::lane::turn::Lane;
 use crate::lane::turn::harness::{Node, Nodes, Setup, identity, member};
 use crate::message::origins::OriginQueue;
 use crate::message::shared::Shared;
+use crate::offload::disk_jobs::{DiskJobs, SteppedProposer};
 
 pub const NODES: usize = 3;
 pub const HASH_TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
@@ -33,8 +34,18 @@ pub fn node_of(member: Member) -> usize {
     member.node.0 as usize - 1
 }
 
+fn add_proposer(node: &mut Node) -> SteppedProposer {
+    let (proposer, queues) = SteppedProposer::new();
+    node.cluster_state().documents().attach(Arc::clone(&node.lanes[0].state.settings));
+    for lane in &mut node.lanes {
+        lane.state.disk_jobs = DiskJobs::new(Some(queues.clone()));
+    }
+    proposer
+}
+
 pub struct Cluster {
     pub nodes: Nodes,
+    proposers: Vec<SteppedProposer>,
     /// The version of the table that each node has.
     shown: [u64; NODES],
     /// The kinds of link that a node cannot have.
@@ -57,6 +68,7 @@ impl Cluster {
         let add_origin = |shared: &mut Shared| shared.origins.push(OriginQueue::new("db", 2000, 4));
         let nodes = (0..NODES).map(|_| Node::without_ticks(&setup, add_origin, |_, _| None));
         let mut nodes = Nodes::of(nodes.collect());
+        let proposers = nodes.nodes.iter_mut().map(add_proposer).collect();
         let classes = Classes::default().with(Class::parse(&ROWS).unwrap()).unwrap();
         let classes = classes.with(Class::parse(&USERS).unwrap()).unwrap();
         for entry in [
@@ -67,7 +79,14 @@ impl Cluster {
         }
         nodes.publish();
         let shown = [nodes.version; NODES];
-        Self { nodes, shown, broken: Vec::new(), dead: None, last_groups: BTreeMap::new() }
+        Self {
+            nodes,
+            proposers,
+            shown,
+            broken: Vec::new(),
+            dead: None,
+            last_groups: BTreeMap::new(),
+        }
     }
 
     pub fn row(&self, shard: Shard) -> &Row {
@@ -102,6 +121,7 @@ impl Cluster {
     /// Does what the lanes have asked for, and promotes the most complete replica of each fenced shard.
     pub fn decide(&mut self) {
         for node in 0..NODES {
+            self.proposers[node].step(&self.nodes.nodes[node].shared);
             for report in self.nodes.nodes[node].cluster_state().take_reports() {
                 match report {
                     Report::Ask(change) => self.apply(&Entry::Rows(vec![change])),

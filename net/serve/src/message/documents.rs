@@ -1,5 +1,5 @@
-//! This file follows the users in the Raft log. It installs them in the settings, from which all threads read them, and
-//! knows whether they can be trusted and which version the lanes enforce.
+//! This file follows the documents in the Raft log. It installs the users in the settings, from which all threads read them,
+//! and knows whether they can be trusted and which versions the lanes enforce.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -7,24 +7,30 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ringlane_base::LaneId;
+use ringlane_cluster_core::documents::Document;
 use ringlane_cluster_core::interface::Published;
-use ringlane_cluster_core::users::ClusterUsers;
 use ringlane_settings::{LiveSettings, Settings};
 
-/// A node's view of the users of its cluster.
-pub struct SharedUsers {
+/// A table that records this start of the node, and the settings in which its users are installed.
+pub struct Installed {
+    pub published: Arc<Published>,
+    pub live: Arc<LiveSettings>,
+}
+
+/// A node's view of the documents of its cluster.
+pub struct SharedDocuments {
     settings: OnceLock<Arc<Settings>>,
-    /// The users that the settings have. It is None while the node replays the log. No lane takes this lock.
-    installed: Mutex<Option<ClusterUsers>>,
+    /// The table whose users the settings have. It is None while the node replays the log. No lane takes this lock.
+    installed: Mutex<Option<Arc<Published>>>,
     has_changed: Condvar,
     /// Whether the node has had a lease since it caught up with the log.
     is_confirmed: AtomicBool,
     version_at_start: AtomicU64,
-    /// The version that each lane enforces.
-    enforced: Vec<AtomicU64>,
+    /// The version of each document that each lane enforces.
+    enforced: Vec<[AtomicU64; Document::COUNT]>,
 }
 
-impl SharedUsers {
+impl SharedDocuments {
     pub fn new(lanes: usize) -> Self {
         Self {
             settings: OnceLock::new(),
@@ -32,7 +38,7 @@ impl SharedUsers {
             has_changed: Condvar::new(),
             is_confirmed: AtomicBool::new(false),
             version_at_start: AtomicU64::new(0),
-            enforced: (0..lanes).map(|_| AtomicU64::new(0)).collect(),
+            enforced: (0..lanes).map(|_| Default::default()).collect(),
         }
     }
 
@@ -42,9 +48,21 @@ impl SharedUsers {
         let _ = self.settings.set(settings);
     }
 
-    /// Installs the users of a table that is about to be published.
-    pub(super) fn follow(&self, published: &Published) {
+    /// Installs the documents of a table that is about to be published.
+    pub(super) fn follow(&self, published: &Arc<Published>) {
         let Some(settings) = self.settings.get() else { return };
+        let mut installed = self.installed();
+        self.install_users(published, installed.as_deref(), settings);
+        *installed = published.current_users().map(|_| Arc::clone(published));
+        self.has_changed.notify_all();
+    }
+
+    fn install_users(
+        &self,
+        published: &Published,
+        before: Option<&Published>,
+        settings: &Settings,
+    ) {
         // A new cluster begins with this node's own users, by which it may go on admitting clients.
         let logged = published.table.users();
         let are_own = || {
@@ -57,8 +75,8 @@ impl SharedUsers {
         {
             settings.expect_cluster_users();
         }
-        let (mut installed, current) = (self.installed(), published.current_users());
-        if installed.as_ref() == current {
+        let current = published.current_users();
+        if before.map(|it| it.table.users()) == current {
             return;
         }
         if let Some(users) = current {
@@ -71,8 +89,6 @@ impl SharedUsers {
         } else {
             self.is_confirmed.store(false, SeqCst);
         }
-        *installed = current.cloned();
-        self.has_changed.notify_all();
     }
 
     /// Notes that the node has a lease.
@@ -86,41 +102,43 @@ impl SharedUsers {
             || !self.settings.get().is_some_and(|it| it.expects_cluster_users())
     }
 
-    /// The version that the node found when it caught up with the log. Older versions were already obsolete then.
-    pub fn version_at_start(&self) -> u64 {
+    /// The version of the users that the node found when it caught up with the log. Older versions were already obsolete then.
+    pub fn users_version_at_start(&self) -> u64 {
         self.version_at_start.load(SeqCst)
     }
 
-    /// Waits until the users have another version than `known`, or for `timeout`. Returns them together with the
-    /// settings that contain them, or None while the node replays the log.
+    /// Waits until a document has another version than `known`, or for `timeout`. Returns None while the node replays the log.
     pub fn wait(
         &self,
+        document: Document,
         known: Option<u64>,
         timeout: Duration,
-    ) -> Option<(ClusterUsers, Arc<LiveSettings>)> {
-        let is_old = |users: &mut Option<ClusterUsers>| {
-            users.as_ref().is_none_or(|users| Some(users.version()) == known)
+    ) -> Option<Installed> {
+        let is_old = |installed: &mut Option<Arc<Published>>| {
+            installed.as_ref().is_none_or(|it| Some(document.version(&it.table)) == known)
         };
         let (installed, _) = self
             .has_changed
             .wait_timeout_while(self.installed(), timeout, is_old)
             .unwrap_or_else(PoisonError::into_inner);
-        Some((installed.clone()?, self.settings.get()?.live()))
+        Some(Installed { published: installed.clone()?, live: self.settings.get()?.live() })
     }
 
-    pub fn enforced_by(&self, lane: LaneId) -> u64 {
-        self.enforced[lane.index()].load(SeqCst)
+    pub fn enforced_by(&self, lane: LaneId, document: Document) -> u64 {
+        self.enforced[lane.index()][document as usize].load(SeqCst)
     }
 
-    pub fn note_enforced(&self, lane: LaneId, version: u64) {
-        self.enforced[lane.index()].store(version, SeqCst);
+    /// Returns whether the version that all lanes enforce may have changed.
+    pub fn note_enforced(&self, lane: LaneId, document: Document, version: u64) -> bool {
+        let before = self.enforced[lane.index()][document as usize].swap(version, SeqCst);
+        before != version && self.enforced_by_all(document) != before
     }
 
-    pub fn enforced_by_all(&self) -> u64 {
-        self.enforced.iter().map(|version| version.load(SeqCst)).min().unwrap_or(0)
+    pub fn enforced_by_all(&self, document: Document) -> u64 {
+        self.enforced.iter().map(|lane| lane[document as usize].load(SeqCst)).min().unwrap_or(0)
     }
 
-    fn installed(&self) -> MutexGuard<'_, Option<ClusterUsers>> {
+    fn installed(&self) -> MutexGuard<'_, Option<Arc<Published>>> {
         self.installed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

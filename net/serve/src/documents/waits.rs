@@ -1,6 +1,7 @@
-//! This file lists the lanes that wait until this node enforces a version of the users.
+//! This file lists the lanes that wait until this node enforces a version of a document.
 
 use ringlane_base::{LaneId, Millis};
+use ringlane_cluster_core::documents::Document;
 
 /// Each wait stands for a committed change and ends within seconds, so only a faulty peer reaches this limit.
 const WAITS_MAX: usize = 16_384;
@@ -9,14 +10,15 @@ const WAITS_MAX: usize = 16_384;
 pub struct Wait {
     pub from: LaneId,
     pub gather: u32,
+    pub document: Document,
     pub version: u64,
     pub deadline: Millis,
 }
 
 #[derive(Default)]
-pub struct UserWaits(Vec<Wait>);
+pub struct DocumentWaits(Vec<Wait>);
 
-impl UserWaits {
+impl DocumentWaits {
     /// Returns false if there is no room.
     pub fn add(&mut self, wait: Wait) -> bool {
         let has_room = self.0.len() < WAITS_MAX;
@@ -28,8 +30,10 @@ impl UserWaits {
         self.0.is_empty()
     }
 
-    pub fn take_ended(&mut self, enforced: u64, now: Millis) -> Vec<Wait> {
-        self.0.extract_if(.., |wait| wait.version <= enforced || wait.deadline <= now).collect()
+    pub fn take_ended(&mut self, enforced: impl Fn(Document) -> u64, now: Millis) -> Vec<Wait> {
+        self.0
+            .extract_if(.., |wait| wait.version <= enforced(wait.document) || wait.deadline <= now)
+            .collect()
     }
 }
 
@@ -39,11 +43,17 @@ mod tests {
 
     #[test]
     fn waits_are_limited_in_number_and_time() {
-        let mut waits = UserWaits::default();
-        let wait = |version| Wait { from: LaneId(0), gather: 0, version, deadline: Millis(9) };
+        let mut waits = DocumentWaits::default();
+        let wait = |version| Wait {
+            from: LaneId(0),
+            gather: 0,
+            document: Document::Users,
+            version,
+            deadline: Millis(9),
+        };
         assert!((1..=WAITS_MAX as u64).all(|version| waits.add(wait(version))));
         assert!(!waits.add(wait(1)));
-        assert_eq!(waits.take_ended(2, Millis(8)).len(), 2);
-        assert_eq!(waits.take_ended(2, Millis(9)).len(), WAITS_MAX - 2);
+        assert_eq!(waits.take_ended(|_| 2, Millis(8)).len(), 2);
+        assert_eq!(waits.take_ended(|_| 2, Millis(9)).len(), WAITS_MAX - 2);
     }
 }
