@@ -7,12 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ringlane_cluster_control::capacity::gauge::Goal;
 use ringlane_cluster_control::{
-    ClusterUsers, CommonSettings, Copies, FailureTimeout, Layout, LiveOptions, ScalingOptions,
-    Setting, SharedSettings, TlsPolicy, USERS_BYTES_MAX, UsersChange, Zone,
+    ClusterUsers, CommonSettings, FailureTimeout, Layout, LiveOptions, ScalingOptions, TlsPolicy,
+    USERS_BYTES_MAX, UsersChange, Zone,
 };
-use ringlane_settings::{
-    Catalog, Id, LiveSettings, OriginKind, OriginSettings, ROWS, Secret, Settings,
-};
+use ringlane_settings::{Catalog, LiveSettings, OriginKind, OriginSettings, Secret, Settings};
 use ringlane_store::{Class, Classes};
 use ringlane_tls::node::Credentials;
 use sha2::{Digest, Sha256};
@@ -88,15 +86,9 @@ impl LiveOptions for NodeSettings {
         TlsPolicy { declines: !live.node_tls, checks_certificates: live.tls_cluster, credentials }
     }
 
-    fn shared_settings(&self) -> SharedSettings {
-        let live = self.settings.live();
-        let failure = FailureTimeout::from_ms(live.failure_timeout_ms);
-        SharedSettings {
-            failure: failure.expect("the setting has the same range"),
-            forget_after_seconds: live.forget_after_seconds,
-            copies: Copies::new(live.copies.into()).expect("the setting has the same choices"),
-            balances_load: live.balances_load,
-        }
+    fn failure_timeout(&self) -> FailureTimeout {
+        FailureTimeout::from_ms(self.settings.live().failure_timeout_ms)
+            .expect("the setting has the same range")
     }
 
     fn common_settings(&self) -> CommonSettings {
@@ -171,21 +163,6 @@ impl LiveOptions for NodeSettings {
 
     fn adopt_layout(&self, layout: Layout) {
         self.settings.show_layout(layout.name());
-    }
-
-    fn adopt(&self, setting: Setting) {
-        let (id, value) = match setting {
-            Setting::FailureTimeout(timeout) => {
-                (Id::FailureTimeout, timeout.lease_ms().to_string())
-            }
-            Setting::ForgetAfter(seconds) => (Id::ForgetAfter, seconds.to_string()),
-            Setting::Copies(copies) => (Id::Copies, copies.count().to_string()),
-            Setting::BalanceLoad(true) => (Id::BalanceLoad, "yes".to_owned()),
-            Setting::BalanceLoad(false) => (Id::BalanceLoad, "no".to_owned()),
-        };
-        if let Err(error) = self.settings.set(&[(ROWS[id as usize].name, &value)]) {
-            tracing::warn!(%error, "cannot apply a cluster-wide setting to this node's configuration");
-        }
     }
 }
 
@@ -283,13 +260,9 @@ mod tests {
 
     #[test]
     fn the_table_of_settings_agrees_with_the_cluster() {
-        assert_eq!(
-            NodeSettings::new(settings(&[])).unwrap().shared_settings(),
-            SharedSettings::default()
-        );
         for limit in [FailureTimeout::MIN, FailureTimeout::MAX] {
             let settings = settings(&[("failure-timeout", &limit.lease_ms().to_string())]);
-            assert_eq!(NodeSettings::new(settings).unwrap().shared_settings().failure, limit);
+            assert_eq!(NodeSettings::new(settings).unwrap().failure_timeout(), limit);
         }
     }
 }

@@ -54,11 +54,11 @@ pub use admin_api::{
 };
 pub use common_settings::CommonSettings;
 pub use disk::{DiskError, directory};
-pub use live::{LiveOptions, PlainOptions, ScalingOptions, SharedSettings, TlsPolicy};
+pub use live::{LiveOptions, PlainOptions, ScalingOptions, TlsPolicy};
 pub use ringlane_cluster_core::Layout;
 pub use ringlane_cluster_core::capacity;
 pub use ringlane_cluster_core::referral::{Endpoint, Referral};
-pub use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting};
+pub use ringlane_cluster_core::settings::{Copies, FailureTimeout};
 pub use ringlane_cluster_core::topology::{Address, FailoverPorts};
 pub use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
 pub use ringlane_cluster_core::zones::Zone;

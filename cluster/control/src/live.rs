@@ -1,48 +1,16 @@
 //! Defines the settings of the control plane that may change while the node runs.
 
 use std::fmt::{self, Debug};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use ringlane_cluster_core::Layout;
 use ringlane_cluster_core::capacity::gauge::Goal;
-use ringlane_cluster_core::settings::{Copies, FORGET_AFTER_SECONDS, FailureTimeout, Setting};
+use ringlane_cluster_core::settings::FailureTimeout;
 use ringlane_cluster_core::users::{ClusterUsers, UsersChange};
 use ringlane_cluster_core::zones::Zone;
 use ringlane_tls::node::Credentials;
 
 use crate::common_settings::CommonSettings;
-
-/// The settings that apply to the whole cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SharedSettings {
-    pub failure: FailureTimeout,
-    /// 0 means never.
-    pub forget_after_seconds: u32,
-    pub copies: Copies,
-    pub balances_load: bool,
-}
-
-impl Default for SharedSettings {
-    fn default() -> Self {
-        Self {
-            failure: FailureTimeout::DEFAULT,
-            forget_after_seconds: FORGET_AFTER_SECONDS,
-            copies: Copies::DEFAULT,
-            balances_load: false,
-        }
-    }
-}
-
-impl SharedSettings {
-    pub(crate) fn each(self) -> [Setting; 4] {
-        [
-            Setting::FailureTimeout(self.failure),
-            Setting::ForgetAfter(self.forget_after_seconds),
-            Setting::Copies(self.copies),
-            Setting::BalanceLoad(self.balances_load),
-        ]
-    }
-}
 
 /// How one side protects its connections to node ports.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +49,10 @@ pub trait LiveOptions: Debug + Send + Sync {
         None
     }
 
-    fn shared_settings(&self) -> SharedSettings;
+    /// This node's value, which applies to its own calls even before the Raft log has it.
+    fn failure_timeout(&self) -> FailureTimeout {
+        FailureTimeout::DEFAULT
+    }
 
     fn common_settings(&self) -> CommonSettings {
         CommonSettings::default()
@@ -91,10 +62,7 @@ pub trait LiveOptions: Debug + Send + Sync {
         Zone::default()
     }
 
-    /// Adopts a cluster-wide value, so that the node shows the value that is in effect.
-    fn adopt(&self, setting: Setting);
-
-    /// Does the same for the layout.
+    /// Makes the node's settings show the cluster's layout.
     fn adopt_layout(&self, _: Layout) {}
 
     /// The encoded cache classes and regions that this node was started with, if there were any.
@@ -132,7 +100,6 @@ pub trait LiveOptions: Debug + Send + Sync {
 /// Options that are kept in memory, for a caller that has no settings of its own.
 pub struct PlainOptions {
     password: String,
-    shared_settings: Mutex<SharedSettings>,
     classes: Option<Arc<[u8]>>,
     users: Option<UsersChange>,
     tls: TlsPolicy,
@@ -142,7 +109,6 @@ impl PlainOptions {
     pub fn new(password: &str) -> Self {
         Self {
             password: password.to_owned(),
-            shared_settings: Mutex::default(),
             classes: None,
             users: None,
             tls: TlsPolicy::default(),
@@ -163,10 +129,6 @@ impl PlainOptions {
     pub fn with_tls(self, tls: TlsPolicy) -> Self {
         Self { tls, ..self }
     }
-
-    fn lock(&self) -> MutexGuard<'_, SharedSettings> {
-        self.shared_settings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Debug for PlainOptions {
@@ -180,10 +142,6 @@ impl LiveOptions for PlainOptions {
         vec![self.password.clone()]
     }
 
-    fn shared_settings(&self) -> SharedSettings {
-        *self.lock()
-    }
-
     fn configured_classes(&self) -> Option<Arc<[u8]>> {
         self.classes.clone()
     }
@@ -194,14 +152,5 @@ impl LiveOptions for PlainOptions {
 
     fn tls(&self) -> TlsPolicy {
         self.tls.clone()
-    }
-
-    fn adopt(&self, setting: Setting) {
-        match setting {
-            Setting::FailureTimeout(timeout) => self.lock().failure = timeout,
-            Setting::ForgetAfter(seconds) => self.lock().forget_after_seconds = seconds,
-            Setting::Copies(copies) => self.lock().copies = copies,
-            Setting::BalanceLoad(is_on) => self.lock().balances_load = is_on,
-        }
     }
 }

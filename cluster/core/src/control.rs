@@ -11,6 +11,7 @@ use crate::address::FailoverPorts;
 use crate::balance::Obstacles;
 use crate::census::Census;
 use crate::classes::ClassesChange;
+use crate::documents::DocumentChange;
 use crate::durable::{Inventory, LaneInventories, Recovery};
 use crate::hot_shards::{Cost, Meter, Traffic};
 use crate::ids::{Epoch, Member, NodeId, Shard, Start};
@@ -19,7 +20,7 @@ use crate::leader::{AGAIN_MS, Leader};
 use crate::lease::{Answer, Grants, LeaseHolder, LogIndex, Question, Round};
 use crate::replication::GroupId;
 use crate::rules::{Rule, holds};
-use crate::settings::{FailureTimeout, Setting, SettingsChange};
+use crate::settings::{FailureTimeout, Setting, SettingsChange, SettingsUpdate};
 use crate::throttle::Throttle;
 use crate::topology::{Entry, NodeFacts, RowChange, Standing, TlsPart, Topology};
 use crate::usage::{Usage, Usages};
@@ -30,7 +31,7 @@ use crate::zones::Zone;
 /// A primary's request is sent to the same leader again after this time at the earliest.
 const ASK_AGAIN_MS: u64 = 300;
 
-/// The same for a change of the classes or the users. It is shorter than the interval at which lanes repeat one.
+/// The same for a change of a document. It is shorter than the interval at which the proposer repeats one.
 const CHANGE_AGAIN_MS: u64 = 200;
 
 /// A message between the control planes of two nodes. Any message may be lost, so senders repeat them.
@@ -66,6 +67,8 @@ pub enum ControlMessage {
     HereWithPorts(NodeFacts, TlsPart, Zone, FailoverPorts),
     /// `Usage` as protocol 4 has it.
     UsageWithTraffic(Box<Usage>, Traffic),
+    /// `Set` as protocol 4 has it.
+    UpdateSettings(SettingsUpdate),
 }
 
 #[derive(Clone, Debug)]
@@ -84,8 +87,10 @@ pub enum ControlInput<'a> {
     },
     /// A confirmation round has ended. It has the last index of the Raft log if a majority confirmed this leader.
     Confirmed(Round, Option<LogIndex>),
-    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set`, `Usage`, `SetClasses` or `SetUsers`.
+    /// A message from this node to the Raft leader: `Ask`, `Told`, `Set` or `Usage`.
     Lane(ControlMessage),
+    /// A change that this node wants the Raft leader to propose.
+    Propose(DocumentChange),
     /// All pending input has been handled. The requests of primaries are then proposed at once, because writes may be
     /// waiting for them.
     Heard,
@@ -135,10 +140,9 @@ pub struct Control {
     is_supplier: bool,
     /// The classes that this node gives a cluster that has never had any.
     first_classes: Option<ClassesChange>,
-    sent_classes: Throttle,
     /// The same for the users.
     first_users: Option<UsersChange>,
-    sent_users: Throttle,
+    sent_documents: Throttle,
     awaits_tls_ports: bool,
     inventories: LaneInventories,
     is_loading: bool,
@@ -163,9 +167,8 @@ impl Control {
             first_layout: Layout::default(),
             is_supplier: false,
             first_classes: None,
-            sent_classes: Throttle::default(),
             first_users: None,
-            sent_users: Throttle::default(),
+            sent_documents: Throttle::default(),
             awaits_tls_ports: false,
             inventories: LaneInventories::default(),
             is_loading: false,
@@ -372,6 +375,7 @@ impl Control {
             }
             ControlInput::Confirmed(round, last) => self.confirmed(round, last, now, out),
             ControlInput::Lane(message) => self.request(message, now, out),
+            ControlInput::Propose(change) => self.request_change(change, now, out),
             ControlInput::Heard => {
                 if let Some(leadership) = &mut self.leadership {
                     out.extend(leadership.asked_for(now).map(ControlOutput::Propose));
@@ -420,6 +424,30 @@ impl Control {
         }
     }
 
+    fn request_change(
+        &mut self,
+        change: DocumentChange,
+        now: Millis,
+        out: &mut Vec<ControlOutput>,
+    ) {
+        // Settings are repeated without a deadline, so they would fill the log of a leader that has no majority.
+        let must_wait = matches!(change, DocumentChange::Settings(_)) && !self.may_write(now);
+        if must_wait || !self.sent_documents.admits(&change, &self.table, CHANGE_AGAIN_MS, now) {
+            return;
+        }
+        let mut send = |control: &mut Self, message| control.request(message, now, out);
+        match change {
+            DocumentChange::Users(change) => send(self, ControlMessage::SetUsers(change)),
+            DocumentChange::Catalog(change) => send(self, ControlMessage::SetClasses(change)),
+            DocumentChange::Settings(update) if self.table.speaks(4) => {
+                send(self, ControlMessage::UpdateSettings(update))
+            }
+            DocumentChange::Settings(update) => {
+                update.values.each().for_each(|it| send(self, ControlMessage::Set(it)))
+            }
+        }
+    }
+
     /// Lanes repeat their requests much faster than a busy leader can grant them, and leases would wait behind that.
     fn is_worth_sending(&mut self, message: &ControlMessage, now: Millis) -> bool {
         match message {
@@ -433,25 +461,17 @@ impl Control {
                 }
                 !is_repeated
             }
-            ControlMessage::SetClasses(change) => {
-                self.table.speaks(3)
-                    && change.based_on() == self.table.classes().0
-                    && self.sent_classes.admits(change.based_on(), CHANGE_AGAIN_MS, now)
-            }
-            ControlMessage::SetUsers(change) => {
-                self.table.speaks(3)
-                    && change.based_on() == self.table.users().version()
-                    && self.sent_users.admits(change.based_on(), CHANGE_AGAIN_MS, now)
-            }
-            ControlMessage::Lease(..)
+            ControlMessage::SetClasses(_)
+            | ControlMessage::SetUsers(_)
+            | ControlMessage::Lease(..)
             | ControlMessage::HereWithTls(..)
             | ControlMessage::HereInZone(..)
             | ControlMessage::Usage(_)
             | ControlMessage::Inventory(..) => self.table.speaks(3),
             ControlMessage::Set(setting) => self.table.speaks(setting.protocol()),
-            ControlMessage::HereWithPorts(..) | ControlMessage::UsageWithTraffic(..) => {
-                self.table.speaks(4)
-            }
+            ControlMessage::HereWithPorts(..)
+            | ControlMessage::UsageWithTraffic(..)
+            | ControlMessage::UpdateSettings(_) => self.table.speaks(4),
             ControlMessage::Question(_)
             | ControlMessage::Answer(_)
             | ControlMessage::Here(_)
@@ -513,12 +533,18 @@ impl Control {
                 }
             }
             (ControlMessage::SetClasses(change), Some(leadership)) => {
-                out.extend(
-                    leadership.set_classes(change, &self.table, now).map(ControlOutput::Propose),
-                );
+                let entry =
+                    leadership.change_document(DocumentChange::Catalog(change), &self.table, now);
+                out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::SetUsers(change), Some(leadership)) => {
-                let entry = leadership.set_users(change, &self.table, now);
+                let entry =
+                    leadership.change_document(DocumentChange::Users(change), &self.table, now);
+                out.extend(entry.map(ControlOutput::Propose));
+            }
+            (ControlMessage::UpdateSettings(change), Some(leadership)) => {
+                let entry =
+                    leadership.change_document(DocumentChange::Settings(change), &self.table, now);
                 out.extend(entry.map(ControlOutput::Propose));
             }
             (ControlMessage::Inventory(start, inventory), Some(leadership)) => {
@@ -631,10 +657,10 @@ impl Control {
             self.send_inventory(now, out);
         }
         if let Some(change) = self.first_classes.clone() {
-            self.request(ControlMessage::SetClasses(change), now, out);
+            self.request_change(DocumentChange::Catalog(change), now, out);
         }
         if let Some(change) = self.first_users.clone() {
-            self.request(ControlMessage::SetUsers(change), now, out);
+            self.request_change(DocumentChange::Users(change), now, out);
         }
         let is_incomplete = (self.first_classes.is_some() && self.table.classes().0 == 0)
             || (self.first_users.is_some() && self.table.users().version() == 0)
@@ -670,5 +696,6 @@ choices! {
         12 HereInZone(facts, tls, zone)
         13 HereWithPorts(facts, tls, zone, ports)
         14 UsageWithTraffic(usage, traffic)
+        15 UpdateSettings(update)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringlane_base::{LaneId, Millis};
 
 use crate::capacity::load::Load;
+use crate::documents::DocumentChange;
 use crate::durable::Inventory;
 use crate::hot_shards::Cost;
 use crate::identity::Identity;
@@ -16,7 +17,7 @@ use crate::ids::{Epoch, Member, Shard};
 use crate::replication::GroupId;
 use crate::topology::{RowChange, Topology};
 use crate::usage::Usage;
-use crate::users::{ClusterUsers, UsersChange};
+use crate::users::ClusterUsers;
 use crate::wire::choices;
 
 /// The shard table as it is given to the lanes, which adopt a new one between two turns.
@@ -95,10 +96,8 @@ pub enum Report {
     Connect { lane: LaneId, to: Member, carries: Carries },
     /// A lane needs one more connection to the primary, to relay a client over it.
     Relay { lane: LaneId, to: Member },
-    /// These encoded cache classes are to replace the cluster's, if those still have the version `based_on`.
-    SetClasses { based_on: u64, classes: Arc<[u8]> },
-    /// The cluster's users are to change, if they still have the version that the change is based on.
-    SetUsers(UsersChange),
+    /// A document is to change, if it still has the version that the change is based on.
+    Propose(DocumentChange),
 }
 
 /// How many reports are taken at a time.

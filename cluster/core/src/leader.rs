@@ -7,7 +7,7 @@ use ringlane_base::Millis;
 
 use crate::balance::{self, Obstacles, Planner};
 use crate::census::Census;
-use crate::classes::ClassesChange;
+use crate::documents::DocumentChange;
 use crate::durable::{Inventory, Recovery};
 use crate::failover::Reports;
 use crate::hot_shards::{Balancer, Meter, Traffic};
@@ -20,7 +20,6 @@ use crate::settings::SettingsChange;
 use crate::throttle::Throttle;
 use crate::topology::{Entry, NodeFacts, RowChange, Standing, Topology};
 use crate::usage::{Usage, Usages};
-use crate::users::UsersChange;
 use crate::voters::{self, VOTERS_KEPT};
 
 /// How often the leader looks for something to change.
@@ -50,8 +49,7 @@ pub struct Leader {
     awaits_configuration: bool,
     /// The node on which the shards of a new cluster begin, because it has their keys.
     supplier: Option<NodeId>,
-    proposed_classes: Throttle,
-    proposed_users: Throttle,
+    proposed_documents: Throttle,
     usages: Usages,
     meter: Meter,
     balancer: Balancer,
@@ -225,32 +223,17 @@ impl Leader {
         self.supplier = supplier;
     }
 
-    /// An entry with this change, unless it is outdated or another one has just been proposed.
-    pub fn set_classes(
+    /// An entry with this change, unless it cannot apply or another one has just been proposed.
+    pub fn change_document(
         &mut self,
-        change: ClassesChange,
+        change: DocumentChange,
         table: &Topology,
         now: Millis,
     ) -> Option<Entry> {
         let again_ms = table.failure_timeout().stretch(AGAIN_MS);
-        let is_due = table.speaks(3)
-            && change.based_on() == table.classes().0
-            && self.proposed_classes.admits(change.based_on(), again_ms, now);
-        is_due.then_some(Entry::Classes(change))
-    }
-
-    /// The same for the users. A change that would make them too large is dropped as well.
-    pub fn set_users(
-        &mut self,
-        change: UsersChange,
-        table: &Topology,
-        now: Millis,
-    ) -> Option<Entry> {
-        let again_ms = table.failure_timeout().stretch(AGAIN_MS);
-        let is_due = table.speaks(3)
-            && table.users().with(&change).is_ok()
-            && self.proposed_users.admits(change.based_on(), again_ms, now);
-        is_due.then_some(Entry::Users(change))
+        let is_due =
+            change.fits(table) && self.proposed_documents.admits(&change, table, again_ms, now);
+        is_due.then(|| change.into_entry())
     }
 
     pub fn change_layout(&mut self, layout: Layout, table: &Topology, now: Millis) {

@@ -2,7 +2,7 @@
 //! raises the cluster's protocol to 3.
 
 use crate::row::Refusal;
-use crate::wire::{Malformed, Reader, Wire, choices};
+use crate::wire::{Malformed, Reader, Wire, choices, fields, write_list};
 
 /// The protocol that a table has before its first `Upgrade` entry. Every Raft log begins with such entries, and those of the
 /// first release have no others, but nodes that speak only this protocol are refused.
@@ -105,6 +105,8 @@ impl Wire<'_> for Copies {
     }
 }
 
+const KINDS: usize = 4;
+
 /// A value that an operator gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
@@ -116,6 +118,35 @@ pub enum Setting {
 }
 
 impl Setting {
+    /// The default of each kind of setting.
+    pub const DEFAULTS: [Self; KINDS] = [
+        Self::FailureTimeout(FailureTimeout::DEFAULT),
+        Self::ForgetAfter(FORGET_AFTER_SECONDS),
+        Self::Copies(Copies::DEFAULT),
+        Self::BalanceLoad(false),
+    ];
+
+    /// Its name and value, as CONFIG SET takes them.
+    pub fn words(self) -> (&'static str, String) {
+        match self {
+            Self::FailureTimeout(timeout) => ("failure-timeout", timeout.lease_ms().to_string()),
+            Self::ForgetAfter(seconds) => ("forget-after", seconds.to_string()),
+            Self::Copies(copies) => ("copies", copies.count().to_string()),
+            Self::BalanceLoad(is_on) => {
+                ("balance-load", if is_on { "yes" } else { "no" }.to_owned())
+            }
+        }
+    }
+
+    fn kind(self) -> usize {
+        match self {
+            Self::FailureTimeout(_) => 0,
+            Self::ForgetAfter(_) => 1,
+            Self::Copies(_) => 2,
+            Self::BalanceLoad(_) => 3,
+        }
+    }
+
     /// The oldest protocol that has it.
     pub fn protocol(self) -> u16 {
         match self {
@@ -125,6 +156,55 @@ impl Setting {
     }
 }
 
+/// At most one value for each kind of setting. When they are collected, a later value replaces an earlier one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SettingValues([Option<Setting>; KINDS]);
+
+impl SettingValues {
+    pub fn each(self) -> impl Iterator<Item = Setting> {
+        self.0.into_iter().flatten()
+    }
+
+    pub fn get(self, kind: Setting) -> Option<Setting> {
+        self.0[kind.kind()]
+    }
+
+    pub fn retain(&mut self, keeps: impl Fn(Setting) -> bool) {
+        self.0 = self.0.map(|value| value.filter(|it| keeps(*it)));
+    }
+}
+
+impl FromIterator<Setting> for SettingValues {
+    fn from_iter<I: IntoIterator<Item = Setting>>(settings: I) -> Self {
+        let mut values = Self::default();
+        for setting in settings {
+            values.0[setting.kind()] = Some(setting);
+        }
+        values
+    }
+}
+
+impl Wire<'_> for SettingValues {
+    fn write(&self, out: &mut Vec<u8>) {
+        write_list(&self.each().collect::<Vec<_>>(), out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let list: Vec<Setting> = from.list(KINDS)?;
+        let values: Self = list.iter().copied().collect();
+        values.each().eq(list).then_some(values).ok_or(Malformed::Meaningless)
+    }
+}
+
+/// A change of one version of the settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SettingsUpdate {
+    pub based_on: u64,
+    pub values: SettingValues,
+}
+
+fields! { SettingsUpdate { based_on, values } }
+
 /// An entry of the Raft log that changes the settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingsChange {
@@ -133,7 +213,9 @@ pub enum SettingsChange {
         protocol: u16,
         hash_seed: u64,
     },
+    /// It applies to any version. Protocol 4 has `Update` instead.
     Set(Setting),
+    Update(SettingsUpdate),
     /// No lease is left that is longer than the failure timeout of this version of the settings.
     LongLeasesEnded {
         version: u64,
@@ -181,20 +263,16 @@ impl Settings {
                 return Err(Refusal::Already);
             }
             SettingsChange::Upgrade { protocol, .. } => settings.protocol = protocol,
-            SettingsChange::Set(Setting::FailureTimeout(timeout)) => {
-                settings.failure_timeout = Some(timeout);
-                settings.longest_lease = settings.longest_lease.max(timeout);
-            }
-            SettingsChange::Set(Setting::ForgetAfter(seconds)) => {
-                settings.forget_after_seconds = Some(seconds);
-            }
-            SettingsChange::Set(Setting::Copies(copies)) => settings.copies = Some(copies),
-            SettingsChange::Set(Setting::BalanceLoad(_)) if settings.protocol < 4 => {
+            SettingsChange::Set(Setting::BalanceLoad(_)) | SettingsChange::Update(_)
+                if settings.protocol < 4 =>
+            {
                 return Err(Refusal::NotThere);
             }
-            SettingsChange::Set(Setting::BalanceLoad(is_on)) => {
-                settings.balances_load = Some(is_on);
+            SettingsChange::Set(setting) => settings.set(setting),
+            SettingsChange::Update(update) if update.based_on != settings.version => {
+                return Err(Refusal::Stale);
             }
+            SettingsChange::Update(update) => update.values.each().for_each(|it| settings.set(it)),
             SettingsChange::LongLeasesEnded { version } if version != settings.version => {
                 return Err(Refusal::Stale);
             }
@@ -204,6 +282,18 @@ impl Settings {
         }
         settings.version += 1;
         Ok(())
+    }
+
+    fn set(&mut self, setting: Setting) {
+        match setting {
+            Setting::FailureTimeout(timeout) => {
+                self.failure_timeout = Some(timeout);
+                self.longest_lease = self.longest_lease.max(timeout);
+            }
+            Setting::ForgetAfter(seconds) => self.forget_after_seconds = Some(seconds),
+            Setting::Copies(copies) => self.copies = Some(copies),
+            Setting::BalanceLoad(is_on) => self.balances_load = Some(is_on),
+        }
     }
 
     pub fn version(&self) -> u64 {
@@ -259,7 +349,7 @@ impl Wire<'_> for Settings {
 
 choices! {
     Setting { 0 FailureTimeout(timeout) 1 ForgetAfter(seconds) 2 Copies(copies) 3 BalanceLoad(is_on) }
-    SettingsChange { 0 Upgrade { protocol, hash_seed } 1 Set(setting) 2 LongLeasesEnded { version } }
+    SettingsChange { 0 Upgrade { protocol, hash_seed } 1 Set(setting) 2 LongLeasesEnded { version } 3 Update(update) }
 }
 
 #[cfg(test)]

@@ -1,21 +1,31 @@
-//! Limits how often changes of the classes or the users are passed on. They can be large, and only one of those for a
-//! version can succeed.
+//! Limits how often changes of documents are passed on. They can be large, and only one of those for a version can succeed.
 
 use ringlane_base::Millis;
 
-/// The version for which a change was last admitted, and when.
+use crate::documents::{Document, DocumentChange};
+use crate::topology::Topology;
+
+/// For each document, the version for which a change was last admitted, and when.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Throttle(Option<(u64, Millis)>);
+pub struct Throttle([Option<(u64, Millis)>; Document::COUNT]);
 
 impl Throttle {
-    /// Admits a change of this version, unless another one was admitted within `again_ms`.
-    pub fn admits(&mut self, version: u64, again_ms: u64, now: Millis) -> bool {
-        let is_repeated = self
-            .0
+    /// Admits a change of the table's version, unless another one was admitted within `again_ms`.
+    pub fn admits(
+        &mut self,
+        change: &DocumentChange,
+        table: &Topology,
+        again_ms: u64,
+        now: Millis,
+    ) -> bool {
+        let (document, version) = change.based_on();
+        let admitted = &mut self.0[document as usize];
+        let is_repeated = admitted
             .is_some_and(|(last, at)| last == version && now >= at && now.since(at) < again_ms);
-        if !is_repeated {
-            self.0 = Some((version, now));
+        let is_due = table.speaks(3) && version == document.version(table) && !is_repeated;
+        if is_due {
+            *admitted = Some((version, now));
         }
-        !is_repeated
+        is_due
     }
 }

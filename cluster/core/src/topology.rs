@@ -657,9 +657,10 @@ impl Entry {
             Self::Node { facts, .. } if facts.address.has_tls_part() => FORMAT_VERSION_WITH_ACCESS,
             Self::Node { .. } | Self::Rows(_) => FORMAT_VERSION,
             Self::Settings(SettingsChange::Set(Setting::Copies(_))) => FORMAT_VERSION_WITH_ZONES,
-            Self::Settings(SettingsChange::Set(Setting::BalanceLoad(_))) | Self::Shifts(_) => {
-                FORMAT_VERSION_OF_PROTOCOL_4
-            }
+            Self::Settings(
+                SettingsChange::Set(Setting::BalanceLoad(_)) | SettingsChange::Update(_),
+            )
+            | Self::Shifts(_) => FORMAT_VERSION_OF_PROTOCOL_4,
             Self::Settings(_) => FORMAT_VERSION_WITH_SETTINGS,
             Self::Layout(_) => FORMAT_VERSION_WITH_LAYOUT,
             Self::Classes(_) => FORMAT_VERSION_WITH_CLASSES,

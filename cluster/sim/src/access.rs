@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ringlane_cluster_core::control::{ControlInput, ControlMessage};
+use ringlane_cluster_core::control::ControlInput;
+use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::users::UsersChange;
 use ringlane_cluster_core::{Member, Topology};
 
@@ -48,7 +49,7 @@ fn change(world: &mut World) {
     let change =
         UsersChange::of_some(users.version(), [(USER, Some(rules))]).expect("a run is short");
     let now = node.clock.now(world.at);
-    node.tell(ControlInput::Lane(ControlMessage::SetUsers(change)), now, &mut outputs);
+    node.tell(ControlInput::Propose(DocumentChange::Users(change)), now, &mut outputs);
     world.grant(at, outputs);
 }
 

@@ -338,10 +338,7 @@ impl Node {
                     continue;
                 }
                 // Every lane reaches every other, and replication changes neither classes nor users.
-                Report::Connect { .. }
-                | Report::Relay { .. }
-                | Report::SetClasses { .. }
-                | Report::SetUsers(_) => {
+                Report::Connect { .. } | Report::Relay { .. } | Report::Propose(_) => {
                     continue;
                 }
             };

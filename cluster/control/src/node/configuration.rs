@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use ringlane_base::Millis;
 use ringlane_cluster_core::NodeId;
-use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
-use ringlane_cluster_core::control::{ControlInput, ControlMessage};
 use tokio::time::timeout;
 
 use super::Node;
@@ -40,16 +38,6 @@ impl Node {
         self.control.offer_tls(live.tls().offers());
         self.control.set_zone(live.zone());
         self.control.await_tls_ports(self.options.address.tls_port != 0);
-    }
-
-    /// Forwards a lane's change to the Raft leader.
-    pub async fn set_classes(&mut self, based_on: u64, classes: Arc<[u8]>) {
-        match ClassesChange::new(based_on, classes) {
-            Some(change) => self.step(ControlInput::Lane(ControlMessage::SetClasses(change))).await,
-            None => self.shared.warnings.raise(&format!(
-                "cannot change the classes, because together they may take at most {CLASSES_BYTES_MAX} bytes"
-            )),
-        }
     }
 
     /// Compares the configured classes and users with the cluster's once. The table must be up to date.

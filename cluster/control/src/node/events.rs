@@ -7,13 +7,12 @@ use ringlane_cluster_core::census::Census;
 use ringlane_cluster_core::control::Control;
 use ringlane_cluster_core::layout::STREAM_ROW;
 use ringlane_cluster_core::lease::LogIndex;
-use ringlane_cluster_core::settings::SettingsChange;
+use ringlane_cluster_core::settings::{Setting, SettingsChange};
 use ringlane_cluster_core::{
     Entry, Layout, Member, NodeFacts, NodeId, Row, RowChange, Standing, Step, Topology,
 };
 
 use super::recovery::{self, Cause};
-use super::settings::words;
 use super::status::{broken_link, main_port};
 use crate::transport::name;
 
@@ -45,8 +44,15 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         Entry::Settings(SettingsChange::Upgrade { protocol, .. }) if !table.speaks(*protocol) => {
             tracing::info!("the cluster now uses protocol {protocol}, and refuses older nodes");
         }
-        Entry::Settings(SettingsChange::Set(setting)) => {
-            tracing::info!("the cluster now uses {}", words(*setting));
+        Entry::Settings(SettingsChange::Set(setting)) => log_setting(*setting),
+        Entry::Settings(SettingsChange::Update(update)) => {
+            if let Some(before) = table.settings().filter(|it| it.version() == update.based_on) {
+                update
+                    .values
+                    .each()
+                    .filter(|it| before.given(*it) != Some(*it))
+                    .for_each(log_setting);
+            }
         }
         Entry::Classes(change) if change.based_on() == table.classes().0 => {
             tracing::info!("the cluster now uses version {} of its classes", change.outcome().0);
@@ -78,6 +84,11 @@ pub fn log_entry(entry: &Entry, table: &Topology) {
         | Entry::Users(_)
         | Entry::RequireTls(_) => {}
     }
+}
+
+fn log_setting(setting: Setting) {
+    let (name, value) = setting.words();
+    tracing::info!("the cluster now uses {name} {value}");
 }
 
 fn log_node(node: NodeId, facts: &NodeFacts, before: Option<&NodeFacts>) {

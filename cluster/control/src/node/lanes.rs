@@ -55,12 +55,7 @@ impl Node {
                 Report::Inventory { member, inventory } => {
                     self.control.note_inventory(member, *inventory);
                 }
-                Report::SetClasses { based_on, classes } => {
-                    self.set_classes(based_on, classes).await;
-                }
-                Report::SetUsers(change) => {
-                    self.step(ControlInput::Lane(ControlMessage::SetUsers(change))).await;
-                }
+                Report::Propose(change) => self.step(ControlInput::Propose(change)).await,
                 Report::Relay { lane, to } => self.dialer.open_relay(lane, to),
                 Report::Connect { lane, to, carries } => {
                     let Identity { node, start } = self.record.identity;
@@ -73,8 +68,7 @@ impl Node {
         }
     }
 
-    /// Tells the leader how this node is and what an operator has set here. The first report does not wait until
-    /// one `is_due`.
+    /// Tells the leader how this node is. The first report does not wait until one `is_due`.
     pub async fn report(&mut self, is_due: bool) {
         let now = clock::now();
         if !(is_due || now.since(self.reported_at) >= REPORT_MS) || !self.control.may_write(now) {
@@ -91,10 +85,7 @@ impl Node {
         self.event_log.look_at_links(&usage.unreached, table);
         self.event_log.look_at_replicas(&self.control);
         self.event_log.look_at_recovery(&self.control);
-        if let Some(settings) = table.settings() {
-            for setting in self.settings.step(&*self.options.live, settings) {
-                self.step(ControlInput::Lane(ControlMessage::Set(setting))).await;
-            }
+        if table.settings().is_some() {
             let report = self.control.usage_report(usage, self.lanes.take_traffic(), now);
             self.step(ControlInput::Lane(report)).await;
         }

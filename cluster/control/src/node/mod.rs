@@ -7,7 +7,6 @@
 //! | `ticks.rs` | the times of its periodic checks |
 //! | `lanes.rs` | the exchange with this node's lanes |
 //! | `dialer.rs` | connections for lanes |
-//! | `settings.rs` | this node's settings and the cluster's |
 //! | `configuration.rs` | this node's cache classes and users, and the cluster's |
 //! | `access.rs` | the requirement of TLS, and what a restart must remember |
 //! | `events.rs` | the logging of cluster events |
@@ -45,7 +44,6 @@ mod origins;
 mod reading;
 mod recovery;
 mod scaling;
-mod settings;
 mod status;
 mod takeover;
 mod ticks;
@@ -84,7 +82,6 @@ use layout::LayoutRequest;
 use leading::StepDown;
 use origins::Origins;
 use scaling::Scaling;
-use settings::SettingsSync;
 use ticks::{Tick, Ticks};
 
 /// The length of the event queue, which must hold a message for each shard from several nodes.
@@ -118,7 +115,6 @@ pub struct Node {
     adopted_layout: Option<Layout>,
     compared: Compared,
     event_log: EventLog,
-    settings: SettingsSync,
     reported_at: Millis,
     scaling: Scaling,
     journals: Journals,
@@ -191,7 +187,6 @@ impl Node {
             adopted_layout: None,
             compared: Compared::default(),
             event_log: EventLog::default(),
-            settings: SettingsSync::new(options.live.shared_settings()),
             reported_at: Millis(0),
             scaling: Scaling::default(),
             journals: Journals::default(),

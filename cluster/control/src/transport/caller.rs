@@ -83,7 +83,7 @@ impl Caller {
 
     /// Stretches a time limit by `failure-timeout`.
     pub fn stretch(&self, limit: Duration) -> Duration {
-        Duration::from_millis(self.live.shared_settings().failure.stretch(limit.as_millis() as u64))
+        Duration::from_millis(self.live.failure_timeout().stretch(limit.as_millis() as u64))
     }
 
     /// The protocols of the nodes that have called or were called.

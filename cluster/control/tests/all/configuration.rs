@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use ringlane_cluster_control::{PlainOptions, Question, UsersChange, find_start_facts};
-use ringlane_cluster_core::classes::CLASSES_BYTES_MAX;
+use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
+use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::interface::Report;
 use ringlane_cluster_core::users::USERS_BYTES_MAX;
 
@@ -41,18 +42,16 @@ fn configured_classes_and_users_count_once_and_changes_survive_a_takeover() {
 
     let largest: Arc<[u8]> = vec![7; CLASSES_BYTES_MAX].into();
     let follower = &cluster.nodes[(cluster.leader() + 1) % 3];
-    follower
-        .lanes
-        .want(Report::SetClasses { based_on: 1, classes: vec![7; CLASSES_BYTES_MAX + 1].into() });
+    let change = ClassesChange::new(1, Arc::clone(&largest)).unwrap();
     wait("a follower's change reaches all nodes", || {
-        follower.lanes.want(Report::SetClasses { based_on: 1, classes: Arc::clone(&largest) });
+        follower.lanes.want(Report::Propose(DocumentChange::Catalog(change.clone())));
         all_have(&cluster.nodes, (2, &largest))
     });
     let rules = vec![7; USERS_BYTES_MAX - 20];
     let users: [(&[u8], &[u8]); 2] = [(b"b", b"file"), (b"c", &rules)];
     let change = UsersChange::of_some(1, [("a", None), ("c", Some(&rules))]).unwrap();
     wait("so does its change of the users", || {
-        follower.lanes.want(Report::SetUsers(change.clone()));
+        follower.lanes.want(Report::Propose(DocumentChange::Users(change.clone())));
         all_have_users(&cluster.nodes, &users)
     });
 

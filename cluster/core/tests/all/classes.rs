@@ -3,6 +3,7 @@
 use ringlane_base::Millis;
 use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
 use ringlane_cluster_core::control::{Control, ControlInput, ControlMessage, ControlOutput};
+use ringlane_cluster_core::documents::DocumentChange;
 use ringlane_cluster_core::layout::{LayoutChange, LayoutStep};
 use ringlane_cluster_core::lease::LogIndex;
 use ringlane_cluster_core::settings::SettingsChange;
@@ -90,7 +91,7 @@ fn one_change_of_a_version_is_forwarded_or_proposed_at_a_time() {
             if is_leader {
                 ControlInput::ControlMessage { from: NodeId(2), message }
             } else {
-                ControlInput::Lane(message)
+                ControlInput::Propose(DocumentChange::Catalog(change(based_on, b"a")))
             }
         };
         step(ControlInput::Leader(Some(NodeId(if is_leader { 1 } else { 2 }))), 0);

@@ -2,7 +2,9 @@
 
 use proptest::prelude::*;
 use ringlane_base::LaneId;
-use ringlane_cluster_core::settings::{Copies, FailureTimeout, Setting, SettingsChange};
+use ringlane_cluster_core::settings::{
+    Copies, FailureTimeout, Setting, SettingsChange, SettingsUpdate,
+};
 use ringlane_cluster_core::topology::Address;
 use ringlane_cluster_core::wire::Malformed;
 use ringlane_cluster_core::zones::{ZONE_BYTES_MAX, Zone};
@@ -199,6 +201,22 @@ fn settings_and_a_table_with_them_keep_the_bytes_of_format_2() {
 
 const UPGRADE: Entry = Entry::Settings(SettingsChange::Upgrade { protocol: 3, hash_seed: 7 });
 const ONE_COPY: Entry = Entry::Settings(SettingsChange::Set(Setting::Copies(Copies::ONE)));
+
+#[test]
+fn an_update_of_the_settings_needs_protocol_4_and_applies_once() {
+    let values = [Setting::ForgetAfter(9), Setting::Copies(Copies::ONE)].into_iter().collect();
+    let entry = Entry::Settings(SettingsChange::Update(SettingsUpdate { based_on: 1, values }));
+    let bytes = "0702030100000000000000020001090000000201";
+    assert_eq!(hex(&entry.to_bytes()), bytes);
+    assert_eq!(Entry::from_bytes(&unhex(bytes)).as_ref(), Ok(&entry));
+    assert!(Entry::from_bytes(&unhex("0702030100000000000000020002010201")).is_err());
+    let mut table = three();
+    table.apply(&UPGRADE);
+    assert_eq!(table.apply(&entry), [(None, Refusal::NotThere)]);
+    table.apply(&Entry::Settings(SettingsChange::Upgrade { protocol: 4, hash_seed: 7 }));
+    assert_eq!((table.apply(&entry), table.copies()), (vec![], Copies::ONE));
+    assert_eq!(table.apply(&entry), [(None, Refusal::Stale)]);
+}
 
 fn in_zone(table: &Topology, node: u64, zone: &str) -> Entry {
     let mut facts = table.node(NodeId(node)).expect("it has joined").clone();

@@ -1,5 +1,7 @@
 //! This module implements CONFIG. The names and values of the settings are in the table of `net/settings`.
 
+use std::sync::Arc;
+
 use ringlane_base::LaneId;
 use ringlane_command::{Args, CommandError, Reply};
 use ringlane_settings::{Id, SetError, Settings, row_named};
@@ -7,15 +9,18 @@ use ringlane_settings::{Id, SetError, Settings, row_named};
 use crate::admin::acl_changes::offload;
 use crate::admin::class;
 use crate::documents::barrier::deadline;
-use crate::documents::{catalog, users};
+use crate::documents::{catalog, settings, users};
 use crate::execute::served::{Served, Step, Subcommand, done, finish_ok};
+use crate::io::clock;
 use crate::io::reply_buffer::ReplyBuffer;
 use crate::io::ring::ConnectionId;
 use crate::lane::state::LaneState;
 use crate::message::ask::Question;
+use crate::message::cluster_state::SharedClusterState;
 use crate::message::gather::{Gather, Kind};
 use crate::message::lane_message::{Await, LaneMessage};
 use crate::message::returns::Finished;
+use crate::message::shared::Shared;
 use crate::offload::disk_jobs::DiskJob;
 
 pub const SUBCOMMANDS: &[Subcommand] = &[
@@ -93,11 +98,26 @@ fn set(state: &mut LaneState, id: ConnectionId, args: Args<'_>) -> Served {
         }
         return set_off_lane(state, id, &pairs, password);
     }
-    state.settings.set(&pairs).map_err(|error| one_line(&error.to_string()))?;
-    Ok(match events {
-        Some(value) => share_keyspace_events(state, id, value.as_bytes()),
-        None => Step::Ask(Question::Refresh, finish_ok),
-    })
+    let is_cluster_wide =
+        apply(&pairs, &state.shared, &state.settings).map_err(|error| one_line(&error))?;
+    if let Some(value) = events {
+        return Ok(share_keyspace_events(state, id, value.as_bytes()));
+    }
+    // If the client cannot wait for the Raft log, the values reach it later.
+    let has_lease = |it: &SharedClusterState| clock::since_boot() < it.writes_until();
+    if is_cluster_wide && state.shared.cluster_state.as_ref().is_some_and(has_lease) {
+        let job = DiskJob::commit(settings::proposal(deadline(state)));
+        if let Ok(step) = offload(state, id, "config|set", job) {
+            return Ok(step);
+        }
+    }
+    Ok(Step::Ask(Question::Refresh, finish_ok))
+}
+
+/// Changes this node's settings. Returns whether some of them are to go into the Raft log.
+fn apply(pairs: &[(&str, &str)], shared: &Shared, settings: &Settings) -> Result<bool, String> {
+    settings.set(pairs).map_err(|error| error.to_string())?;
+    Ok(shared.cluster_state.as_ref().is_some_and(|it| it.documents().accept_settings(pairs)))
 }
 
 /// Makes a change that reads certificates, or that sets `password` for the whole cluster.
@@ -110,10 +130,11 @@ fn set_off_lane(
     state.settings.check(pairs).map_err(|error| one_line(&error.to_string()))?;
     let pairs: Vec<(String, String)> =
         pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let shared = Arc::clone(&state.shared);
     let set = move |settings: &Settings| {
         let pairs: Vec<(&str, &str)> =
             pairs.iter().map(|(name, value)| (&**name, &**value)).collect();
-        settings.set(&pairs).map_err(|error| error.to_string())
+        apply(&pairs, &shared, settings)
     };
     let deadline = deadline(state);
     let job = match password.map(|password| users::Change::Requirepass(password.to_owned())) {

@@ -6,6 +6,7 @@ use ringlane_command::{Reply, table};
 use ringlane_resp::Version;
 
 use crate::access::review;
+use crate::documents::settings;
 use crate::documents::waits::Wait;
 use crate::io::clock;
 use crate::io::reply::RespReply;
@@ -42,6 +43,10 @@ pub fn begin(state: &mut LaneState, to: Recipient, finished: Finished) {
         Finished::RegionNamed { version } => (Document::Catalog, version, Kind::Told(reply)),
     };
     let gather = hold(state, to, then);
+    if document == Document::Settings {
+        // The command may also have changed settings of this node alone.
+        ask_lanes(state, gather, || Question::Refresh);
+    }
     await_nodes(state, gather, document, version);
 }
 
@@ -74,14 +79,19 @@ pub fn on_await(
 /// Reports the versions that this lane enforces as soon as it has their table.
 pub fn on_table_adopted(state: &LaneState) {
     if let Some(table) = state.nodes.as_ref().and_then(|nodes| nodes.topology()) {
-        note_enforced(state, Document::Catalog, Document::Catalog.version(table));
+        for document in [Document::Catalog, Document::Settings] {
+            note_enforced(state, document, document.version(table));
+        }
     }
 }
 
-/// Reports the version of the users once this lane has reviewed its clients, and ends waits. Returns whether there is more
-/// to do.
+/// Proposes pending settings, reports the version of the users once this lane has reviewed its clients, and ends waits.
+/// Returns whether there is more to do.
 pub fn tick(state: &mut LaneState) -> bool {
     let Some(cluster_state) = &state.shared.cluster_state else { return false };
+    if state.lane.index() == 0 {
+        settings::propose_pending(cluster_state);
+    }
     let version = state.live.users.version();
     if cluster_state.documents().enforced_by(state.lane, Document::Users) != version {
         if review::slice(state) {

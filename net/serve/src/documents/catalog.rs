@@ -2,8 +2,8 @@
 //! idempotent, so they need no receipts: a change is committed once a newer version contains it.
 
 use ringlane_base::Millis;
-use ringlane_cluster_core::documents::Document;
-use ringlane_cluster_core::interface::Report;
+use ringlane_cluster_core::classes::{CLASSES_BYTES_MAX, ClassesChange};
+use ringlane_cluster_core::documents::{Document, DocumentChange};
 use ringlane_settings::{Catalog, RegionLink};
 use ringlane_store::Class;
 
@@ -46,9 +46,9 @@ impl Change {
     }
 }
 
-/// The change that replaces this version of the cluster's catalog.
-pub fn replacement(based_on: u64, catalog: &Catalog) -> Report {
-    Report::SetClasses { based_on, classes: catalog.encode().into() }
+/// The change that replaces this version of the cluster's catalog. It is None if the catalog is too large.
+pub fn replacement(based_on: u64, catalog: &Catalog) -> Option<DocumentChange> {
+    ClassesChange::new(based_on, catalog.encode().into()).map(DocumentChange::Catalog)
 }
 
 struct CatalogEdit {
@@ -67,7 +67,9 @@ impl Edit for CatalogEdit {
             .map_err(|reason| format!("ERR {reason}"))?;
         // A change that seems needless is proposed too, because this node's table may be old.
         if changed != logged || based_on.is_none_or(|based_on| based_on == version) {
-            return Ok(Next::Propose(replacement(version, &changed)));
+            return replacement(version, &changed).map(Next::Propose).ok_or_else(|| {
+                format!("ERR The classes of a cluster may take at most {CLASSES_BYTES_MAX} bytes")
+            });
         }
         Ok(Next::Finish(if matches!(self.change, Change::NameRegion(_)) {
             Finished::RegionNamed { version }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use ringlane_base::Millis;
-use ringlane_cluster_core::documents::Document;
+use ringlane_cluster_core::documents::{Document, DocumentChange};
 use ringlane_cluster_core::interface::Report;
 
 use crate::io::clock;
@@ -30,7 +30,7 @@ pub trait Edit: Send {
 }
 
 pub enum Next {
-    Propose(Report),
+    Propose(DocumentChange),
     Finish(Finished),
 }
 
@@ -68,7 +68,7 @@ impl Proposal {
         match self.edit.next(&installed, self.based_on) {
             Ok(Next::Propose(change)) => {
                 self.based_on = Some(self.document.version(&installed.published.table));
-                cluster_state.report([change]);
+                cluster_state.report([Report::Propose(change)]);
                 None
             }
             Ok(Next::Finish(finished)) => Some(Ok(finished)),

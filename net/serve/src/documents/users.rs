@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use ringlane_access::{AclError, DEFAULT_USER, Declarations, Users};
 use ringlane_base::Millis;
 use ringlane_cluster_core::Topology;
-use ringlane_cluster_core::documents::Document;
-use ringlane_cluster_core::interface::Report;
+use ringlane_cluster_core::documents::{Document, DocumentChange};
 use ringlane_cluster_core::users::{ClusterUsers, USERS_BYTES_MAX, UsersChange};
 use ringlane_settings::{LiveSettings, RECEIPTS, Secret, Settings, with_declared};
 
@@ -122,7 +121,7 @@ impl Edit for UsersEdit {
             format!("ERR The users of a cluster may take at most {USERS_BYTES_MAX} bytes")
         })?;
         self.count = count;
-        Ok(Next::Propose(Report::SetUsers(change)))
+        Ok(Next::Propose(DocumentChange::Users(change)))
     }
 
     fn timed_out(&self, was_proposed: bool) -> Outcome {

@@ -1,5 +1,7 @@
-//! This file follows the documents in the Raft log. It installs the users in the settings, from which all threads read them,
-//! and knows whether they can be trusted and which versions the lanes enforce.
+//! This file follows the documents in the Raft log. It installs the users and the cluster-wide settings in the node's settings,
+//! from which all threads read them. It knows whether the users can be trusted, and which versions the lanes enforce.
+
+mod settings;
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -9,12 +11,17 @@ use std::time::Duration;
 use ringlane_base::LaneId;
 use ringlane_cluster_core::documents::Document;
 use ringlane_cluster_core::interface::Published;
+use ringlane_cluster_core::settings::SettingsUpdate;
 use ringlane_settings::{LiveSettings, Settings};
+
+use self::settings::PendingSettings;
 
 /// A table that records this start of the node, and the settings in which its users are installed.
 pub struct Installed {
     pub published: Arc<Published>,
     pub live: Arc<LiveSettings>,
+    /// The cluster-wide settings of this node that the table lacks.
+    pub pending_settings: Option<SettingsUpdate>,
 }
 
 /// A node's view of the documents of its cluster.
@@ -23,6 +30,8 @@ pub struct SharedDocuments {
     /// The table whose users the settings have. It is None while the node replays the log. No lane takes this lock.
     installed: Mutex<Option<Arc<Published>>>,
     has_changed: Condvar,
+    /// Whoever needs both locks takes `installed` first.
+    pending: Mutex<PendingSettings>,
     /// Whether the node has had a lease since it caught up with the log.
     is_confirmed: AtomicBool,
     version_at_start: AtomicU64,
@@ -36,14 +45,16 @@ impl SharedDocuments {
             settings: OnceLock::new(),
             installed: Mutex::default(),
             has_changed: Condvar::new(),
+            pending: Mutex::default(),
             is_confirmed: AtomicBool::new(false),
             version_at_start: AtomicU64::new(0),
             enforced: (0..lanes).map(|_| Default::default()).collect(),
         }
     }
 
-    /// Names the settings in which users are installed. It must be called before the lanes start.
+    /// Names the settings in which documents are installed. It must be called before the lanes start.
     pub fn attach(&self, settings: Arc<Settings>) {
+        *self.pending() = PendingSettings::new(&settings);
         // A process has only one set of settings.
         let _ = self.settings.set(settings);
     }
@@ -54,6 +65,8 @@ impl SharedDocuments {
         let mut installed = self.installed();
         self.install_users(published, installed.as_deref(), settings);
         *installed = published.current_users().map(|_| Arc::clone(published));
+        self.pending()
+            .follow(installed.as_ref().and_then(|it| it.table.settings().copied()), settings);
         self.has_changed.notify_all();
     }
 
@@ -121,7 +134,21 @@ impl SharedDocuments {
             .has_changed
             .wait_timeout_while(self.installed(), timeout, is_old)
             .unwrap_or_else(PoisonError::into_inner);
-        Some(Installed { published: installed.clone()?, live: self.settings.get()?.live() })
+        Some(Installed {
+            published: installed.clone()?,
+            live: self.settings.get()?.live(),
+            pending_settings: self.pending_settings(),
+        })
+    }
+
+    /// Takes the cluster-wide values of a CONFIG SET that has succeeded. Returns whether there were any.
+    pub fn accept_settings(&self, pairs: &[(&str, &str)]) -> bool {
+        self.settings.get().is_some_and(|settings| self.pending().accept(pairs, settings))
+    }
+
+    /// The change that gives the Raft log the cluster-wide settings which only this node has.
+    pub fn pending_settings(&self) -> Option<SettingsUpdate> {
+        self.pending().update()
     }
 
     pub fn enforced_by(&self, lane: LaneId, document: Document) -> u64 {
@@ -136,6 +163,10 @@ impl SharedDocuments {
 
     pub fn enforced_by_all(&self, document: Document) -> u64 {
         self.enforced.iter().map(|lane| lane[document as usize].load(SeqCst)).min().unwrap_or(0)
+    }
+
+    fn pending(&self) -> MutexGuard<'_, PendingSettings> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn installed(&self) -> MutexGuard<'_, Option<Arc<Published>>> {

@@ -101,8 +101,7 @@ impl Double {
                 | Report::Inventory { .. }
                 | Report::Connect { .. }
                 | Report::Relay { .. }
-                | Report::SetClasses { .. }
-                | Report::SetUsers(_) => None,
+                | Report::Propose(_) => None,
             });
             leads && !matches!(step, Some(Step::Promote(_)))
         };

@@ -310,10 +310,7 @@ impl World {
                     self.told.entry(shard).or_default().insert((epoch, member), last);
                 }
                 Report::Inventory { .. } => {}
-                Report::Connect { .. }
-                | Report::Relay { .. }
-                | Report::SetClasses { .. }
-                | Report::SetUsers(_) => {
+                Report::Connect { .. } | Report::Relay { .. } | Report::Propose(_) => {
                     panic!("links and classes are the lane's")
                 }
             }

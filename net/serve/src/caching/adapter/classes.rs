@@ -4,6 +4,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use ringlane_base::Share;
+use ringlane_cluster_core::interface::Report;
 use ringlane_settings::Catalog;
 use ringlane_store::{Class, ClassSet, ClassUses, WriteMode};
 
@@ -40,7 +41,7 @@ pub(super) fn record_region(state: &mut LaneState) {
     };
     let catalog = Catalog { classes: logged.decoded().classes.clone(), regions };
     if let Some(cluster_state) = &state.shared.cluster_state {
-        cluster_state.report([replacement(logged.version(), &catalog)]);
+        cluster_state.report(replacement(logged.version(), &catalog).map(Report::Propose));
     }
 }
 

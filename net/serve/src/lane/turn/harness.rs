@@ -216,8 +216,7 @@ impl Nodes {
             | Report::Inventory { .. }
             | Report::Connect { .. }
             | Report::Relay { .. }
-            | Report::SetUsers(_)
-            | Report::SetClasses { .. } => None,
+            | Report::Propose(_) => None,
         });
         let asked: Vec<RowChange> = asked.collect();
         if asked.is_empty() {

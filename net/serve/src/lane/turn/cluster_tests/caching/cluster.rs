@@ -131,10 +131,8 @@ impl Cluster {
                     Report::Connect { lane, to, carries } => {
                         self.connect(member(node, lane.0), to, carries);
                     }
-                    Report::SetClasses { based_on, classes } => {
-                        self.apply(&Entry::Classes(ClassesChange::new(based_on, classes).unwrap()));
-                    }
-                    Report::Inventory { .. } | Report::SetUsers(_) => {}
+                    Report::Propose(change) => self.apply(&change.into_entry()),
+                    Report::Inventory { .. } => {}
                     Report::Relay { .. } => unreachable!("the layout is not `single`"),
                 }
             }

@@ -1,0 +1,40 @@
+//! This file brings the cluster-wide settings that were given to this node into the Raft log. Unlike other changes, they do
+//! not fail without a majority: a cluster that keeps losing its leader needs a longer `failure-timeout` to get one.
+
+use ringlane_base::Millis;
+use ringlane_cluster_core::documents::{Document, DocumentChange};
+use ringlane_cluster_core::interface::Report;
+
+use crate::documents::proposal::{Edit, Next, Outcome, Proposal};
+use crate::message::cluster_state::SharedClusterState;
+use crate::message::documents::Installed;
+use crate::message::returns::Finished;
+
+/// Commits the values that this node has accepted.
+pub fn proposal(deadline: Millis) -> Proposal {
+    Proposal::new(Document::Settings, SettingsEdit, deadline)
+}
+
+/// Proposes those values once, also if no client waits for them.
+pub(super) fn propose_pending(cluster_state: &SharedClusterState) {
+    if let Some(update) = cluster_state.documents().pending_settings() {
+        cluster_state.report([Report::Propose(DocumentChange::Settings(update))]);
+    }
+}
+
+struct SettingsEdit;
+
+impl Edit for SettingsEdit {
+    fn next(&mut self, installed: &Installed, _: Option<u64>) -> Result<Next, String> {
+        let document = Document::Settings;
+        let version = document.version(&installed.published.table);
+        Ok(match installed.pending_settings {
+            Some(update) => Next::Propose(DocumentChange::Settings(update)),
+            None => Next::Finish(Finished::Committed { document, version, count: None }),
+        })
+    }
+
+    fn timed_out(&self, _: bool) -> Outcome {
+        Ok(Finished::Changed { count: None })
+    }
+}
